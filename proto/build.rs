@@ -13,7 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "tiercel/v1/response.proto",
     ];
     let descriptors = protox::compile(files, ["proto"])?;
-    // Ordered maps, so that equal messages are encoded to equal bytes on every node.
+    // Use ordered maps so that equal messages encode to identical bytes on every machine.
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")

@@ -5,7 +5,7 @@ use tiercel_alert::{Alert, FieldValue, LIST_DEPTH_MAX, Priority, ProcessSummary,
 use crate::v1;
 use crate::v1::field_value::Kind;
 
-/// Reason why a message is not a valid alert.
+/// An error converting a message to an alert.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConvertError {
     /// The priority is not between 0 and 7.
@@ -98,10 +98,9 @@ impl TryFrom<v1::Alert> for Alert {
 
     /// Converts a received message to an alert.
     ///
-    /// Sorts fields and tags and removes duplicates; the first of two fields with the same name is
-    /// kept. Fields without a name are removed. A value that is unknown to this release or nested
-    /// too deeply is treated as missing, because one unreadable field is no reason to lose the
-    /// alert.
+    /// Sorts and deduplicates fields and tags, keeping the first field with each name. Unnamed
+    /// fields are dropped. Values that are unknown to this release or nested too deeply are treated
+    /// as missing, so that one unreadable field doesn't cause the whole alert to be lost.
     fn try_from(message: v1::Alert) -> Result<Self, ConvertError> {
         if message.rule.is_empty() {
             return Err(ConvertError::EmptyRule);
@@ -118,7 +117,12 @@ impl TryFrom<v1::Alert> for Alert {
             .into_iter()
             .filter(|field| !field.name.is_empty());
         let mut fields: Vec<(Text, FieldValue)> = named
-            .map(|field| (field.name.into(), domain_value(field.value, LIST_DEPTH_MAX)))
+            .map(|field| {
+                (
+                    field.name.into(),
+                    convert_value(field.value, LIST_DEPTH_MAX),
+                )
+            })
             .collect();
         fields.sort_by(|(left, _), (right, _)| left.cmp(right));
         fields.dedup_by(|(later, _), (earlier, _)| later == earlier);
@@ -143,12 +147,12 @@ impl TryFrom<v1::Alert> for Alert {
 
 impl From<v1::FieldValue> for FieldValue {
     fn from(value: v1::FieldValue) -> Self {
-        domain_value(Some(value), LIST_DEPTH_MAX)
+        convert_value(Some(value), LIST_DEPTH_MAX)
     }
 }
 
-/// Converts a value. Lists that are nested more than `depth` deep become missing values.
-fn domain_value(value: Option<v1::FieldValue>, depth: usize) -> FieldValue {
+/// Converts a field value. Lists nested more than `depth` levels deep become missing values.
+fn convert_value(value: Option<v1::FieldValue>, depth: usize) -> FieldValue {
     match value.and_then(|value| value.kind) {
         Some(Kind::Boolean(value)) => FieldValue::Bool(value),
         Some(Kind::Signed(value)) => FieldValue::Signed(value),
@@ -158,7 +162,7 @@ fn domain_value(value: Option<v1::FieldValue>, depth: usize) -> FieldValue {
         Some(Kind::List(list)) if depth > 0 => FieldValue::List(
             list.values
                 .into_iter()
-                .map(|value| domain_value(Some(value), depth - 1))
+                .map(|value| convert_value(Some(value), depth - 1))
                 .collect(),
         ),
         Some(Kind::List(_) | Kind::Missing(_)) | None => FieldValue::Missing,
@@ -169,7 +173,7 @@ fn domain_value(value: Option<v1::FieldValue>, depth: usize) -> FieldValue {
 mod tests {
     use super::*;
 
-    /// Returns an alert with a field for each kind of value, and with one process.
+    /// Returns an alert with one process and a field of every value type.
     fn alert() -> Alert {
         Alert {
             time: Timestamp(1_700_000_000_000_000_000),
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn alert_survives_conversion() {
+    fn alert_round_trips() {
         assert_eq!(Alert::try_from(v1::Alert::from(&alert())), Ok(alert()));
     }
 
@@ -216,9 +220,9 @@ mod tests {
     }
 
     #[track_caller]
-    fn check_rejected(spoil: impl FnOnce(&mut v1::Alert), expected: &str) {
+    fn check_rejected(corrupt: impl FnOnce(&mut v1::Alert), expected: &str) {
         let mut message = v1::Alert::from(&alert());
-        spoil(&mut message);
+        corrupt(&mut message);
         assert_eq!(Alert::try_from(message).unwrap_err().to_string(), expected);
     }
 
@@ -241,11 +245,11 @@ mod tests {
         });
         message.fields[2].value = Some((&nested).into());
         let fields = Alert::try_from(message).unwrap().fields;
-        let shown = fields
+        let rendered = fields
             .iter()
             .take(2)
             .map(|(name, value)| format!("{name}={value}"))
             .collect::<Vec<_>>();
-        assert_eq!(shown, ["fd.name=<NA>", "proc.args=((((((((<NA>))))))))"]);
+        assert_eq!(rendered, ["fd.name=<NA>", "proc.args=((((((((<NA>))))))))"]);
     }
 }

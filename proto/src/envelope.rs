@@ -1,9 +1,9 @@
-//! The IDs of alerts. An ID consists of spool ID, generation, lane and sequence, which correspond
-//! to producer ID, epoch, partition and sequence in Kafka.
+//! Alert IDs. An ID consists of a spool ID, generation, lane and sequence number, which correspond
+//! to Kafka's producer ID, epoch, partition and sequence.
 //!
-//! An ID is never reused, whatever has happened to the disk of the agent, because each start of the
-//! agent draws a new spool ID. The cluster therefore counts each alert exactly once with one integer
-//! per lane.
+//! The agent generates a new spool ID every time it starts, so IDs are never reused, no matter what
+//! happens to its disk. This lets the cluster count each alert exactly once by tracking a single
+//! integer per lane.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, Priority};
 
-/// ID of the spool in one run of an agent: 16 random bytes.
+/// 16 random bytes that identify the spool for one agent run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SpoolId(pub [u8; 16]);
 
@@ -21,7 +21,7 @@ impl SpoolId {
         Self(uuid::Uuid::new_v4().into_bytes())
     }
 
-    /// Reads the ID from the bytes of a message.
+    /// Parses an ID from its wire representation.
     pub fn from_slice(bytes: &[u8]) -> Result<Self, ParseIdError> {
         bytes
             .try_into()
@@ -50,20 +50,20 @@ impl FromStr for SpoolId {
     type Err = ParseIdError;
 
     fn from_str(text: &str) -> Result<Self, ParseIdError> {
-        let wrong = || ParseIdError::Spool {
+        let invalid = || ParseIdError::Spool {
             text: text.to_owned(),
         };
         let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
         if text.len() != 32 || !text.bytes().all(is_digit) {
-            return Err(wrong());
+            return Err(invalid());
         }
 
-        let number = u128::from_str_radix(text, 16).map_err(|_| wrong())?;
+        let number = u128::from_str_radix(text, 16).map_err(|_| invalid())?;
         Ok(Self(number.to_be_bytes()))
     }
 }
 
-/// The number of times that the agent has started. It orders the alerts of different runs.
+/// The number of times the agent has started. Used to order alerts across runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub u32);
 
@@ -78,10 +78,10 @@ impl fmt::Display for Generation {
 pub struct Sequence(pub u64);
 
 impl Sequence {
-    /// First sequence of each lane.
+    /// The first sequence number in each lane.
     pub const FIRST: Self = Self(1);
 
-    /// Returns the sequence `count` positions later.
+    /// Returns the sequence number `count` positions later.
     #[must_use]
     pub fn plus(self, count: u64) -> Self {
         Self(self.0.saturating_add(count))
@@ -94,8 +94,8 @@ impl fmt::Display for Sequence {
     }
 }
 
-/// Queue of one priority class. Each lane has its own sequence, so that urgent alerts can overtake
-/// others without leaving a gap.
+/// The queue for one priority class. Each lane has its own sequence numbers, so urgent alerts can
+/// overtake others without leaving a gap.
 #[derive(
     Debug,
     Clone,
@@ -111,7 +111,7 @@ impl fmt::Display for Sequence {
 )]
 #[strum(serialize_all = "snake_case")]
 pub enum Lane {
-    /// Critical and above: written to disk before they are sent.
+    /// Critical and above. These alerts are synced to disk before they are sent.
     Critical = 0,
     /// Error and warning.
     Important = 1,
@@ -123,7 +123,7 @@ impl Lane {
     /// All lanes, most urgent first.
     pub const ALL: [Self; 3] = [Self::Critical, Self::Important, Self::Rest];
 
-    pub fn of(priority: Priority) -> Self {
+    pub fn for_priority(priority: Priority) -> Self {
         match priority {
             Priority::Emergency | Priority::Alert | Priority::Critical => Self::Critical,
             Priority::Error | Priority::Warning => Self::Important,
@@ -131,12 +131,12 @@ impl Lane {
         }
     }
 
-    /// Returns the number used in messages.
+    /// Returns the lane's number on the wire.
     pub fn number(self) -> u32 {
         self as u32
     }
 
-    /// Returns the index in an array with one element per lane.
+    /// Returns the lane's index into a per-lane array.
     pub fn index(self) -> usize {
         self as usize
     }
@@ -159,14 +159,14 @@ impl fmt::Display for Lane {
 
 /// The permanent ID of an alert.
 ///
-/// Its text form is `spool-generation-lane-sequence`, such as `7pSo2b9TNg1cedavCe7z-7-0-42`. The
-/// spool ID is written in base 62, so that the text is a short segment of a URL that needs no
-/// escapes in any chat or markup.
+/// Its string form is `spool-generation-lane-sequence`, such as `7pSo2b9TNg1cedavCe7z-7-0-42`. The
+/// spool ID is base 62, which keeps the ID short in URLs and avoids escaping in chat messages and
+/// markup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AlertId {
-    /// Spool that assigned the sequence.
+    /// The spool that assigned the sequence number.
     pub spool: SpoolId,
-    /// Run of the agent.
+    /// The agent run that produced the alert.
     pub generation: Generation,
     pub lane: Lane,
     /// Position in the lane.
@@ -200,9 +200,9 @@ fn parse_alert_id(text: &str) -> Option<AlertId> {
     let mut parts = text.split('-');
     let id = AlertId {
         spool: SpoolId(parse_base62(parts.next()?)?.to_be_bytes()),
-        generation: Generation(number(parts.next()?)?),
-        lane: Lane::from_number(number(parts.next()?)?)?,
-        sequence: Sequence(number(parts.next()?)?),
+        generation: Generation(parse_canonical(parts.next()?)?),
+        lane: Lane::from_number(parse_canonical(parts.next()?)?)?,
+        sequence: Sequence(parse_canonical(parts.next()?)?),
     };
 
     (parts.next().is_none() && id.sequence >= Sequence::FIRST).then_some(id)
@@ -217,7 +217,7 @@ fn write_base62(number: u128, formatter: &mut fmt::Formatter<'_>) -> fmt::Result
     formatter.write_char(BASE62_DIGITS[(number % 62) as usize].into())
 }
 
-/// Parses a number in base 62. Leading zeros are invalid, so that each ID has one text form.
+/// Parses a base 62 number. Rejects leading zeros so that each ID has exactly one string form.
 fn parse_base62(text: &str) -> Option<u128> {
     if text.is_empty() || (text.len() > 1 && text.starts_with('0')) {
         return None;
@@ -229,9 +229,8 @@ fn parse_base62(text: &str) -> Option<u128> {
     })
 }
 
-/// Parses a number only in the form that `Display` writes, so that each ID has exactly one text
-/// form.
-fn number<N: FromStr + ToString>(text: &str) -> Option<N> {
+/// Accepts only the form that `Display` produces, so that each ID has exactly one string form.
+fn parse_canonical<N: FromStr + ToString>(text: &str) -> Option<N> {
     text.parse::<N>()
         .ok()
         .filter(|number| number.to_string() == text)
@@ -244,20 +243,20 @@ pub struct Envelope {
     pub alert: Alert,
 }
 
-/// Reason why a string or message is not a valid ID.
+/// An error parsing a spool ID or alert ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseIdError {
     /// The length is not 16 bytes.
-    #[error("spool id has {length} bytes, expected 16")]
+    #[error("spool ID is {length} bytes long, expected 16")]
     SpoolLength {
         /// Actual length.
         length: usize,
     },
     /// The string is not 32 hexadecimal digits.
-    #[error("`{text}` is not a spool id: expected 32 lower-case hexadecimal digits")]
+    #[error("invalid spool ID `{text}`: expected 32 lowercase hexadecimal digits")]
     Spool { text: String },
     /// The string does not have four valid parts.
-    #[error("`{text}` is not an alert id: expected spool-generation-lane-sequence")]
+    #[error("invalid alert ID `{text}`: expected spool-generation-lane-sequence")]
     Alert { text: String },
 }
 
@@ -268,7 +267,7 @@ mod tests {
     const TEXT: &str = "7pSo2b9TNg1cedavCe7z-7-1-42";
 
     #[test]
-    fn alert_id_survives_text_form() {
+    fn alert_id_round_trips() {
         let id: AlertId = TEXT.parse().unwrap();
         assert_eq!(id.to_string(), TEXT);
         assert_eq!(id.spool.to_string(), "00112233445566778899aabbccddeeff");
@@ -277,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn smallest_and_largest_spool_id_survive_text_form() {
+    fn min_and_max_spool_ids_round_trip() {
         for (byte, text) in [(0, "0-7-1-42"), (0xff, "7n42DGM5Tflk9n8mt7Fhc7-7-1-42")] {
             let id: AlertId = text.parse().unwrap();
             assert_eq!(id.spool, SpoolId([byte; 16]));
@@ -286,8 +285,8 @@ mod tests {
     }
 
     #[test]
-    fn alert_id_has_one_text_form() {
-        let wrong = [
+    fn rejects_malformed_and_non_canonical_ids() {
+        let invalid = [
             "",
             "-7-1-42",
             "7pSo2b9TNg1cedavCe7z-7-1",
@@ -298,10 +297,10 @@ mod tests {
             "7pSo2b9TNg1cedavCe7z-+7-1-42",
             "07pSo2b9TNg1cedavCe7z-7-1-42",
             "7pSo2b9TNg1cedavCe7z/7/1/42",
-            // The spool ID is 2^128, which overflows 16 bytes by one.
+            // This spool ID is 2^128, one more than fits in 16 bytes.
             "7n42DGM5Tflk9n8mt7Fhc8-7-1-42",
         ];
-        for text in wrong {
+        for text in invalid {
             assert_eq!(
                 text.parse::<AlertId>(),
                 Err(ParseIdError::Alert {
@@ -316,7 +315,7 @@ mod tests {
     fn priorities_map_to_lanes() {
         let lanes: Vec<u32> = Priority::ALL
             .iter()
-            .map(|priority| Lane::of(*priority).number())
+            .map(|priority| Lane::for_priority(*priority).number())
             .collect();
         assert_eq!(lanes, [0, 0, 0, 1, 1, 2, 2, 2]);
     }

@@ -5,29 +5,29 @@ use std::fmt;
 
 use tonic::{Code, Status};
 
-/// Kind of an error. Programs decide by the code; the message is for people.
+/// A machine-readable error category. Match on this instead of the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum ErrorCode {
     /// The caller presented no valid credentials.
     Unauthenticated,
-    /// The caller is not permitted to do this.
+    /// The caller is not allowed to perform the operation.
     Forbidden,
-    /// The request is invalid and must not be repeated unchanged.
+    /// The request is invalid and must not be retried unchanged.
     InvalidRequest,
     /// The object does not exist.
     NotFound,
-    /// The object exists already or was changed concurrently.
+    /// The object already exists or was modified concurrently.
     Conflict,
-    /// Only the leader can do this, and this node is not the leader.
+    /// The operation requires the leader, and this member is not the leader.
     NotLeader,
-    /// A limit is reached; retry later.
+    /// A limit was reached; retry later.
     Overloaded,
-    /// The node cannot respond now: no quorum, starting, stopping, or connection lost.
+    /// The connection was lost, or the member is starting up, is shutting down or has no quorum.
     Unavailable,
-    /// No response in time: the operation may have been executed.
+    /// The request timed out. The operation may still have been executed.
     Timeout,
-    /// Bug in Tiercel.
+    /// A bug in Tiercel.
     Internal,
 }
 
@@ -89,9 +89,9 @@ impl From<Code> for ErrorCode {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message} ({})", code.name())]
 pub struct WireError {
-    /// Kind of the error.
+    /// The error category.
     pub code: ErrorCode,
-    /// Operation and reason, for people.
+    /// A human-readable description of what failed and why.
     pub message: String,
 }
 
@@ -116,8 +116,8 @@ impl From<&Status> for WireError {
     fn from(status: &Status) -> Self {
         let message = match status.source() {
             Some(source) => format!("{}: {}", status.message(), Chain(source)),
-            // The message is empty, for example, if the peer has an earlier release that does not
-            // know the request.
+            // The message can be empty, for example if the peer runs an older release that doesn't
+            // support the request.
             None if status.message().is_empty() => status.code().description().to_owned(),
             None => status.message().to_owned(),
         };
@@ -128,7 +128,7 @@ impl From<&Status> for WireError {
     }
 }
 
-/// Formats an error and its causes on one line, each cause once.
+/// Formats an error and its causes on one line, without repeating any cause.
 #[derive(Debug)]
 pub struct Chain<'a>(pub &'a (dyn Error + 'static));
 
@@ -139,7 +139,7 @@ impl fmt::Display for Chain<'_> {
         let mut source = self.0.source();
         while let Some(cause) = source {
             let text = cause.to_string();
-            // Some wrappers already contain the text of their cause.
+            // Some wrappers already include their cause's message.
             if !printed.ends_with(&text) {
                 write!(formatter, ": {text}")?;
             }
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_survives_conversion() {
+    fn every_code_round_trips() {
         for code in ErrorCode::ALL {
             let error = WireError::new(code, "failed to propose batch");
             assert_eq!(WireError::from(&Status::from(error.clone())), error);

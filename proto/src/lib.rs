@@ -1,13 +1,13 @@
-//! Protocols between agents and aggregators: messages, alert IDs, rule bundles and error codes.
-//! Also Falco's gRPC API.
+//! The wire protocols between agents and aggregators (messages, alert IDs, rule bundles and error
+//! codes), plus Falco's gRPC API.
 //!
 //! No other crate encodes these messages.
 //!
 //! [`v1`] and [`falco`] are generated from the `.proto` files, which document the messages. Start
-//! with [`envelope`], which explains how an [`AlertId`] makes each alert count exactly once.
-//! [`convert`] turns messages into alerts and back, and [`view`] reads them without copying.
-//! [`bundle`] signs rules, [`journal`] explains the entries of an agent's journal, and [`error`] has
-//! the codes of all failures on the wire.
+//! with [`envelope`], which explains how an [`AlertId`] ensures that each alert is counted exactly
+//! once. [`convert`] converts between messages and alerts, and [`view`] provides zero-copy access
+//! to messages. [`bundle`] signs rule bundles, [`journal`] interprets agent journal entries, and
+//! [`error`] defines the wire error codes.
 
 pub mod bundle;
 pub mod convert;
@@ -23,16 +23,16 @@ pub use envelope::{AlertId, Envelope, Generation, Lane, Sequence, SpoolId};
 pub use error::{ErrorCode, WireError};
 pub use truncate::{ALERT_BYTES_MAX, NAME_BYTES_MAX, TRUNCATED_FIELD};
 
-/// Size limit for the description of a rule set. Every cluster member stores several descriptions.
-/// The description of the default rules has 45 KiB.
+/// Size limit for a rule set description, since every cluster member stores several of them. The
+/// default rule set's description is 45 KiB.
 pub const RULES_BYTES_MAX: usize = 256 << 10;
 
-/// Returns the digest by which heartbeats name a description of rules.
+/// Returns the digest that identifies a rule set description in heartbeats.
 pub fn description_sha256(description: &[u8]) -> String {
     hex::encode(ring::digest::digest(&ring::digest::SHA256, description))
 }
 
-/// Messages and services of Tiercel's own protocols, version 1.
+/// Messages and services for version 1 of Tiercel's own protocols.
 #[expect(
     clippy::allow_attributes_without_reason,
     reason = "generated code; the .proto files hold the documentation"
@@ -41,7 +41,7 @@ pub mod v1 {
     tonic::include_proto!("tiercel.v1");
 }
 
-/// Falco's gRPC API, which agents serve for its clients.
+/// Falco's gRPC API, which agents serve to Falco clients.
 #[expect(
     non_camel_case_types,
     clippy::allow_attributes_without_reason,

@@ -1,4 +1,4 @@
-//! What agents and the cluster share about response: the actions, their targets, and their records.
+//! Types for response actions, shared by agents and the cluster.
 //!
 //! A [`Record`] is attached to an alert that describes it ([`v1::Alert::response`]), so it is
 //! spooled, acked and deduplicated like any alert. Local outputs, the history and archives get the
@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use strum::{Display, EnumString, IntoStaticStr, VariantNames};
 use tiercel_alert::{FieldValue, Text};
 
-use crate::journal::shorten;
+use crate::journal::truncate_with_ellipsis;
 use crate::v1::{self, response_record};
 
-/// Limits for the texts of a record, which every member keeps in memory.
+/// Size limits for a record's strings. Every member keeps records in memory.
 const NAME_BYTES_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 600;
 
@@ -22,8 +22,8 @@ const TEXT_BYTES_MAX: usize = 600;
 #[error("missing or unknown {0}")]
 pub struct UnknownValue(&'static str);
 
-/// Defines the validated form of a protobuf enum, which has no `Unspecified` variant. It converts
-/// to and from the number on the wire, and the name in configuration files and metrics.
+/// Defines the validated form of a protobuf enum, without the `Unspecified` variant. The enum
+/// converts to and from both its wire number and the name used in configuration files and metrics.
 macro_rules! wire_enum {
     ($(#[$doc:meta])* $name:ident: $wire:ident { $($(#[$variant_doc:meta])* $variant:ident,)+ }) => {
         $(#[$doc])*
@@ -64,11 +64,11 @@ macro_rules! wire_enum {
 }
 
 wire_enum! {
-    /// The actions, in the order in which a policy takes them.
+    /// A response action. Policies run actions in the order listed here.
     Action: ResponseAction {
-        /// Copies the program of a process, and facts about it, to a directory of the node.
+        /// Saves a process's executable and metadata to a directory on the node.
         Collect,
-        /// Drops the packets of a cgroup.
+        /// Drops a cgroup's network traffic.
         Isolate,
         /// Freezes a cgroup.
         Pause,
@@ -77,26 +77,27 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// What an action hits, given the process that has alerted or that a person has chosen.
+    /// What an action applies to, relative to the process that triggered the alert or that a user
+    /// selected.
     Target: ResponseTarget {
         /// The process and its descendants.
         Process,
-        /// All processes with the same login as their origin.
+        /// All processes that originate from the same login.
         Login,
         Container,
     }
 }
 
 wire_enum! {
-    /// How a request has ended.
+    /// The outcome of a request.
     Outcome: ResponseOutcome {
         Applied,
-        /// All checks have passed, but this was a dry run.
+        /// All checks passed, but this was a dry run.
         WouldApply,
         /// The target no longer exists.
         Gone,
         Rejected,
-        /// The kernel or the privileges of the agent do not permit the action.
+        /// The kernel doesn't support the action, or the agent has insufficient privileges.
         Unsupported,
         Failed,
         Undone,
@@ -110,7 +111,7 @@ impl Action {
         matches!(self, Self::Isolate | Self::Pause)
     }
 
-    pub fn can_hit(self, target: Target) -> bool {
+    pub fn supports_target(self, target: Target) -> bool {
         match self {
             Self::Collect => target == Target::Process,
             Self::Isolate | Self::Pause => target != Target::Process,
@@ -129,22 +130,22 @@ impl Action {
 }
 
 impl Outcome {
-    /// Returns whether something has changed on the node.
+    /// Returns whether anything changed on the node.
     pub fn has_effect(self) -> bool {
         matches!(self, Self::Applied | Self::Undone | Self::Expired)
     }
 }
 
-/// Who asked for an action.
+/// Who requested an action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Requester {
     /// A policy on the node, triggered by an alert from `rule`.
     Policy { rule: String },
     User {
         author: String,
-        /// The reason that the person gave.
+        /// The reason that the user gave.
         note: String,
-        /// The ID of the incident that the person acted on.
+        /// The ID of the incident that the user acted on.
         incident: String,
     },
 }
@@ -168,25 +169,25 @@ impl From<v1::Requester> for Requester {
     }
 }
 
-/// One decision of a node. Texts that do not apply are empty.
+/// A node's decision on one request. Strings that don't apply are empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The ID of the request. The record of an undo or an expiry has the ID of its action.
+    /// The request ID. Undo and expiry records reuse the ID of the original action.
     pub id: String,
     pub action: Action,
     pub outcome: Outcome,
-    /// What was to be hit, such as `container shop`.
+    /// A description of the target, such as `container shop`.
     pub target: String,
-    /// Why nothing was done, or further facts about what was done.
+    /// Why no action was taken, or additional details about the action.
     pub detail: String,
     pub requester: Requester,
-    /// The number of decisions that the record stands for. The agent combines repetitions of a
-    /// decision into one record.
+    /// The number of decisions that this record represents. The agent coalesces repeated decisions
+    /// into one record.
     pub count: u64,
 }
 
 impl Record {
-    /// Begins the record of a request. It counts as rejected until another outcome is set.
+    /// Creates a record for a request. The outcome is `Rejected` until the caller changes it.
     pub fn new(id: String, action: Action, requester: Requester) -> Self {
         Self {
             id,
@@ -199,44 +200,47 @@ impl Record {
         }
     }
 
-    /// Cuts all texts to their limits.
-    pub fn shorten(&mut self) {
-        shorten(&mut self.id, NAME_BYTES_MAX);
-        shorten(&mut self.target, TEXT_BYTES_MAX);
-        shorten(&mut self.detail, TEXT_BYTES_MAX);
+    /// Truncates all strings to their size limits.
+    pub fn truncate(&mut self) {
+        truncate_with_ellipsis(&mut self.id, NAME_BYTES_MAX);
+        truncate_with_ellipsis(&mut self.target, TEXT_BYTES_MAX);
+        truncate_with_ellipsis(&mut self.detail, TEXT_BYTES_MAX);
 
         match &mut self.requester {
-            Requester::Policy { rule } => shorten(rule, NAME_BYTES_MAX),
+            Requester::Policy { rule } => truncate_with_ellipsis(rule, NAME_BYTES_MAX),
             Requester::User {
                 author,
                 note,
                 incident,
             } => {
-                shorten(author, NAME_BYTES_MAX);
-                shorten(note, TEXT_BYTES_MAX);
-                shorten(incident, NAME_BYTES_MAX);
+                truncate_with_ellipsis(author, NAME_BYTES_MAX);
+                truncate_with_ellipsis(note, TEXT_BYTES_MAX);
+                truncate_with_ellipsis(incident, NAME_BYTES_MAX);
             }
         }
     }
 
-    /// Returns the number of bytes in all texts.
+    /// Returns the total size of the record's strings in bytes.
     pub fn text_bytes(&self) -> usize {
-        self.texts().iter().map(|(_, text)| text.len()).sum()
+        self.string_fields()
+            .iter()
+            .map(|(_, text)| text.len())
+            .sum()
     }
 
     /// Returns the output fields of the alert that describes the record.
     pub fn fields(&self) -> Vec<(Text, FieldValue)> {
-        let texts = self
-            .texts()
+        let fields = self
+            .string_fields()
             .into_iter()
             .filter(|(_, text)| !text.is_empty());
-        let texts = texts.map(|(name, text)| (name.into(), FieldValue::Text(text.into())));
+        let fields = fields.map(|(name, text)| (name.into(), FieldValue::Text(text.into())));
         let count = ("response.count".into(), FieldValue::Unsigned(self.count));
-        texts.chain([count]).collect()
+        fields.chain([count]).collect()
     }
 
-    fn texts(&self) -> Vec<(&'static str, &str)> {
-        let mut texts = vec![
+    fn string_fields(&self) -> Vec<(&'static str, &str)> {
+        let mut fields = vec![
             ("response.action", self.action.name()),
             ("response.detail", &self.detail),
             ("response.id", &self.id),
@@ -244,27 +248,27 @@ impl Record {
             ("response.target", &self.target),
         ];
         match &self.requester {
-            Requester::Policy { rule } => texts.push(("response.rule", rule)),
+            Requester::Policy { rule } => fields.push(("response.rule", rule)),
             Requester::User {
                 author,
                 note,
                 incident,
             } => {
-                texts.push(("response.author", author));
-                texts.push(("response.incident", incident));
-                texts.push(("response.note", note));
+                fields.push(("response.author", author));
+                fields.push(("response.incident", incident));
+                fields.push(("response.note", note));
             }
         }
-        texts
+        fields
     }
 
-    /// Says what has happened, such as `killed container shop`, without who has asked for it.
+    /// Describes what happened, such as `killed container shop`. Doesn't include the requester.
     pub fn describe(&self) -> String {
         let Self { action, target, .. } = self;
         let mut text = match self.outcome {
             Outcome::Applied => format!("{} {target}", action.past_tense()),
             Outcome::WouldApply => format!("would {action} {target}"),
-            Outcome::Gone => format!("did not {action} {target}, which is gone"),
+            Outcome::Gone => format!("did not {action} {target} because it no longer exists"),
             Outcome::Rejected => format!("refused to {action} {target}"),
             Outcome::Unsupported => format!("cannot {action} {target}"),
             Outcome::Failed => format!("failed to {action} {target}"),
@@ -285,7 +289,7 @@ impl Record {
 
 impl From<Record> for v1::ResponseRecord {
     fn from(mut record: Record) -> Self {
-        record.shorten();
+        record.truncate();
         let requester = match record.requester {
             Requester::Policy { rule } => response_record::Requester::PolicyRule(rule),
             Requester::User {
@@ -314,7 +318,7 @@ impl From<Record> for v1::ResponseRecord {
 impl TryFrom<v1::ResponseRecord> for Record {
     type Error = UnknownValue;
 
-    /// Validates a received record, and cuts its texts to their limits.
+    /// Validates a received record and truncates its strings.
     fn try_from(message: v1::ResponseRecord) -> Result<Self, UnknownValue> {
         let requester = match message.requester.ok_or(UnknownValue("requester"))? {
             response_record::Requester::PolicyRule(rule) => Requester::Policy { rule },
@@ -330,7 +334,7 @@ impl TryFrom<v1::ResponseRecord> for Record {
             requester,
             count: message.count,
         };
-        record.shorten();
+        record.truncate();
         Ok(record)
     }
 }
@@ -344,17 +348,17 @@ mod tests {
         Record {
             outcome: Outcome::WouldApply,
             target: "container shop".to_owned(),
-            detail: "the policy is a dry run".to_owned(),
+            detail: "the policy is in dry-run mode".to_owned(),
             count: 3,
             ..Record::new("a1".to_owned(), Action::Kill, Requester::Policy { rule })
         }
     }
 
     #[test]
-    fn record_survives_its_message() {
+    fn record_round_trips() {
         assert_eq!(
             record().describe(),
-            "would kill container shop: the policy is a dry run (3 times)"
+            "would kill container shop: the policy is in dry-run mode (3 times)"
         );
 
         let requester = Requester::User {
@@ -381,19 +385,19 @@ mod tests {
         };
 
         assert_eq!(
-            parse(|it| it.action = 0),
+            parse(|message| message.action = 0),
             Err(UnknownValue("ResponseAction"))
         );
         assert_eq!(
-            parse(|it| it.outcome = 99),
+            parse(|message| message.outcome = 99),
             Err(UnknownValue("ResponseOutcome"))
         );
         assert_eq!(
-            parse(|it| it.requester = None),
+            parse(|message| message.requester = None),
             Err(UnknownValue("requester"))
         );
 
-        let long = parse(|it| it.detail = "x".repeat(1 << 20)).unwrap();
+        let long = parse(|message| message.detail = "x".repeat(1 << 20)).unwrap();
         assert_eq!(long.detail, "x".repeat(TEXT_BYTES_MAX) + "…");
     }
 }

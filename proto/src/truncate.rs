@@ -1,22 +1,22 @@
 //! Truncation of alerts that are too large to store.
 //!
-//! An attacker controls the size of the values in an event. Oversized alerts are therefore
-//! truncated, and never rejected.
+//! An attacker controls the size of the values in an event, so oversized alerts are truncated
+//! instead of rejected.
 
 use prost::Message as _;
 
 use crate::v1;
 use crate::v1::field_value::Kind;
 
-/// Limit for an encoded alert. An alert of the official rules has about 1 KiB.
+/// Maximum size of an encoded alert. A typical alert from the official rules is about 1 KiB.
 pub const ALERT_BYTES_MAX: usize = 256 << 10;
 
-/// Limit for rule, host name, source and names of fields. Some of them are keys in the state of the
-/// cluster.
+/// Maximum size of the rule name, hostname, source and field names. Some of these are used as keys
+/// in the cluster state.
 pub const NAME_BYTES_MAX: usize = 1 << 10;
 
-/// Limits for the processes of an alert and their texts. They can be low, because the output fields
-/// also have the texts of the process that caused the alert.
+/// Limits for an alert's process list and the strings in it. These can be low because the output
+/// fields also describe the process that triggered the alert.
 const PROCESSES_MAX: usize = 9;
 const PROCESS_TEXT_BYTES_MAX: usize = 512;
 const TREE_BYTES_MAX: usize = 64;
@@ -24,22 +24,22 @@ const TREE_BYTES_MAX: usize = 64;
 /// Field that lists what was truncated.
 pub const TRUNCATED_FIELD: &str = "tiercel.truncated";
 
-/// Limit for the number of names in [`TRUNCATED_FIELD`].
-const LISTED_MAX: usize = 16;
+/// Maximum number of names in [`TRUNCATED_FIELD`].
+const TRUNCATED_NAMES_MAX: usize = 16;
 
-/// The room that is left for [`TRUNCATED_FIELD`], with 16 bytes for the encoding of each name.
-const LIST_BYTES_MAX: usize = LISTED_MAX * (NAME_BYTES_MAX + 16);
+/// Space reserved for [`TRUNCATED_FIELD`], allowing 16 bytes of encoding overhead per name.
+const TRUNCATED_FIELD_BYTES_MAX: usize = TRUNCATED_NAMES_MAX * (NAME_BYTES_MAX + 16);
 
 /// Values are not truncated below this size. If the alert is still too large, fields are removed.
 const VALUE_BYTES_MIN: usize = 256;
 
-/// Ends a truncated text.
+/// Appended to truncated strings.
 const ELLIPSIS: &str = "…";
 
 impl v1::Alert {
-    /// Truncates names above [`NAME_BYTES_MAX`], the texts of processes, and then the longest
-    /// values, until the encoded alert has at most [`ALERT_BYTES_MAX`] bytes. The field
-    /// [`TRUNCATED_FIELD`] lists what was truncated.
+    /// Truncates names longer than [`NAME_BYTES_MAX`], then process details, then the longest
+    /// values, until the encoded alert fits in [`ALERT_BYTES_MAX`]. Lists what was truncated in
+    /// [`TRUNCATED_FIELD`].
     pub fn truncate(&mut self) {
         let mut truncated = Vec::new();
         self.truncate_names(&mut truncated);
@@ -54,7 +54,8 @@ impl v1::Alert {
                 truncated.push("output_fields".to_owned());
                 self.fields.truncate(self.fields.len() / 2);
                 self.tags.truncate(self.tags.len() / 2);
-                // A valid record is far too small to get here, but the loop must end for any message.
+                // A valid response record is too small to matter here, but the loop must terminate
+                // for any input.
                 self.response = None;
             }
             value_bytes_max = (value_bytes_max / 2).max(VALUE_BYTES_MIN);
@@ -122,15 +123,14 @@ fn alert_bytes_max(truncated: &[String]) -> usize {
     if truncated.is_empty() {
         ALERT_BYTES_MAX
     } else {
-        ALERT_BYTES_MAX - LIST_BYTES_MAX
+        ALERT_BYTES_MAX - TRUNCATED_FIELD_BYTES_MAX
     }
 }
 
-/// Returns the field [`TRUNCATED_FIELD`] with these names.
 fn truncated_field(mut names: Vec<String>) -> v1::Field {
     names.sort_unstable();
     names.dedup();
-    names.truncate(LISTED_MAX);
+    names.truncate(TRUNCATED_NAMES_MAX);
 
     let values = names
         .into_iter()
@@ -146,7 +146,7 @@ fn truncated_field(mut names: Vec<String>) -> v1::Field {
     }
 }
 
-/// Truncates a value, and returns whether it was too long. A list keeps its first values.
+/// Truncates a value and returns whether it was too long. Lists keep their leading elements.
 fn truncate_value(value: &mut v1::FieldValue, bytes_max: usize) -> bool {
     if value.encoded_len() <= bytes_max {
         return false;
@@ -177,7 +177,7 @@ fn truncate_value(value: &mut v1::FieldValue, bytes_max: usize) -> bool {
     }
 }
 
-/// Truncates a text, and returns whether it was too long.
+/// Truncates a string and returns whether it was too long.
 fn truncate_text(text: &mut String, bytes_max: usize) -> bool {
     if text.len() <= bytes_max {
         return false;
@@ -215,7 +215,8 @@ mod tests {
         }
     }
 
-    /// Checks that the alert fits, keeps what identifies it, and lists what was truncated.
+    /// Asserts that the truncated alert fits, keeps its rule and priority, and lists the expected
+    /// parts as truncated.
     #[track_caller]
     fn check(mut message: v1::Alert, truncated: &str) {
         message.truncate();
@@ -224,9 +225,9 @@ mod tests {
             "{}",
             message.encoded_len()
         );
-        let unchanged = message.clone();
+        let truncated_once = message.clone();
         message.truncate();
-        assert!(message == unchanged, "a truncated alert is truncated again");
+        assert!(message == truncated_once, "truncation should be idempotent");
         let alert = Alert::try_from(message).unwrap();
         assert!(alert.rule.starts_with("Config map"));
         assert_eq!(alert.priority, Priority::Critical);
@@ -241,17 +242,14 @@ mod tests {
 
     #[test]
     fn alert_of_any_size_fits() {
-        // `check` truncates an alert, and asserts that it fits into 256 KiB. The second argument is
-        // the expected list of the parts that the alert names as truncated. `alert()` is a small
-        // alert, `with` adds a field to it, and `text` returns a value of this many bytes. Its
-        // characters have two bytes each, so a careless cut would split one.
+        // Two-byte characters catch truncation in the middle of a character.
         let text = |bytes: usize| FieldValue::Text("é".repeat(bytes / 2).into());
 
         // Alerts below the limit are not truncated.
         check(alert(), "");
         check(alert().with("a", text(250 << 10)), "");
 
-        // Only the fields or the output that are too long are truncated.
+        // Only the oversized fields or output are truncated.
         check(
             alert().with("ka.req.configmap.obj", text(300_000)),
             "(ka.req.configmap.obj)",
@@ -290,8 +288,7 @@ mod tests {
             "(output_fields)",
         );
 
-        // Processes are truncated too, but are not listed as truncated, and neither is the field
-        // `a`.
+        // Processes are truncated too, but aren't listed as truncated. Field `a` is unaffected.
         let long = || "é".repeat(9_000);
         let process = v1::Process {
             exe_path: long(),
@@ -308,7 +305,7 @@ mod tests {
             "",
         );
 
-        // Too many small fields are reported as a whole.
+        // Removed fields are reported collectively as `output_fields`.
         let many = (0..100_000).fold(alert(), |alert, number| {
             alert.with(&format!("field.{number}"), text(10))
         });
@@ -316,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn too_long_names_are_truncated() {
+    fn long_names_are_truncated() {
         let long = || "Config map ".repeat(1_000);
         check(
             v1::Alert {

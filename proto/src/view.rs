@@ -1,4 +1,4 @@
-//! Reads encoded alerts without copying their texts. This is for hot paths that handle every alert.
+//! Zero-copy access to encoded alerts, for hot paths that handle every alert.
 
 use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
@@ -6,25 +6,25 @@ use tiercel_alert::{FieldValue, Priority};
 
 use crate::v1;
 
-/// The tag of the variant `text` in the message [`v1::FieldValue`].
+/// The protobuf tag of the `text` variant in [`v1::FieldValue`].
 const TEXT_TAG: u32 = 6;
 
-/// The tag of the output fields in the message [`v1::Alert`].
+/// The protobuf tag of `fields` in [`v1::Alert`].
 const FIELD_TAG: u32 = 7;
 
 /// An encoded [`v1::Alert`] without its processes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlertView<'a> {
-    /// Nanoseconds since 1970.
+    /// Nanoseconds since the Unix epoch.
     pub time: u64,
     pub rule: &'a str,
     pub priority: Priority,
     pub source: &'a str,
     pub hostname: &'a str,
     pub output: &'a str,
-    /// The output fields in the order of the message. If two have the same name, the first counts.
+    /// The output fields in wire order. If a name is repeated, the first field wins.
     pub fields: Vec<(&'a str, ValueView<'a>)>,
-    /// Sorted and without duplicates.
+    /// Sorted and deduplicated.
     pub tags: Vec<&'a str>,
 }
 
@@ -36,7 +36,7 @@ pub enum ValueView<'a> {
 }
 
 impl<'a> AlertView<'a> {
-    /// Reads an encoded alert. Returns `None` if the bytes are not a valid one.
+    /// Decodes an alert. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let mut time = 0;
         let mut priority = 0;
@@ -44,11 +44,9 @@ impl<'a> AlertView<'a> {
         let mut fields = Vec::with_capacity(32);
         let mut tags = Vec::new();
 
-        // `visit` calls the closure for each protobuf field, with the number that the field has in
-        // the message `Alert` of the `.proto` file. It passes the value of an integer in `integer`,
-        // and any other value in `bytes`.
-        visit(bytes, |field_number, integer, bytes| {
-            match field_number {
+        // These protobuf tags must match `Alert` in `alert.proto`.
+        visit(bytes, |tag, integer, bytes| {
+            match tag {
                 1 => time = integer,
                 2 => rule = text(bytes)?,
                 3 => priority = integer,
@@ -56,8 +54,8 @@ impl<'a> AlertView<'a> {
                 5 => hostname = text(bytes)?,
                 6 => output = text(bytes)?,
                 FIELD_TAG => {
-                    let [name, encoded_value] = parts_of_field(bytes)?;
-                    let field = (text(name)?, value(encoded_value)?);
+                    let [name, encoded_value] = split_field(bytes)?;
+                    let field = (text(name)?, decode_value(encoded_value)?);
                     if !name.is_empty() {
                         fields.push(field);
                     }
@@ -83,38 +81,39 @@ impl<'a> AlertView<'a> {
         })
     }
 
-    /// Returns the value of a field; empty unless it is text.
+    /// Returns a field's value, or an empty string if the field is missing or isn't a string.
     pub fn text(&self, name: &str) -> &'a str {
-        match self.fields.iter().find(|(known, _)| *known == name) {
+        match self.fields.iter().find(|(key, _)| *key == name) {
             Some((_, ValueView::Text(text))) => text,
             Some((_, ValueView::Other(_))) | None => "",
         }
     }
 }
 
-/// Reads some output fields of an encoded [`v1::Alert`], which is faster than an [`AlertView`].
-/// `select` gets the name of each field. If it returns something, `each` gets that with the value.
+/// Visits selected output fields of an encoded [`v1::Alert`], which is faster than decoding an
+/// [`AlertView`]. Calls `select` with each field name and, if it returns `Some`, passes the result
+/// and the field's value to `visitor`.
 pub fn visit_fields<'a, T>(
     bytes: &'a [u8],
     select: impl Fn(&[u8]) -> Option<T>,
-    mut each: impl FnMut(T, ValueView<'a>),
+    mut visitor: impl FnMut(T, ValueView<'a>),
 ) {
     visit(bytes, |tag, _, field| {
         if tag == FIELD_TAG {
-            let [name, encoded_value] = parts_of_field(field)?;
+            let [name, encoded_value] = split_field(field)?;
             if let Some(selected) = select(name) {
-                each(selected, value(encoded_value)?);
+                visitor(selected, decode_value(encoded_value)?);
             }
         }
         Some(())
     });
 }
 
-/// Calls `each` with PID and start time of the processes in an encoded [`v1::AlertProcesses`], up
-/// to the first invalid one.
-pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
+/// Calls `visitor` with the PID and start time of every process in an encoded
+/// [`v1::AlertProcesses`]. Stops at the first invalid process.
+pub fn visit_processes(bytes: &[u8], mut visitor: impl FnMut([u64; 2])) {
     visit(bytes, |_, _, process| {
-        // The PID has the tag 1, and the start time the tag 2.
+        // Tag 1 is the PID, and tag 2 is the start time.
         let mut numbers = [0; 2];
         visit(process, |tag, number, _| {
             if let Some(slot) = numbers.get_mut(tag as usize - 1) {
@@ -122,15 +121,14 @@ pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
             }
             Some(())
         })?;
-        each(numbers);
+        visitor(numbers);
         Some(())
     });
 }
 
-/// Returns the name and the encoded value of an encoded [`v1::Field`].
-fn parts_of_field(bytes: &[u8]) -> Option<[&[u8]; 2]> {
-    // `visit` calls the closure with the protobuf tag and the bytes of each part of a message. The
-    // name has the tag 1, and the value the tag 2. A missing part stays empty.
+/// Splits an encoded [`v1::Field`] into its name and encoded value.
+fn split_field(bytes: &[u8]) -> Option<[&[u8]; 2]> {
+    // Tag 1 is the name, and tag 2 is the value. Missing parts are left empty.
     let mut parts = [&bytes[..0]; 2];
     visit(bytes, |tag, _, bytes| {
         if let Some(part) = parts.get_mut(tag as usize - 1) {
@@ -141,10 +139,9 @@ fn parts_of_field(bytes: &[u8]) -> Option<[&[u8]; 2]> {
     Some(parts)
 }
 
-/// Reads an encoded [`v1::FieldValue`].
-fn value(encoded_value: &[u8]) -> Option<ValueView<'_>> {
-    // A text is borrowed, and any other value is decoded. If a value has several variants, the last
-    // one counts, as always in protobuf.
+/// Decodes a [`v1::FieldValue`].
+fn decode_value(encoded_value: &[u8]) -> Option<ValueView<'_>> {
+    // Borrow strings and decode everything else. As with any protobuf oneof, the last variant wins.
     let mut borrowed_text = None;
     visit(encoded_value, |tag, _, bytes| {
         borrowed_text = if tag == TEXT_TAG {
@@ -165,12 +162,11 @@ fn text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok()
 }
 
-/// Calls `each` for every field of a message, with its tag (at least 1), its value if that is a
-/// varint, and otherwise its bytes. Returns `None` if the message is invalid or `each` returns
-/// `None`.
+/// Calls `visitor` for every field in a message, passing the tag (at least 1) and either the varint
+/// value or the raw bytes. Returns `None` if the message is invalid or `visitor` returns `None`.
 fn visit<'a>(
     mut message: &'a [u8],
-    mut each: impl FnMut(u32, u64, &'a [u8]) -> Option<()>,
+    mut visitor: impl FnMut(u32, u64, &'a [u8]) -> Option<()>,
 ) -> Option<()> {
     while !message.is_empty() {
         let (tag, wire_type) = decode_key(&mut message).ok()?;
@@ -180,7 +176,7 @@ fn visit<'a>(
             WireType::SixtyFourBit => (0, 8),
             WireType::ThirtyTwoBit | WireType::StartGroup | WireType::EndGroup => return None,
         };
-        each(tag, number, message.split_off(..length)?)?;
+        visitor(tag, number, message.split_off(..length)?)?;
     }
     Some(())
 }

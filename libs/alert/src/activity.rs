@@ -1,14 +1,14 @@
-//! What an alert says about who did what, in the fields that rules usually print.
+//! Summarizes who did what, based on common output fields.
 
 use super::Alert;
 
 impl Alert {
-    /// The command line, or else the name of the program.
+    /// The command line, falling back to the process name.
     pub fn command(&self) -> Option<&str> {
         self.first_text(&["proc.cmdline", "proc.name"])
     }
 
-    /// The file, or the server of a connection.
+    /// The target file, or the server end of a connection.
     pub fn object(&self) -> Option<&str> {
         let object = self.first_text(&[
             "fs.path.written",
@@ -25,8 +25,8 @@ impl Alert {
         }
     }
 
-    /// The command, followed by the object unless the command names it. Without both, the message
-    /// of the rule.
+    /// The command, followed by the object unless the command already mentions it. Falls back to
+    /// the rule's message if both are missing.
     pub fn activity(&self) -> String {
         match (self.command(), self.object()) {
             (Some(command), Some(object)) if !command.contains(object) => {
@@ -44,7 +44,7 @@ impl Alert {
         }
     }
 
-    /// The user, with the person who has logged in if that is another one: `root (login carol)`.
+    /// The user, plus the login user if different, as in `root (login carol)`.
     pub fn actor(&self) -> Option<String> {
         match (
             self.first_text(&["user.name", "ka.user.name"]),

@@ -1,7 +1,7 @@
-//! Names of output fields, and what their words say about the values.
+//! Classifies output fields by the words in their names.
 //!
-//! The names of Falco and of all other programs are read in the same way, so `evt.time`,
-//! `eventTime` and `event_time` are all times.
+//! Falco and third-party field names are tokenized the same way, so `evt.time`, `eventTime` and
+//! `event_time` are all recognized as timestamps.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,42 +9,42 @@ use std::sync::LazyLock;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-/// Limits for the names that a thread remembers. Senders choose the names, but the rules of a fleet
-/// use only a few hundred short ones.
-const REMEMBERED_NAMES_MAX: usize = 1_024;
-const REMEMBERED_NAME_BYTES_MAX: usize = 128;
+/// Limits for the per-thread cache. Field names are sender-controlled, but a fleet's rules only use
+/// a few hundred short ones.
+const CACHED_NAMES_MAX: usize = 1_024;
+const CACHED_NAME_BYTES_MAX: usize = 128;
 
 thread_local! {
-    static REMEMBERED: RefCell<FxHashMap<Box<str>, Rc<Analysis>>> = RefCell::default();
+    static CACHE: RefCell<FxHashMap<Box<str>, Rc<Classification>>> = RefCell::default();
 }
 
-/// The words of a name in lower case, separated by dots.
+/// A field name normalized to lowercase, dot-separated words.
 pub(super) struct FieldName(String);
 
-/// The name of a field, with the meaning that a number and a text have in that field. Finding these
-/// meanings takes longer than all other work for a field.
-pub(super) struct Analysis {
+/// A field name and its classification for numeric and string values. Cached because classification
+/// takes longer than all other per-field work.
+pub(super) struct Classification {
     pub(super) name: FieldName,
-    pub(super) meaning_of_number: Meaning,
-    pub(super) meaning_of_text: Meaning,
+    pub(super) number_class: FieldClass,
+    pub(super) text_class: FieldClass,
 }
 
-/// What a value is, as far as it matters for the identity of an alert.
+/// The kind of value that a field holds, for fingerprinting purposes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Meaning {
-    /// The value changes by itself at every repetition, such as a time or a PID.
-    Changing,
-    /// The value differs between the instances of a resource, such as the ID of a container.
+pub(super) enum FieldClass {
+    /// Changes with every occurrence, like a timestamp or PID.
+    Volatile,
+    /// Differs between instances of a resource, like a container ID.
     Instance,
     /// Name or namespace of a pod.
     Pod,
     Container,
-    /// Image with its tag.
+    /// An image name, including its tag.
     Image,
-    /// A port of the client or of the server.
+    /// A port that could belong to either the client or the server.
     Port,
-    /// The name of an end of a connection, which is known only if a DNS answer was seen.
-    HostName,
+    /// An endpoint's hostname, which is only known if a DNS response was observed.
+    Hostname,
     /// A person, an account or an address.
     Identifier,
     /// A command line.
@@ -59,7 +59,7 @@ fn words(text: &'static str) -> FxHashSet<&'static str> {
     text.split_whitespace().collect()
 }
 
-/// Words for things that have a new ID each time, as in `request.id`.
+/// Words for things that get a new ID on each occurrence, as in `request.id`.
 static OCCURRENCES: Words = LazyLock::new(|| {
     words(
         "activity alert audit boot cgroup connection correlation delivery event evt execution externalsession flow \
@@ -68,11 +68,11 @@ static OCCURRENCES: Words = LazyLock::new(|| {
     )
 });
 
-/// Words that name a time. All words that end with `time` do too.
+/// Words that indicate a time, in addition to words ending in `time`.
 static TIMES: Words =
     LazyLock::new(|| words("at date elapsed latency published seen since timestamp ts until"));
 
-/// Words for numbers that count or measure, or that belong to one process.
+/// Words for counters, measurements and per-process numbers.
 static NUMBERS: Words = LazyLock::new(|| {
     words(
         "alerts apid attempt attempts buflen bytes cnt count counter countlast cpu dirfd drops end events evts fd \
@@ -98,29 +98,29 @@ static INSTANCE: Words = LazyLock::new(|| {
     )
 });
 
-impl Analysis {
-    /// Analyses the name of a field, unless this thread remembers the result.
-    pub(super) fn of(key: &str) -> Rc<Self> {
-        if let Some(known) = REMEMBERED.with_borrow(|remembered| remembered.get(key).cloned()) {
-            return known;
+impl Classification {
+    /// Classifies a field name, using the per-thread cache when possible.
+    pub(super) fn for_key(key: &str) -> Rc<Self> {
+        if let Some(cached) = CACHE.with_borrow(|cache| cache.get(key).cloned()) {
+            return cached;
         }
 
         let name = FieldName::new(key);
-        let analysis = Rc::new(Self {
-            meaning_of_number: name.meaning(true),
-            meaning_of_text: name.meaning(false),
+        let classification = Rc::new(Self {
+            number_class: name.classify(true),
+            text_class: name.classify(false),
             name,
         });
 
-        if key.len() <= REMEMBERED_NAME_BYTES_MAX {
-            REMEMBERED.with_borrow_mut(|remembered| {
-                if remembered.len() >= REMEMBERED_NAMES_MAX {
-                    remembered.clear();
+        if key.len() <= CACHED_NAME_BYTES_MAX {
+            CACHE.with_borrow_mut(|cache| {
+                if cache.len() >= CACHED_NAMES_MAX {
+                    cache.clear();
                 }
-                remembered.insert(key.into(), analysis.clone());
+                cache.insert(key.into(), classification.clone());
             });
         }
-        analysis
+        classification
     }
 }
 
@@ -132,8 +132,7 @@ impl FieldName {
         let mut characters = name.chars().peekable();
         let mut previous = ' ';
         while let Some(character) = characters.next() {
-            // A capital letter after another one continues an acronym, unless a small letter
-            // follows.
+            // Consecutive capitals form an acronym, unless a lowercase letter follows.
             let is_acronym = previous.is_uppercase()
                 && !characters.peek().is_some_and(|next| next.is_lowercase());
             let starts_word = character.is_uppercase() && previous.is_alphanumeric() && !is_acronym;
@@ -158,103 +157,101 @@ impl FieldName {
         &self.0
     }
 
-    /// Whether the name says that the value is the ID of an event. Windows and others use such a
-    /// name for the kind of event instead: 4625 is a failed logon.
+    /// Whether the name indicates an event ID. On Windows and some other systems, this identifies
+    /// the event type rather than an occurrence: 4625 is a failed logon.
     pub(super) fn is_event_id(&self) -> bool {
         ["event.id", "eventid"]
             .iter()
             .any(|name| self.0.ends_with(name))
     }
 
-    /// Returns what the value of this field is. The names of counters and of process IDs are common
-    /// words, so they count only if the value is a number.
-    pub(super) fn meaning(&self, is_number: bool) -> Meaning {
-        // In the alert of a correlation, `step1.proc.pid` means the same as `proc.pid`. All
-        // prefixes are removed in a loop, not by recursion, because a sender can choose how many
-        // there are.
+    /// Classifies this field's value. Words such as `count` and `sid` have many meanings, so they
+    /// only mark a field as volatile if its value is numeric.
+    pub(super) fn classify(&self, is_number: bool) -> FieldClass {
+        // In a correlation alert, `step1.proc.pid` is treated like `proc.pid`. Strip the prefixes
+        // iteratively rather than recursively, because the sender controls how many there are.
         let mut name = self.as_str();
         while let [b's', b't', b'e', b'p', b'0'..=b'9', b'.', ..] = name.as_bytes() {
             name = &name["step1.".len()..];
         }
         if name.len() < self.0.len() {
-            return Self(name.to_owned()).meaning(is_number);
+            return Self(name.to_owned()).classify(is_number);
         }
 
-        self.meaning_of_known_field()
-            .unwrap_or_else(|| self.meaning_of_words(is_number))
+        self.classify_known_field()
+            .unwrap_or_else(|| self.classify_by_words(is_number))
     }
 
-    /// Looks the name up in a fixed list of fields of Falco and of the agent.
-    fn meaning_of_known_field(&self) -> Option<Meaning> {
-        let meaning = match self.as_str() {
-            "ct.id" | "fd.uid" | "correlation.steps" => Meaning::Changing,
-            "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => Meaning::Changing,
-            // A hash is missing if it was not ready in time, and the path already names the program.
-            "proc.exe.sha256" | "proc.script.sha256" => Meaning::Changing,
-            // One DNS lookup asks for several record types, and may ask several servers. So these
-            // fields differ between the alerts about one lookup.
-            "dns.addresses" | "dns.rcode" | "dns.server" | "dns.type" => Meaning::Changing,
-            "fd.cip.name" | "fd.lip.name" | "fd.rip.name" | "fd.sip.name" => Meaning::HostName,
-            "container.name" => Meaning::Container,
-            "container.image" | "container.image.name" => Meaning::Image,
-            "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => Meaning::Pod,
-            // These fields must not affect the fingerprint, because their values change while the
-            // API server is down. The workload is already a part of the resource.
-            "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is_incomplete" => {
-                Meaning::Changing
+    /// Looks up the name in a fixed list of Falco and agent fields.
+    fn classify_known_field(&self) -> Option<FieldClass> {
+        let class = match self.as_str() {
+            "ct.id" | "fd.uid" | "correlation.steps" => FieldClass::Volatile,
+            "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => FieldClass::Volatile,
+            // A hash is missing if it wasn't computed in time, and the path already identifies the
+            // program.
+            "proc.exe.sha256" | "proc.script.sha256" => FieldClass::Volatile,
+            // A single DNS lookup queries multiple record types and possibly multiple servers, so
+            // these fields vary between alerts for the same lookup.
+            "dns.addresses" | "dns.rcode" | "dns.server" | "dns.type" => FieldClass::Volatile,
+            "fd.cip.name" | "fd.lip.name" | "fd.rip.name" | "fd.sip.name" => FieldClass::Hostname,
+            "container.name" => FieldClass::Container,
+            "container.image" | "container.image.name" => FieldClass::Image,
+            "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => {
+                FieldClass::Pod
             }
-            name if INSTANCE.contains(name) => Meaning::Instance,
+            // These fields must not affect the fingerprint, because their values change while the
+            // API server is down. The workload is already part of the resource.
+            "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is_incomplete" => {
+                FieldClass::Volatile
+            }
+            name if INSTANCE.contains(name) => FieldClass::Instance,
             _ => return None,
         };
-        Some(meaning)
+        Some(class)
     }
 
-    /// Guesses the meaning of a field from the words of its name, mostly from the last two.
-    /// `is_number` says whether the field's value is a number.
-    fn meaning_of_words(&self, is_number: bool) -> Meaning {
-        // The words of a name are in lower case, and separated by dots.
+    /// Guesses a field's class from the words in its name, mainly the last two.
+    fn classify_by_words(&self, is_number: bool) -> FieldClass {
         let mut words = self.0.rsplit('.').skip_while(|word| is_index_or_unit(word));
         let last = words.next().unwrap_or_default();
         let second_last = words.next().unwrap_or_default();
 
-        // Times change at every repetition, and so does the ID of one occurrence: `request.id`.
-        if is_time(last) || self.0.contains("duration") || is_occurrence(second_last, last) {
-            return Meaning::Changing;
+        if is_time(last) || self.0.contains("duration") || is_occurrence_id(second_last, last) {
+            return FieldClass::Volatile;
         }
 
-        // `NUMBERS` has words for counts, sizes and process IDs. A first word `n` also marks a
-        // counter, as in `n_drops`.
+        // A leading `n` also marks a counter, as in `n_drops`.
         if is_number && (NUMBERS.contains(last) || self.0.starts_with("n.")) {
-            return Meaning::Changing;
+            return FieldClass::Volatile;
         }
 
         match (second_last, last) {
-            ("pod" | "sandbox", "id" | "uid" | "ip") => Meaning::Instance,
-            // A token for one request and the port of a client are chosen anew each time.
-            ("request" | "client", "token") => Meaning::Changing,
+            ("pod" | "sandbox", "id" | "uid" | "ip") => FieldClass::Instance,
+            // Request tokens and client ports are ephemeral.
+            ("request" | "client", "token") => FieldClass::Volatile,
             (_, "cport" | "srcport" | "spt") | ("client" | "source" | "src", "port")
                 if is_number =>
             {
-                Meaning::Changing
+                FieldClass::Volatile
             }
 
-            // A local or remote port may be that of the client or that of the server.
+            // A local or remote port could be either the client's or the server's.
             (_, "lport" | "rport") | ("local" | "remote" | "peer", "port") if is_number => {
-                Meaning::Port
+                FieldClass::Port
             }
             (
                 _,
                 "cmdline" | "pcmdline" | "acmdline" | "exeline" | "commandline" | "pcommandline"
                 | "command" | "cmd",
             )
-            | (_, "args" | "aargs" | "uargs") => Meaning::Command,
-            _ if self.0.split('.').any(|word| IDENTIFIERS.contains(word)) => Meaning::Identifier,
-            _ => Meaning::Other,
+            | (_, "args" | "aargs" | "uargs") => FieldClass::Command,
+            _ if self.0.split('.').any(|word| IDENTIFIERS.contains(word)) => FieldClass::Identifier,
+            _ => FieldClass::Other,
         }
     }
 }
 
-/// Whether a word at the end of a name says nothing about what the value is.
+/// Whether a trailing word is an index or unit, which doesn't affect classification.
 fn is_index_or_unit(word: &str) -> bool {
     matches!(
         word,
@@ -266,11 +263,11 @@ fn is_time(word: &str) -> bool {
     TIMES.contains(word) || (word.ends_with("time") && word != "runtime")
 }
 
-/// Whether the words are the ID of an event, a request or the like: `event.id` or `eventid`.
-fn is_occurrence(before: &str, last: &str) -> bool {
+/// Whether the words name a per-occurrence ID, such as `event.id` or `eventid`.
+fn is_occurrence_id(second_last: &str, last: &str) -> bool {
     let suffixes = ["id", "uuid", "guid"];
     let stem = if suffixes.contains(&last) {
-        Some(before)
+        Some(second_last)
     } else {
         last.strip_suffix("id")
     };
@@ -282,23 +279,23 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(meaning: Meaning, is_number: bool, names: &str) {
+    fn check(expected: FieldClass, is_number: bool, names: &str) {
         for name in names.split_whitespace() {
-            assert_eq!(FieldName::new(name).meaning(is_number), meaning, "{name}");
+            assert_eq!(FieldName::new(name).classify(is_number), expected, "{name}");
         }
     }
 
     #[test]
-    fn field_of_a_step_has_its_meaning_after_any_number_of_prefixes() {
+    fn ignores_any_number_of_step_prefixes() {
         check(
-            Meaning::Changing,
+            FieldClass::Volatile,
             false,
             &format!("step1.fs.key {}fs.key", "step2.".repeat(100_000)),
         );
     }
 
     #[test]
-    fn names_are_read_by_their_words() {
+    fn splits_names_into_words() {
         let words = |name| FieldName::new(name).0;
         assert_eq!(words("evt.time.iso8601"), "evt.time.iso8601");
         assert_eq!(words("sourceIPAddress"), "source.ip.address");
@@ -308,15 +305,15 @@ mod tests {
     }
 
     #[test]
-    fn times_counters_and_ids_of_occurrences_change() {
+    fn times_counters_and_occurrence_ids_are_volatile() {
         check(
-            Meaning::Changing,
+            FieldClass::Volatile,
             false,
             "evt.time evt.time.iso8601 evt.datetime.s proc.pid.ts proc.exe_ino.ctime_duration_proc_start @timestamp ct.id
              eventTime created_at last_seen okta.published requestID ct.requestid ka.auditid trace_id session.id eventID",
         );
         check(
-            Meaning::Changing,
+            FieldClass::Volatile,
             true,
             "proc.pid proc.apid[2] proc.tty evt.num fd.num fd.ino evt.count n_drops_buffer_total interval_start_ns s3.bytes
              fd.cport source_port evt.arg.fd proc.sid loginAttempts",
@@ -324,19 +321,19 @@ mod tests {
     }
 
     #[test]
-    fn people_accounts_and_objects_do_not_change() {
+    fn users_accounts_and_objects_are_stable() {
         check(
-            Meaning::Identifier,
+            FieldClass::Identifier,
             true,
             "user.uid user.loginuid ct.user.accountid userIdentity.principalId okta.actor.id ct.srcip group.gid project_id",
         );
         check(
-            Meaning::Other,
+            FieldClass::Other,
             true,
             "ka.response.code evt.arg.mode fd.sport dest_port id github.webhook.id gcp.compute.instanceId container.runtime",
         );
         check(
-            Meaning::Other,
+            FieldClass::Other,
             false,
             "ka.target.name ct.name evt.type sid size container.image.repository aws.keyId",
         );

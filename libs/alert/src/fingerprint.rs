@@ -1,9 +1,9 @@
-//! The identity of an alert: what tells its finding apart from others.
+//! Alert fingerprinting: deciding which alerts belong to the same finding.
 //!
-//! Everything that an alert says is part of its identity, except what changes by itself at every
-//! repetition. So the output of a rule decides what a finding is, for every source. In case of
-//! doubt an alert is a new finding: grouping limits a surplus of notifications, but nothing reveals
-//! an attack that was taken for a duplicate.
+//! Everything in an alert contributes to its identity, except volatile values that change with
+//! every occurrence. For every source, a rule's output therefore defines what counts as one
+//! finding. When in doubt, we treat an alert as a new finding: grouping keeps extra notifications
+//! in check, but an attack mistaken for a duplicate would go unnoticed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,23 +13,23 @@ use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::field_name::{Analysis, Meaning};
-use super::normalise::{normalise, without_hostname, without_times, words};
+use super::field_name::{Classification, FieldClass};
+use super::normalize::{normalize, without_hostname, without_times, words};
 use super::parts::Parts;
 use super::resource::without_random_suffix;
 use super::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, OriginKind, Text};
 
-/// First port that Linux assigns to clients (`net.ipv4.ip_local_port_range`).
+/// The start of Linux's ephemeral port range (`net.ipv4.ip_local_port_range`).
 const CLIENT_PORT_MIN: u64 = 32_768;
 
-/// An event ID up to this number names a kind of event, as on Windows. A larger one is a counter.
-const EVENT_KIND_MAX: u64 = 99_999;
+/// Event IDs up to this value identify an event type, as on Windows. Larger IDs are counters.
+const EVENT_TYPE_ID_MAX: u64 = 99_999;
 
-/// Limit for the depth of nested JSON. A deeper object is treated as plain text, so its changing
-/// members are not left out.
+/// Maximum JSON nesting depth. Deeper objects are treated as plain text, so their volatile members
+/// aren't excluded.
 const DEPTH_MAX: usize = 4;
 
-/// Identity of a finding: all its alerts have the same fingerprint.
+/// Identifies a finding. All alerts in a finding have the same fingerprint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Fingerprint(pub u128);
@@ -48,37 +48,37 @@ impl std::str::FromStr for Fingerprint {
     }
 }
 
-/// Identity of a finding without its resource: the same activity has the same key on all resources.
+/// A fingerprint that ignores the resource, so the same activity has the same key everywhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SpreadKey(pub u128);
 
-/// Identity of an incident group. Incidents are one incident group if their origins differ only in the host,
-/// and if they began with the same rule and program. Incidents of different workloads are one incident group
-/// only if they began with the same activity.
+/// Identifies an incident group. Incidents are grouped if their origins differ only by host and
+/// they started with the same rule and program. Incidents from different workloads are grouped only
+/// if they started with the same activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct IncidentGroupKey(pub u128);
 
-/// The keys that decide to which incident and to which finding an alert belongs.
+/// The keys that determine which incident and finding an alert belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub origin: Origin,
-    /// The incident group of an incident that begins with this alert.
+    /// The group for an incident that starts with this alert.
     pub incident_group: IncidentGroupKey,
-    /// Where it happened: a Kubernetes workload, a container on a host, or a host.
+    /// Where the alert happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: Text,
     pub fingerprint: Fingerprint,
-    /// Identity of the finding without its resource: the same on all resources.
+    /// The resource-independent counterpart of `fingerprint`.
     pub spread_key: SpreadKey,
 }
 
 impl Alert {
-    /// Returns the identity of the alert. `sender` is the name that the cluster knows, for example
-    /// from a certificate.
+    /// Computes the alert's identity. `sender` is the sender's name as known to the cluster, for
+    /// example from its certificate.
     ///
-    /// Alerts from different kinds of senders never have the same identity, because anybody can
-    /// post an alert that looks like one from an agent.
+    /// Alerts from different kinds of senders never share an identity, because anyone can post an
+    /// alert that looks like it came from an agent.
     pub fn identity(&self, sender_kind: &str, sender: &str) -> Identity {
         let resource = self.resource(sender);
         let host = self.host(sender);
@@ -86,109 +86,111 @@ impl Alert {
         let origin_parts = self.origin_parts(sender_kind, &host, workload.as_deref());
         let origin = origin_parts.to_origin(sender_kind);
 
-        let mut description = Description {
+        let mut builder = FingerprintBuilder {
             alert: self,
             is_in_pod: self.pod().is_some(),
-            is_connected: self.fields.iter().any(|(_, value)| has_arrow(value)),
+            has_connection: self.fields.iter().any(|(_, value)| has_arrow(value)),
             activity: Parts::default(),
-            place: Parts::default(),
+            location: Parts::default(),
         };
 
-        description.place.push(&resource);
-        description.place.bytes.extend(origin.key.0.to_le_bytes());
+        builder.location.push(&resource);
+        builder.location.bytes.extend(origin.key.0.to_le_bytes());
         for text in [sender_kind, &self.source, &self.rule] {
-            description.activity.push(text);
+            builder.activity.push(text);
         }
         for (name, value) in &self.fields {
             let depth = 0;
-            description.add(name, value, depth);
+            builder.add(name, value, depth);
         }
 
-        // The message of an agent's rule consists of the fields and of words that never change, so
-        // it adds nothing to the fields. For other alerts, the words of the message count too.
+        // An agent rule's message is a fixed template filled in from the fields, so it adds no
+        // information. For other alerts, the words in the message matter too.
         let is_from_rule = sender_kind == "agent" && &*self.source == "syscall";
         if !is_from_rule || self.fields.is_empty() {
-            description.add_unnamed_words();
+            builder.add_message_words();
         }
 
         // The fingerprint covers what happened and where. The spread key covers only what happened.
-        let Description {
+        let FingerprintBuilder {
             activity,
-            mut place,
+            mut location,
             ..
-        } = description;
+        } = builder;
         let spread_key = activity.hash();
-        place.bytes.extend(spread_key.to_le_bytes());
+        location.bytes.extend(spread_key.to_le_bytes());
 
         let incident_group = if origin.kind == OriginKind::Workload {
             spread_key
         } else {
             let program = self.first_text(&["proc.exepath", "proc.name"]);
-            let mut beginning = origin_parts.on_any_host(sender_kind);
-            beginning.push(&self.rule);
-            beginning.push(program.unwrap_or_default());
-            beginning.hash()
+            let mut group_parts = origin_parts.host_independent_parts(sender_kind);
+            group_parts.push(&self.rule);
+            group_parts.push(program.unwrap_or_default());
+            group_parts.hash()
         };
 
         Identity {
             origin,
             incident_group: IncidentGroupKey(incident_group),
             resource: resource.into(),
-            fingerprint: Fingerprint(place.hash()),
+            fingerprint: Fingerprint(location.hash()),
             spread_key: SpreadKey(spread_key),
         }
     }
 }
 
-/// Collects what tells an alert apart from others.
-struct Description<'a> {
+/// Accumulates the hash inputs for an alert's fingerprint.
+struct FingerprintBuilder<'a> {
     alert: &'a Alert,
     is_in_pod: bool,
-    /// Whether a field contains both ends of a connection. Separate fields with ports then add
-    /// nothing.
-    is_connected: bool,
-    /// What happened: the same on all resources.
+    /// Whether any field contains both endpoints of a connection, which makes separate port fields
+    /// redundant.
+    has_connection: bool,
+    /// What happened, independent of the resource.
     activity: Parts,
     /// Where it happened.
-    place: Parts,
+    location: Parts,
 }
 
-impl Description<'_> {
-    /// Adds a field to `activity`, the input of the hash that says what happened. The members of
-    /// JSON objects are fields of their own, and `depth` is the number of lists and objects around
-    /// the value.
+impl FingerprintBuilder<'_> {
+    /// Adds a field to `activity`. JSON object members are added as separate fields, and `depth` is
+    /// the current nesting level.
     fn add(&mut self, key: &str, value: &FieldValue, depth: usize) {
-        let analysis = Analysis::of(key);
-        let name = &analysis.name;
-        let number = number(value);
-        let meaning = match number {
-            Some(_) => analysis.meaning_of_number,
-            None => analysis.meaning_of_text,
+        let classification = Classification::for_key(key);
+        let name = &classification.name;
+        let number = to_unsigned(value);
+        let class = match number {
+            Some(_) => classification.number_class,
+            None => classification.text_class,
         };
 
-        // Fields that differ between repetitions of one finding are left out. A small event ID is
-        // kept, because it names a kind of event and not one occurrence.
-        let is_left_out = match meaning {
-            Meaning::Changing if name.is_event_id() => {
-                number.is_none_or(|number| number > EVENT_KIND_MAX)
+        // Exclude fields that vary between occurrences of the same finding. A small event ID is
+        // kept because it identifies an event type rather than an occurrence.
+        let is_excluded = match class {
+            FieldClass::Volatile if name.is_event_id() => {
+                number.is_none_or(|number| number > EVENT_TYPE_ID_MAX)
             }
-            Meaning::Changing | Meaning::Instance => true,
+            FieldClass::Volatile | FieldClass::Instance => true,
             // The resource already identifies the pod or, outside a pod, the container.
-            Meaning::Pod => self.is_in_pod,
-            Meaning::Container => !self.is_in_pod,
-            // A port is left out if another field has the whole connection, or if it is so high
-            // that it is probably a client's.
-            Meaning::Port => {
-                self.is_connected || number.is_some_and(|port| port >= CLIENT_PORT_MIN)
+            FieldClass::Pod => self.is_in_pod,
+            FieldClass::Container => !self.is_in_pod,
+            // Exclude a port if another field has the full connection, or if it's high enough to be
+            // an ephemeral client port.
+            FieldClass::Port => {
+                self.has_connection || number.is_some_and(|port| port >= CLIENT_PORT_MIN)
             }
-            // The name of an address is left out if the alert has the address itself.
-            Meaning::HostName => {
+            // Exclude a hostname if the alert also has the address.
+            FieldClass::Hostname => {
                 let address_field = key.trim_end_matches(".name");
-                self.is_connected || self.alert.field(address_field).is_some()
+                self.has_connection || self.alert.field(address_field).is_some()
             }
-            Meaning::Image | Meaning::Identifier | Meaning::Command | Meaning::Other => false,
+            FieldClass::Image
+            | FieldClass::Identifier
+            | FieldClass::Command
+            | FieldClass::Other => false,
         };
-        if is_left_out {
+        if is_excluded {
             return;
         }
 
@@ -196,7 +198,7 @@ impl Description<'_> {
         match value {
             FieldValue::Missing => self.activity.bytes.push(0),
             FieldValue::List(items) => items.iter().for_each(|item| self.add(key, item, depth + 1)),
-            FieldValue::Text(text) => self.add_text(key, meaning, text, depth),
+            FieldValue::Text(text) => self.add_text(key, class, text, depth),
             FieldValue::Bool(_)
             | FieldValue::Signed(_)
             | FieldValue::Unsigned(_)
@@ -206,11 +208,11 @@ impl Description<'_> {
         }
     }
 
-    /// Adds the text of the field `key`. It may be nested JSON, a connection, or any other text.
-    fn add_text(&mut self, key: &str, meaning: Meaning, text: &str, depth: usize) {
-        match json(text).filter(|_| depth < DEPTH_MAX) {
+    /// Adds a string value, which may be nested JSON, a connection or plain text.
+    fn add_text(&mut self, key: &str, class: FieldClass, text: &str, depth: usize) {
+        match parse_nested_json(text).filter(|_| depth < DEPTH_MAX) {
             Some(Value::Object(members)) => {
-                // The members are sorted, so that their order does not change the fingerprint.
+                // Sort the members so that their order doesn't affect the fingerprint.
                 let members: BTreeMap<String, Value> = members.into_iter().collect();
                 for (member, value) in members {
                     let value = FieldValue::from_json(&value, LIST_DEPTH_MAX);
@@ -221,27 +223,26 @@ impl Description<'_> {
                 let items = FieldValue::from_json(&array, LIST_DEPTH_MAX);
                 self.add(key, &items, depth + 1);
             }
-            None => match ends_of_connection(text) {
+            None => match split_connection(text) {
                 Some((client, server)) => self.add_connection(client, server),
-                None => self.add_without_hostname(&essence(meaning, text)),
+                None => self.add_without_hostname(&stable_part(class, text)),
             },
         }
     }
 
-    /// Adds a text without the name of the host, which many commands contain. The resource already
-    /// tells the hosts apart.
+    /// Adds a string with the hostname removed. Many commands contain it, and the resource already
+    /// distinguishes hosts.
     fn add_without_hostname(&mut self, text: &str) {
         self.activity
             .push(&without_hostname(text, &self.alert.hostname));
     }
 
-    /// Adds a connection to the input of the fingerprint, without the port of the client and
-    /// without the address of the resource (the host, container or workload of the alert). `client`
-    /// and `server` are the two sides of `ADDRESS:PORT->ADDRESS:PORT`.
+    /// Adds a connection, omitting the client port and the resource's own address. `client` and
+    /// `server` are the two sides of `ADDRESS:PORT->ADDRESS:PORT`.
     fn add_connection(&mut self, client: &str, server: &str) {
         // A Unix socket is written as two kernel addresses and a path. Only the path is stable.
         if let Some((_, path)) = server.split_once(' ') {
-            return self.activity.push(&normalise(path));
+            return self.activity.push(&normalize(path));
         }
 
         let client = client
@@ -249,8 +250,8 @@ impl Description<'_> {
             .map_or(client, |(address, _)| address);
         let port = server.rsplit_once(':').map_or("", |(_, port)| port);
 
-        // `fd.lport` is the local port and `fd.rport` the remote one. The field that has the port
-        // of the server shows which end the resource is.
+        // Work out which end the resource is on by checking whether the server port is local or
+        // remote.
         let is_server_port = |name| {
             self.alert
                 .field(name)
@@ -258,20 +259,19 @@ impl Description<'_> {
         };
 
         match (is_server_port("fd.lport"), is_server_port("fd.rport")) {
-            // The port of the server is the local one, so the alert is from the server.
+            // The alert is from the server.
             (true, false) => {
                 self.activity.push(client);
                 self.activity.push(port);
             }
-            // The port of the server is the remote one, so the alert is from the client.
+            // The alert is from the client.
             (false, true) => self.activity.push(server),
-            // It is unknown which end the alert is from. A private client address may be that of
-            // the host or pod itself. So it goes to `place`, the part of the fingerprint that says
-            // where the alert happened, and not to `activity`, which says what happened.
+            // The alert could be from either end. A private client address may belong to the host
+            // or pod itself, so it's part of the location rather than the activity.
             (true, true) | (false, false) => {
                 self.activity.push(server);
                 if is_private(client) {
-                    self.place.push(client)
+                    self.location.push(client)
                 } else {
                     self.activity.push(client)
                 }
@@ -279,10 +279,10 @@ impl Description<'_> {
         }
     }
 
-    /// Adds the words of the output that are not part of a field. Falco and the agents write
-    /// everything into fields, but other programs may name the person or the object only in the
-    /// text.
-    fn add_unnamed_words(&mut self) {
+    /// Adds words from the output that don't appear in any field. Falco and the agents put
+    /// everything in fields, but third-party senders may only mention the user or object in the
+    /// message.
+    fn add_message_words(&mut self) {
         let Alert {
             hostname,
             rule,
@@ -290,42 +290,43 @@ impl Description<'_> {
             ..
         } = self.alert;
 
-        // Falco can leave out the fields. Then the text is all that the alert says, so its numbers
-        // count too.
+        // Falco can omit the fields. In that case the message is all we have, so its numbers matter
+        // too.
         if fields.is_empty() {
-            return self.add_without_hostname(&normalise(self.alert.message()));
+            return self.add_without_hostname(&normalize(self.alert.message()));
         }
 
         // `NA` comes from `<NA>`, which the output shows for a missing value.
         let mut known: FxHashSet<&str> = words(hostname).chain(words(rule)).chain(["NA"]).collect();
         for (_, value) in fields {
-            known.extend(texts(value).into_iter().flat_map(words));
+            known.extend(string_values(value).into_iter().flat_map(words));
         }
 
         for word in words(self.alert.message()).filter(|word| !known.contains(word)) {
-            let says_something =
+            let is_significant =
                 word.contains(char::is_alphabetic) || word.parse::<IpAddr>().is_ok();
-            if says_something {
-                self.activity.push(&normalise(word));
+            if is_significant {
+                self.activity.push(&normalize(word));
             }
         }
     }
 }
 
-/// Returns the part of a field's text that belongs to the identity of the alert. `normalise`
-/// removes the most: all times, process IDs, generated names and numbers without a meaning.
-fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
-    match meaning {
-        Meaning::Identifier | Meaning::HostName => text.into(),
-        // Docker names the containers of Kubernetes `k8s_CONTAINER_POD_NAMESPACE_UID_ATTEMPT`. Only
-        // `CONTAINER` is kept.
-        Meaning::Container => text
+/// Returns the part of a string value that contributes to the alert's identity. Commands and free
+/// text go through `normalize`, which masks timestamps, PIDs, generated names and incidental
+/// numbers.
+fn stable_part(class: FieldClass, text: &str) -> Cow<'_, str> {
+    match class {
+        FieldClass::Identifier | FieldClass::Hostname => text.into(),
+        // Docker names Kubernetes containers `k8s_CONTAINER_POD_NAMESPACE_UID_ATTEMPT`. Keep only
+        // `CONTAINER`.
+        FieldClass::Container => text
             .strip_prefix("k8s_")
             .and_then(|rest| rest.split('_').next())
             .unwrap_or(text)
             .into(),
-        // An image counts without its digest and tag. A colon before a slash is that of a port.
-        Meaning::Image => {
+        // Strip the digest and tag. A colon before a slash introduces a registry port, not a tag.
+        FieldClass::Image => {
             let image = text.split('@').next().unwrap_or(text);
             image
                 .rsplit_once(':')
@@ -333,21 +334,23 @@ fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
                 .map_or(image, |(name, _)| name)
                 .into()
         }
-        Meaning::Command => normalise(text),
-        // A value that is a single word names an object. Its numbers and UUIDs are therefore kept,
-        // and only times and random suffixes are removed.
+        FieldClass::Command => normalize(text),
+        // A single word is an object name, so keep its numbers and UUIDs and strip only timestamps
+        // and random suffixes.
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => text.into(),
         _ if is_word(text) => without_times(without_random_suffix(text).unwrap_or(text)),
-        Meaning::Changing | Meaning::Instance | Meaning::Pod | Meaning::Port | Meaning::Other => {
-            normalise(text)
-        }
+        FieldClass::Volatile
+        | FieldClass::Instance
+        | FieldClass::Pod
+        | FieldClass::Port
+        | FieldClass::Other => normalize(text),
     }
 }
 
-/// Returns the client and the server if the text is a connection.
-fn ends_of_connection(text: &str) -> Option<(&str, &str)> {
-    // Most texts are not connections. Searching for `>` rules them out much faster than searching
-    // for `->`.
+/// Splits a `client->server` string into its endpoints.
+fn split_connection(text: &str) -> Option<(&str, &str)> {
+    // Fast path: most strings aren't connections, and searching for `>` is much faster than
+    // searching for `->`.
     if !text.contains('>') {
         return None;
     }
@@ -358,16 +361,16 @@ fn is_word(text: &str) -> bool {
     !text.contains(|character: char| "/[".contains(character) || character.is_whitespace())
 }
 
-/// Parses a text that is a JSON object or array.
-fn json(text: &str) -> Option<Value> {
+/// Parses `text` if it's a JSON object or array.
+fn parse_nested_json(text: &str) -> Option<Value> {
     let value = text
         .starts_with(['{', '['])
         .then(|| serde_json::from_str::<Value>(text).ok())??;
     (value.is_object() || value.is_array()).then_some(value)
 }
 
-/// Returns the value as a number without a sign, also if it is written as text.
-fn number(value: &FieldValue) -> Option<u64> {
+/// Returns the value as an unsigned number, parsing it if it's a string.
+fn to_unsigned(value: &FieldValue) -> Option<u64> {
     match value {
         FieldValue::Unsigned(number) => Some(*number),
         FieldValue::Signed(number) => Some(number.unsigned_abs()),
@@ -382,7 +385,7 @@ fn number(value: &FieldValue) -> Option<u64> {
     }
 }
 
-/// Whether a value, or an item of it, has the arrow that stands between the ends of a connection.
+/// Whether the value or any of its items contains the `->` that separates connection endpoints.
 fn has_arrow(value: &FieldValue) -> bool {
     if let FieldValue::List(items) = value {
         return items.iter().any(has_arrow);
@@ -390,10 +393,10 @@ fn has_arrow(value: &FieldValue) -> bool {
     matches!(value, FieldValue::Text(text) if text.contains("->"))
 }
 
-fn texts(value: &FieldValue) -> Vec<&str> {
+fn string_values(value: &FieldValue) -> Vec<&str> {
     match value {
         FieldValue::Text(text) => vec![text],
-        FieldValue::List(items) => items.iter().flat_map(texts).collect(),
+        FieldValue::List(items) => items.iter().flat_map(string_values).collect(),
         FieldValue::Missing
         | FieldValue::Bool(_)
         | FieldValue::Signed(_)
@@ -418,7 +421,8 @@ fn is_private(address: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Two alerts of one rule, each as host name and output fields in JSON.
+    /// Returns the identities of two alerts from the same rule, each given as a hostname and JSON
+    /// output fields.
     #[track_caller]
     fn identities(left: (&str, &str), right: (&str, &str)) -> [Identity; 2] {
         [left, right].map(|(hostname, fields)| {
@@ -430,21 +434,20 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(is_same: bool, left: &str, right: &str) {
+    fn check(expect_equal: bool, left: &str, right: &str) {
         let [first, second] = identities(("a", left), ("a", right));
         assert_eq!(
             first.fingerprint == second.fingerprint,
-            is_same,
+            expect_equal,
             "{left} and {right}"
         );
     }
 
     #[test]
-    fn what_changes_by_itself_does_not_change_the_finding() {
-        // Each pair is the output fields of two alerts, which must have the same fingerprint. They
-        // differ only in what is new at each repetition: PIDs, times, ports of clients, IDs of
-        // single events or requests, generated names of containers and pods, tags of images, and
-        // bare numbers in arguments or names of pipes.
+    fn volatile_values_do_not_affect_fingerprint() {
+        // Each pair differs only in volatile values: PIDs, timestamps, client ports, event or
+        // request IDs, generated container and pod names, image tags, and bare numbers in arguments
+        // or pipe names.
         for (left, right) in [
             (
                 r#"{"proc.pid":7,"evt.time":1,"fd.name":"/proc/12/environ"}"#,
@@ -488,13 +491,13 @@ mod tests {
                 r#"{"event":{"user":{"id":"8"},"items":[{"requestId":"2"}]}}"#,
             ),
         ] {
-            let is_same = true;
-            check(is_same, left, right);
+            let expect_equal = true;
+            check(expect_equal, left, right);
         }
     }
 
     #[test]
-    fn context_that_can_be_missing_does_not_split_a_finding() {
+    fn optional_context_does_not_split_finding() {
         check(
             true,
             r#"{"proc.exepath":"/a","proc.exe.sha256":"ab","proc.script.sha256":"cd"}"#,
@@ -511,7 +514,7 @@ mod tests {
             r#"{"dns.name":"a.test","dns.type":"AAAA"}"#,
         );
 
-        // Without the address, only the name says where a connection went.
+        // Without the address, only the hostname identifies the destination.
         check(
             false,
             r#"{"fd.sip.name":"a.test"}"#,
@@ -525,10 +528,9 @@ mod tests {
     }
 
     #[test]
-    fn what_a_person_would_tell_apart_are_two_findings() {
-        // Each pair is the output fields of two alerts, which must have different fingerprints.
-        // They differ in who acted, from where, or on what, even if only by one digit. Event IDs as
-        // small as 4624 count too, because on Windows they name kinds of events.
+    fn meaningful_differences_change_fingerprint() {
+        // Each pair differs in the actor, source or target, if only by one digit. Small event IDs
+        // such as 4624 matter too, because they identify event types on Windows.
         for (left, right) in [
             (
                 r#"{"ct.user":"anna","ct.srcip":"192.0.2.10"}"#,
@@ -591,16 +593,15 @@ mod tests {
                 r#"{"gcp.storage.bucket":"logs-prd25"}"#,
             ),
         ] {
-            let is_same = false;
-            check(is_same, left, right);
+            let expect_equal = false;
+            check(expect_equal, left, right);
         }
     }
 
     #[test]
-    fn text_counts_as_far_as_the_fields_do_not_contain_it() {
-        // `say` returns the fingerprint of an alert with this output and one field. Times in the
-        // output do not change the fingerprint, but names and addresses do.
-        let say = |output: &str| {
+    fn message_words_outside_fields_affect_fingerprint() {
+        // Timestamps in the output don't affect the fingerprint, but names and addresses do.
+        let with_fields = |output: &str| {
             let alert = format!(
                 r#"{{"rule":"r","priority":"Debug","time":"2026-01-05T08:00:00Z","output":"{output}","output_fields":{{"pid":7}}}}"#
             );
@@ -610,15 +611,17 @@ mod tests {
                 .fingerprint
         };
         assert_eq!(
-            say("08:00:00.1: Debug anna signed in at 08:00:00 (pid=7)"),
-            say("09:00:00.2: Debug anna signed in at 09:10:00 (pid=7)")
+            with_fields("08:00:00.1: Debug anna signed in at 08:00:00 (pid=7)"),
+            with_fields("09:00:00.2: Debug anna signed in at 09:10:00 (pid=7)")
         );
-        assert_ne!(say("anna signed in"), say("zoe signed in"));
-        assert_ne!(say("sign-in from 192.0.2.1"), say("sign-in from 192.0.2.2"));
+        assert_ne!(with_fields("anna signed in"), with_fields("zoe signed in"));
+        assert_ne!(
+            with_fields("sign-in from 192.0.2.1"),
+            with_fields("sign-in from 192.0.2.2")
+        );
 
-        // `bare` does the same for an alert without fields. Then numbers in the output count too,
-        // except for times and PIDs.
-        let bare = |output: &str| {
+        // Without fields, numbers in the output matter too, except for timestamps and PIDs.
+        let without_fields = |output: &str| {
             let alert = format!(
                 r#"{{"rule":"r","priority":"Debug","hostname":"web-1","output":"{output}"}}"#
             );
@@ -628,20 +631,22 @@ mod tests {
                 .fingerprint
         };
         assert_ne!(
-            bare("export by customer 4711"),
-            bare("export by customer 4712")
+            without_fields("export by customer 4711"),
+            without_fields("export by customer 4712")
         );
-        assert_ne!(bare("Shell (uid=0 pid=7)"), bare("Shell (uid=1001 pid=7)"));
+        assert_ne!(
+            without_fields("Shell (uid=0 pid=7)"),
+            without_fields("Shell (uid=1001 pid=7)")
+        );
         assert_eq!(
-            bare("08:00:00.1: Debug Shell (uid=0 pid=7)"),
-            bare("08:00:01.1: Debug Shell (uid=0 pid=8)")
+            without_fields("08:00:00.1: Debug Shell (uid=0 pid=7)"),
+            without_fields("08:00:01.1: Debug Shell (uid=0 pid=8)")
         );
     }
 
     #[test]
-    fn replicas_are_one_resource_and_hosts_are_several() {
-        // `identities` takes two alerts of one rule, each as its host name and its output fields.
-        // Two pods of one workload have the same identity, even on different nodes.
+    fn replicas_share_a_resource_but_hosts_do_not() {
+        // Two pods in the same workload have the same identity, even on different nodes.
         let pod = |name: &str| {
             format!(
                 r#"{{"k8s.ns.name":"shop","k8s.pod.name":"{name}","container.id":"{name}","proc.name":"sh"}}"#
@@ -654,30 +659,33 @@ mod tests {
         assert_eq!(first, second);
         assert_eq!(&*first.resource, "shop/web");
 
-        // If the alert names the workload, that is the resource. The origin still follows the names
-        // of the pods, so these are two incidents in one incident group.
-        let owned = |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
-        let [first, second] = identities(("node-1", &owned("one")), ("node-2", &owned("other")));
+        // If the alert includes the workload, that becomes the resource. The origin is still
+        // derived from the pod name, so these are two incidents in one group.
+        let pod_with_workload =
+            |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
+        let [first, second] = identities(
+            ("node-1", &pod_with_workload("one")),
+            ("node-2", &pod_with_workload("other")),
+        );
         assert_eq!(
             (&*first.resource, first.spread_key, first.incident_group),
             ("shop/report-2", second.spread_key, second.incident_group)
         );
 
-        // The same activity on two hosts is two findings. They have one spread key, which is the
-        // fingerprint without the resource.
+        // The same activity on two hosts produces two findings with the same spread key.
         let fields = r#"{"proc.name":"sh","fd.name":"10.0.0.1:4000->1.1.1.1:443"}"#;
         let [first, second] = identities(("web-1", fields), ("web-2", fields));
         assert_ne!(first.fingerprint, second.fingerprint);
         assert_eq!(first.spread_key, second.spread_key);
 
-        // That also holds if the command line contains the host's own name.
+        // The same is true if the command line contains the hostname.
         let renew =
             |host: &str| format!(r#"{{"proc.cmdline":"renew --domain {host}.example.org"}}"#);
         let [first, second] = identities(("web-1", &renew("web-1")), ("web-2", &renew("web-2")));
         assert_ne!(first.fingerprint, second.fingerprint);
         assert_eq!(first.spread_key, second.spread_key);
 
-        // A container outside of Kubernetes is another resource than its host.
+        // Outside Kubernetes, a container is a separate resource from its host.
         let container = r#"{"container.id":"5892b41bcf46","container.name":"db","proc.name":"sh"}"#;
         let [first, second] = identities(
             ("web-1", container),
@@ -690,7 +698,7 @@ mod tests {
     }
 
     #[test]
-    fn senders_tell_findings_apart() {
+    fn sender_affects_identity() {
         let alert = r#"{"hostname":"web-1","rule":"r","priority":"Debug","time":"2026-01-05T08:00:00Z","output_fields":{"a":1}}"#;
         let alert = Alert::from_falco_json(alert).unwrap();
         let agent = alert.identity("agent", "web-1");

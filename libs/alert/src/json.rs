@@ -1,4 +1,4 @@
-//! Falco's JSON format of alerts.
+//! Falco's JSON alert format.
 
 use std::borrow::Cow;
 
@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use super::{Alert, FieldValue, Priority, Text, Timestamp};
 
-/// Limit for nested lists; deeper ones are converted to text. The deepest field of the catalogue is
-/// a list of strings.
+/// The maximum list nesting depth. Deeper lists are converted to strings. No field in the catalog
+/// is nested deeper than a list of strings.
 pub const LIST_DEPTH_MAX: usize = 8;
 
-/// A JSON document is not a valid alert.
+/// An error parsing an alert from JSON.
 #[derive(Debug, thiserror::Error)]
 pub enum AlertParseError {
     /// Invalid JSON.
@@ -18,7 +18,7 @@ pub enum AlertParseError {
     Json(#[from] serde_json::Error),
     /// The document is not an object.
     #[error("failed to parse alert: expected a JSON object")]
-    Object,
+    NotAnObject,
     /// `priority` is missing or unknown.
     #[error(
         "failed to parse alert: unknown priority '{0}', expected emergency, alert, critical, error, warning, notice, informational or debug"
@@ -32,9 +32,9 @@ pub enum AlertParseError {
 /// The optional keys of a JSON line (Falco's `json_include_*`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JsonKeys {
-    /// `output`: the whole text line.
+    /// `output`: the full output line.
     pub output: bool,
-    /// `message`: the text line without time and priority.
+    /// `message`: the output line without the timestamp and priority.
     pub message: bool,
     /// `output_fields`.
     pub output_fields: bool,
@@ -54,76 +54,77 @@ impl Default for JsonKeys {
 }
 
 impl Alert {
-    /// Returns the alert as Falco's `json_output` prints it: one line with sorted keys and without
-    /// spaces.
+    /// Formats the alert like Falco's `json_output`: one compact line with sorted keys.
     pub fn to_falco_json(&self) -> String {
         self.to_json(JsonKeys::default())
     }
 
-    /// Returns the alert as [`Alert::to_falco_json`] does, with the additional object `tiercel`.
+    /// Like [`Alert::to_falco_json`], but appends a `tiercel` object.
     pub fn to_json_with(&self, tiercel: &impl serde::Serialize) -> String {
         let line = self.to_falco_json();
-        let tiercel = serde_json::to_string(tiercel).expect("the object has only text keys");
+        let tiercel = serde_json::to_string(tiercel).expect("all object keys are strings");
         format!(
             "{},\"tiercel\":{tiercel}}}",
             line.strip_suffix('}').expect("an alert is a JSON object")
         )
     }
 
-    /// Returns the alert as [`Alert::to_falco_json`] does, with the selected optional keys.
+    /// Like [`Alert::to_falco_json`], but includes only the selected optional keys.
     pub fn to_json(&self, keys: JsonKeys) -> String {
         let mut line = String::with_capacity(512 + self.output.len());
         line.push_str("{\"hostname\":");
-        push_text(&mut line, &self.hostname);
+        push_string(&mut line, &self.hostname);
         if keys.message {
             line.push_str(",\"message\":");
-            push_text(&mut line, self.message());
+            push_string(&mut line, self.message());
         }
         if keys.output {
             line.push_str(",\"output\":");
-            push_text(&mut line, &self.output);
+            push_string(&mut line, &self.output);
         }
         if keys.output_fields {
             push_fields(&mut line, &self.fields);
         }
         line.push_str(",\"priority\":");
-        push_text(&mut line, self.priority.name());
+        push_string(&mut line, self.priority.name());
         line.push_str(",\"rule\":");
-        push_text(&mut line, &self.rule);
+        push_string(&mut line, &self.rule);
         line.push_str(",\"source\":");
-        push_text(&mut line, &self.source);
+        push_string(&mut line, &self.source);
         if keys.tags {
             push_tags(&mut line, &self.tags);
         }
         line.push_str(",\"time\":");
-        push_text(&mut line, &rfc3339(self.time));
+        push_string(&mut line, &rfc3339(self.time));
         line.push('}');
         line
     }
 
-    /// Returns the output without time and priority.
+    /// Returns the output without the timestamp and priority.
     pub fn message(&self) -> &str {
-        self.priority.message_of(&self.output)
+        self.priority.strip_output_prefix(&self.output)
     }
 
-    /// Returns the MITRE ATT&CK tactics, which tags such as `mitre_execution` name.
+    /// Returns the MITRE ATT&CK tactics from tags such as `mitre_execution`.
     pub fn tactics(&self) -> impl Iterator<Item = &str> {
         self.tags
             .iter()
             .filter_map(|tag| tag.strip_prefix("mitre_"))
     }
 
-    /// Parses an alert in the JSON format of Falco.
+    /// Parses an alert in Falco's JSON format.
     pub fn from_falco_json(text: &str) -> Result<Self, AlertParseError> {
         Self::from_falco_value(&serde_json::from_str(text)?)
     }
 
-    /// Converts an alert in the JSON format of Falco. The conversion is lenient, because Falco does
-    /// not resend a rejected alert. Only `priority` and `rule` are required. All other keys may be
-    /// missing or have another type. Without a valid `time`, the time is 0.
+    /// Converts a JSON value in Falco's format to an alert.
+    ///
+    /// The conversion is lenient because Falco doesn't resend rejected alerts. Only `priority` and
+    /// `rule` are required; any other key may be missing or have the wrong type. A missing or
+    /// invalid `time` defaults to 0.
     pub fn from_falco_value(document: &Value) -> Result<Self, AlertParseError> {
-        let document = document.as_object().ok_or(AlertParseError::Object)?;
-        let text = |key: &str| document.get(key).map(text_of).unwrap_or_default();
+        let document = document.as_object().ok_or(AlertParseError::NotAnObject)?;
+        let text = |key: &str| document.get(key).map(stringify).unwrap_or_default();
 
         let priority = text("priority");
         let priority = parse_priority(&priority)
@@ -138,7 +139,7 @@ impl Alert {
             .and_then(Value::as_object)
             .into_iter()
             .flatten();
-        // Nothing can refer to a field without a name.
+        // A field with an empty name can't be referenced.
         let named = fields.filter(|(name, _)| !name.is_empty());
         let mut fields: Vec<(Text, FieldValue)> = named
             .map(|(name, value)| {
@@ -151,7 +152,7 @@ impl Alert {
         fields.sort_by(|left, right| left.0.cmp(&right.0));
 
         let mut tags: Vec<Text> = match document.get("tags").and_then(Value::as_array) {
-            Some(tags) => tags.iter().map(|tag| text_of(tag).into()).collect(),
+            Some(tags) => tags.iter().map(|tag| stringify(tag).into()).collect(),
             None => text("tags")
                 .split(',')
                 .map(|tag| tag.trim().into())
@@ -176,8 +177,8 @@ impl Alert {
 }
 
 impl FieldValue {
-    /// Converts a JSON value. Objects, which Falco never writes, and lists nested more than `depth`
-    /// deep are converted to text.
+    /// Converts a JSON value. Objects, which Falco never emits, and lists nested deeper than
+    /// `depth` are converted to strings.
     pub fn from_json(value: &Value, depth: usize) -> Self {
         match value {
             Value::Null => Self::Missing,
@@ -199,7 +200,7 @@ impl FieldValue {
     }
 }
 
-fn text_of(value: &Value) -> Cow<'_, str> {
+fn stringify(value: &Value) -> Cow<'_, str> {
     match value {
         Value::Null => Cow::default(),
         Value::String(text) => text.into(),
@@ -209,7 +210,7 @@ fn text_of(value: &Value) -> Cow<'_, str> {
     }
 }
 
-/// The short names of the priorities, in the order of [`Priority::ALL`].
+/// Short priority names, in the same order as [`Priority::ALL`].
 const SHORT_PRIORITY_NAMES: [&str; 8] = [
     "emerg",
     "alert",
@@ -221,7 +222,7 @@ const SHORT_PRIORITY_NAMES: [&str; 8] = [
     "debug",
 ];
 
-/// Parses the name of a priority, or its short name or number in syslog.
+/// Parses a priority name, a short syslog name or a syslog severity number.
 fn parse_priority(text: &str) -> Option<Priority> {
     Priority::from_name(text)
         .or_else(|| text.parse().ok().and_then(Priority::from_number))
@@ -241,7 +242,7 @@ fn parse_time(text: &str) -> Timestamp {
     Timestamp(nanoseconds.unwrap_or_default())
 }
 
-fn separate(line: &mut String, index: usize) {
+fn push_separator(line: &mut String, index: usize) {
     if index > 0 {
         line.push(',');
     }
@@ -250,8 +251,8 @@ fn separate(line: &mut String, index: usize) {
 fn push_fields(line: &mut String, fields: &[(Text, FieldValue)]) {
     line.push_str(",\"output_fields\":{");
     for (index, (name, value)) in fields.iter().enumerate() {
-        separate(line, index);
-        push_text(line, name);
+        push_separator(line, index);
+        push_string(line, name);
         line.push(':');
         push_value(line, value);
     }
@@ -261,8 +262,8 @@ fn push_fields(line: &mut String, fields: &[(Text, FieldValue)]) {
 fn push_tags(line: &mut String, tags: &[Text]) {
     line.push_str(",\"tags\":[");
     for (index, tag) in tags.iter().enumerate() {
-        separate(line, index);
-        push_text(line, tag);
+        push_separator(line, index);
+        push_string(line, tag);
     }
     line.push(']');
 }
@@ -276,11 +277,11 @@ fn push_value(line: &mut String, value: &FieldValue) {
         FieldValue::Float(value) => line.push_str(
             &serde_json::Number::from_f64(*value).map_or("null".into(), |n| n.to_string()),
         ),
-        FieldValue::Text(text) => push_text(line, text),
+        FieldValue::Text(text) => push_string(line, text),
         FieldValue::List(items) => {
             line.push('[');
             for (index, item) in items.iter().enumerate() {
-                separate(line, index);
+                push_separator(line, index);
                 push_value(line, item);
             }
             line.push(']');
@@ -288,11 +289,11 @@ fn push_value(line: &mut String, value: &FieldValue) {
     }
 }
 
-fn push_text(line: &mut String, text: &str) {
-    line.push_str(&serde_json::to_string(text).expect("a string always has a JSON form"));
+fn push_string(line: &mut String, text: &str) {
+    line.push_str(&serde_json::to_string(text).expect("serializing a string can't fail"));
 }
 
-/// Formats a time in UTC, with nanoseconds.
+/// Formats a timestamp in UTC with nanosecond precision.
 fn rfc3339(time: Timestamp) -> String {
     let time = jiff::Timestamp::from_nanosecond(i128::from(time.0)).unwrap_or(jiff::Timestamp::MAX);
     time.strftime("%Y-%m-%dT%H:%M:%S.%9fZ").to_string()
@@ -305,7 +306,7 @@ mod tests {
     const SHADOW: &str = r#"{"hostname":"vm","output":"10:33:53.419063181: Warning read","output_fields":{"container.id":"host","evt.time":1795430033419063181,"fd.name":"/etc/\"shadow\"","k8s.ns.name":null,"proc.tty":0,"user.loginuid":-1},"priority":"Warning","rule":"Read sensitive file untrusted","source":"syscall","tags":["T1555","host"],"time":"2026-11-23T10:33:53.419063181Z"}"#;
 
     #[test]
-    fn json_is_identical_after_a_round_trip() {
+    fn json_round_trips() {
         assert_eq!(
             Alert::from_falco_json(SHADOW).unwrap().to_falco_json(),
             SHADOW
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn optional_keys_are_written_on_demand() {
+    fn writes_only_selected_keys() {
         let alert = Alert::from_falco_json(SHADOW).unwrap();
         let keys = JsonKeys {
             output: false,

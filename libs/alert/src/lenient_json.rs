@@ -1,5 +1,5 @@
-//! Corrects the invalid JSON that some programs write. An attacker often controls a part of an
-//! alert, and must not be able to suppress the alert with one invalid value.
+//! Repairs the invalid JSON that some programs emit. An attacker often controls part of an alert
+//! and must not be able to suppress it by injecting an invalid value.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -10,100 +10,99 @@ use regex::{Captures, Regex};
 use rustc_hash::FxHashSet;
 use serde_json::Value;
 
-/// Values that are nested deeper become texts. `serde_json` rejects 128 levels.
+/// The maximum nesting depth. Deeper values are converted to strings, because `serde_json` fails at
+/// 128 levels.
 const DEPTH_MAX: usize = 100;
 
-/// Limit for the listed names of corrected members.
-const LISTED_MAX: usize = 16;
+const REPORTED_KEYS_MAX: usize = 16;
 
-/// Matches, within a string: pairs of surrogates, single surrogates, other escape sequences, and
-/// characters that lack an escape. Python and JavaScript write single surrogates for file names
-/// that are not UTF-8.
+/// Matches surrogate pairs, lone surrogates, other escape sequences and characters that need
+/// escaping in a string. Python and JavaScript emit lone surrogates for filenames that aren't valid
+/// UTF-8.
 static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
     let hex = "[0-9a-fA-F]{2}";
     let surrogates = format!(r"\\u[dD][89abAB]{hex}\\u[dD][c-fC-F]{hex}|\\u[dD][89a-fA-F]{hex}");
     let others = format!(r#"\\["\\/bfnrt]|\\u{hex}{hex}"#);
-    Regex::new(&format!(r"{surrogates}|{others}|[\\\x00-\x1f]")).expect("the expression is valid")
+    Regex::new(&format!(r"{surrogates}|{others}|[\\\x00-\x1f]")).expect("valid regex")
 });
 
-/// A text that is valid JSON.
+/// The result of a successful repair.
 #[derive(Debug, Default)]
-pub struct CorrectedJson {
-    /// The object or array.
+pub struct RepairedJson {
+    /// The object or array, as valid JSON.
     pub text: String,
-    /// The length of the object or array in the original text.
+    /// The length of the object or array in the input.
     pub original_len: usize,
-    /// Names of the members that were corrected, up to a limit.
-    pub members: BTreeSet<String>,
+    /// The keys whose entries were repaired, up to a limit.
+    pub keys: BTreeSet<String>,
 }
 
-/// The reason why a text could not be corrected.
+/// An error repairing JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Uncorrectable {
-    #[error("the text does not begin with a complete object or array")]
+pub enum RepairError {
+    #[error("input does not start with a complete object or array")]
     Incomplete,
     #[error("too many values")]
     TooManyValues,
 }
 
-/// Returns the object or array at the start of a text as valid JSON; `None` if its end is missing.
+/// Repairs the object or array at the start of `text`. Returns `None` if it is unterminated.
 ///
-/// Values that JSON does not have, such as `NaN`, and those that a parser changes or rejects, such
-/// as integers above 64 bits, become texts. If a name occurs twice in an object, the second one
-/// gets a suffix.
-pub fn correct(text: &str) -> Option<CorrectedJson> {
-    correct_within(text, usize::MAX).ok()
+/// Values that JSON doesn't support, such as `NaN`, and values that a parser would alter or reject,
+/// such as integers wider than 64 bits, are converted to strings. Duplicate keys get a suffix.
+pub fn repair(text: &str) -> Option<RepairedJson> {
+    repair_with_limit(text, usize::MAX).ok()
 }
 
-/// Corrects a text like [`correct`], and also bounds the memory that parsing it takes.
+/// Like [`repair`], but also bounds the memory needed to parse the result.
 ///
-/// An inner object or array with more than `values_max` names and values becomes a text. The
-/// outermost one may have four times as many in all, or the text is rejected.
-pub fn correct_within(text: &str, values_max: usize) -> Result<CorrectedJson, Uncorrectable> {
-    let mut corrector = Corrector {
+/// A nested object or array with more than `values_max` keys and values is converted to a string.
+/// The input is rejected if the top-level container has more than four times that many in total.
+pub fn repair_with_limit(text: &str, values_max: usize) -> Result<RepairedJson, RepairError> {
+    let mut repairer = Repairer {
         text,
         values_max,
-        corrected: CorrectedJson::default(),
+        repaired: RepairedJson::default(),
         copied: 0,
         open: Vec::new(),
         quoting: None,
-        name: String::new(),
+        current_key: String::new(),
     };
 
     let mut position = 0;
     while let Some(token) = next_token(text, position) {
         position = token.end;
         match &text[token.clone()] {
-            "{" | "[" => corrector.begin(token.start),
-            "}" | "]" => corrector.end(token)?,
-            _ => corrector.add_value(token)?,
+            "{" | "[" => repairer.open_bracket(token.start),
+            "}" | "]" => repairer.close_bracket(token)?,
+            _ => repairer.add_value(token)?,
         }
-        corrector.limit_values()?;
+        repairer.limit_values()?;
 
-        // The outermost object or array has ended. The text since the last correction is copied,
-        // and anything after the closing bracket is ignored.
-        if corrector.open.is_empty() {
-            let mut corrected = corrector.corrected;
-            corrected.text.push_str(&text[corrector.copied..position]);
-            corrected.original_len = position;
-            return Ok(corrected);
+        // The top-level container is closed. Copy the input since the last repair, and ignore
+        // anything after the closing bracket.
+        if repairer.open.is_empty() {
+            let mut repaired = repairer.repaired;
+            repaired.text.push_str(&text[repairer.copied..position]);
+            repaired.original_len = position;
+            return Ok(repaired);
         }
     }
-    Err(Uncorrectable::Incomplete)
+    Err(RepairError::Incomplete)
 }
 
-/// Returns the first token at or after `position`: a string, a bracket, or any other value. Commas
-/// and colons are skipped. Returns `None` at the end of the text, and for a string without an end.
+/// Returns the first token at or after `position`: a string, a bracket or a bare value. Skips
+/// commas and colons. Returns `None` at the end of the input or at an unterminated string.
 fn next_token(text: &str, position: usize) -> Option<Range<usize>> {
-    let is_separator = |letter: char| letter.is_whitespace() || matches!(letter, ',' | ':');
-    let is_bracket = |letter: char| matches!(letter, '{' | '}' | '[' | ']');
+    let is_separator = |ch: char| ch.is_whitespace() || matches!(ch, ',' | ':');
+    let is_bracket = |ch: char| matches!(ch, '{' | '}' | '[' | ']');
 
     let rest = text[position..].trim_start_matches(is_separator);
     let length = match rest.chars().next()? {
         '"' => string_len(rest)?,
-        letter if is_bracket(letter) => 1,
+        ch if is_bracket(ch) => 1,
         _ => rest
-            .find(|letter| is_separator(letter) || is_bracket(letter) || letter == '"')
+            .find(|ch| is_separator(ch) || is_bracket(ch) || ch == '"')
             .unwrap_or(rest.len()),
     };
 
@@ -111,7 +110,7 @@ fn next_token(text: &str, position: usize) -> Option<Range<usize>> {
     Some(start..start + length)
 }
 
-/// Returns the length of the string at the start of a text, with both of its quotes.
+/// Returns the length of the JSON string at the start of `text`, including both quotes.
 fn string_len(text: &str) -> Option<usize> {
     let mut position = 1;
     loop {
@@ -123,45 +122,43 @@ fn string_len(text: &str) -> Option<usize> {
     }
 }
 
-/// Follows the tokens of a text, and writes the corrected text.
-struct Corrector<'a> {
+/// Consumes tokens and builds the repaired output.
+struct Repairer<'a> {
     text: &'a str,
     values_max: usize,
-    corrected: CorrectedJson,
-    /// The original text has been copied or replaced up to this position.
+    repaired: RepairedJson,
+    /// The offset up to which the input has been copied or replaced.
     copied: usize,
-    /// The objects and arrays around the current token, the outermost first.
+    /// The containers that enclose the current token, outermost first.
     open: Vec<Container>,
-    /// Set while reading a container that is too deep or too large. When that container ends, its
-    /// original text is written as one string.
+    /// Set while reading a container that is too deep or too large. When the container closes, its
+    /// source text is emitted as a single string.
     quoting: Option<Quoting>,
-    /// The name of the member that is being read.
-    name: String,
+    current_key: String,
 }
 
-/// An object or array whose end has not been reached.
+/// An open object or array.
 struct Container {
-    /// The position of its opening bracket in the original text.
+    /// The input offset of the opening bracket.
     start: usize,
-    /// The length of the corrected text when this container was opened. Together with `copied` from
-    /// the same moment, it allows undoing the corrections within the container.
-    corrected_len: usize,
+    /// The output length when the container was opened. Used with `copied` to roll back repairs
+    /// made inside the container.
+    repaired_len: usize,
     copied: usize,
-    names: FxHashSet<String>,
-    /// The number of names and values in it, at any depth.
+    keys: FxHashSet<String>,
+    /// The number of keys and values in the container, at any depth.
     values: usize,
 }
 
 struct Quoting {
-    /// The position of the opening bracket in the original text.
+    /// The input offset of the opening bracket.
     start: usize,
-    /// The number of brackets that are open from there on.
+    /// The number of unclosed brackets since `start`.
     depth: usize,
 }
 
-impl Corrector<'_> {
-    /// Handles an opening bracket.
-    fn begin(&mut self, start: usize) {
+impl Repairer<'_> {
+    fn open_bracket(&mut self, start: usize) {
         if let Some(quoting) = &mut self.quoting {
             quoting.depth += 1;
         } else if self.open.len() + 1 == DEPTH_MAX {
@@ -169,31 +166,30 @@ impl Corrector<'_> {
         } else {
             self.open.push(Container {
                 start,
-                corrected_len: self.corrected.text.len(),
+                repaired_len: self.repaired.text.len(),
                 copied: self.copied,
-                names: FxHashSet::default(),
+                keys: FxHashSet::default(),
                 values: 0,
             });
         }
     }
 
-    /// Handles a closing bracket.
-    fn end(&mut self, bracket: Range<usize>) -> Result<(), Uncorrectable> {
+    fn close_bracket(&mut self, bracket: Range<usize>) -> Result<(), RepairError> {
         if let Some(quoting) = &mut self.quoting {
             quoting.depth -= 1;
             if quoting.depth == 0 {
                 let value = quoting.start..bracket.end;
                 self.quoting = None;
                 self.replace(value.clone(), &quoted(&self.text[value]));
-                self.count(1);
+                self.count_values(1);
             }
             return Ok(());
         }
 
-        let container = self.open.pop().ok_or(Uncorrectable::Incomplete)?;
-        self.count(container.values + 1);
+        let container = self.open.pop().ok_or(RepairError::Incomplete)?;
+        self.count_values(container.values + 1);
 
-        // A comma before the closing bracket is removed.
+        // Remove a trailing comma.
         let before = self.text[..bracket.start].trim_end();
         if before.ends_with(',') {
             self.replace(before.len() - 1..before.len(), "");
@@ -201,44 +197,44 @@ impl Corrector<'_> {
         Ok(())
     }
 
-    /// Handles a string, a number or a literal, which may be the name of a member.
-    fn add_value(&mut self, token: Range<usize>) -> Result<(), Uncorrectable> {
+    /// Handles a string, number or literal, any of which may be an object key.
+    fn add_value(&mut self, token: Range<usize>) -> Result<(), RepairError> {
         if self.quoting.is_some() {
             return Ok(());
         }
-        let container = self.open.last_mut().ok_or(Uncorrectable::Incomplete)?;
+        let container = self.open.last_mut().ok_or(RepairError::Incomplete)?;
         container.values += 1;
 
-        let written = &self.text[token.clone()];
-        let valid = corrected_value(written);
-        let is_name = self.text[token.end..].trim_start().starts_with(':');
-        if is_name {
-            self.name = serde_json::from_str(&valid).unwrap_or_default();
+        let raw = &self.text[token.clone()];
+        let valid = repair_value(raw);
+        let is_key = self.text[token.end..].trim_start().starts_with(':');
+        if is_key {
+            self.current_key = serde_json::from_str(&valid).unwrap_or_default();
         }
 
-        if is_name && !container.names.insert(self.name.clone()) {
-            self.replace(token, &quoted(&format!("{} (duplicate)", self.name)));
-        } else if valid != written {
+        if is_key && !container.keys.insert(self.current_key.clone()) {
+            self.replace(token, &quoted(&format!("{} (duplicate)", self.current_key)));
+        } else if valid != raw {
             self.replace(token, &valid);
         }
         Ok(())
     }
 
-    fn count(&mut self, values: usize) {
+    fn count_values(&mut self, values: usize) {
         if let Some(container) = self.open.last_mut() {
             container.values += values;
         }
     }
 
-    /// Begins to turn the innermost container into a string, if it has too many values.
-    fn limit_values(&mut self) -> Result<(), Uncorrectable> {
+    /// Starts converting the innermost container to a string if it has too many values.
+    fn limit_values(&mut self) -> Result<(), RepairError> {
         if let [outermost] = &self.open[..] {
             if outermost.values > self.values_max.saturating_mul(4) {
-                return Err(Uncorrectable::TooManyValues);
+                return Err(RepairError::TooManyValues);
             }
         } else if let Some(container) = self.open.pop_if(|inner| inner.values > self.values_max) {
-            // The string has the original text, so corrections within the container are undone.
-            self.corrected.text.truncate(container.corrected_len);
+            // The string holds the original text, so roll back any repairs inside the container.
+            self.repaired.text.truncate(container.repaired_len);
             self.copied = container.copied;
             self.quoting = Some(Quoting {
                 start: container.start,
@@ -248,43 +244,44 @@ impl Corrector<'_> {
         Ok(())
     }
 
-    /// Replaces a part of the original text, and lists the current member as corrected.
-    fn replace(&mut self, part: Range<usize>, replacement: &str) {
-        self.corrected
+    /// Replaces a range of the input and records the current key as repaired.
+    fn replace(&mut self, range: Range<usize>, replacement: &str) {
+        self.repaired
             .text
-            .push_str(&self.text[self.copied..part.start]);
-        self.corrected.text.push_str(replacement);
-        self.copied = part.end;
+            .push_str(&self.text[self.copied..range.start]);
+        self.repaired.text.push_str(replacement);
+        self.copied = range.end;
 
-        if self.corrected.members.len() < LISTED_MAX {
-            self.corrected.members.insert(self.name.clone());
+        if self.repaired.keys.len() < REPORTED_KEYS_MAX {
+            self.repaired.keys.insert(self.current_key.clone());
         }
     }
 }
 
-/// Returns a string, number or literal as valid JSON with the same content.
-fn corrected_value(token: &str) -> Cow<'_, str> {
-    // In a string, `ESCAPES` finds each escape sequence and each character that lacks one. A lone
-    // backslash and a control character are escaped, and valid sequences stay.
+/// Converts a string, number or literal to valid JSON, preserving its content.
+fn repair_value(token: &str) -> Cow<'_, str> {
+    // Escape stray backslashes and control characters, and keep valid escape sequences.
     if token.starts_with('"') {
-        return ESCAPES.replace_all(token, |found: &Captures<'_>| match found[0].as_bytes() {
-            [b'\\'] => r"\\".to_owned(),
-            [control] => format!(r"\u{control:04x}"),
-            // An unpaired surrogate, `\uD800` to `\uDFFF`, becomes the replacement character.
-            [
-                _,
-                b'u',
-                b'd' | b'D',
-                b'8'..=b'9' | b'a'..=b'f' | b'A'..=b'F',
-                _,
-                _,
-            ] => r"\ufffd".to_owned(),
-            _ => found[0].to_owned(),
+        return ESCAPES.replace_all(token, |captures: &Captures<'_>| {
+            match captures[0].as_bytes() {
+                [b'\\'] => r"\\".to_owned(),
+                [control] => format!(r"\u{control:04x}"),
+                // An unpaired surrogate, `\uD800` to `\uDFFF`, becomes the replacement character.
+                [
+                    _,
+                    b'u',
+                    b'd' | b'D',
+                    b'8'..=b'9' | b'a'..=b'f' | b'A'..=b'F',
+                    _,
+                    _,
+                ] => r"\ufffd".to_owned(),
+                _ => captures[0].to_owned(),
+            }
         });
     }
 
-    // An integer above 64 bits would lose digits as a float, so it becomes a string. So does a
-    // token that is not JSON at all, such as `NaN`.
+    // Quote integers wider than 64 bits, which would lose precision as floats, and tokens that
+    // aren't JSON at all, such as `NaN`.
     let is_integer = token
         .bytes()
         .all(|byte| byte.is_ascii_digit() || byte == b'-');
@@ -306,10 +303,10 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// The regular expression is an independent definition of the tokens. It matches a quote
-        /// alone if the end of its string is missing.
+        /// The regex is a reference implementation of the tokenizer. For an unterminated string, it
+        /// matches only the opening quote.
         #[test]
-        fn tokens_are_strings_brackets_and_other_values(text in r#"["\\{}\[\],: \n\u{a0}a1é]{0,24}"#) {
+        fn tokenizer_matches_reference_regex(text in r#"["\\{}\[\],: \n\u{a0}a1é]{0,24}"#) {
             static TOKENS: LazyLock<Regex> = LazyLock::new(|| {
                 Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|["{}\[\]]|[^\s"{}\[\],:]+"#).unwrap()
             });
@@ -323,10 +320,8 @@ mod tests {
     }
 
     #[test]
-    fn invalid_values_become_texts() {
-        // Each case has the input, the corrected JSON, and the names of the members that were
-        // corrected, separated by spaces.
-        for (written, expected, members) in [
+    fn repairs_invalid_values() {
+        for (input, expected, repaired_keys) in [
             (
                 r#"{"a":1,"b":[true,null,-1.5e3,"x\n\u00e4"]}"#,
                 r#"{"a":1,"b":[true,null,-1.5e3,"x\n\u00e4"]}"#,
@@ -344,19 +339,19 @@ mod tests {
                 r#"{"a":"None","b":"0x1f","c":"007","d":"1e999"}"#,
                 "a b c d",
             ),
-            // `a` is the largest integer of 64 bits. `b` and `c` are just outside of that range.
+            // `a` is the largest 64-bit integer. `b` and `c` are just out of range.
             (
                 r#"{"a":18446744073709551615,"b":18446744073709551616,"c":-9223372036854775809}"#,
                 r#"{"a":18446744073709551615,"b":"18446744073709551616","c":"-9223372036854775809"}"#,
                 "b c",
             ),
-            // Trailing commas are removed, and count for the member before them.
+            // Trailing commas are removed and attributed to the preceding key.
             (
                 r#"{"a":[1,2, ],"b":{"c":",]",},}"#,
                 r#"{"a":[1,2 ],"b":{"c":",]"}}"#,
                 "a c",
             ),
-            // A name that repeats within one object gets a suffix, also if it is escaped.
+            // A duplicate key gets a suffix, even if it is escaped.
             (
                 r#"{"a":1,"a":2,"b":{"a":3}}"#,
                 r#"{"a":1,"a (duplicate)":2,"b":{"a":3}}"#,
@@ -370,8 +365,8 @@ mod tests {
                 r#"{"a":"C:\\windows\\x \" \\"}"#,
                 "a",
             ),
-            // Half of a surrogate pair becomes U+FFFD. A whole pair stays, and so does text after
-            // an escaped backslash.
+            // A lone surrogate becomes U+FFFD. Complete pairs and text after an escaped backslash
+            // are preserved.
             (r#"{"a":"\udcff"}"#, r#"{"a":"\ufffd"}"#, "a"),
             (
                 r#"{"a":"\uD83D\uD83D\uDE00"}"#,
@@ -380,40 +375,36 @@ mod tests {
             ),
             (r#"{"a":"\\udcff"}"#, r#"{"a":"\\udcff"}"#, ""),
         ] {
-            let corrected = correct(written).unwrap();
-            assert_eq!(corrected.text, expected);
+            let repaired = repair(input).unwrap();
+            assert_eq!(repaired.text, expected);
             assert_eq!(
-                corrected.members.into_iter().collect::<Vec<_>>().join(" "),
-                members,
-                "{written}"
+                repaired.keys.into_iter().collect::<Vec<_>>().join(" "),
+                repaired_keys,
+                "{input}"
             );
-            assert_eq!(corrected.original_len, written.len());
-            assert!(serde_json::from_str::<Value>(&corrected.text).is_ok());
+            assert_eq!(repaired.original_len, input.len());
+            assert!(serde_json::from_str::<Value>(&repaired.text).is_ok());
         }
     }
 
     #[test]
-    fn deeply_nested_values_become_texts() {
+    fn stringifies_deeply_nested_values() {
         for (open, close) in [("[", "]"), (r#"{"b":"#, "}")] {
             for depth in [DEPTH_MAX - 2, DEPTH_MAX - 1, 127, 2_000] {
                 let nested = format!("{}1{}", open.repeat(depth), close.repeat(depth));
-                let corrected = correct(&format!(r#"{{"a":{nested},"z":2}} rest"#)).unwrap();
-                let value: Value = serde_json::from_str(&corrected.text).unwrap();
+                let repaired = repair(&format!(r#"{{"a":{nested},"z":2}} rest"#)).unwrap();
+                let value: Value = serde_json::from_str(&repaired.text).unwrap();
                 assert_eq!(value["z"], 2);
-                assert_eq!(
-                    corrected.members.is_empty(),
-                    depth < DEPTH_MAX - 1,
-                    "{depth}"
-                );
-                assert!(corrected.text.replace('\\', "").len() >= nested.len());
+                assert_eq!(repaired.keys.is_empty(), depth < DEPTH_MAX - 1, "{depth}");
+                assert!(repaired.text.replace('\\', "").len() >= nested.len());
             }
         }
     }
 
     #[test]
-    fn containers_with_too_many_values_become_texts() {
-        let corrected = |text| correct_within(text, 3).map(|corrected| corrected.text);
-        for (written, expected) in [
+    fn stringifies_oversized_containers() {
+        let repair_text = |text| repair_with_limit(text, 3).map(|json| json.text);
+        for (input, expected) in [
             (r#"{"a":[1,2,3]}"#, r#"{"a":[1,2,3]}"#),
             (r#"{"a":[1,2,3,4],"b":5}"#, r#"{"a":"[1,2,3,4]","b":5}"#),
             (r#"{"a":[[1,2],[3]]}"#, r#"{"a":"[[1,2],[3]]"}"#),
@@ -423,17 +414,17 @@ mod tests {
                 r#"{"a":"NaN","b":"[NaN,2,3,4]","c":"NaN"}"#,
             ),
         ] {
-            assert_eq!(corrected(written).as_deref(), Ok(expected));
+            assert_eq!(repair_text(input).as_deref(), Ok(expected));
         }
 
         assert_eq!(
-            corrected(r#"{"a":[1,2,3],"b":[1,2,3],"c":[1,2,3]}"#),
-            Err(Uncorrectable::TooManyValues)
+            repair_text(r#"{"a":[1,2,3],"b":[1,2,3],"c":[1,2,3]}"#),
+            Err(RepairError::TooManyValues)
         );
     }
 
     #[test]
-    fn incomplete_objects_are_not_corrected() {
+    fn rejects_incomplete_objects() {
         for text in [
             "",
             "text",
@@ -443,7 +434,7 @@ mod tests {
             r#"{"a":[1}"#,
             "}",
         ] {
-            assert!(correct(text).is_none(), "{text}");
+            assert!(repair(text).is_none(), "{text}");
         }
     }
 }

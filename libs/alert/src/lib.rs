@@ -1,18 +1,20 @@
-//! Alerts: the result of a match, with the fields of Falco's outputs.
+//! Alerts: rule matches with Falco-compatible output fields.
 //!
 //! Agents, aggregators and the CLI share these types. Start with [`Alert`], [`Priority`] and
-//! [`FieldValue`] in this file; `json.rs` reads and writes an alert in the JSON format of Falco.
+//! [`FieldValue`] in this file. `json.rs` reads and writes alerts in Falco's JSON format.
 //!
 //! The rest of the crate decides which alerts belong together. [`Alert::identity`] computes the
-//! [`Origin`] that all alerts of an incident share, and the [`Fingerprint`] that all alerts of a
-//! finding share. A [`Redactor`] masks the secrets in an alert.
+//! [`Origin`] shared by all alerts in an incident and the [`Fingerprint`] shared by all alerts in a
+//! finding. A [`Redactor`] masks secrets in an alert.
+//!
+//! This crate must not perform I/O, read the clock or depend on other workspace crates.
 
 mod activity;
 mod field_name;
 mod fingerprint;
 mod json;
 pub mod lenient_json;
-mod normalise;
+mod normalize;
 mod origin;
 mod parts;
 mod redaction;
@@ -32,7 +34,7 @@ pub use redaction::{MASK, Redactor, SecretPattern};
 pub use tactics::Tactics;
 pub use token_bucket::TokenBucket;
 
-/// Text shared between the process table, events and alerts.
+/// A string shared between the process table, events and alerts.
 pub type Text = Arc<str>;
 
 /// Nanoseconds since the Unix epoch (UTC).
@@ -41,7 +43,7 @@ pub type Text = Arc<str>;
 )]
 pub struct Timestamp(pub u64);
 
-/// What an alert contains about a process, to show who started it.
+/// One process in an alert's ancestry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessSummary {
     /// PID on the host.
@@ -54,19 +56,19 @@ pub struct ProcessSummary {
     pub command_line: Text,
     /// Name of the effective user.
     pub user: Text,
-    /// The field `proc.tree`. It is set only for the process that has caused the alert.
+    /// The `proc.tree` field. Only set for the process that triggered the alert.
     pub tree: Option<Text>,
 }
 
 impl ProcessSummary {
-    /// Returns whether both are the same process. The start times may differ by up to a second,
-    /// because they depend on the clock of the host, which can be adjusted. That tolerance is safe:
-    /// the kernel does not reuse a PID so quickly.
+    /// Returns whether both summaries describe the same process. Start times may differ by up to a
+    /// second because the host clock can be adjusted. This is safe because the kernel doesn't reuse
+    /// PIDs that quickly.
     pub fn is_same(&self, other: &Self) -> bool {
         self.pid == other.pid && self.started_near(other.started_at)
     }
 
-    /// Returns whether this can be the start time of the process.
+    /// Returns whether the process started within a second of `time`.
     pub fn started_near(&self, time: Timestamp) -> bool {
         self.started_at.0.abs_diff(time.0) < 1_000_000_000
     }
@@ -87,9 +89,9 @@ pub enum Priority {
     Debug = 7,
 }
 
-/// A number that is not a [`Priority`].
+/// The error returned when a number isn't a valid [`Priority`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("priority {0} is not 0 to 7")]
+#[error("invalid priority {0}, expected 0 to 7")]
 pub struct PriorityOutOfRange(u8);
 
 impl TryFrom<u8> for Priority {
@@ -119,7 +121,7 @@ impl Priority {
         Self::Debug,
     ];
 
-    /// Returns the name in outputs.
+    /// Returns the name used in outputs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Emergency => "Emergency",
@@ -143,10 +145,10 @@ impl Priority {
             .find(|priority| priority.name().eq_ignore_ascii_case(name))
     }
 
-    /// Returns an output of this priority without the time and the priority at its beginning.
-    pub fn message_of(self, output: &str) -> &str {
-        let mut rests = output.match_indices(':').map(|(at, _)| &output[at..]);
-        rests
+    /// Strips the leading timestamp and this priority's name from an output line.
+    pub fn strip_output_prefix(self, output: &str) -> &str {
+        let mut suffixes = output.match_indices(':').map(|(at, _)| &output[at..]);
+        suffixes
             .find_map(|rest| {
                 rest.strip_prefix(": ")?
                     .strip_prefix(self.name())?
@@ -155,7 +157,7 @@ impl Priority {
             .unwrap_or(output)
     }
 
-    /// Returns whether this priority is as severe as `other`, or more severe.
+    /// Returns whether this priority is at least as severe as `other`.
     pub fn is_at_least(self, other: Self) -> bool {
         self <= other
     }
@@ -165,7 +167,7 @@ impl Priority {
         self < other
     }
 
-    /// Returns the more severe of both priorities.
+    /// Returns the more severe of the two priorities.
     #[must_use]
     pub fn most_severe(self, other: Self) -> Self {
         self.min(other)
@@ -176,13 +178,13 @@ impl Priority {
         self as u8
     }
 
-    /// Returns the priority of a syslog severity.
+    /// Returns the priority for a syslog severity.
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number)).copied()
     }
 }
 
-/// A value of `output_fields`.
+/// A value in `output_fields`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FieldValue {
     /// The event does not have the field; `null` in JSON, `<NA>` in text.
@@ -209,21 +211,21 @@ pub struct Alert {
     pub hostname: Text,
     /// The complete line as Falco prints it: time, priority and message.
     pub output: Text,
-    /// The fields of the output, sorted by key.
+    /// The output fields, sorted by key.
     pub fields: Vec<(Text, FieldValue)>,
-    /// Tags of the rule, sorted and without duplicates.
+    /// The rule's tags, sorted and deduplicated.
     pub tags: Arc<[Text]>,
-    /// The process that caused the event, and the ones that started it, parent first. Falco's
-    /// formats do not contain them; empty for other sources than system calls.
+    /// The process that caused the event, followed by its ancestors, parent first. Not included in
+    /// Falco's formats. Empty for non-syscall sources.
     pub processes: Vec<ProcessSummary>,
 }
 
 impl Alert {
     /// Adds an output field, unless the alert already has a field with this name.
     pub fn add_field(&mut self, name: &str, value: FieldValue) {
-        let found = self.fields.binary_search_by(|(key, _)| (**key).cmp(name));
-        if let Err(place) = found {
-            self.fields.insert(place, (name.into(), value));
+        let position = self.fields.binary_search_by(|(key, _)| (**key).cmp(name));
+        if let Err(index) = position {
+            self.fields.insert(index, (name.into(), value));
         }
     }
 
@@ -238,9 +240,9 @@ impl Alert {
 }
 
 impl FieldValue {
-    /// Returns the value as text as conditions compare it, or all items of a list; nothing for a
-    /// missing value.
-    pub fn texts(&self) -> Vec<Cow<'_, str>> {
+    /// Returns the strings that conditions compare against: one for a scalar, one per item for a
+    /// list, and none for a missing value.
+    pub fn to_strings(&self) -> Vec<Cow<'_, str>> {
         match self {
             Self::Missing => Vec::new(),
             Self::Bool(value) => vec![value.to_string().into()],
@@ -248,13 +250,13 @@ impl FieldValue {
             Self::Unsigned(value) => vec![value.to_string().into()],
             Self::Float(value) => vec![value.to_string().into()],
             Self::Text(text) => vec![Cow::Borrowed(text)],
-            Self::List(items) => items.iter().flat_map(Self::texts).collect(),
+            Self::List(items) => items.iter().flat_map(Self::to_strings).collect(),
         }
     }
 }
 
 impl std::fmt::Display for FieldValue {
-    /// Writes the value as in the text of an output.
+    /// Formats the value as it appears in an output line.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Missing => f.write_str("<NA>"),

@@ -1,39 +1,38 @@
-//! The origin of an alert: who or what is behind it. The alerts of one origin form an incident.
+//! An alert's origin: who or what is behind it. Alerts with the same origin form an incident.
 //!
-//! An agent describes the origin of a process on a host in the output fields `origin.kind`,
-//! `origin.user`, `origin.address` and `origin.name`. All other origins follow from the fields that
-//! Falco has too.
+//! Agents report a host process's origin in the `origin.kind`, `origin.user`, `origin.address` and
+//! `origin.name` output fields. All other origins are derived from standard Falco fields.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::normalise::without_hostname;
+use super::normalize::without_hostname;
 use super::parts::Parts;
 use super::resource::workload;
 use super::{Alert, Text};
 
-/// Limit for the texts of an origin in bytes. Senders choose them, and the replicated state keeps
-/// them. The key of an origin is computed from the complete texts.
+/// The maximum length of each origin field. These strings are sender-controlled and stored in the
+/// replicated state. The origin key is computed before truncation.
 const TEXT_BYTES_MAX: usize = 200;
 
-/// Who or what is behind an alert. Texts that do not apply to its kind are empty.
+/// Who or what is behind an alert. Fields that don't apply to the origin's kind are empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     pub key: OriginKey,
     pub kind: OriginKind,
-    /// The host. Workloads and Kubernetes users have none.
+    /// The host. Empty for workloads and Kubernetes users.
     pub host: Text,
-    /// The user of a login or a job, or the Kubernetes user.
+    /// The login user, job owner or Kubernetes user.
     pub user: Text,
-    /// The address of the client of a login. Below tmux or screen, these are the addresses of all
-    /// open logins of the user, separated by `, `.
+    /// The login's client address. Under tmux or screen, this lists the addresses of all the user's
+    /// active logins, separated by `, `.
     pub address: Text,
-    /// A name whose meaning depends on the kind, such as the unit of a service: see [`OriginKind`].
+    /// A kind-specific name, such as a service's unit. See [`OriginKind`].
     pub name: Text,
 }
 
-/// A hash of all parts of an [`Origin`], and of the kind of its sender.
+/// A hash of an [`Origin`]'s fields and its sender kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OriginKey(pub u128);
@@ -53,32 +52,32 @@ pub struct OriginKey(pub u128);
 )]
 #[strum(serialize_all = "snake_case")]
 pub enum OriginKind {
-    /// All logins of one user from one address. For a process below `tmux`, `screen` or
+    /// All logins by one user from one address. For a process running under `tmux`, `screen` or
     /// `systemd --user`, the name is that program. For a login without an address, the name is the
-    /// terminal or the session.
+    /// terminal or session.
     Login,
     /// All runs of a scheduled job. The name is its command or its timer unit.
     Job,
-    /// The name is the unit.
+    /// A service. The name is its unit.
     Service,
     /// All pods of a Kubernetes workload, and the audit events about them. The name is
     /// `NAMESPACE/WORKLOAD`.
     Workload,
-    /// A container outside of Kubernetes. The name is that of the container, or else its image.
+    /// A non-Kubernetes container. The name is the container name, falling back to the image.
     Container,
-    /// The user of an audit event that is not about a pod.
+    /// The user behind an audit event that doesn't target a pod.
     KubernetesUser,
-    /// Everything on a host that has none of the other origins, such as the alerts of Falco outside
-    /// of containers. The name is the event source, unless that is the system calls.
+    /// Anything on a host with no more specific origin, such as Falco alerts from outside
+    /// containers. The name is the event source, or empty for syscalls.
     Host,
-    /// A part of Tiercel that the cluster reports about. The name is that of the component.
+    /// A Tiercel component that the cluster reports on. The name is the component name.
     Component,
-    /// The alerts of a sender that has used up its share of the state. The host is the sender.
+    /// Alerts from a sender that has exhausted its state quota. The host is the sender.
     Overflow,
 }
 
 impl OriginKind {
-    /// Returns the name used in the REST API and in the field `origin.kind`.
+    /// Returns the name used in the REST API and the `origin.kind` field.
     pub fn name(self) -> &'static str {
         self.into()
     }
@@ -105,9 +104,9 @@ impl<'a> OriginParts<'a> {
         }
     }
 
-    /// Returns the input of a hash that is the same for this origin on all hosts. The command of a
-    /// job often names its host, as in `backup --to /srv/web-1`.
-    pub(super) fn on_any_host(self, sender_kind: &str) -> Parts {
+    /// Returns hash input that is the same for this origin on every host. A job's command often
+    /// includes the hostname, as in `backup --to /srv/web-1`.
+    pub(super) fn host_independent_parts(self, sender_kind: &str) -> Parts {
         let name = &without_hostname(self.name, self.host);
         OriginParts { name, ..self }.all_but_host(sender_kind)
     }
@@ -133,37 +132,37 @@ impl<'a> OriginParts<'a> {
         Origin {
             key: OriginKey(parts.secure_hash()),
             kind: self.kind,
-            host: bounded(self.host),
-            user: bounded(self.user),
-            address: bounded(self.address),
-            name: bounded(self.name),
+            host: truncate(self.host),
+            user: truncate(self.user),
+            address: truncate(self.address),
+            name: truncate(self.name),
         }
     }
 }
 
-fn bounded(text: &str) -> Text {
+fn truncate(text: &str) -> Text {
     match text {
-        // An empty text needs no memory of its own.
+        // Avoid allocating for an empty string.
         "" => Text::default(),
         _ => text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into(),
     }
 }
 
 impl Origin {
-    /// Returns the origin for the alerts of a sender that has used up its share of the state.
+    /// Returns the origin for alerts from a sender that has exhausted its state quota.
     pub fn overflow(sender_kind: &str, sender: &str) -> Self {
         OriginParts::named(OriginKind::Overflow, sender, "").to_origin(sender_kind)
     }
 
-    /// Returns the addresses from which the login came.
+    /// Returns the login's client addresses.
     pub fn addresses(&self) -> impl Iterator<Item = &str> {
         self.address
             .split(", ")
             .filter(|address| !address.is_empty())
     }
 
-    /// Describes the origin without its host, such as `login of carol from 192.0.2.7`. The text is
-    /// empty if the origin is the host itself.
+    /// Describes the origin without its host, such as `login by carol from 192.0.2.7`. Returns an
+    /// empty string if the origin is the host itself.
     pub fn describe(&self) -> String {
         let Self {
             user,
@@ -175,17 +174,17 @@ impl Origin {
         match self.kind {
             OriginKind::Login => match (&**name, &**address) {
                 ("tmux" | "screen" | "systemd --user", "") => {
-                    format!("{name} of {user}, no remote login open")
+                    format!("{name} session for {user}, no active remote login")
                 }
                 ("tmux" | "screen" | "systemd --user", _) => {
-                    format!("{name} of {user}, logged in from {address}")
+                    format!("{name} session for {user}, logged in from {address}")
                 }
-                ("", "") => format!("login of {user}"),
-                (_, "") => format!("login of {user} on {name}"),
-                (_, _) => format!("login of {user} from {address}"),
+                ("", "") => format!("login by {user}"),
+                (_, "") => format!("login by {user} on {name}"),
+                (_, _) => format!("login by {user} from {address}"),
             },
             OriginKind::Job if user.is_empty() => format!("scheduled job {name}"),
-            OriginKind::Job => format!("scheduled job of {user}: {name}"),
+            OriginKind::Job => format!("scheduled job for {user}: {name}"),
             OriginKind::Service => format!("service {}", name.trim_end_matches(".service")),
             OriginKind::Container => format!("container {name}"),
             OriginKind::KubernetesUser => format!("Kubernetes user {user}"),
@@ -196,7 +195,7 @@ impl Origin {
 }
 
 impl fmt::Display for Origin {
-    /// Writes the name that people see, such as `shop/checkout` or `web-3, service nginx`.
+    /// Writes the display name, such as `shop/checkout` or `web-3, service nginx`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let description = self.describe();
         let has_both = !self.host.is_empty() && !description.is_empty();
@@ -206,29 +205,29 @@ impl fmt::Display for Origin {
 }
 
 impl Alert {
-    /// Returns the workload of the pod in which the event happened, or that an audit event is
-    /// about, as `NAMESPACE/WORKLOAD`.
+    /// Returns `NAMESPACE/WORKLOAD` for the pod where the event happened, or for an audit event's
+    /// target pod.
     ///
-    /// The workload is always guessed from the name of the pod, because audit events do not name
-    /// it. This gives the audit events and the system calls of a pod the same origin.
+    /// The workload is always inferred from the pod name, because audit events don't include it.
+    /// This gives a pod's audit events and syscalls the same origin.
     pub fn workload(&self) -> Option<String> {
         let (namespace, pod) = self.own_or_target_pod()?;
         Some(format!("{namespace}/{}", workload(pod)))
     }
 
-    /// Returns namespace and name of the pod in which the event happened, or that an audit event is
-    /// about.
+    /// Returns the namespace and name of the pod where the event happened, or of an audit event's
+    /// target pod.
     pub fn own_or_target_pod(&self) -> Option<(&str, &str)> {
         if &*self.source == "k8s_audit" {
             self.target_pod()
-        } else if self.is_system_call() {
+        } else if self.is_syscall() {
             self.pod()
         } else {
             None
         }
     }
 
-    /// Returns the origin of the alert. `workload` is the result of [`Self::workload`].
+    /// Returns the alert's origin. `workload` must come from [`Self::workload`].
     pub(super) fn origin_parts<'a>(
         &'a self,
         sender_kind: &str,
@@ -237,23 +236,23 @@ impl Alert {
     ) -> OriginParts<'a> {
         let field = |name| self.text(name).unwrap_or_default();
 
-        // The incident of a component is resolved automatically when the component recovers. So
-        // only alerts from the cluster itself may have a component as their origin.
+        // A component's incident is resolved automatically when the component recovers, so only the
+        // cluster's own alerts may have a component origin.
         if sender_kind == "cluster" {
             let component = self.text("origin.name").unwrap_or(&self.rule);
             return OriginParts::named(OriginKind::Component, host, component);
         }
 
-        // The field `origin.kind` takes precedence over the container. Inside a container, the
-        // agent sets that field only if a user has started the container, and that user can fake
-        // the container's ID.
-        let named_kind = match field("origin.kind") {
+        // `origin.kind` takes precedence over the container. Inside a container, the agent sets
+        // this field only if a user started the container, and that user could spoof the container
+        // ID.
+        let reported_kind = match field("origin.kind") {
             "login" => Some(OriginKind::Login),
             "job" => Some(OriginKind::Job),
             "service" => Some(OriginKind::Service),
             _ => None,
         };
-        if let Some(kind) = named_kind.filter(|_| &*self.source != "k8s_audit") {
+        if let Some(kind) = reported_kind.filter(|_| &*self.source != "k8s_audit") {
             return OriginParts {
                 kind,
                 host,
@@ -272,22 +271,18 @@ impl Alert {
                 ..OriginParts::named(OriginKind::KubernetesUser, "", "")
             };
         }
-        if let Some(container) = self.container().filter(|_| self.is_system_call()) {
+        if let Some(container) = self.container().filter(|_| self.is_syscall()) {
             return OriginParts::named(OriginKind::Container, host, container);
         }
 
-        let name = if self.is_system_call() {
-            ""
-        } else {
-            &*self.source
-        };
+        let name = if self.is_syscall() { "" } else { &*self.source };
         OriginParts::named(OriginKind::Host, host, name)
     }
 
-    /// Returns the fields that decide the origin of an alert about a system call. An alert with only
-    /// these fields has the same origin.
+    /// Returns the fields that determine a syscall alert's origin. An alert with only these fields
+    /// has the same origin.
     pub fn origin_fields(&self) -> Vec<(&'static str, &str)> {
-        let present = |name| Some((name, self.text(name)?));
+        let named_field = |name| Some((name, self.text(name)?));
 
         if matches!(self.text("origin.kind"), Some("login" | "job" | "service")) {
             let names = [
@@ -296,7 +291,7 @@ impl Alert {
                 "origin.name",
                 "origin.user",
             ];
-            return names.into_iter().filter_map(present).collect();
+            return names.into_iter().filter_map(named_field).collect();
         }
         if let Some((namespace, pod)) = self.pod() {
             return vec![("k8s.ns.name", namespace), ("k8s.pod.name", pod)];
@@ -307,18 +302,18 @@ impl Alert {
             "container.image.repository",
             "container.id",
         ];
-        let mut fields = names.into_iter().filter_map(present);
+        let mut fields = names.into_iter().filter_map(named_field);
         Vec::from_iter(fields.find(|(_, value)| Some(*value) == self.container()))
     }
 
-    fn is_system_call(&self) -> bool {
-        // The HTTP input fills in `syscalls` for a missing source, as falcosidekick does. An alert
-        // with the source `response` records an action, such as a pause. It counts as a system
-        // call, so that it gets the same origin as the alerts about the target of the action.
+    fn is_syscall(&self) -> bool {
+        // Like falcosidekick, the HTTP input defaults a missing source to `syscalls`. A `response`
+        // alert records an action, such as a pause. Treating it as a syscall gives it the same
+        // origin as the alerts about the action's target.
         matches!(&*self.source, "syscall" | "syscalls" | "" | "response")
     }
 
-    /// Namespace and name of the pod that an audit event is about.
+    /// Returns the namespace and name of an audit event's target pod.
     pub fn target_pod(&self) -> Option<(&str, &str)> {
         let is_pod = match self.text("ka.target.resource") {
             Some(resource) => resource == "pods",
@@ -363,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_origin_has_a_name_for_people() {
+    fn displays_each_origin_kind() {
         let tmux = login_from("192.0.2.7, 192.0.2.8") + r#", "origin.name": "tmux""#;
         let job = r#""origin.kind": "job", "origin.user": "root", "origin.name": "/sbin/backup""#;
         let service = r#""origin.kind": "service", "origin.name": "nginx.service""#;
@@ -374,14 +369,18 @@ mod tests {
             (
                 "syscall",
                 &*login_from("192.0.2.7"),
-                "web-3, login of carol from 192.0.2.7",
+                "web-3, login by carol from 192.0.2.7",
             ),
             (
                 "syscall",
                 &tmux,
-                "web-3, tmux of carol, logged in from 192.0.2.7, 192.0.2.8",
+                "web-3, tmux session for carol, logged in from 192.0.2.7, 192.0.2.8",
             ),
-            ("syscall", job, "web-3, scheduled job of root: /sbin/backup"),
+            (
+                "syscall",
+                job,
+                "web-3, scheduled job for root: /sbin/backup",
+            ),
             ("syscall", service, "web-3, service nginx"),
             ("syscall", POD, "shop/cart"),
             (
@@ -399,25 +398,25 @@ mod tests {
     }
 
     #[test]
-    fn login_stays_the_origin_in_a_container_that_looks_like_a_pod() {
+    fn login_takes_precedence_over_pod() {
         let fields = format!("{POD}, {}", login_from("192.0.2.7"));
         let name = origin("syscall", &fields).to_string();
-        assert_eq!(name, "web-3, login of carol from 192.0.2.7");
+        assert_eq!(name, "web-3, login by carol from 192.0.2.7");
     }
 
     #[test]
-    fn same_command_from_another_address_has_nothing_in_common() {
+    fn client_address_affects_every_key() {
         let owner = identity("agent", "web-3", "syscall", &login_from("192.0.2.7"));
-        let thief = identity("agent", "web-3", "syscall", &login_from("192.0.2.8"));
+        let attacker = identity("agent", "web-3", "syscall", &login_from("192.0.2.8"));
 
-        assert_ne!(owner.origin.key, thief.origin.key);
-        assert_ne!(owner.fingerprint, thief.fingerprint);
-        assert_ne!(owner.spread_key, thief.spread_key);
-        assert_ne!(owner.incident_group, thief.incident_group);
+        assert_ne!(owner.origin.key, attacker.origin.key);
+        assert_ne!(owner.fingerprint, attacker.fingerprint);
+        assert_ne!(owner.spread_key, attacker.spread_key);
+        assert_ne!(owner.incident_group, attacker.incident_group);
     }
 
     #[test]
-    fn origins_that_differ_only_in_the_host_share_a_group_if_the_program_is_the_same() {
+    fn groups_same_program_across_hosts() {
         let read = |host, program, file| {
             let fields = format!(r#""proc.exepath": "{program}", "fd.name": "{file}""#);
             identity("agent", host, "syscall", &fields)
@@ -434,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_whose_commands_differ_only_in_the_name_of_their_host_share_a_group() {
+    fn groups_jobs_that_differ_only_by_hostname() {
         let group = |host, target| {
             let fields = format!(r#""origin.kind": "job", "origin.name": "backup /srv/{target}""#);
             identity("agent", host, "syscall", &fields).incident_group
@@ -447,9 +446,9 @@ mod tests {
     }
 
     #[test]
-    fn long_jobs_that_differ_only_at_their_end_are_different_origins() {
-        let job = |end| {
-            let name = format!("{}{end}", "x".repeat(TEXT_BYTES_MAX));
+    fn key_uses_untruncated_name() {
+        let job = |suffix| {
+            let name = format!("{}{suffix}", "x".repeat(TEXT_BYTES_MAX));
             origin(
                 "syscall",
                 &format!(r#""origin.kind": "job", "origin.name": "{name}""#),
@@ -461,8 +460,8 @@ mod tests {
     }
 
     #[test]
-    fn audit_event_about_a_pod_has_the_origin_of_its_workload() {
-        // Audit events name a pod in three ways.
+    fn pod_audit_event_has_workload_origin() {
+        // An audit event can identify a pod in three ways.
         for target in [
             r#""ka.target.name": "cart-7d9f6c5b8d-x2kqz", "ka.target.subresource": "exec""#,
             r#""ka.resp.name": "cart-7d9f6c5b8d-x2kqz", "ka.target.resource": "pods""#,
@@ -479,13 +478,13 @@ mod tests {
     }
 
     #[test]
-    fn sender_cannot_claim_the_origin_of_another_kind_of_sender() {
+    fn origin_cannot_be_spoofed_across_sender_kinds() {
         let posted = identity("http_input", "web-3", "syscall", POD);
         assert_ne!(posted.origin.key, origin("syscall", POD).key);
 
         let component = r#""origin.kind": "component", "origin.name": "disk""#;
-        let of_cluster = identity("cluster", "web-3", "internal", component);
-        assert_eq!(of_cluster.origin.kind, OriginKind::Component);
+        let from_cluster = identity("cluster", "web-3", "internal", component);
+        assert_eq!(from_cluster.origin.kind, OriginKind::Component);
         assert_eq!(origin("internal", component).kind, OriginKind::Host);
     }
 }

@@ -1,19 +1,18 @@
-//! The input of the hashes that identify findings, origins and incident groups.
+//! Input for the hashes that identify findings, origins and incident groups.
 
 use sha1::{Digest as _, Sha1};
 
-/// Version of the calculation. It is the seed of the hash, so that fingerprints of different
-/// versions do not collide.
+/// The algorithm version. It seeds the hash so that fingerprints from different versions don't
+/// collide.
 const FINGERPRINT_VERSION: u64 = 1;
 
-/// The input of a hash. Each part has a length, so that different lists of parts never have the
-/// same bytes.
+/// Hash input. Each part is length-prefixed, so the encoding is unambiguous.
 pub(super) struct Parts {
     pub(super) bytes: Vec<u8>,
 }
 
 impl Default for Parts {
-    /// Reserves enough for most alerts, because growing in steps takes longer than the hash.
+    /// Preallocates enough for most alerts, because reallocating costs more than hashing.
     fn default() -> Self {
         Self {
             bytes: Vec::with_capacity(1_024),
@@ -28,12 +27,11 @@ impl Parts {
         self.bytes.extend(text.as_bytes());
     }
 
-    /// Returns a cryptographic hash, which is slower than `hash`. A sender cannot construct other
-    /// parts that have the same hash as given parts. Otherwise an intruder could name a job so that
-    /// its alerts join the incident of somebody else.
+    /// Returns a cryptographic hash. It is slower than `hash` but resists second-preimage attacks,
+    /// so an attacker can't craft a job name whose alerts join someone else's incident.
     pub(super) fn secure_hash(&self) -> u128 {
         let digest = Sha1::digest(&self.bytes);
-        u128::from_be_bytes(*digest.first_chunk().expect("the hash has 20 bytes"))
+        u128::from_be_bytes(*digest.first_chunk().expect("a SHA-1 digest is 20 bytes"))
     }
 
     pub(super) fn hash(&self) -> u128 {

@@ -1,9 +1,9 @@
-//! Masks passwords and tokens in alerts, before the alerts are written or sent.
+//! Masks passwords and tokens in alerts before they are written or sent.
 //!
-//! An intruder chooses the texts of alerts, and would like to hide a command by making it look like
-//! a secret. So a masked value is at most one word: it ends at white space, at a quote and at each
-//! separator of the shell. For the same reason, a secret is masked only where its context shows that
-//! it is one, and not wherever else the same text occurs.
+//! Alert content is attacker-controlled, and an attacker could try to hide a command by disguising
+//! it as a secret. A masked value is therefore at most one word: it ends at whitespace, a quote or
+//! a shell separator. For the same reason, a secret is masked only where its context identifies it,
+//! not everywhere the same string appears.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -13,41 +13,42 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use crate::{Alert, FieldValue, Text};
 
-/// What takes the place of a secret.
+/// The placeholder that replaces a secret.
 pub const MASK: &str = "***";
 
-// Any sender of the HTTP input chooses the texts of an alert. These limits keep the work linear.
-/// The number of fields with a secret whose text is searched in the output.
+// Any HTTP input client can send arbitrary strings. These limits keep the running time linear.
+/// The maximum number of secret-bearing fields to search for in the output.
 const OUTPUT_SEARCHES_MAX: usize = 64;
-/// How often the text of one field is looked for in the output.
-const REPETITIONS_MAX: usize = 8;
-/// The limit for the bytes that are examined before a secret. It also limits the length of a
-/// program's path that is put before a list of arguments to find secrets in them.
-const LOOK_BACK_BYTES: usize = 256;
+/// The maximum number of occurrences of one field to mask in the output.
+const OCCURRENCES_MAX: usize = 8;
+/// The maximum number of bytes to inspect before a secret. Also limits the length of the program
+/// path that is prepended to an argument list when scanning it for secrets.
+const LOOKBEHIND_BYTES: usize = 256;
 
-/// The characters of a value: all but white space, quotes and the separators of the shell.
+/// Matches one character of a value: anything except whitespace, quotes and shell separators.
 const VALUE: &str = r#"[^\s'"`;&|<>()]"#;
 
-/// The names of options, variables and headers that have a secret as their value. The name must end
-/// with a word such as `password` or `token`, so that `--password-file` and
-/// `PasswordAuthentication` do not match.
+/// Matches the name of an option, variable or header that holds a secret. The name must end with a
+/// word such as `password` or `token`, so `--password-file` and `PasswordAuthentication` don't
+/// match.
 const NAME: &str = r"(?i:[\w.-]*(?:pass(?:word|wd|phrase)|secret|token|[_.-]pass|(?:db|store)pass|_pwd|(?:[_.-]|api|access|secret)key(?:_base)?))";
 
-/// Any further arguments. A command line has lost its quotes, so a `&` or `;` can be part of one.
+/// Matches any intervening arguments. Command lines don't preserve quoting, so an argument can
+/// contain `&` or `;`.
 const ARGUMENTS: &str = r"(?: (?:[^\n ]| [^\n&|])*?)?";
 
-/// The forms of secrets. The only group of each pattern is the secret. `{value}`, `{name}` and
-/// `{arguments}` stand for the constants above.
-const FORMS: &[&str] = &[
-    // Variables, options, parameters of URLs, members of JSON objects, and headers.
+/// The built-in secret patterns. Each has one capture group, which is the secret. `{value}`,
+/// `{name}` and `{arguments}` expand to the constants above.
+const PATTERNS: &[&str] = &[
+    // Variables, options, URL parameters, JSON fields and headers.
     r#"(?:{name}|\b(?i:pass|key|session|sessionid)|\b[Pp]wd)=\\?['"]?({value}+)"#,
     r#"(?:^|\s)-{name} +['"]?([{value}&&[^-]]{value}*)"#,
     r#"{name}\\?['"]: ?\\?['"]({value}+)"#,
     r"(?i:\b(?:x-[\w-]*(?:key|token|secret)|[a-z]+-token|api-?key|cookie)): ?({value}+)",
     r"(?i:\bauthorization: ?(?:(?:apikey|basic|bearer|negotiate|token) +)?)({value}+)",
-    // The password of a URL. It extends to the last `@` before the path.
+    // A password in a URL. It extends to the last `@` before the path.
     r"://[^\s/:]*:([{value}&&[^/]]+)@",
-    // Programs whose options do not say that they have a secret.
+    // Programs whose option names don't indicate a secret.
     r#"\bcurl{arguments} (?:-[a-zA-Z]*[uU] ?|--(?:proxy-)?user[ =])['"]?[^\s:]*:({value}+)"#,
     r#"\b(?:mysql[a-z]*|mariadb[a-z-]*|7z[ar]?){arguments} -p['"]?({value}+)"#,
     r#"\bsshpass (?:-v )?-p ?['"]?({value}+)"#,
@@ -61,27 +62,29 @@ const FORMS: &[&str] = &[
     r#"\becho ['"]?[^\s:]+:({value}+)['"]? *\| *(?:sudo )?chpasswd"#,
     r#"\becho ['"]?({value}+)['"]? *\| *sudo (?:-k )?-S"#,
     r"(?i:\b(?:identified by|password) )'({value}+)",
-    // Tokens of GitHub, GitLab, Slack, Vault, npm, Stripe, OpenAI and Google, and JSON Web Tokens.
+    // GitHub, GitLab, Slack, Vault, npm, Stripe, OpenAI and Google tokens, and JSON Web Tokens.
     r"\b((?:gh[oprsu]_|github_pat_|glpat-|xox[abeprs]-|hv[bs]\.|npm_|[rs]k_live_|sk-|AIza)[A-Za-z0-9][\w-]{19,})",
     r"\b(eyJ[\w-]{8,}\.eyJ[\w-]{8,}\.[\w-]+)",
     r"hooks\.slack\.com/services/([\w/]+)",
 ];
 
-/// The built-in patterns are compiled for the first alert, so that an idle agent does not pay for them.
+/// The built-in patterns. They're compiled on the first alert, so an idle agent doesn't pay for
+/// them.
 static BUILT_IN: LazyLock<BuiltIn> = LazyLock::new(BuiltIn::compile);
 
 struct BuiltIn {
-    /// Matches if any form does. Most texts have no secret, and need only this search.
+    /// The union of all patterns. Most strings contain no secrets and need only this search.
     any: Regex,
-    forms: Vec<Regex>,
-    /// Matches a whole text that is a [`NAME`].
+    patterns: Vec<Regex>,
+    /// [`NAME`], anchored at both ends.
     name: Regex,
 }
 
 impl BuiltIn {
     fn compile() -> Self {
-        let expand = |form: &&str| {
-            form.replace("{value}", VALUE)
+        let expand = |template: &&str| {
+            template
+                .replace("{value}", VALUE)
                 .replace("{name}", NAME)
                 .replace("{arguments}", ARGUMENTS)
         };
@@ -90,31 +93,32 @@ impl BuiltIn {
             regex.expect("the built-in patterns are valid")
         };
 
-        let patterns = Vec::from_iter(FORMS.iter().map(expand));
+        let patterns = Vec::from_iter(PATTERNS.iter().map(expand));
         Self {
             any: compile(&patterns.join("|")),
-            forms: patterns.iter().map(compile).collect(),
+            patterns: patterns.iter().map(compile).collect(),
             name: compile(&format!("^{NAME}$")),
         }
     }
 }
 
-/// A regular expression of an operator for further secrets. Its groups are masked, or the whole match
-/// if it has no group.
+/// A user-defined regex for additional secrets. Its capture groups are masked, or the entire match
+/// if it has no groups.
 #[derive(Debug, Clone)]
 pub struct SecretPattern(regex::Regex);
 
 impl SecretPattern {
     /// # Errors
-    /// If the text is no regular expression.
+    ///
+    /// Fails if `pattern` is not a valid regex.
     pub fn new(pattern: &str) -> Result<Self, regex::Error> {
         regex::Regex::new(pattern).map(Self)
     }
 
     fn find_in(&self, text: &str, secrets: &mut Vec<Range<usize>>) {
         let has_groups = self.0.captures_len() > 1;
-        for found in self.0.captures_iter(text) {
-            let parts = found.iter().skip(usize::from(has_groups)).flatten();
+        for captures in self.0.captures_iter(text) {
+            let parts = captures.iter().skip(usize::from(has_groups)).flatten();
             secrets.extend(parts.map(|part| part.range()));
         }
     }
@@ -126,44 +130,45 @@ impl PartialEq for SecretPattern {
     }
 }
 
-/// Masks the well-known forms of secrets, and those of further patterns.
+/// Masks secrets that match the built-in or user-defined patterns.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Redactor {
     pub patterns: Vec<SecretPattern>,
 }
 
 impl Redactor {
-    /// Masks the secrets in the output, the fields and the command lines of an alert.
+    /// Masks secrets in an alert's output, fields and command lines.
     pub fn redact(&self, alert: &mut Alert) {
-        // An output format such as `secret=%ka.target.name` gives a text that looks like a secret.
-        // But `secret` is only the label of a field there, so the value is not masked for it.
+        // An output format such as `secret=%ka.target.name` produces what looks like a secret, but
+        // `secret` is only a field label there, so don't mask the value.
         let output = &*alert.output;
-        let mut in_output = self.find(output);
-        if !in_output.is_empty() {
-            let texts = texts_of(&alert.fields);
-            in_output.retain(|secret| !is_labelled_field(output, secret, &texts));
+        let mut output_secrets = self.find(output);
+        if !output_secrets.is_empty() {
+            let field_values = string_values(&alert.fields);
+            output_secrets.retain(|secret| !is_labeled_field(output, secret, &field_values));
         }
 
-        // Some secrets are recognised only by the name of their field or by the program, and the
-        // output may show neither. So a secret in a field is also masked where the output repeats
-        // the text of that field.
-        let programs = programs_of(alert);
-        let mut searches = 0..OUTPUT_SEARCHES_MAX;
+        // Some secrets can be recognized only from the field name or the program, and the output
+        // may show neither. Mask a field's secrets wherever the output repeats the field's value.
+        let programs = program_names(alert);
+        let mut remaining_searches = 0..OUTPUT_SEARCHES_MAX;
         for (name, value) in &mut alert.fields {
-            visit_texts(value, &mut |text| {
+            visit_strings(value, &mut |text| {
                 let secrets = self.find_in_field(name, text, &programs);
-                if !secrets.is_empty() && searches.next().is_some() {
-                    for (start, _) in output.match_indices(&**text).take(REPETITIONS_MAX) {
-                        let moved = secrets.iter().map(|it| start + it.start..start + it.end);
-                        in_output.extend(moved);
+                if !secrets.is_empty() && remaining_searches.next().is_some() {
+                    for (start, _) in output.match_indices(&**text).take(OCCURRENCES_MAX) {
+                        let shifted = secrets
+                            .iter()
+                            .map(|span| start + span.start..start + span.end);
+                        output_secrets.extend(shifted);
                     }
                 }
-                if let Some(masked) = replace(text, secrets) {
+                if let Some(masked) = mask_ranges(text, secrets) {
                     *text = masked.into();
                 }
             });
         }
-        if let Some(masked) = replace(output, in_output) {
+        if let Some(masked) = mask_ranges(output, output_secrets) {
             alert.output = masked.into();
         }
 
@@ -174,36 +179,42 @@ impl Redactor {
         }
     }
 
-    /// Returns the text with its secrets masked, or `None` if it has none.
+    /// Returns `text` with its secrets masked, or `None` if there are no secrets.
     pub fn mask(&self, text: &str) -> Option<String> {
-        replace(text, self.find(text))
+        mask_ranges(text, self.find(text))
     }
 
-    /// Like [`Self::find`], for the text of a field in an alert about one of these programs.
+    /// Like [`Self::find`], but also uses the field name and the alert's programs as context.
     fn find_in_field(&self, name: &str, text: &str, programs: &[Text]) -> Vec<Range<usize>> {
         let mut secrets = self.find(text);
-        if !text.is_empty() && is_name_of_a_secret(name) {
+        if !text.is_empty() && is_secret_field(name) {
             secrets.push(0..text.len());
         }
 
-        // Whether `-pX` is a password depends on the program, which a list of arguments lacks.
+        // Whether `-pX` is a password depends on the program, which an argument list doesn't
+        // include.
         for program in programs.iter().filter(|_| name.ends_with("args")) {
             let start = program.len() + " ".len();
-            let found = self.find(&format!("{program} {text}"));
-            let in_text = found.into_iter().filter(|secret| secret.start >= start);
+            let command_secrets = self.find(&format!("{program} {text}"));
+            let in_text = command_secrets
+                .into_iter()
+                .filter(|secret| secret.start >= start);
             secrets.extend(in_text.map(|secret| secret.start - start..secret.end - start));
         }
         secrets
     }
 
-    /// Returns the places of the secrets in a text, in any order. They can overlap.
+    /// Returns the byte ranges of the secrets in `text`. The ranges are unordered and may overlap.
     fn find(&self, text: &str) -> Vec<Range<usize>> {
         let mut secrets = Vec::new();
         let bytes = text.as_bytes();
         if BUILT_IN.any.is_match(bytes) {
-            let matches = BUILT_IN.forms.iter().flat_map(|it| it.captures_iter(bytes));
-            let values = matches.filter_map(|found| Some(found.get(1)?.range()));
-            let values = values.filter(|value| !is_path_of_key(text, value));
+            let matches = BUILT_IN
+                .patterns
+                .iter()
+                .flat_map(|regex| regex.captures_iter(bytes));
+            let values = matches.filter_map(|captures| Some(captures.get(1)?.range()));
+            let values = values.filter(|value| !is_key_path(text, value));
             secrets.extend(values.map(|value| without_expansion(text, value)));
         }
 
@@ -214,41 +225,47 @@ impl Redactor {
     }
 }
 
-/// Returns the names of the programs that an alert is about, if one of its fields lists arguments.
-fn programs_of(alert: &Alert) -> Vec<Text> {
+/// Returns the alert's program names, or nothing if it has no argument list field.
+fn program_names(alert: &Alert) -> Vec<Text> {
     if !alert.fields.iter().any(|(name, _)| name.ends_with("args")) {
         return Vec::new();
     }
 
     let fields = ["proc.name", "proc.exe", "proc.exepath"].map(|name| alert.field(name));
-    let in_fields = fields.into_iter().flatten().map(ToString::to_string);
-    let of_processes = alert.processes.iter().map(|it| it.exe_path.clone());
-    let programs = in_fields.map(Text::from).chain(of_processes);
-    programs.filter(|it| it.len() <= LOOK_BACK_BYTES).collect()
+    let from_fields = fields.into_iter().flatten().map(ToString::to_string);
+    let from_processes = alert
+        .processes
+        .iter()
+        .map(|process| process.exe_path.clone());
+    let programs = from_fields.map(Text::from).chain(from_processes);
+    programs
+        .filter(|program| program.len() <= LOOKBEHIND_BYTES)
+        .collect()
 }
 
-fn visit_texts(value: &mut FieldValue, visit: &mut impl FnMut(&mut Text)) {
+fn visit_strings(value: &mut FieldValue, visit: &mut impl FnMut(&mut Text)) {
     if let FieldValue::Text(text) = value {
         visit(text);
     } else if let FieldValue::List(items) = value {
-        items.iter_mut().for_each(|item| visit_texts(item, visit));
+        items.iter_mut().for_each(|item| visit_strings(item, visit));
     }
 }
 
-/// Returns whether a value is the file of an option such as `--key`, which an analyst needs to see.
-fn is_path_of_key(text: &str, value: &Range<usize>) -> bool {
+/// Returns whether a value is a path passed to an option such as `--key`. Analysts need to see
+/// these paths.
+fn is_key_path(text: &str, value: &Range<usize>) -> bool {
     let option = text[..value.start].trim_end_matches([' ', '=', '\'', '"']);
     let is_path = ["/", "./", "../", "~/"]
         .iter()
-        .any(|start| text[value.clone()].starts_with(start));
+        .any(|prefix| text[value.clone()].starts_with(prefix));
     option.ends_with("-key") && is_path
 }
 
-/// Shortens the range of a secret so that it ends before `${`, `$IFS`, or a comma inside braces.
-/// The shell can expand these to further words, which could be a command that must stay visible.
+/// Truncates a secret's range at `${`, `$IFS` or a comma inside braces. The shell can expand these
+/// into additional words, which could form a command that must remain visible.
 fn without_expansion(text: &str, secret: Range<usize>) -> Range<usize> {
     let value = &text[secret.clone()];
-    let word_before = text[..secret.start].bytes().rev().take(LOOK_BACK_BYTES);
+    let word_before = text[..secret.start].bytes().rev().take(LOOKBEHIND_BYTES);
     let is_in_braces = word_before
         .take_while(|byte| !b" '\"".contains(byte))
         .any(|byte| byte == b'{');
@@ -259,41 +276,42 @@ fn without_expansion(text: &str, secret: Range<usize>) -> Range<usize> {
     secret.start..secret.start + length
 }
 
-/// Returns whether the name of a field says that its whole value is a secret, as with
-/// `proc.env[DB_PASSWORD]` or `api_key`. A name with a dot does not count, because it is a field of
-/// the rule language, such as `proc.key`.
-fn is_name_of_a_secret(field: &str) -> bool {
-    let argument = field.strip_suffix(']').and_then(|it| it.rsplit_once('['));
+/// Returns whether a field name marks the entire value as a secret, like `proc.env[DB_PASSWORD]` or
+/// `api_key`. Dotted names such as `proc.key` are rule language fields and are excluded.
+fn is_secret_field(field: &str) -> bool {
+    let argument = field
+        .strip_suffix(']')
+        .and_then(|rest| rest.rsplit_once('['));
     let name = argument.map_or(field, |(_, argument)| argument);
     !name.contains('.') && BUILT_IN.name.is_match(name.as_bytes())
 }
 
-fn texts_of(fields: &[(Text, FieldValue)]) -> HashSet<&str> {
-    let texts = fields.iter().filter_map(|(_, value)| {
+fn string_values(fields: &[(Text, FieldValue)]) -> HashSet<&str> {
+    let values = fields.iter().filter_map(|(_, value)| {
         let FieldValue::Text(text) = value else {
             return None;
         };
         Some(&**text)
     });
-    texts.collect()
+    values.collect()
 }
 
-/// Returns whether a value in an output is the whole text of a field, after a label and `=`.
-fn is_labelled_field(output: &str, value: &Range<usize>, field_texts: &HashSet<&str>) -> bool {
+/// Returns whether a range of the output follows `label=` and equals a field's entire value.
+fn is_labeled_field(output: &str, value: &Range<usize>, field_values: &HashSet<&str>) -> bool {
     let Some(before) = output[..value.start].strip_suffix('=') else {
         return false;
     };
 
-    // The end of a command line, such as `--user deploy --password=deploy`, is no label.
-    let label = before.bytes().rev().take(LOOK_BACK_BYTES);
+    // Don't mistake an option for a label, as in `--user deploy --password=deploy`.
+    let label = before.bytes().rev().take(LOOKBEHIND_BYTES);
     let is_label = label
         .take_while(|byte| !b" (".contains(byte))
         .all(|byte| byte.is_ascii_lowercase() || byte == b'_');
-    is_label && field_texts.contains(&output[value.clone()])
+    is_label && field_values.contains(&output[value.clone()])
 }
 
-/// Replaces these parts of a text by [`MASK`]. Returns `None` if there are none.
-fn replace(text: &str, mut secrets: Vec<Range<usize>>) -> Option<String> {
+/// Replaces the given ranges with [`MASK`]. Returns `None` if there is nothing to replace.
+fn mask_ranges(text: &str, mut secrets: Vec<Range<usize>>) -> Option<String> {
     secrets.retain(|secret| !secret.is_empty());
     if secrets.is_empty() {
         return None;
@@ -326,9 +344,9 @@ mod tests {
     }
 
     #[test]
-    fn secret_is_masked_and_nothing_else() {
-        // `@@` stands for the secret.
-        for form in [
+    fn masks_only_the_secret() {
+        // `@@` is a placeholder for the secret.
+        for template in [
             "curl -s -u deploy:@@ https://example.org/",
             "curl -su 'deploy:@@' https://example.org/",
             "curl --user=deploy:@@",
@@ -362,14 +380,14 @@ mod tests {
             "psql -c ALTER USER shop WITH PASSWORD '@@'",
         ] {
             for secret in ["hunter2", "p4$$w0rd!#%^*_+=ä", "a@b"] {
-                let text = form.replace("@@", secret);
-                assert_eq!(masked(&text), form.replace("@@", MASK));
+                let text = template.replace("@@", secret);
+                assert_eq!(masked(&text), template.replace("@@", MASK));
             }
         }
     }
 
     #[test]
-    fn token_is_recognised_by_its_form() {
+    fn recognizes_tokens_by_format() {
         let random = "a1".repeat(18);
         for token in [
             format!("ghp_{random}"),
@@ -381,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_arguments_stay() {
+    fn keeps_ordinary_arguments() {
         for text in [
             "cat /etc/passwd /etc/shadow",
             "passwd ann",
@@ -424,9 +442,9 @@ mod tests {
     }
 
     #[test]
-    fn pattern_of_an_operator_masks_its_groups_or_its_match() {
+    fn custom_pattern_masks_groups_or_entire_match() {
         let patterns =
-            ["pin (\\d+)", "ACME-[0-9]+", "z*"].map(|it| SecretPattern::new(it).unwrap());
+            ["pin (\\d+)", "ACME-[0-9]+", "z*"].map(|pattern| SecretPattern::new(pattern).unwrap());
         let redactor = Redactor {
             patterns: patterns.into(),
         };
@@ -469,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_an_alert_is_masked_but_not_the_labels_of_its_output() {
+    fn redacts_entire_alert_but_ignores_output_labels() {
         let mut alert = alert_with_secrets();
         Redactor::default().redact(&mut alert);
 
@@ -494,7 +512,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_can_be_masked(text in "(curl -u |password=|://|-key |[@:/ '\"]|\\PC){0,12}") {
+        fn masking_preserves_separators(text in "(curl -u |password=|://|-key |[@:/ '\"]|\\PC){0,12}") {
             let separators = |text: &str| text.matches([' ', ';', '|', '&']).count();
             prop_assert_eq!(separators(&masked(&text)), separators(&text));
         }

@@ -1,15 +1,14 @@
-//! The resource of an alert: where it happened, in the words of an operator.
+//! An alert's resource: where it happened, in operator-friendly terms.
 
 use super::{Alert, FieldValue};
 
-/// The letters and digits of names that Kubernetes generates: no vowels, so that no words result.
-const RANDOM: &str = "bcdfghjklmnpqrstvwxz2456789";
+/// The alphabet for names that Kubernetes generates. It omits vowels to avoid forming words.
+const RANDOM_ALPHABET: &str = "bcdfghjklmnpqrstvwxz2456789";
 
-/// The characters of the hash that a Deployment adds to the names of its ReplicaSets.
-const TEMPLATE_HASH: &str = "456789bcdf";
+/// The alphabet for the hash that a Deployment appends to its ReplicaSet names.
+const TEMPLATE_HASH_ALPHABET: &str = "456789bcdf";
 
-/// Adjectives in the names that Docker and Podman give to containers without a name, such as
-/// `happy_turing2`.
+/// The adjectives that Docker and Podman use in generated container names, such as `happy_turing2`.
 const ADJECTIVES: &str = "admiring adoring affectionate agitated amazing angry awesome beautiful blissful bold boring brave \
     busy charming clever compassionate competent condescending confident cool cranky crazy dazzling determined distracted \
     dreamy eager ecstatic elastic elated elegant eloquent epic exciting fervent festive flamboyant focused friendly frosty \
@@ -20,11 +19,11 @@ const ADJECTIVES: &str = "admiring adoring affectionate agitated amazing angry a
     vibrant vigilant vigorous wizardly wonderful xenodochial youthful zealous zen";
 
 impl Alert {
-    /// Returns the resource: the workload of a pod, so that all its replicas are one resource; or a
-    /// container on a host; or a host.
+    /// Returns the resource: a pod's workload (shared by all replicas), a container on a host, or a
+    /// host.
     ///
-    /// Numbers in the names of containers are kept. Docker Compose uses them for replicas, but
-    /// people also use them for different customers.
+    /// Numbers in container names are kept. Docker Compose uses them for replicas, but people also
+    /// use them to distinguish customers.
     pub(super) fn resource(&self, sender: &str) -> String {
         if let Some((namespace, pod)) = self.pod() {
             let owner = self
@@ -40,18 +39,18 @@ impl Alert {
         }
     }
 
-    /// The name that a person gave to the container, or else its image or its ID.
+    /// Returns the user-assigned container name, falling back to the image and then the ID.
     pub fn container(&self) -> Option<&str> {
-        let given_name = self
+        let assigned_name = self
             .text("container.name")
             .filter(|name| !is_generated(name));
-        let container = given_name
+        let container = assigned_name
             .or_else(|| self.text("container.image.repository"))
             .or_else(|| self.text("container.id"));
         container.filter(|container| *container != "host")
     }
 
-    /// Namespace and name of the pod, if both are known.
+    /// Returns the pod's namespace and name, if both are known.
     pub fn pod(&self) -> Option<(&str, &str)> {
         Some((
             self.first_text(&["k8s.ns.name", "k8smeta.ns.name"])?,
@@ -59,18 +58,17 @@ impl Alert {
         ))
     }
 
-    /// Returns the first of these fields that has a [text](Self::text).
+    /// Returns the first available [string value](Self::text) among the given fields.
     pub fn first_text(&self, names: &[&str]) -> Option<&str> {
         names.iter().find_map(|name| self.text(name))
     }
 
-    /// Returns the name of the host. Two machines can have the same host name, so the name of the
-    /// sender is added if it differs.
+    /// Returns the hostname. Hostnames aren't unique, so the sender name is appended if it differs.
     pub(super) fn host(&self, sender: &str) -> String {
         let hostname = &*self.hostname;
         match sender.strip_prefix(hostname) {
-            // The sender's name is enough if it is the host name (perhaps with a domain), or if the
-            // alert names no host.
+            // The sender name is enough if it matches the hostname (ignoring any domain) or the
+            // alert has no hostname.
             Some(rest) if hostname.is_empty() || rest.is_empty() || rest.starts_with('.') => {
                 sender.to_owned()
             }
@@ -79,7 +77,7 @@ impl Alert {
         }
     }
 
-    /// Returns a field that is text, unless it is empty or `<NA>`.
+    /// Returns a string field's value, unless it is empty or `<NA>`.
     pub fn text(&self, name: &str) -> Option<&str> {
         match self.field(name)? {
             FieldValue::Text(text) if !text.is_empty() && **text != *"<NA>" => Some(text),
@@ -97,8 +95,9 @@ impl Alert {
 /// Guesses the name of the Deployment, DaemonSet, StatefulSet, Job or CronJob that created the pod.
 pub(super) fn workload(pod: &str) -> &str {
     without_random_suffix(pod).unwrap_or_else(|| match pod.rsplit_once('-') {
-        Some((name, end))
-            if !name.is_empty() && (is_random(end) || (end.len() <= 4 && is_number(end))) =>
+        Some((name, suffix))
+            if !name.is_empty()
+                && (is_random(suffix) || (suffix.len() <= 4 && is_number(suffix))) =>
         {
             name
         }
@@ -106,21 +105,24 @@ pub(super) fn workload(pod: &str) -> &str {
     })
 }
 
-/// Removes the generated suffix from the name of a pod of a Deployment or CronJob. The suffix is
-/// the hash of the pod template or the scheduled minute, followed by five random characters. No
-/// other name looks like that.
+/// Strips the generated suffix from a Deployment or CronJob pod name. The suffix is the pod
+/// template hash or the scheduled minute, followed by five random characters, which is distinctive
+/// enough not to match other names.
 pub(super) fn without_random_suffix(pod: &str) -> Option<&str> {
-    let (name, _) = pod.rsplit_once('-').filter(|(_, end)| is_random(end))?;
+    let (name, _) = pod
+        .rsplit_once('-')
+        .filter(|(_, suffix)| is_random(suffix))?;
     let (owner, generation) = name.rsplit_once('-')?;
-    let is_hash = matches!(generation.len(), 6..=10) && consists_of(generation, TEMPLATE_HASH);
+    let is_hash =
+        matches!(generation.len(), 6..=10) && consists_of(generation, TEMPLATE_HASH_ALPHABET);
     let is_minute = matches!(generation.len(), 8..=10) && is_number(generation);
     (!owner.is_empty() && (is_hash || is_minute)).then_some(owner)
 }
 
-/// Whether the end of a name can be the five random characters that Kubernetes appends. Five digits
-/// are more likely a number that a person chose.
-fn is_random(end: &str) -> bool {
-    end.len() == 5 && consists_of(end, RANDOM) && !is_number(end)
+/// Returns whether `suffix` could be the five random characters that Kubernetes appends. An
+/// all-digit suffix was more likely chosen by a person.
+fn is_random(suffix: &str) -> bool {
+    suffix.len() == 5 && consists_of(suffix, RANDOM_ALPHABET) && !is_number(suffix)
 }
 
 fn consists_of(text: &str, characters: &str) -> bool {
@@ -131,7 +133,7 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Whether Docker or Podman has generated the name of a container.
+/// Returns whether a container name was generated by Docker or Podman.
 fn is_generated(container: &str) -> bool {
     let words = container
         .trim_end_matches(|character: char| character.is_ascii_digit())
@@ -149,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_of_a_workload_have_its_name() {
+    fn infers_workload_from_pod_name() {
         for (pod, owner) in [
             ("nginx-676b6c5bbc-4xc6t", "nginx"),
             ("falco-k8saudit-eks-96d7f6f99-vwjgc", "falco-k8saudit-eks"),

@@ -1,9 +1,9 @@
-//! The tactics of MITRE ATT&CK, which the tags of rules name.
+//! MITRE ATT&CK tactics, as referenced by rule tags.
 
 use serde::{Deserialize, Serialize};
 
-/// The tactics of MITRE ATT&CK in the order of an attack, as tags name them after `mitre_`. Their
-/// positions are stored, so new tactics must be added at the end.
+/// The MITRE ATT&CK tactics in kill chain order, spelled as in `mitre_*` tags. The indices are
+/// persisted, so new tactics must be appended.
 const TACTICS: [&str; 14] = [
     "reconnaissance",
     "resource_development",
@@ -26,9 +26,9 @@ const TACTICS: [&str; 14] = [
 pub struct Tactics(u16);
 
 impl Tactics {
-    /// Returns the set of these tactics. Unknown names are ignored, because Falco's rules also have
+    /// Creates a set from tactic names. Unknown names are ignored, because Falco's rules also use
     /// tags such as `mitre_port_knocking`.
-    pub fn of<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
+    pub fn from_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         let positions = names
             .into_iter()
             .filter_map(|name| TACTICS.iter().position(|known| *known == name));
@@ -39,7 +39,7 @@ impl Tactics {
         Self(self.0 | other.0)
     }
 
-    /// Returns the names of the tactics, in the order of an attack.
+    /// Returns the tactic names in kill chain order.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         (0..)
             .zip(TACTICS)
@@ -53,9 +53,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tactics_are_those_of_the_matrix_in_its_order() {
-        let tactics =
-            Tactics::of(["impact", "port_knocking"]).union(Tactics::of(["execution", "impact"]));
+    fn lists_known_tactics_in_kill_chain_order() {
+        let tactics = Tactics::from_names(["impact", "port_knocking"])
+            .union(Tactics::from_names(["execution", "impact"]));
         assert_eq!(tactics.names().collect::<Vec<_>>(), ["execution", "impact"]);
     }
 }

@@ -1,16 +1,16 @@
-//! A rate limit for alerts and notifications.
+//! A rate limiter for alerts and notifications.
 
 use crate::Timestamp;
 
 const SECOND_NS: f64 = 1e9;
 
-/// Allows `rate` actions per second on average, and up to `burst` in a row.
+/// Allows `rate` actions per second on average, with bursts of up to `burst`.
 #[derive(Debug)]
 pub struct TokenBucket {
     rate: f64,
     burst: f64,
     tokens: f64,
-    refilled: Timestamp,
+    refilled_at: Timestamp,
 }
 
 impl TokenBucket {
@@ -20,14 +20,14 @@ impl TokenBucket {
             rate,
             burst,
             tokens: burst,
-            refilled: Timestamp(0),
+            refilled_at: Timestamp(0),
         }
     }
 
-    /// Takes a token if there is one.
+    /// Takes a token. Returns `false` if the bucket is empty.
     pub fn take(&mut self, now: Timestamp) -> bool {
-        let seconds = now.0.saturating_sub(self.refilled.0) as f64 / SECOND_NS;
-        self.refilled = now;
+        let seconds = now.0.saturating_sub(self.refilled_at.0) as f64 / SECOND_NS;
+        self.refilled_at = now;
         self.tokens = (self.tokens + seconds * self.rate).min(self.burst);
         if self.tokens < 1.0 {
             return false;

@@ -1,9 +1,9 @@
-//! Makes texts that an attacker has chosen safe for logs and terminals.
+//! Escapes attacker-controlled strings for logs and terminals.
 
 use std::fmt::Write as _;
 
-/// Escapes characters that end a line, control a terminal or reorder text. The escapes are those of
-/// JSON, so a line of JSON or YAML keeps its meaning.
+/// Escapes line breaks, terminal control characters and bidirectional formatting characters. Uses
+/// JSON escapes, so a line of JSON or YAML keeps its meaning.
 pub fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
@@ -11,7 +11,7 @@ pub fn escape_controls(text: &str) -> String {
             '\n' | '\r' | '\t' => escaped.extend(character.escape_default()),
             _ if character.is_control() || changes_layout(character) => {
                 write!(escaped, "\\u{:04x}", u32::from(character))
-                    .expect("writing to a string does not fail");
+                    .expect("writing to a string can't fail");
             }
             _ => escaped.push(character),
         }
@@ -19,7 +19,8 @@ pub fn escape_controls(text: &str) -> String {
     escaped
 }
 
-/// Whether a character separates lines or paragraphs, or reorders text (Unicode Standard Annex 9).
+/// Returns whether a character is a line or paragraph separator, or a bidirectional formatting
+/// character (Unicode Standard Annex #9).
 fn changes_layout(character: char) -> bool {
     matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

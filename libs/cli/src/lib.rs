@@ -1,8 +1,9 @@
-//! What all command-line programs share: logging, completion scripts, manual pages, and safe text
-//! for terminals.
+//! Shared CLI support: logging, shell completions, man pages and terminal escaping.
 //!
-//! A program adds [`Generate`] to its subcommands, calls [`logging::start`] once, and prints texts
-//! from alerts through [`escape_controls`].
+//! Each binary adds [`Generate`] to its subcommands, calls [`logging::start`] once, and passes
+//! alert content through [`escape_controls`] before printing it.
+//!
+//! This crate must not depend on other workspace crates.
 
 mod escape;
 pub mod logging;
@@ -15,24 +16,24 @@ use clap_complete::Shell;
 
 pub use escape::escape_controls;
 
-/// Commands that every program has.
+/// Subcommands shared by all binaries.
 #[derive(Debug, Subcommand)]
 pub enum Generate {
     /// Print a completion script for a shell
     Completion {
-        /// Shell.
+        /// Shell to generate the script for
         shell: Shell,
     },
-    /// Write the manual pages of all commands to a directory
+    /// Write man pages for all commands to a directory
     #[command(hide = true)]
     Man {
-        /// Existing directory.
+        /// Output directory, which must already exist
         directory: PathBuf,
     },
 }
 
 impl Generate {
-    /// Generates the script or the manual pages for the program that `command` describes.
+    /// Generates the completion script or man pages for `command`.
     pub fn run(&self, mut command: Command) -> io::Result<()> {
         match self {
             Self::Completion { shell } => {
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_has_a_manual_page() {
+    fn generates_man_pages_for_subcommands() {
         let directory = tempfile::tempdir().unwrap();
         let command = Generate::augment_subcommands(Command::new("program"));
         Generate::Man {

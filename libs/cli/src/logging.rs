@@ -1,4 +1,4 @@
-//! Log lines on stderr.
+//! Logging to stderr.
 
 use std::io::{self, IsTerminal as _};
 
@@ -14,7 +14,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// Starts logging for the whole process.
+/// Installs the global logger.
 pub fn start(format: LogFormat, level: &str) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(level)
         .with_context(|| format!("failed to parse log level `{level}`"))?;

@@ -1,4 +1,4 @@
-//! Errors of a configuration, shown together, each with its place.
+//! Configuration errors and warnings, rendered with their source locations.
 
 use std::fmt;
 
@@ -6,30 +6,30 @@ use annotate_snippets::{AnnotationKind, Level, Origin, Renderer, Snippet};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ConfigError {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) message: String,
     pub(crate) help: Option<String>,
 }
 
-/// Where an error is. Places sort in the order of the file, and variables come last.
+/// The location of an error. Locations sort in file order, followed by environment variables.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
-    /// Byte offsets in the file. The range from 0 to 0 stands for the whole file.
+pub(crate) enum Location {
+    /// A byte range in the file. `0..0` means the entire file.
     File { start: usize, end: usize },
-    /// Name of an environment variable. Its value is not shown: it may be a secret.
+    /// An environment variable name. The value is never shown, because it may be a secret.
     Variable(String),
 }
 
 impl ConfigError {
-    /// Renders the error with an excerpt of the file that marks its place.
+    /// Renders the error with an annotated source snippet.
     fn render(&self, level: Level<'_>, file: &str, text: &str) -> String {
         let title = level.primary_title(&self.message);
-        let report = match &self.place {
-            Place::Variable(name) => {
+        let report = match &self.location {
+            Location::Variable(name) => {
                 title.element(Origin::path(format!("environment variable {name}")))
             }
-            Place::File { end: 0, .. } => title.element(Origin::path(file)),
-            Place::File { start, end } => {
+            Location::File { end: 0, .. } => title.element(Origin::path(file)),
+            Location::File { start, end } => {
                 let annotation = AnnotationKind::Primary.span(*start..*end);
                 title.element(Snippet::source(text).path(file).annotation(annotation))
             }
@@ -38,16 +38,16 @@ impl ConfigError {
         Renderer::plain().render(&[report.elements(help)])
     }
 
-    /// Renders the error as one line that starts with its place.
+    /// Renders the error on one line, prefixed with its location.
     fn line(&self, file: &str, text: &str) -> String {
-        let place = match &self.place {
-            Place::Variable(name) => format!("environment variable {name}"),
-            Place::File { end: 0, .. } => file.to_owned(),
-            Place::File { start, .. } => {
+        let location = match &self.location {
+            Location::Variable(name) => format!("environment variable {name}"),
+            Location::File { end: 0, .. } => file.to_owned(),
+            Location::File { start, .. } => {
                 let before = text.get(..*start).unwrap_or_default();
                 let line = before.matches('\n').count() + 1;
-                let line_start = before.rsplit('\n').next().unwrap_or_default();
-                let column = line_start.chars().count() + 1;
+                let line_prefix = before.rsplit('\n').next().unwrap_or_default();
+                let column = line_prefix.chars().count() + 1;
                 format!("{file}:{line}:{column}")
             }
         };
@@ -57,14 +57,15 @@ impl ConfigError {
             .as_ref()
             .map(|help| format!("; {help}"))
             .unwrap_or_default();
-        format!("{place}: {}{help}", self.message)
+        format!("{location}: {}{help}", self.message)
     }
 }
 
-/// A value that is valid, but probably a mistake. `Display` shows its place in the file.
+/// A warning about a value that is valid but probably unintended. `Display` includes a source
+/// snippet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigWarning {
-    /// Place, warning and hint in one line, for logs.
+    /// The location, message and hint on one line, for logging.
     pub line: String,
     report: String,
 }
@@ -84,7 +85,7 @@ impl fmt::Display for ConfigWarning {
     }
 }
 
-/// All errors of a configuration. `Display` shows each with its place in the file.
+/// All errors in a configuration. `Display` includes a source snippet for each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigErrors {
     pub(crate) file: String,
@@ -93,7 +94,7 @@ pub struct ConfigErrors {
 }
 
 impl ConfigErrors {
-    /// Returns one line with its place for each error, for logs.
+    /// Returns one line per error, prefixed with its location, for logging.
     pub fn lines(&self) -> Vec<String> {
         self.errors
             .iter()

@@ -6,19 +6,19 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use crate::reader::children;
 use crate::yaml::{Node, NodeValue};
 
-/// The keys of a configuration. Values are hashed, because they can be secrets.
+/// A map from configuration keys to value hashes. Values are hashed because they may be secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyHashes(BTreeMap<String, u64>);
 
 impl KeyHashes {
-    pub(crate) fn of(root: &Node) -> Self {
+    pub(crate) fn new(root: &Node) -> Self {
         let mut hashes = Self::default();
         hashes.add(root, "");
         hashes
     }
 
-    /// Adds the hashes of all values in `node`. If all items of a list have a `name`, each is
-    /// hashed on its own; any other list is hashed as a whole.
+    /// Adds a hash for every value in `node`. List items are hashed individually if they all have a
+    /// `name`; otherwise the list is hashed as a whole.
     fn add(&mut self, node: &Node, key: &str) {
         let item_name = |item: &Node| {
             item.get("name")
@@ -50,8 +50,8 @@ impl KeyHashes {
     }
 
     /// Returns the keys that were added, removed or changed, such as `route.routes` or
-    /// `receivers[pager].webhook.url`. An item with a name that was added or removed is one key,
-    /// such as `receivers[pager]`.
+    /// `receivers[pager].webhook.url`. A named item that was added or removed is reported as a
+    /// single key, such as `receivers[pager]`.
     pub fn changed(&self, new: &Self) -> Vec<String> {
         let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
         let changed = keys

@@ -1,12 +1,15 @@
-//! Reads configuration files and environment variables into serde types, and reports every error
-//! with its place.
+//! Deserializes configuration files and environment variables with serde, and reports every error
+//! with its location.
 //!
-//! The types describe a file: `#[serde(deny_unknown_fields)]` makes misspelt keys an error, and
-//! `schemars` derives a JSON schema for editors. [`Located`] keeps the place of a value that has to
-//! be checked after reading.
+//! Your types define the file format: `#[serde(deny_unknown_fields)]` turns misspelled keys into
+//! errors, and `schemars` derives a JSON schema for editors. [`Located`] records a value's location
+//! so that it can be validated after deserialization.
 //!
-//! Start with [`Document`], which holds a file, its variables and the errors found so far. [`yaml`]
-//! parses the text into nodes with positions, and `reader.rs` hands these nodes to serde.
+//! This crate must not read files or depend on other workspace crates.
+//!
+//! Start with [`Document`], which holds a file, its environment overrides and the errors found so
+//! far. [`yaml`] parses the text into nodes with source positions, and `reader.rs` feeds those
+//! nodes to serde.
 //!
 //! ```
 //! use serde::Deserialize;
@@ -33,15 +36,15 @@
 //!
 //! # Sections
 //!
-//! A [`Section`] has a place but no type yet. Whoever knows the type reads it later, and its errors
-//! appear among all others. This is how a registry reads a list of receivers, each of one of many
-//! kinds:
+//! A [`Section`] is an untyped part of the document. Code that knows its type can deserialize it
+//! later, and any errors are reported along with the rest. For example, a registry can read a list
+//! of receivers of different types:
 //!
 //! ```
 //! # use std::collections::BTreeMap;
 //! # use serde::Deserialize;
 //! # use tiercel_config::{Document, Located, Section};
-//! /// What every receiver has. Other keys are ignored here: one of them is its kind.
+//! /// Keys common to all receivers. The type-specific key is ignored here.
 //! #[derive(Deserialize)]
 //! struct Common {
 //!     name: String,
@@ -76,7 +79,8 @@
 //!     read_receiver(&mut document, receiver);
 //! }
 //! let errors = document.finish(Some(())).unwrap_err().to_string();
-//! assert!(errors.contains("did you mean `webhook`?") && errors.contains("receivers.yaml:3:30"), "{errors}");
+//! assert!(errors.contains("did you mean `webhook`?"), "{errors}");
+//! assert!(errors.contains("receivers.yaml:3:30"), "{errors}");
 //! ```
 
 mod document;
@@ -98,15 +102,15 @@ pub use reader::Located;
 pub use redaction::Redaction;
 pub use units::{ByteSize, ParseUnitError, TimeSpan};
 
-/// Returns the known name that is most like `name`, if one is similar.
+/// Returns the best "did you mean" suggestion for `name`, if any candidate is close enough.
 pub fn closest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
-    /// The lowest similarity for a suggestion. It keeps `ring_size` from suggesting `source`.
+    /// High enough that `ring_size` doesn't suggest `source`.
     const SIMILARITY_MIN: f64 = 0.7;
 
-    let similar = known
+    let scored = known
         .iter()
         .map(|candidate| (strsim::jaro_winkler(name, candidate), *candidate));
-    similar
+    scored
         .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
         .max_by(|(left, _), (right, _)| left.total_cmp(right))
         .map(|(_, candidate)| candidate)

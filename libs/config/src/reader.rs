@@ -1,8 +1,8 @@
-//! Reads nodes into serde types.
+//! A serde deserializer for YAML nodes.
 //!
-//! Serde stops at the first error. [`Document::read`](crate::Document::read) therefore reads again
-//! after each one, and a key that was reported reads as an empty value from then on, so that the
-//! next error appears.
+//! Serde stops at the first error, so [`Document::read`](crate::Document::read) retries after each
+//! one. Keys that have already been reported are read as empty values, which exposes the next
+//! error.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -19,19 +19,19 @@ use serde::{Deserialize, forward_to_deserialize_any};
 use crate::closest;
 use crate::yaml::{Node, NodeValue};
 
-/// Name of the struct that serde requests when it reads a [`Located`].
+/// The struct name that serde passes when deserializing a [`Located`].
 const LOCATED: &str = "Located";
 
-/// A value with the key that it was read from, for errors that are found after reading.
+/// A value and the key it came from, for reporting validation errors after deserialization.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Located<T> {
     pub value: T,
-    /// The path of the key from the root, such as `receivers[0].name`.
+    /// The full key path, such as `receivers[0].name`.
     pub(crate) key: String,
 }
 
 impl<T> Located<T> {
-    /// Returns the place of a key below this one, for its errors.
+    /// Returns the location of a child key, for error reporting.
     pub fn child(&self, name: &str) -> Located<IgnoredAny> {
         Located {
             value: IgnoredAny,
@@ -58,20 +58,18 @@ impl<T: JsonSchema> JsonSchema for Located<T> {
     }
 }
 
-/// Why a value could not be read.
+/// A deserialization error.
 #[derive(Debug)]
 pub(crate) struct ReadError {
-    /// The key with the error. It is `None` until the reader of that value adds its key.
+    /// The offending key, or `None` until the value's reader fills it in.
     pub(crate) key: Option<String>,
-    /// The key itself is wrong, not its value.
-    pub(crate) is_key_wrong: bool,
-    /// The type rejected the empty value that stands in for an invalid one. This error is not
-    /// reported, because the invalid value was reported already.
-    pub(crate) is_consequence: bool,
-    /// The name of a key that is missing in the value that was read.
-    missing: Option<&'static str>,
-    /// The name of an unknown key in the value that was read.
-    unknown: Option<String>,
+    /// Whether the error is in the key itself rather than its value.
+    pub(crate) is_key_error: bool,
+    /// Whether the type rejected the empty placeholder for an invalid value. Such errors are
+    /// suppressed because the invalid value has already been reported.
+    pub(crate) is_cascading: bool,
+    missing_key: Option<&'static str>,
+    unknown_key: Option<String>,
     pub(crate) message: String,
     pub(crate) help: Option<String>,
 }
@@ -82,20 +80,20 @@ pub(crate) struct Reader<'a> {
     /// The node. `None` reads as an empty value of any type.
     pub(crate) node: Option<&'a Node>,
     pub(crate) key: String,
-    /// The keys whose errors have been reported. They are left out or read as empty values.
+    /// The keys whose errors have been reported. They are skipped or read as empty values.
     pub(crate) reported: &'a BTreeSet<String>,
 }
 
-/// An entry of a mapping or an item of a list.
+/// A mapping entry or list item.
 #[derive(Debug)]
 pub(crate) struct Child<'a> {
     pub(crate) key: String,
-    /// The name of an entry, or the item.
+    /// The key node of a mapping entry, or the list item itself.
     pub(crate) name: &'a Node,
     pub(crate) value: &'a Node,
 }
 
-/// Returns the entries or items directly below `node`, whose key is `key`.
+/// Returns the direct children of `node`, which is located at `key`.
 pub(crate) fn children<'a>(node: &'a Node, key: &str) -> Vec<Child<'a>> {
     match &node.value {
         NodeValue::Null | NodeValue::Scalar(_) => Vec::new(),
@@ -111,7 +109,7 @@ pub(crate) fn children<'a>(node: &'a Node, key: &str) -> Vec<Child<'a>> {
         }
         NodeValue::Mapping(entries) => {
             let entry = |(name, value): &'a (Node, Node)| Child {
-                key: join(key, text_of(name)),
+                key: join(key, scalar_or_empty(name)),
                 name,
                 value,
             };
@@ -121,13 +119,14 @@ pub(crate) fn children<'a>(node: &'a Node, key: &str) -> Vec<Child<'a>> {
 }
 
 impl Node {
-    /// The node as JSON: scalars become numbers and truth values where they look so.
+    /// Converts the node to JSON. Scalars that look like numbers or booleans are converted
+    /// accordingly.
     pub fn to_json(&self) -> serde_json::Value {
         read(self).unwrap_or_default()
     }
 }
 
-/// Reads a node that is in no document.
+/// Deserializes a standalone node.
 pub(crate) fn read<T: DeserializeOwned>(node: &Node) -> Result<T, ReadError> {
     Reader {
         node: Some(node),
@@ -145,23 +144,23 @@ pub(crate) fn join(key: &str, name: &str) -> String {
     }
 }
 
-pub(crate) fn text_of(node: &Node) -> &str {
+pub(crate) fn scalar_or_empty(node: &Node) -> &str {
     node.scalar().unwrap_or_default()
 }
 
 impl<'a> Reader<'a> {
-    /// Deserializes the node, and adds the right key to an error that has none yet.
+    /// Deserializes the node, attaching a key to any error that doesn't have one yet.
     pub(crate) fn read<S: DeserializeSeed<'a>>(self, seed: S) -> Result<S::Value, ReadError> {
         let key = self.key.clone();
         let is_empty = self.node.is_none();
         seed.deserialize(self).map_err(|error| match error.key {
             Some(_) => error,
             None if is_empty => ReadError {
-                is_consequence: true,
-                missing: None,
+                is_cascading: true,
+                missing_key: None,
                 ..error
             },
-            None => match (error.missing, &error.unknown) {
+            None => match (error.missing_key, &error.unknown_key) {
                 (Some(name), _) => ReadError::new(format!("missing key `{}`", join(&key, name)))
                     .at(join(&key, name)),
                 (None, Some(name)) => {
@@ -173,7 +172,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Returns a reader for a value below this one.
+    /// Returns a reader for a child value.
     fn child(&self, node: Option<&'a Node>, key: String) -> Self {
         Self {
             node,
@@ -182,7 +181,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the entries or items of the node, without those whose errors have been reported.
     fn unreported_children(&self) -> Vec<Child<'a>> {
         let mut all = self
             .node
@@ -192,21 +190,20 @@ impl<'a> Reader<'a> {
         all
     }
 
-    /// Returns the entries of a mapping. `fields` are the fields of the struct that is read, if
-    /// any.
+    /// Returns a mapping's entries. `fields` lists the target struct's fields, if any.
     fn mapping(&self, fields: &'static [&'static str]) -> Result<Children<'a>, ReadError> {
         if let Some(node) = self.node
             && matches!(node.value, NodeValue::Scalar(_) | NodeValue::Sequence(_))
         {
-            return Err(mismatch("keys with values", node));
+            return Err(mismatch("a mapping", node));
         }
 
         let mut readers: Vec<(&'a str, Self)> = Vec::new();
         for child in self.unreported_children() {
-            let name = text_of(child.name);
+            let name = scalar_or_empty(child.name);
             if readers.iter().any(|(other, _)| *other == name) {
                 let error = ReadError {
-                    is_key_wrong: true,
+                    is_key_error: true,
                     ..ReadError::new(format!("duplicate key `{name}`"))
                 };
                 return Err(error.at(child.key));
@@ -214,8 +211,8 @@ impl<'a> Reader<'a> {
             readers.push((name, self.child(Some(child.value), child.key)));
         }
 
-        // A field whose error was reported gets an empty value (`None`), and so do all fields of a
-        // mapping that is itself `None`. Otherwise serde would report the field again, as missing.
+        // Supply an empty value (`None`) for each reported field, and for all fields if the mapping
+        // itself is `None`. Otherwise serde would report those fields again as missing.
         for name in fields {
             let key = join(&self.key, name);
             if self.node.is_none() || self.reported.contains(&key) {
@@ -229,7 +226,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Returns the items of a list. A single text counts as a list of one item.
+    /// Returns a list's items. A scalar is treated as a one-item list.
     fn sequence(&self) -> Result<Children<'a>, ReadError> {
         let items = match self.node {
             Some(node) if matches!(node.value, NodeValue::Mapping(_)) => {
@@ -265,14 +262,14 @@ impl<'de> Deserializer<'de> for Reader<'de> {
 
     parse_scalars! {
         deserialize_bool visit_bool bool: "true or false",
-        deserialize_i8 visit_i8 i8: "a whole number from -128 to 127",
-        deserialize_i16 visit_i16 i16: "a whole number from -32768 to 32767",
-        deserialize_i32 visit_i32 i32: "a whole number",
-        deserialize_i64 visit_i64 i64: "a whole number",
-        deserialize_u8 visit_u8 u8: "a whole number from 0 to 255",
-        deserialize_u16 visit_u16 u16: "a whole number from 0 to 65535",
-        deserialize_u32 visit_u32 u32: "a whole number from 0 to 4294967295",
-        deserialize_u64 visit_u64 u64: "a whole number that is not negative",
+        deserialize_i8 visit_i8 i8: "an integer from -128 to 127",
+        deserialize_i16 visit_i16 i16: "an integer from -32768 to 32767",
+        deserialize_i32 visit_i32 i32: "an integer",
+        deserialize_i64 visit_i64 i64: "an integer",
+        deserialize_u8 visit_u8 u8: "an integer from 0 to 255",
+        deserialize_u16 visit_u16 u16: "an integer from 0 to 65535",
+        deserialize_u32 visit_u32 u32: "an integer from 0 to 4294967295",
+        deserialize_u64 visit_u64 u64: "a non-negative integer",
         deserialize_f32 visit_f32 f32: "a number",
         deserialize_f64 visit_f64 f64: "a number",
     }
@@ -284,7 +281,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
             Some(NodeValue::Mapping(_)) => self.deserialize_map(visitor),
             Some(NodeValue::Scalar(text)) => match (text.parse::<bool>(), text.parse::<i64>()) {
                 (Ok(value), _) => visitor.visit_bool(value),
-                // Only the canonical form of a number is a number, so `010` stays text.
+                // Convert only canonical integers, so that `010` remains a string.
                 (_, Ok(number)) if number.to_string() == *text => visitor.visit_i64(number),
                 _ => visitor.visit_str(text),
             },
@@ -294,7 +291,9 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.node {
             None => visitor.visit_str(""),
-            Some(node) => visitor.visit_str(node.scalar().ok_or_else(|| mismatch("text", node))?),
+            Some(node) => {
+                visitor.visit_str(node.scalar().ok_or_else(|| mismatch("a string", node))?)
+            }
         }
     }
 
@@ -364,7 +363,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     }
 }
 
-/// Entries or items that serde reads one by one. The name of an item is empty.
+/// Yields mapping entries or list items to serde. List items have an empty name.
 #[derive(Debug)]
 struct Children<'a> {
     rest: std::vec::IntoIter<(&'a str, Reader<'a>)>,
@@ -404,7 +403,7 @@ impl<'de> MapAccess<'de> for Children<'de> {
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ReadError> {
         self.value
             .take()
-            .expect("serde asks for the key first")
+            .expect("serde requests the key before the value")
             .read(seed)
     }
 }
@@ -435,12 +434,12 @@ impl<'de> SeqAccess<'de> for LocatedFields<'de> {
 fn mismatch(expected: &str, node: &Node) -> ReadError {
     let found = match &node.value {
         NodeValue::Null => "nothing",
-        // Do not quote the text. It may be a secret, such as the URL in `slack: URL`, and errors
-        // are shown to everybody.
-        NodeValue::Scalar(_) if expected == "keys with values" => "text",
+        // Don't include the value. It may be a secret, such as the URL in `slack: URL`, and errors
+        // are visible to all users.
+        NodeValue::Scalar(_) if expected == "a mapping" => "a string",
         NodeValue::Scalar(text) => &format!("`{text}`"),
         NodeValue::Sequence(_) => "a list",
-        NodeValue::Mapping(_) => "keys with values",
+        NodeValue::Mapping(_) => "a mapping",
     };
     ReadError::new(format!("expected {expected}, found {found}"))
 }
@@ -458,10 +457,10 @@ impl ReadError {
     pub(crate) fn new(message: String) -> Self {
         Self {
             key: None,
-            is_key_wrong: false,
-            is_consequence: false,
-            missing: None,
-            unknown: None,
+            is_key_error: false,
+            is_cascading: false,
+            missing_key: None,
+            unknown_key: None,
             message,
             help: None,
         }
@@ -485,7 +484,7 @@ impl ReadError {
 
     pub(crate) fn unknown_key(name: &str, known: &[&str]) -> Self {
         Self {
-            is_key_wrong: true,
+            is_key_error: true,
             ..Self::unknown("key", name, known)
         }
     }
@@ -502,14 +501,14 @@ impl Display for ReadError {
 impl serde::de::Error for ReadError {
     fn custom<T: Display>(message: T) -> Self {
         let message = message.to_string();
-        // Serde reports unknown keys of a struct with `#[serde(flatten)]` only as text.
+        // With `#[serde(flatten)]`, serde reports unknown keys only as a custom error message.
         match message
             .strip_prefix("unknown field `")
             .and_then(|rest| rest.strip_suffix('`'))
         {
             Some(name) => Self {
-                is_key_wrong: true,
-                unknown: Some(name.to_owned()),
+                is_key_error: true,
+                unknown_key: Some(name.to_owned()),
                 ..Self::new(format!("unknown key `{name}`"))
             },
             None => Self::new(message),
@@ -538,7 +537,7 @@ impl serde::de::Error for ReadError {
 
     fn missing_field(field: &'static str) -> Self {
         Self {
-            missing: Some(field),
+            missing_key: Some(field),
             ..Self::new(format!("missing key `{field}`"))
         }
     }

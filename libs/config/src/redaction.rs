@@ -1,4 +1,4 @@
-//! The section `redaction`, which the agent and the HTTP input of the aggregator share.
+//! The `redaction` section, shared by the agent and the aggregator's HTTP input.
 
 use std::fmt::Display;
 
@@ -11,15 +11,16 @@ use crate::{Document, Located};
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Redaction {
-    /// Default: true.
+    /// Whether to mask secrets. Default: true.
     enabled: Option<bool>,
-    /// Regular expressions for further secrets, such as `--pin[ =](\d+)`. The groups of a match are
-    /// masked, or the whole match if the expression has no group. Default: none.
+    /// Regular expressions that match additional secrets, such as `--pin[ =](\d+)`. Capture groups
+    /// are masked, or the entire match if there are no groups. Default: none.
     patterns: Vec<Located<String>>,
 }
 
 impl Redaction {
-    /// Returns the valid patterns, and reports the others. Returns `None` if redaction is disabled.
+    /// Compiles the patterns and reports any that are invalid. Returns `None` if redaction is
+    /// disabled.
     pub fn compile_patterns<T, E: Display>(
         &self,
         compile: impl Fn(&str) -> Result<T, E>,

@@ -1,59 +1,60 @@
-//! Positions inside of scalars.
+//! Maps offsets within YAML scalars back to the source.
 
-/// Converts an offset in the parsed value of a scalar to an offset in the scalar as written. It
-/// counts the characters that are not white space, which are the same in both texts: quotes,
-/// folding and indentation change only white space. An escape sequence counts as the character that
-/// it represents.
-pub fn offset_in(written: &str, value: &str, value_offset: usize) -> usize {
+/// Converts an offset in a scalar's parsed value to an offset in its source text.
+///
+/// This counts non-whitespace characters, which are the same in both, since folding and indentation
+/// affect only whitespace. The opening quote is skipped, and an escape sequence counts as the
+/// character it represents.
+pub fn offset_in(source: &str, value: &str, value_offset: usize) -> usize {
     let before = value.get(..value_offset).unwrap_or(value);
-    let wanted = before.chars().filter(|c| !c.is_whitespace()).count();
+    let index = before.chars().filter(|c| !c.is_whitespace()).count();
 
-    let body = body_start(written);
-    let quote = written
+    let body = body_start(source);
+    let quote = source
         .chars()
         .next()
         .filter(|first| matches!(first, '"' | '\''));
-    let mut characters = Characters {
-        rest: &written[body..],
-        at: body,
+    let mut offsets = NonWhitespaceOffsets {
+        rest: &source[body..],
+        offset: body,
         quote,
     };
-    characters.nth(wanted).unwrap_or(0)
+    offsets.nth(index).unwrap_or(0)
 }
 
-/// Iterates over the offsets of all characters of a scalar that are not white space.
-struct Characters<'a> {
+/// An iterator over the offsets of a scalar's non-whitespace characters.
+struct NonWhitespaceOffsets<'a> {
     rest: &'a str,
-    at: usize,
+    offset: usize,
     quote: Option<char>,
 }
 
-impl Iterator for Characters<'_> {
+impl Iterator for NonWhitespaceOffsets<'_> {
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {
         loop {
             let first = self.rest.chars().next()?;
-            let (length, blank) = match (first, self.quote) {
-                ('\\', Some('"')) => escape(self.rest),
+            let (length, is_whitespace) = match (first, self.quote) {
+                ('\\', Some('"')) => scan_escape(self.rest),
                 ('\'', Some('\'')) if self.rest.starts_with("\'\'") => (2, false),
                 _ => (first.len_utf8(), first.is_whitespace()),
             };
 
-            let at = self.at;
+            let offset = self.offset;
             let length = length.min(self.rest.len());
             self.rest = self.rest.get(length..).unwrap_or_default();
-            self.at += length;
-            if !blank {
-                return Some(at);
+            self.offset += length;
+            if !is_whitespace {
+                return Some(offset);
             }
         }
     }
 }
 
 /// Returns the length of an escape sequence in a double-quoted scalar, and whether it represents
-/// white space.
-fn escape(text: &str) -> (usize, bool) {
+/// whitespace.
+fn scan_escape(text: &str) -> (usize, bool) {
     let Some(kind) = text[1..].chars().next() else {
         return (1, false);
     };
@@ -71,12 +72,11 @@ fn escape(text: &str) -> (usize, bool) {
     }
 }
 
-/// Returns the start of the text of a scalar: after its quote, or after the header of a block
-/// scalar.
-fn body_start(written: &str) -> usize {
-    match written.chars().next() {
+/// Returns the offset of a scalar's content, after any opening quote or block scalar header.
+fn body_start(source: &str) -> usize {
+    match source.chars().next() {
         Some('"' | '\'') => 1,
-        Some('>' | '|') => written.find('\n').map_or(0, |newline| newline + 1),
+        Some('>' | '|') => source.find('\n').map_or(0, |newline| newline + 1),
         _ => 0,
     }
 }

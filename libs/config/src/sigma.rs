@@ -1,5 +1,5 @@
-//! Finds Sigma files among other YAML files. Both the programs that load rules and those that
-//! distribute them use this module, so they agree on what a Sigma file is.
+//! Detects Sigma files among other YAML files. Shared by the binaries that load rules and those
+//! that distribute them, so they agree on what counts as a Sigma file.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,19 +7,20 @@ use std::{fs, io};
 
 use crate::yaml::{self, Node};
 
-/// A document of a Sigma file has one of these keys.
-const KINDS: [&str; 4] = ["detection", "logsource", "correlation", "filter"];
+/// Every Sigma document has at least one of these keys.
+const MARKER_KEYS: [&str; 4] = ["detection", "logsource", "correlation", "filter"];
 
-/// Returns whether a YAML document is a rule, correlation or filter of Sigma, valid or not.
+/// Returns whether a YAML document looks like a Sigma rule, correlation or filter, even an invalid
+/// one.
 pub fn is_document(document: &Node) -> bool {
-    KINDS.iter().any(|key| {
+    MARKER_KEYS.iter().any(|key| {
         document
             .get(key)
             .is_some_and(|value| value.scalar().is_none())
     })
 }
 
-/// Returns whether a text is a Sigma file, valid or not.
+/// Returns whether `text` looks like a Sigma file, even an invalid one.
 pub fn is_file(text: &str) -> bool {
     yaml::parse(text).map_or_else(
         |_| text.contains("logsource"),
@@ -27,22 +28,23 @@ pub fn is_file(text: &str) -> bool {
     )
 }
 
-/// Returns all files in a directory and its subdirectories, except in hidden ones such as `.git`.
+/// Recursively lists the files under `root`, skipping hidden directories such as `.git`.
 ///
-/// Symbolic links are followed, because a mounted ConfigMap consists of them. No directory is read
-/// twice, and a link to a parent of `top` is ignored.
+/// Follows symlinks, because mounted ConfigMaps are made of them. No directory is read twice, and
+/// symlinks to an ancestor of `root` are ignored.
 ///
 /// # Errors
-/// If a directory cannot be read.
-pub fn find(top: &Path) -> io::Result<Vec<PathBuf>> {
-    // `top` and its parents count as seen from the start, so that links to them are ignored.
-    let mut seen: BTreeSet<_> = top
+///
+/// Fails if a directory can't be read.
+pub fn find(root: &Path) -> io::Result<Vec<PathBuf>> {
+    // Mark `root` and its ancestors as seen, so that symlinks to them are ignored.
+    let mut seen: BTreeSet<_> = root
         .canonicalize()?
         .ancestors()
         .map(Path::to_owned)
         .collect();
     let mut files = Vec::new();
-    let mut directories = BTreeSet::from([top.to_owned()]);
+    let mut directories = BTreeSet::from([root.to_owned()]);
 
     while let Some(directory) = directories.pop_first() {
         let entries = sorted_entries(&directory).map_err(|error| {
@@ -72,20 +74,20 @@ fn sorted_entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn links_to_directories_are_followed_once() {
-        let folder = tempfile::tempdir().unwrap();
+    fn follows_directory_symlinks_once() {
+        let directory = tempfile::tempdir().unwrap();
         let script =
             "mkdir -p top/..data/linux top/own; touch outside top/..data/linux/a top/own/b; cd top
             ln -s ..data/linux linux; ln -s ../linux own/again; ln -s ../.. own/up";
         assert!(
             std::process::Command::new("sh")
                 .args(["-ec", script])
-                .current_dir(&folder)
+                .current_dir(&directory)
                 .status()
                 .unwrap()
                 .success()
         );
-        let top = folder.path().join("top");
+        let top = directory.path().join("top");
         assert_eq!(
             super::find(&top).unwrap(),
             [top.join("linux/a"), top.join("own/b")]
@@ -93,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_recognised_in_any_style_and_with_mistakes() {
+    fn detects_flow_style_indented_and_malformed_files() {
         let sigma = [
             "{title: a, detection: {s: 1}}",
             "  title: a\n  logsource: {product: linux}",

@@ -11,14 +11,14 @@ use serde::Deserialize;
 #[serde(try_from = "String")]
 pub struct TimeSpan(pub Duration);
 
-/// A number of bytes, plain or with a unit. As in Prometheus, `8MB` and `8MiB` are both 8 × 1024 ×
+/// A size in bytes, with an optional unit. As in Prometheus, `8MB` and `8MiB` are both 8 × 1024 ×
 /// 1024 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
 #[serde(try_from = "String")]
 #[schemars(extend("type" = ["string", "integer"]))]
 pub struct ByteSize(pub u64);
 
-/// Text that is not a valid [`TimeSpan`] or [`ByteSize`].
+/// An error parsing a [`TimeSpan`] or [`ByteSize`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseUnitError {
     #[error("expected a duration such as 250ms, 5m or 30d, found `{0}`")]
@@ -27,7 +27,7 @@ pub enum ParseUnitError {
     Size(String),
 }
 
-/// The units of sizes. Each unit is 1024 times the one before it.
+/// Size units, in increasing powers of 1024.
 const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
 
 impl TryFrom<String> for TimeSpan {
@@ -86,8 +86,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_with_and_without_units() {
-        for (text, bytes, shown) in [
+    fn parses_sizes_with_and_without_units() {
+        for (text, bytes, formatted) in [
             ("4096", 4096, "4KiB"),
             ("8MiB", 8 << 20, "8MiB"),
             ("500mb", 500 << 20, "500MiB"),
@@ -96,7 +96,7 @@ mod tests {
             ("0", 0, "0B"),
         ] {
             assert_eq!(text.to_owned().try_into(), Ok(ByteSize(bytes)), "{text}");
-            assert_eq!(ByteSize(bytes).to_string(), shown);
+            assert_eq!(ByteSize(bytes).to_string(), formatted);
         }
         for text in ["", "MiB", "1.5MiB", "-1", "99999999TiB", "8 miles"] {
             assert!(ByteSize::try_from(text.to_owned()).is_err(), "{text}");

@@ -1,8 +1,8 @@
-//! YAML as a tree in which every node has its position and every scalar keeps its text.
+//! A YAML tree that preserves node positions and the original text of scalars.
 //!
-//! The type of a scalar depends on what the reader expects: `010` is the text "010" in a list of a
-//! Falco rules file, and 10 where a number is expected. The parser resolves types itself, so the
-//! text of a scalar that it has read as a number or a truth value is taken from the file again.
+//! A scalar's type depends on what the reader expects: `010` is the string "010" in a Falco list,
+//! but 10 where a number is expected. The parser resolves types eagerly, so the text of numbers and
+//! booleans is recovered from the source.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -26,33 +26,33 @@ pub struct Node {
 /// The content of a node.
 #[derive(Debug, Clone)]
 pub enum NodeValue {
-    /// Nothing, `~` or `null`.
+    /// An empty value, `~` or `null`.
     Null,
     /// The text of any other scalar.
     Scalar(String),
     /// A list.
     Sequence(Vec<Node>),
-    /// Keys with values, in the order of the file.
+    /// Key-value pairs, in file order.
     Mapping(Vec<(Node, Node)>),
 }
 
-/// Why a text is not YAML.
+/// A YAML syntax error.
 #[derive(Debug)]
 pub struct SyntaxError {
     /// Byte offset in the text.
     pub offset: usize,
-    /// What is wrong, with line and column.
+    /// The error message, including the line and column.
     pub message: String,
 }
 
 impl SyntaxError {
-    /// The message without line and column.
+    /// Returns the message without the line and column.
     pub(crate) fn reason(&self) -> &str {
         self.message.split(" at line ").next().unwrap_or_default()
     }
 }
 
-/// Parses all documents of a text. Empty documents are left out, duplicate keys are an error.
+/// Parses all documents in `text`. Skips empty documents and rejects duplicate keys.
 pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
     let mut text = Cow::Borrowed(text);
     for _ in 0..ATTACHED_COMMENTS_MAX {
@@ -66,33 +66,34 @@ pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
     parse_with(&text, DuplicateKeyPolicy::Error)
 }
 
-/// Limit for the comments of one text that [`blank_comment`] repairs. Each costs another parse.
+/// The maximum number of comments per file that [`blank_comment`] works around. Each one costs
+/// another parse.
 const ATTACHED_COMMENTS_MAX: usize = 64;
 
-/// Returns whether a comment begins at this offset, directly after a bracket or a quote. YAML demands
-/// white space between them, but yaml-cpp, the parser of Falco, does not.
+/// Returns whether a comment starts at `offset`, immediately after a bracket or quote. YAML
+/// requires whitespace there, but Falco's parser, yaml-cpp, doesn't.
 fn is_attached_comment(text: &str, offset: usize) -> bool {
     let (before, rest) = text.split_at_checked(offset).unwrap_or_default();
     rest.starts_with('#') && before.ends_with([']', '}', '"', '\''])
 }
 
-/// Replaces the comment at this offset by as many spaces, so that all positions stay the same.
+/// Overwrites the comment at `offset` with spaces, preserving all offsets.
 fn blank_comment(text: &mut String, offset: usize) {
     let length = text[offset..].find(['\r', '\n']);
     let length = length.unwrap_or(text.len() - offset);
     text.replace_range(offset..offset + length, &" ".repeat(length));
 }
 
-/// Parses all YAML documents of a text into nodes that know their position.
+/// Parses all documents in `text` with the given duplicate key policy.
 pub(crate) fn parse_with(
     text: &str,
     duplicate_keys: DuplicateKeyPolicy,
 ) -> Result<Vec<Node>, SyntaxError> {
     let options: Options =
         serde_saphyr::options! { duplicate_keys: duplicate_keys, budget: Some(budget(text)) };
-    let documents: Vec<Placed> =
+    let documents: Vec<RawNode> =
         serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-            // Errors of the scanner have an offset in characters, but none in bytes.
+            // Scanner errors have a character offset but no byte offset.
             let characters = error
                 .location()
                 .map_or(0, |location| usize_or_zero(Some(location.span().offset())));
@@ -112,8 +113,8 @@ pub(crate) fn parse_with(
         .collect())
 }
 
-/// Returns the limits of the parser, in proportion to the length of the text. They must stop
-/// aliases that expand to a huge document, but must allow long lists.
+/// Returns parser limits that scale with the input size, to block alias bombs while still allowing
+/// long lists.
 fn budget(text: &str) -> Budget {
     let mut budget = Budget::default();
     budget.max_nodes += text.len();
@@ -124,7 +125,7 @@ fn budget(text: &str) -> Budget {
 
 impl Node {
     /// Returns a node that has no position in a file.
-    pub(crate) fn unplaced(value: NodeValue) -> Self {
+    pub(crate) fn synthetic(value: NodeValue) -> Self {
         Self {
             offset: 0,
             length: 0,
@@ -140,7 +141,7 @@ impl Node {
             .map(|(_, value)| value)
     }
 
-    /// The entries of a mapping, none for other nodes.
+    /// Returns the entries of a mapping, or an empty slice for any other node.
     pub fn entries(&self) -> &[(Self, Self)] {
         match &self.value {
             NodeValue::Mapping(entries) => entries,
@@ -148,7 +149,7 @@ impl Node {
         }
     }
 
-    /// The text of a scalar.
+    /// Returns the text, if this node is a scalar.
     pub fn scalar(&self) -> Option<&str> {
         match &self.value {
             NodeValue::Scalar(text) => Some(text),
@@ -156,7 +157,7 @@ impl Node {
         }
     }
 
-    /// The items of a sequence.
+    /// Returns the items, if this node is a sequence.
     pub fn sequence(&self) -> Option<&[Self]> {
         match &self.value {
             NodeValue::Sequence(items) => Some(items),
@@ -165,27 +166,27 @@ impl Node {
     }
 }
 
-/// A node as the parser hands it over.
-enum Parsed {
+/// A value as produced by the parser.
+enum RawValue {
     Null,
     Text(String),
-    /// A number or truth value, whose text is in the file.
+    /// A number or boolean, whose text must be recovered from the source.
     Typed,
-    Sequence(Vec<Placed>),
-    Mapping(Vec<(Placed, Placed)>),
+    Sequence(Vec<RawNode>),
+    Mapping(Vec<(RawNode, RawNode)>),
 }
 
-/// A parsed node with its position. It has the size of a [`Node`], which is much smaller than
+/// A raw value and its position. This is the same size as a [`Node`] and much smaller than
 /// [`Spanned`].
-struct Placed {
+struct RawNode {
     offset: usize,
     length: usize,
-    parsed: Parsed,
+    parsed: RawValue,
 }
 
-impl<'de> Deserialize<'de> for Placed {
+impl<'de> Deserialize<'de> for RawNode {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let spanned = Spanned::<Parsed>::deserialize(deserializer)?;
+        let spanned = Spanned::<RawValue>::deserialize(deserializer)?;
         let span = spanned.defined.span();
         Ok(Self {
             offset: usize_or_zero(span.byte_offset()),
@@ -195,27 +196,27 @@ impl<'de> Deserialize<'de> for Placed {
     }
 }
 
-/// Converts a parsed node. `text` is the whole file. The parser does not keep the spelling of
-/// numbers and booleans, so these are copied from `text`.
-fn node(placed: Placed, text: &str) -> Node {
-    let Placed {
+/// Converts a raw node. The parser discards the spelling of numbers and booleans, so they are
+/// copied from `text`, which is the entire file.
+fn node(raw: RawNode, text: &str) -> Node {
+    let RawNode {
         offset,
         length,
         parsed,
-    } = placed;
+    } = raw;
     let value = match parsed {
-        Parsed::Null => NodeValue::Null,
-        Parsed::Text(scalar) => NodeValue::Scalar(scalar),
-        Parsed::Typed => NodeValue::Scalar(
+        RawValue::Null => NodeValue::Null,
+        RawValue::Text(scalar) => NodeValue::Scalar(scalar),
+        RawValue::Typed => NodeValue::Scalar(
             text.get(offset..offset + length)
                 .unwrap_or_default()
                 .trim()
                 .to_owned(),
         ),
-        Parsed::Sequence(items) => {
+        RawValue::Sequence(items) => {
             NodeValue::Sequence(items.into_iter().map(|item| node(item, text)).collect())
         }
-        Parsed::Mapping(entries) => NodeValue::Mapping(
+        RawValue::Mapping(entries) => NodeValue::Mapping(
             entries
                 .into_iter()
                 .map(|(key, value)| (node(key, text), node(value, text)))
@@ -235,59 +236,59 @@ fn usize_or_zero(number: Option<u64>) -> usize {
         .unwrap_or(0)
 }
 
-impl<'de> Deserialize<'de> for Parsed {
+impl<'de> Deserialize<'de> for RawValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(ParsedVisitor)
+        deserializer.deserialize_any(RawValueVisitor)
     }
 }
 
-struct ParsedVisitor;
+struct RawValueVisitor;
 
-impl<'de> Visitor<'de> for ParsedVisitor {
-    type Value = Parsed;
+impl<'de> Visitor<'de> for RawValueVisitor {
+    type Value = RawValue;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("any YAML value")
     }
 
-    fn visit_unit<E>(self) -> Result<Parsed, E> {
-        Ok(Parsed::Null)
+    fn visit_unit<E>(self) -> Result<RawValue, E> {
+        Ok(RawValue::Null)
     }
 
-    fn visit_bool<E>(self, _: bool) -> Result<Parsed, E> {
-        Ok(Parsed::Typed)
+    fn visit_bool<E>(self, _: bool) -> Result<RawValue, E> {
+        Ok(RawValue::Typed)
     }
 
-    fn visit_i64<E>(self, _: i64) -> Result<Parsed, E> {
-        Ok(Parsed::Typed)
+    fn visit_i64<E>(self, _: i64) -> Result<RawValue, E> {
+        Ok(RawValue::Typed)
     }
 
-    fn visit_u64<E>(self, _: u64) -> Result<Parsed, E> {
-        Ok(Parsed::Typed)
+    fn visit_u64<E>(self, _: u64) -> Result<RawValue, E> {
+        Ok(RawValue::Typed)
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<Parsed, E> {
-        Ok(Parsed::Typed)
+    fn visit_f64<E>(self, _: f64) -> Result<RawValue, E> {
+        Ok(RawValue::Typed)
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Parsed, E> {
-        Ok(Parsed::Text(text.to_owned()))
+    fn visit_str<E>(self, text: &str) -> Result<RawValue, E> {
+        Ok(RawValue::Text(text.to_owned()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Parsed, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<RawValue, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = sequence.next_element()? {
             items.push(item);
         }
-        Ok(Parsed::Sequence(items))
+        Ok(RawValue::Sequence(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut mapping: A) -> Result<Parsed, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut mapping: A) -> Result<RawValue, A::Error> {
         let mut entries = Vec::new();
         while let Some(entry) = mapping.next_entry()? {
             entries.push(entry);
         }
-        Ok(Parsed::Mapping(entries))
+        Ok(RawValue::Mapping(entries))
     }
 }
 
@@ -296,17 +297,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scalars_keep_their_text_and_nodes_their_place() {
+    fn preserves_scalar_text_and_positions() {
         let text = "- list: numbers\n  items: [010, 0x10, yes, \"1e3\", ~, &a 1.50, /a b, *a]\n- macro: >\n    folded\n    text\n";
         let documents = parse(text).unwrap();
         let items = documents[0].sequence().unwrap();
         let list = items[0].get("items").unwrap().sequence().unwrap();
-        let texts: Vec<_> = list
+        let scalars: Vec<_> = list
             .iter()
             .map(|item| item.scalar().unwrap_or("null"))
             .collect();
         assert_eq!(
-            texts,
+            scalars,
             ["010", "0x10", "yes", "1e3", "null", "1.50", "/a b", "1.50"]
         );
         assert_eq!(
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn comment_may_follow_a_bracket_or_a_quote_directly() {
+    fn allows_comment_directly_after_bracket_or_quote() {
         let text = "a: [x]# größer\nb: 'y'#\nc: z]#kept\n";
         let document = &parse(text).unwrap()[0];
 
@@ -330,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn several_documents_are_read_and_errors_have_a_place() {
+    fn parses_multiple_documents_and_locates_errors() {
         assert_eq!(parse("- a\n---\n---\n- b\n").unwrap().len(), 2);
         let text = "- a: [1, 2\n- b: 3\n";
         let error = parse(text).unwrap_err();

@@ -14,16 +14,16 @@ pub const PRIVATE_FILE_MODE: u32 = 0o600;
 /// the next write to the same path, so callers that never reuse a path must clean up at startup.
 pub const TEMPORARY_EXTENSION: &str = "partial";
 
-/// Large files are synced in steps of this size, which an SSD writes in a few milliseconds. Every
+/// Large files are synced in chunks of this size, which an SSD writes in a few milliseconds. Every
 /// ack needs an fsync of the Raft log, which would otherwise queue behind the whole file.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
-/// What a write must survive.
+/// The durability guarantee for a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
     /// Survives a power failure.
     Synced,
-    /// Survives a process crash. A power failure can leave the file stale or damaged.
+    /// Survives a process crash. A power failure can leave the file stale or corrupt.
     Cached,
 }
 
@@ -51,8 +51,8 @@ impl AtomicFile {
     pub fn create(destination: &Path, durability: Durability) -> io::Result<Self> {
         let temporary = destination.with_added_extension(TEMPORARY_EXTENSION);
 
-        // Never reuse a leftover: it could be a symlink or have a wider mode. If it can't be
-        // removed, the open fails.
+        // Never reuse a leftover temporary file: it could be a symlink or have looser permissions.
+        // If it can't be removed, the open fails.
         drop(fs::remove_file(&temporary));
         let file = OpenOptions::new()
             .write(true)
@@ -107,8 +107,10 @@ impl Write for AtomicFile {
             self.file.sync_data()?;
             self.unsynced_bytes = 0;
         }
-        let room = UNSYNCED_BYTES_MAX - self.unsynced_bytes;
-        let written = self.file.write(&bytes[..bytes.len().min(room)])?;
+        let bytes_until_sync = UNSYNCED_BYTES_MAX - self.unsynced_bytes;
+        let written = self
+            .file
+            .write(&bytes[..bytes.len().min(bytes_until_sync)])?;
         self.unsynced_bytes += written;
         Ok(written)
     }
@@ -134,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_write_is_split_and_complete() {
+    fn large_write_is_chunked_without_data_loss() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         let bytes = b"seven b".repeat(UNSYNCED_BYTES_MAX / 3);

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parent_of_a_bare_file_name_is_the_working_directory() {
+    fn bare_filename_parent_is_current_directory() {
         assert_eq!(parent(Path::new("backup")), Path::new("."));
         assert_eq!(parent(Path::new("/backup")), Path::new("/"));
     }

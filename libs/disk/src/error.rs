@@ -1,42 +1,42 @@
-//! Failed disk accesses, with the next step for the operator.
+//! Disk errors with actionable messages.
 
 use std::io;
 
-/// Why a file could not be read or written.
+/// An error reading or writing a file.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// The disk or the quota of the user is full.
+    /// The disk is full or the user's quota is exceeded.
     #[error("disk is full; free disk space")]
     Full,
-    /// Usually the file was created by a command that another user has run.
-    #[error("permission denied; change the owner of the file to the user of the service")]
+    /// Access was denied, usually because the file was created by a command run as another user.
+    #[error("permission denied; make sure the file is owned by the service user")]
     Permission,
-    /// Usually the aggregator is still running.
+    /// The file is locked, usually because the aggregator is still running.
     #[error("file is in use by another process; stop it first")]
     InUse,
-    /// The content of the file is invalid.
-    #[error("file is damaged: {0}")]
-    Damaged(String),
-    /// The database accepts no operations after a write has failed, until it is opened again.
+    /// The file's contents are invalid.
+    #[error("file is corrupt: {0}")]
+    Corrupt(String),
+    /// After a failed write, the database rejects all operations until it is reopened.
     #[error("an earlier write failed; free disk space")]
     EarlierFailure,
-    /// The operating system reported another error.
+    /// Any other I/O error.
     #[error("{0}")]
     Io(io::Error),
-    /// The database library reported another error.
+    /// Any other database error.
     #[error("{0}")]
     Database(Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl From<io::Error> for DiskError {
     fn from(error: io::Error) -> Self {
-        let is = |kinds: &[io::ErrorKind]| kinds.contains(&error.kind());
-        if is(&[io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded]) {
+        let is_any_of = |kinds: &[io::ErrorKind]| kinds.contains(&error.kind());
+        if is_any_of(&[io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded]) {
             Self::Full
-        } else if is(&[io::ErrorKind::PermissionDenied]) {
+        } else if is_any_of(&[io::ErrorKind::PermissionDenied]) {
             Self::Permission
-        } else if is(&[io::ErrorKind::InvalidData, io::ErrorKind::UnexpectedEof]) {
-            Self::Damaged(error.to_string())
+        } else if is_any_of(&[io::ErrorKind::InvalidData, io::ErrorKind::UnexpectedEof]) {
+            Self::Corrupt(error.to_string())
         } else {
             Self::Io(error)
         }
@@ -48,8 +48,8 @@ impl From<redb::Error> for DiskError {
     fn from(error: redb::Error) -> Self {
         if let redb::Error::Io(error) = error {
             error.into()
-        } else if let redb::Error::Corrupted(fault) = error {
-            Self::Damaged(fault)
+        } else if let redb::Error::Corrupted(reason) = error {
+            Self::Corrupt(reason)
         } else if let redb::Error::DatabaseAlreadyOpen = error {
             Self::InUse
         } else if let redb::Error::PreviousIo = error {

@@ -2,6 +2,8 @@
 //!
 //! Use [`write_atomically`] to replace a file, or [`AtomicFile`] to stream the new content or check
 //! it first. [`record`] is a format for append-only files.
+//!
+//! This crate must not depend on other workspace crates.
 
 mod atomic_file;
 mod directory;

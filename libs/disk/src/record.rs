@@ -1,4 +1,4 @@
-//! The checksummed records that make up the agent's spool and journal segments. After a damaged
+//! The checksummed records that make up the agent's spool and journal segments. After a corrupt
 //! record, [`find`] locates the next valid one.
 //!
 //! ```text
@@ -8,7 +8,7 @@
 /// Size of the fields before the payload.
 pub const HEADER_BYTES: usize = 16;
 
-/// Largest payload. A record that claims to be longer is damaged.
+/// The maximum payload size. A record that claims to be longer is corrupt.
 pub const PAYLOAD_BYTES_MAX: usize = 256 << 10;
 
 /// A valid record.
@@ -25,20 +25,20 @@ impl Record<'_> {
     }
 }
 
-/// The result of reading a record.
+/// The result of parsing a record.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Parsed<'a> {
+pub enum ParseResult<'a> {
     /// A valid record.
     Record(Record<'a>),
-    /// The bytes end within the record. The record has `needed` bytes, if its length field is
+    /// The input ends mid-record. `needed` is the record's total size, assuming its length field is
     /// valid.
-    Short { needed: usize },
-    /// No valid record.
-    Damaged,
+    Incomplete { needed: usize },
+    /// The length or checksum is invalid.
+    Corrupt,
 }
 
-/// Appends a record to the buffer. It can be read back only if the payload has between 1 and
-/// [`PAYLOAD_BYTES_MAX`] bytes.
+/// Appends a record to `buffer`. The payload must be 1 to [`PAYLOAD_BYTES_MAX`] bytes long, or the
+/// record can't be read back.
 pub fn encode(sequence: u64, payload: &[u8], buffer: &mut Vec<u8>) {
     let length = u32::try_from(payload.len()).expect("payloads are limited to PAYLOAD_BYTES_MAX");
     buffer.extend_from_slice(&length.to_le_bytes());
@@ -47,10 +47,10 @@ pub fn encode(sequence: u64, payload: &[u8], buffer: &mut Vec<u8>) {
     buffer.extend_from_slice(payload);
 }
 
-/// Reads the record at the start of the bytes.
-pub fn parse(bytes: &[u8]) -> Parsed<'_> {
+/// Parses the record at the start of `bytes`.
+pub fn parse(bytes: &[u8]) -> ParseResult<'_> {
     let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-        return Parsed::Short {
+        return ParseResult::Incomplete {
             needed: HEADER_BYTES,
         };
     };
@@ -61,23 +61,23 @@ pub fn parse(bytes: &[u8]) -> Parsed<'_> {
     } = Header::parse(header);
     let size = usize::try_from(length).unwrap_or(usize::MAX);
     if size == 0 || size > PAYLOAD_BYTES_MAX {
-        return Parsed::Damaged;
+        return ParseResult::Corrupt;
     }
 
     match rest.get(..size) {
-        None => Parsed::Short {
+        None => ParseResult::Incomplete {
             needed: HEADER_BYTES + size,
         },
         Some(payload) if checksum(length, sequence, payload) == expected => {
-            Parsed::Record(Record { sequence, payload })
+            ParseResult::Record(Record { sequence, payload })
         }
-        Some(_) => Parsed::Damaged,
+        Some(_) => ParseResult::Corrupt,
     }
 }
 
-/// Searches for the next valid record at or after `from` whose sequence is in the range. Returns
-/// its offset. A checksum is computed only where the sequence is plausible, so the search costs
-/// about one pass over the bytes.
+/// Returns the next valid record at or after `from` with a sequence number in `sequences`, along
+/// with its offset. Checksums are computed only for plausible sequence numbers, so the search takes
+/// about one pass over the input.
 pub fn find(
     bytes: &[u8],
     from: usize,
@@ -89,13 +89,13 @@ pub fn find(
             return None;
         }
         match parse(&bytes[start..]) {
-            Parsed::Record(record) => Some((start, record)),
-            Parsed::Short { .. } | Parsed::Damaged => None,
+            ParseResult::Record(record) => Some((start, record)),
+            ParseResult::Incomplete { .. } | ParseResult::Corrupt => None,
         }
     })
 }
 
-/// Returns the length according to the header at the start of the bytes, which may be damaged.
+/// Returns the record length from the possibly corrupt header at the start of `bytes`.
 pub fn claimed_length(bytes: &[u8]) -> Option<usize> {
     let header = Header::parse(bytes.first_chunk()?);
     usize::try_from(header.length)
@@ -104,12 +104,12 @@ pub fn claimed_length(bytes: &[u8]) -> Option<usize> {
         .map(|length| HEADER_BYTES + length)
 }
 
-/// Returns the sequence according to a header, which may be damaged.
+/// Returns the sequence number from a possibly corrupt header.
 pub fn claimed_sequence(header: &[u8; HEADER_BYTES]) -> u64 {
     Header::parse(header).sequence
 }
 
-/// The fields before the payload, as they are on disk.
+/// The on-disk record header.
 struct Header {
     length: u32,
     checksum: u32,
@@ -139,7 +139,7 @@ fn checksum(length: u32, sequence: u64, payload: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    fn three() -> Vec<u8> {
+    fn three_records() -> Vec<u8> {
         let mut bytes = Vec::new();
         for sequence in 5..8 {
             encode(
@@ -152,25 +152,25 @@ mod tests {
     }
 
     #[test]
-    fn record_is_read_back() {
-        let bytes = three();
+    fn record_round_trips() {
+        let bytes = three_records();
         let expected = Record {
             sequence: 5,
             payload: b"payload 5",
         };
-        assert_eq!(parse(&bytes), Parsed::Record(expected));
+        assert_eq!(parse(&bytes), ParseResult::Record(expected));
         assert_eq!(expected.length(), 25);
     }
 
     #[test]
     fn every_flipped_bit_is_detected() {
-        let bytes = three();
+        let bytes = three_records();
         for bit in 0..25 * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             let parsed = parse(&flipped);
             assert!(
-                !matches!(parsed, Parsed::Record(_)),
+                !matches!(parsed, ParseResult::Record(_)),
                 "bit {bit}: {parsed:?}"
             );
             let (start, next) = find(&flipped, 1, 6..8).unwrap();
@@ -179,19 +179,19 @@ mod tests {
     }
 
     #[test]
-    fn truncated_record_is_short() {
-        let bytes = three();
+    fn truncated_record_is_incomplete() {
+        let bytes = three_records();
         for length in 0..25 {
             assert!(
-                matches!(parse(&bytes[..length]), Parsed::Short { .. }),
+                matches!(parse(&bytes[..length]), ParseResult::Incomplete { .. }),
                 "{length}"
             );
         }
     }
 
     #[test]
-    fn zeros_are_damaged() {
-        assert_eq!(parse(&[0; 64]), Parsed::Damaged);
+    fn zeros_are_corrupt() {
+        assert_eq!(parse(&[0; 64]), ParseResult::Corrupt);
         assert_eq!(find(&[0; 64], 0, 0..9), None);
     }
 }

@@ -1,8 +1,10 @@
-//! The health model: each component has one state, with reason and time. Only the component sets
-//! it; checks, lists, metrics and alerts show it.
+//! The health model. Each component reports its own state, with a reason and a timestamp. Health
+//! checks, listings, metrics and alerts only read that state.
 //!
-//! A [`Component`] is a part of a program, such as the history or a receiver, with its [`State`].
-//! Start with [`Components`], the table of one process, to which all its parts report.
+//! A [`Component`] is a part of a daemon, such as the history or a receiver, along with its
+//! [`State`]. Start with [`Components`], the per-process registry that all components report to.
+//!
+//! This crate must not depend on other workspace crates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +13,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// How long a component stays degraded after a loss of data: long enough for a person who was
-/// alerted to see it.
-pub const LOSS_SHOWN: Duration = Duration::from_mins(15);
+/// How long a component remains degraded after data loss: long enough for the on-call engineer to
+/// see it.
+pub const LOSS_WARNING_DURATION: Duration = Duration::from_mins(15);
 
-/// The limit for a reason, which may quote a long response of a server.
+/// Reasons are truncated because they may quote a long server response.
 const REASON_BYTES_MAX: usize = 1024;
 
 const RECEIVER_PREFIX: &str = "receiver/";
@@ -30,7 +32,7 @@ pub enum State {
     Ok,
     /// The component works, but needs attention.
     Degraded,
-    /// The component does not do its job.
+    /// The component isn't working.
     Failed,
 }
 
@@ -48,56 +50,57 @@ pub struct Component {
     /// The name, such as `history` or `receiver/pager`.
     pub name: String,
     pub state: State,
-    /// Why the component has this state, for people. It can be empty if the state is ok.
+    /// A human-readable reason for the state. May be empty if the state is `ok`.
     pub reason: String,
-    /// When the component got this state, in milliseconds since 1970.
+    /// When the component entered this state, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }
 
 impl Component {
-    /// Returns the name of the component for a receiver.
-    pub fn name_of_receiver(receiver: &str) -> String {
+    /// Returns the component name for a receiver.
+    pub fn name_for_receiver(receiver: &str) -> String {
         format!("{RECEIVER_PREFIX}{receiver}")
     }
 
-    /// Whether this component has failed in a way that keeps its aggregator from sending
-    /// notifications. Another aggregator should then become the leader.
+    /// Returns whether this failure prevents the member from sending notifications, in which case
+    /// another member should take over as leader.
     pub fn is_fatal(&self) -> bool {
         self.state == State::Failed && ["batcher", "dispatcher"].contains(&&*self.name)
     }
 
-    /// Whether this component takes an aggregator out of service. A failed receiver never does.
-    pub fn makes_unready(&self) -> bool {
+    /// Returns whether this component takes the member out of service. A failed receiver never
+    /// does.
+    pub fn blocks_readiness(&self) -> bool {
         let essential = ["state", "member", "commits", "disk", "certificate"];
         self.is_fatal() || (self.state == State::Failed && essential.contains(&&*self.name))
     }
 
-    /// Whether the component belongs to the whole cluster, and not to the node that reports it.
-    pub fn is_of_cluster(&self) -> bool {
+    /// Returns whether the component belongs to the cluster as a whole rather than to the member
+    /// that reports it.
+    pub fn is_cluster_wide(&self) -> bool {
         self.receiver().is_some() || ["agents", "members", "time"].contains(&&*self.name)
     }
 
-    /// Returns the name of the receiver, if this is the component of a receiver.
+    /// Returns the receiver name, if this is a receiver component.
     pub fn receiver(&self) -> Option<&str> {
         self.name.strip_prefix(RECEIVER_PREFIX)
     }
 }
 
-/// The components of this process. Clones share them.
+/// A shared handle to this process's component registry.
 #[derive(Debug, Clone, Default)]
-pub struct Components(Arc<Mutex<BTreeMap<String, Entry>>>);
+pub struct Components(Arc<Mutex<BTreeMap<String, TrackedComponent>>>);
 
 #[derive(Debug)]
-struct Entry {
+struct TrackedComponent {
     component: Component,
-    /// The deadline for the next report of progress, and the failed state to show once it has
-    /// passed.
+    /// The deadline for the next progress report, and the failed state to show if it is missed.
     stall: Option<(Instant, Component)>,
-    /// A temporary warning: its end time, and the degraded state to show instead of ok until then.
+    /// A temporary warning: its expiry, and the degraded state to show in place of `Ok` until then.
     warning: Option<(Instant, Component)>,
 }
 
-impl Entry {
+impl TrackedComponent {
     fn new(component: Component) -> Self {
         Self {
             component,
@@ -106,8 +109,8 @@ impl Entry {
         }
     }
 
-    /// Returns the component as it is shown at this time.
-    fn shown_at(&self, now: Instant) -> &Component {
+    /// Returns the component's state at `now`, accounting for stalls and warnings.
+    fn effective_at(&self, now: Instant) -> &Component {
         match (self.component.state, &self.stall, &self.warning) {
             (State::Ok | State::Degraded, Some((deadline, stalled)), _) if now > *deadline => {
                 stalled
@@ -119,46 +122,42 @@ impl Entry {
 }
 
 impl Components {
-    /// Adds a component as ok, unless it exists.
+    /// Registers a component as healthy. This is a no-op if it already exists.
     pub fn add(&self, name: &str) {
         self.update(name, |_| {});
     }
 
     /// Sets the state of a component. `since_ms` changes only with the state, not with the reason.
     pub fn set(&self, name: &str, state: State, reason: &str) {
-        self.update(name, |Entry { component, .. }| {
+        self.update(name, |TrackedComponent { component, .. }| {
             if component.state != state {
                 component.state = state;
                 component.since_ms = now_ms();
             }
-            component.reason = shortened(reason);
+            component.reason = truncate_reason(reason);
         });
     }
 
-    /// Reports a past loss of data. For `duration`, the component is shown as degraded instead of
-    /// ok.
+    /// Reports data loss. An otherwise healthy component is shown as degraded for `duration`.
     pub fn warn(&self, name: &str, reason: &str, duration: Duration) {
         self.update(name, |entry| {
             let now = Instant::now();
-            let shown = entry.warning.as_ref().filter(|(until, _)| now < *until);
-            let since_ms = shown.map_or_else(now_ms, |(_, shown)| shown.since_ms);
+            let active = entry.warning.as_ref().filter(|(until, _)| now < *until);
+            let since_ms = active.map_or_else(now_ms, |(_, warning)| warning.since_ms);
             let warning = Component {
                 name: name.to_owned(),
                 state: State::Degraded,
-                reason: shortened(reason),
+                reason: truncate_reason(reason),
                 since_ms,
             };
             entry.warning = Some((now + duration, warning));
         });
     }
 
-    /// Reports that the component is running. It counts as failed unless it reports progress again
+    /// Records a heartbeat. The component is considered failed unless it reports progress again
     /// within `timeout`.
     pub fn progress(&self, name: &str, timeout: Duration) {
-        let reason = format!(
-            "it has made no progress for more than {} s",
-            timeout.as_secs()
-        );
+        let reason = format!("no progress for more than {}s", timeout.as_secs());
         let stalled = Component {
             name: name.to_owned(),
             state: State::Failed,
@@ -170,18 +169,18 @@ impl Components {
         });
     }
 
-    /// Replaces a component by the state that another process has reported for it.
+    /// Overwrites a component with the state reported by another process.
     pub fn adopt(&self, component: Component) {
         self.0
             .lock()
-            .insert(component.name.clone(), Entry::new(component));
+            .insert(component.name.clone(), TrackedComponent::new(component));
     }
 
-    pub fn retain(&self, is_kept: impl Fn(&Component) -> bool) {
-        self.0.lock().retain(|_, entry| is_kept(&entry.component));
+    pub fn retain(&self, keep: impl Fn(&Component) -> bool) {
+        self.0.lock().retain(|_, entry| keep(&entry.component));
     }
 
-    /// Returns all components by name.
+    /// Returns all components, sorted by name.
     pub fn all(&self) -> Vec<Component> {
         self.all_at(Instant::now())
     }
@@ -190,13 +189,13 @@ impl Components {
         self.0
             .lock()
             .values()
-            .map(|entry| entry.shown_at(now).clone())
+            .map(|entry| entry.effective_at(now).clone())
             .collect()
     }
 
-    fn update(&self, name: &str, change: impl FnOnce(&mut Entry)) {
+    fn update(&self, name: &str, change: impl FnOnce(&mut TrackedComponent)) {
         change(self.0.lock().entry(name.to_owned()).or_insert_with(|| {
-            Entry::new(Component {
+            TrackedComponent::new(Component {
                 name: name.to_owned(),
                 since_ms: now_ms(),
                 ..Component::default()
@@ -205,15 +204,15 @@ impl Components {
     }
 }
 
-fn shortened(reason: &str) -> String {
+fn truncate_reason(reason: &str) -> String {
     reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
 }
 
 fn now_ms() -> u64 {
-    let since_1970 = SystemTime::now()
+    let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
-    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -225,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn component_that_stops_reporting_fails_without_its_help() {
+    fn stalled_component_fails() {
         let components = Components::default();
         components.progress("dispatcher", Duration::from_secs(100));
         components.set("dispatcher", State::Ok, "");
@@ -238,9 +237,9 @@ mod tests {
     }
 
     #[test]
-    fn warning_outlasts_successes_and_hides_no_failure() {
+    fn warning_overrides_ok_but_not_failed() {
         let components = Components::default();
-        components.warn("archive", "gave up an alert", LOSS_SHOWN);
+        components.warn("archive", "dropped an alert", LOSS_WARNING_DURATION);
         components.set("archive", State::Ok, "");
         assert_eq!(
             [0, 901].map(|seconds| state_after(&components, seconds)),
@@ -251,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_that_of_the_first_failure() {
+    fn timestamp_changes_only_with_state() {
         let components = Components::default();
         let failed = Component {
             name: "a".to_owned(),

@@ -1,4 +1,4 @@
-//! Sends requests and says what their results mean.
+//! Sends requests and classifies failures.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -15,17 +15,17 @@ use crate::options::{HttpOptions, OptionError, parse_url};
 use crate::proxy::Proxies;
 use crate::tls;
 
-/// The most redirects in a row that are followed. One may lead from `http` to `https`, and another
-/// to a new path.
+/// The maximum number of redirects to follow. This allows, for example, one from `http` to `https`
+/// and another to a new path.
 const REDIRECTS_MAX: usize = 3;
 
-/// Largest accepted `Retry-After`: a wrong value must not stop deliveries for a day.
+/// Caps `Retry-After` so that a bogus value can't stall deliveries for a day.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
-/// Limit for the body of a response. The results of a batch of 10,000 alerts need some megabytes.
+/// The maximum response body size. The results for a batch of 10,000 alerts take a few megabytes.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// Limits for the body of an error response: what is read, and what the error contains.
+/// How much of an error response body is read, and how much is quoted in the error message.
 const ERROR_BODY_BYTES_MAX: usize = 4096;
 const ERROR_BODY_CHARS_MAX: usize = 200;
 
@@ -38,28 +38,28 @@ pub struct HttpClient {
     options: HttpOptions,
 }
 
-/// Why a request failed.
+/// A failed request.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct RequestError {
-    /// Status of the response, if there was one.
+    /// The response status, if a response was received.
     pub status: Option<StatusCode>,
     /// Whether the same request may succeed later.
     pub retryable: bool,
-    /// How long the server asked to wait.
+    /// The retry delay requested by the server.
     pub retry_after: Option<Duration>,
-    /// Whether the server may have processed the request all the same.
+    /// Whether the server may have processed the request despite the error.
     pub may_have_arrived: bool,
     /// Whether a server was reached, but the TLS handshake failed.
     pub is_tls_error: bool,
-    /// Description for people. It ends with the start of the response's body, if there was one.
+    /// A human-readable description, followed by an excerpt of the response body, if any.
     pub message: String,
 }
 
 impl HttpOptions {
-    /// Builds the client and checks every option; opens no connection. `own_headers` are those that
-    /// the caller sets itself and that `headers` must not contain.
-    pub fn client(&self, own_headers: &[&str]) -> Result<HttpClient, OptionError> {
+    /// Validates the options and builds the client, without connecting. `caller_headers` lists the
+    /// headers that the caller sets, which the `headers` option must not override.
+    pub fn client(&self, caller_headers: &[&str]) -> Result<HttpClient, OptionError> {
         let url = self.url()?;
         let timeout = self.timeout()?;
         let mut tls = tls::config(self, url.scheme() == "https")?;
@@ -68,12 +68,12 @@ impl HttpOptions {
         let builder = Client::builder()
             .tls_backend_preconfigured(tls)
             .timeout(timeout)
-            // Connecting times out before the whole request does. A connect timeout proves that
-            // nothing was delivered, which a request timeout does not.
+            // Make the connect timeout fire first. Unlike a request timeout, it proves that nothing
+            // was delivered.
             .connect_timeout(timeout / 2)
             .user_agent(concat!("tiercel/", env!("CARGO_PKG_VERSION")))
-            .redirect(redirect())
-            .default_headers(self.headers(own_headers)?);
+            .redirect(redirect_policy())
+            .default_headers(self.headers(caller_headers)?);
 
         let proxy_url = self
             .proxy_url
@@ -81,13 +81,11 @@ impl HttpOptions {
             .map(|text| parse_url("proxy_url", text))
             .transpose()?;
         let (builder, proxies) = Proxies::configure(builder, &url, proxy_url);
-        let client = builder.build().expect("all options were checked");
+        let client = builder.build().expect("all options were validated");
 
-        // Build a request without sending it, to check the files with credentials now.
+        // Build a throwaway request to validate the credential files up front.
         let request = self.authorize(client.post(url.clone()))?.build();
-        request.map_err(|_| {
-            OptionError::new("bearer_token_file", "expected one token and nothing else")
-        })?;
+        request.map_err(|_| OptionError::new("bearer_token_file", "expected a single token"))?;
 
         Ok(HttpClient {
             client,
@@ -100,26 +98,27 @@ impl HttpOptions {
 }
 
 impl HttpClient {
-    /// Scheme, host and port of the URL. The rest may contain secrets.
+    /// Returns the URL's scheme, host and port. The rest is omitted because it may contain secrets.
     pub fn target(&self) -> String {
         origin(&self.url)
     }
 
-    /// Adds parameters to the configured URL. Parameters that the URL already has keep their
-    /// values.
+    /// Adds query parameters to the configured URL, without overwriting existing ones.
     pub fn add_query(&mut self, parameters: &BTreeMap<String, String>) {
-        let known: Vec<String> = self
+        let existing: Vec<String> = self
             .url
             .query_pairs()
             .map(|(name, _)| name.into_owned())
             .collect();
-        let missing = parameters.iter().filter(|(name, _)| !known.contains(name));
+        let missing = parameters
+            .iter()
+            .filter(|(name, _)| !existing.contains(name));
         for (name, value) in missing {
             self.url.query_pairs_mut().append_pair(name, value);
         }
     }
 
-    /// Time limit of a request.
+    /// Returns the request timeout.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -129,66 +128,66 @@ impl HttpClient {
         self.client.post(self.url.clone())
     }
 
-    /// Returns the URL of a path below the configured URL.
-    pub fn url_below(&self, path: &str) -> Url {
+    /// Returns the configured URL with `path` appended.
+    pub fn endpoint_url(&self, path: &str) -> Url {
         let mut url = self.url.clone();
         url.set_path(&format!("{}/{path}", url.path().trim_end_matches('/')));
         url
     }
 
-    /// Returns a URL relative to the configured one, as for a link in a document. The server is
-    /// always the same.
-    pub fn url_relative(&self, reference: &str) -> Option<Url> {
+    /// Resolves a reference against the configured URL, as a browser would. Returns `None` if it is
+    /// invalid or points to a different server.
+    pub fn resolve_url(&self, reference: &str) -> Option<Url> {
         self.url
             .join(reference)
             .ok()
             .filter(|url| url.origin() == self.url.origin())
     }
 
-    /// Starts a POST to another URL of the same server.
+    /// Starts a POST to another URL on the same server.
     pub fn post_to(&self, url: Url) -> RequestBuilder {
         self.client.post(url)
     }
 
-    /// Starts a GET of another URL of the same server.
+    /// Starts a GET for another URL on the same server.
     pub fn get(&self, url: Url) -> RequestBuilder {
         self.request(Method::GET, url)
     }
 
-    /// Starts a request to another URL of the same server.
+    /// Starts a request to another URL on the same server.
     pub fn request(&self, method: Method, url: Url) -> RequestBuilder {
         self.client.request(method, url)
     }
 
-    /// Sends a request once, with the configured credentials. Every status other than 2xx is an
+    /// Sends a request with the configured credentials, without retrying. Any non-2xx status is an
     /// error.
     ///
-    /// Redirects are followed if the request stays the same (307 and 308) and stays on the host, so
-    /// that neither alerts nor credentials go to a server that is not configured. [`Response::url`]
-    /// is the final URL. `Authorization` is not sent again if scheme or port change.
+    /// Only same-host redirects that preserve the request (307 and 308) are followed, so alerts and
+    /// credentials never reach an unconfigured server. [`Response::url`] is the final URL. The
+    /// `Authorization` header is dropped if the scheme or port changes.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, RequestError> {
         let response = self
             .options
             .authorize(request)?
             .send()
             .await
-            .map_err(|error| self.no_response(&error))?;
+            .map_err(|error| self.transport_error(&error))?;
         if response.status().is_success() {
             Ok(response)
         } else {
-            Err(self.error_response(response).await)
+            Err(self.status_error(response).await)
         }
     }
 
-    /// Describes a request that got no response.
-    fn no_response(&self, error: &reqwest::Error) -> RequestError {
+    /// Builds the error for a request that got no response.
+    fn transport_error(&self, error: &reqwest::Error) -> RequestError {
         let cause = root_cause(error);
         let tls_error = cause.downcast_ref::<TlsError>();
         // In TLS 1.3 the client may send its request before the server rejects the client
         // certificate.
         let is_rejected = matches!(tls_error, Some(TlsError::AlertReceived(_)));
 
-        let tls_error = tls_error.map(|error| tls::describe(&HandshakeError::of_tls(error)));
+        let tls_error = tls_error.map(|error| tls::describe(&HandshakeError::from_tls(error)));
         let is_tls_error = tls_error.is_some();
         let cause = tls_error.unwrap_or_else(|| cause.to_string());
         let route = self.proxies.route(error.url().unwrap_or(&self.url));
@@ -203,8 +202,8 @@ impl HttpClient {
         }
     }
 
-    /// Describes a response with a status other than 2xx.
-    async fn error_response(&self, response: Response) -> RequestError {
+    /// Builds the error for a non-2xx response.
+    async fn status_error(&self, response: Response) -> RequestError {
         let status = response.status();
         let (retryable, may_have_arrived) = classify(status);
         let retry_after = retry_after(response.headers(), SystemTime::now());
@@ -215,7 +214,7 @@ impl HttpClient {
                 "redirect to {}; set the URL to the new address",
                 origin(&url)
             ),
-            None => read_start(response).await,
+            None => read_excerpt(response).await,
         };
         if !detail.is_empty() {
             message = format!("{message}: {detail}");
@@ -242,7 +241,7 @@ impl fmt::Debug for HttpClient {
 }
 
 impl From<OptionError> for RequestError {
-    /// Converts the error for a file with credentials that has become unreadable since the start.
+    /// Handles a credential file that has become unreadable since startup.
     fn from(error: OptionError) -> Self {
         let message = error.to_string();
         Self {
@@ -256,10 +255,10 @@ impl From<OptionError> for RequestError {
     }
 }
 
-/// Reads the body of a response. A body above a generous limit is an error, so that no server can
-/// exhaust the memory.
+/// Reads a response body. Fails if the body exceeds a generous limit, so that a server can't
+/// exhaust our memory.
 pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
-    let failed = |message: String| RequestError {
+    let read_error = |message: String| RequestError {
         is_tls_error: false,
         status: None,
         retryable: true,
@@ -272,10 +271,10 @@ pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
     while let Some(chunk) = response
         .chunk()
         .await
-        .map_err(|error| failed(root_cause(&error).to_string()))?
+        .map_err(|error| read_error(root_cause(&error).to_string()))?
     {
         if body.len() + chunk.len() > BODY_BYTES_MAX {
-            return Err(failed(format!("it is larger than {BODY_BYTES_MAX} bytes")));
+            return Err(read_error(format!("body exceeds {BODY_BYTES_MAX} bytes")));
         }
         body.extend_from_slice(&chunk);
     }
@@ -284,7 +283,7 @@ pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
 
 /// Follows only redirects that repeat the same request on the same host, and never from HTTPS to
 /// HTTP.
-fn redirect() -> Policy {
+fn redirect_policy() -> Policy {
     Policy::custom(|attempt| {
         let is_same_request = matches!(attempt.status().as_u16(), 307 | 308);
         let is_same_host = attempt.previous().last().is_some_and(|from| {
@@ -312,15 +311,13 @@ fn origin(url: &Url) -> String {
     url.origin().ascii_serialization()
 }
 
-/// Whether the request may succeed later, and whether the server may have processed it all the
-/// same.
+/// Returns `(retryable, may_have_arrived)` for an error status.
 fn classify(status: StatusCode) -> (bool, bool) {
     match status.as_u16() {
-        // Not processed: the server is busy, or the URL or the credentials are wrong until an
-        // operator corrects them.
+        // Not processed: the server is busy, or an operator needs to fix the URL or credentials.
         401 | 403 | 404 | 405 | 407 | 408 | 425 | 429 | 503 => (true, false),
-        // A gateway may have lost the response, and some servers redirect after they have processed
-        // a request.
+        // A gateway may have lost the response, and some servers redirect after processing a
+        // request.
         300..=399 | 500..=599 => (true, true),
         _ => (false, false),
     }
@@ -329,18 +326,18 @@ fn classify(status: StatusCode) -> (bool, bool) {
 /// Reads `Retry-After`: a number of seconds or an HTTP date (RFC 9110, section 10.2.3).
 fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
-    let pause = match text.parse() {
+    let delay = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
         Err(_) => httpdate::parse_http_date(text)
             .ok()?
             .duration_since(now)
             .unwrap_or_default(),
     };
-    Some(pause.min(RETRY_AFTER_MAX))
+    Some(delay.min(RETRY_AFTER_MAX))
 }
 
-/// Reads the start of an error body, in which most services say what is wrong.
-async fn read_start(mut response: Response) -> String {
+/// Reads the start of an error body, where most services explain the failure.
+async fn read_excerpt(mut response: Response) -> String {
     let mut body = Vec::new();
     while body.len() < ERROR_BODY_BYTES_MAX
         && let Ok(Some(chunk)) = response.chunk().await
@@ -355,9 +352,9 @@ async fn read_start(mut response: Response) -> String {
         .collect()
 }
 
-/// Returns the innermost error. The layers of the client above it add nothing but the URL.
+/// Returns the innermost error. The outer layers add only the URL.
 fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    // `source` of an I/O error skips the error that it wraps.
+    // `io::Error::source` skips over the wrapped error.
     let wrapped = error
         .downcast_ref::<io::Error>()
         .and_then(io::Error::get_ref);
@@ -375,8 +372,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_says_whether_the_same_request_may_succeed_later() {
-        let statuses = [
+    fn classifies_status_codes() {
+        let cases = [
             (
                 (true, false),
                 &[401, 403, 404, 405, 407, 408, 425, 429, 503][..],
@@ -384,7 +381,7 @@ mod tests {
             ((true, true), &[301, 302, 303, 307, 308, 500, 502, 504]),
             ((false, false), &[400, 410, 413, 415, 422]),
         ];
-        for (expected, statuses) in statuses {
+        for (expected, statuses) in cases {
             for status in statuses {
                 assert_eq!(
                     classify(StatusCode::from_u16(*status).unwrap()),
@@ -396,16 +393,16 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_is_read_in_both_forms_and_limited() {
+    fn parses_and_caps_retry_after() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_700_000_000);
-        let after = |text: &str| {
+        let delay_secs = |text: &str| {
             let headers = HeaderMap::from_iter([(RETRY_AFTER, text.parse().unwrap())]);
-            retry_after(&headers, now).map(|pause| pause.as_secs())
+            retry_after(&headers, now).map(|delay| delay.as_secs())
         };
-        assert_eq!(after("7"), Some(7));
-        assert_eq!(after("999999999"), Some(3600));
-        assert_eq!(after("Tue, 14 Nov 2023 22:13:50 GMT"), Some(30));
-        assert_eq!(after("Tue, 14 Nov 2023 22:00:00 GMT"), Some(0));
-        assert_eq!(after("soon"), None);
+        assert_eq!(delay_secs("7"), Some(7));
+        assert_eq!(delay_secs("999999999"), Some(3600));
+        assert_eq!(delay_secs("Tue, 14 Nov 2023 22:13:50 GMT"), Some(30));
+        assert_eq!(delay_secs("Tue, 14 Nov 2023 22:00:00 GMT"), Some(0));
+        assert_eq!(delay_secs("soon"), None);
     }
 }

@@ -1,10 +1,12 @@
-//! Outgoing HTTP for the agent's outputs and the aggregator's receivers: TLS, proxies, redirects,
-//! credentials, and what a response means for the next attempt.
+//! The HTTP client for agent outputs and aggregator receivers. Handles TLS, proxies, redirects,
+//! credentials and retry classification.
 //!
-//! Start with [`HttpOptions`], the options as they are configured. [`HttpOptions::client`] checks
-//! them and builds an [`HttpClient`] for one server. The client sends each request once; a
-//! [`RequestError`] tells the caller whether a retry can succeed, and whether the request may have
-//! arrived. [`TlsOptions`] gives the same TLS settings to protocols other than HTTP.
+//! Start with [`HttpOptions`], the user-facing configuration. [`HttpOptions::client`] validates it
+//! and builds an [`HttpClient`] for one server. The client never retries; a [`RequestError`]
+//! indicates whether a retry could succeed and whether the request may have arrived. [`TlsOptions`]
+//! provides the same TLS settings for other protocols.
+//!
+//! The only workspace crate that this crate may depend on is `tiercel-tls`.
 
 mod client;
 mod options;

@@ -1,4 +1,4 @@
-//! The options of every HTTP output and receiver, named as in Prometheus' `http_config`.
+//! Options shared by all HTTP outputs and receivers. Names follow Prometheus's `http_config`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,74 +10,73 @@ use reqwest::{RequestBuilder, Url};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Time limit of a request when `timeout` is not set.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
-/// The largest `timeout`. While a request waits, nothing else is sent to the same server.
+/// The maximum `timeout`. An in-flight request blocks all others to the same server.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// Headers that describe the connection and the body.
 const RESERVED_HEADERS: [&str; 3] = ["content-length", "host", "transfer-encoding"];
 
-/// Where requests go, and how. There is no option that disables the verification of certificates:
-/// `ca_file` accepts the certificate of the server itself.
+/// HTTP client settings. Certificate verification can't be disabled; instead, add the server's own
+/// certificate to `ca_file`.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpOptions {
-    /// URL, `http` or `https`.
+    /// The `http` or `https` URL to send requests to.
     pub url: Option<String>,
-    /// File that contains the URL, if the URL is a secret.
+    /// File to read the URL from. Use this instead of `url` if the URL contains a secret.
     pub url_file: Option<PathBuf>,
-    /// PEM file with the CA certificates to trust instead of the system's. It may also contain the
-    /// certificate of the server itself, for example a self-signed one.
+    /// PEM file with CA certificates to use instead of the system trust store. It can also contain
+    /// the server's own certificate, such as a self-signed one.
     pub ca_file: Option<PathBuf>,
-    /// PEM file with the client certificate. It is read again for each connection.
+    /// PEM file with the client certificate. Reloaded for each connection.
     pub cert_file: Option<PathBuf>,
-    /// PEM file with the private key of the client certificate.
+    /// PEM file with the client certificate's private key.
     pub key_file: Option<PathBuf>,
-    /// URL of the HTTP proxy. Default: the environment variables `HTTPS_PROXY`, `HTTP_PROXY`,
-    /// `ALL_PROXY` and `NO_PROXY`. Loopback addresses are always requested directly.
+    /// HTTP proxy URL. Default: from the `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`
+    /// environment variables. Loopback addresses always bypass the proxy.
     pub proxy_url: Option<String>,
     /// Additional request headers.
     pub headers: BTreeMap<String, String>,
-    /// User name and password.
+    /// Credentials for HTTP basic authentication.
     pub basic_auth: Option<BasicAuth>,
-    /// File that contains the bearer token. It is read again for each request.
+    /// File containing the bearer token. Reloaded for each request.
     pub bearer_token_file: Option<PathBuf>,
-    /// Time limit of a request, such as `5s` (default), at most `60s`.
+    /// Request timeout, up to `60s`. Default: `5s`.
     pub timeout: Option<String>,
 }
 
-/// TLS options of receivers that do not use HTTP, named and used as in [`HttpOptions`].
+/// TLS settings for non-HTTP receivers. They work the same way as in [`HttpOptions`].
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct TlsOptions {
-    /// PEM file with the CA certificates to trust instead of the system's. It may also contain the
-    /// certificate of the server itself, for example a self-signed one.
+    /// PEM file with CA certificates to use instead of the system trust store. It can also contain
+    /// the server's own certificate, such as a self-signed one.
     pub ca_file: Option<PathBuf>,
-    /// PEM file with the client certificate. It is read again for each connection.
+    /// PEM file with the client certificate. Reloaded for each connection.
     pub cert_file: Option<PathBuf>,
-    /// PEM file with the private key of the client certificate.
+    /// PEM file with the client certificate's private key.
     pub key_file: Option<PathBuf>,
 }
 
-/// Credentials of HTTP basic authentication.
+/// Credentials for HTTP basic authentication.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BasicAuth {
-    /// User name.
+    /// Username.
     pub username: String,
-    /// File that contains the password. It is read again for each request.
+    /// File containing the password. Reloaded for each request.
     pub password_file: PathBuf,
 }
 
-/// An option that cannot be used.
+/// An invalid option.
 #[derive(Debug, thiserror::Error)]
 #[error("{key}: {reason}")]
 pub struct OptionError {
     /// The key, such as `ca_file` or `basic_auth.password_file`.
     pub key: &'static str,
-    /// What is wrong, or what is expected.
+    /// A description of the problem.
     pub reason: String,
 }
 
@@ -95,25 +94,28 @@ impl HttpOptions {
     pub(crate) fn authorize(&self, request: RequestBuilder) -> Result<RequestBuilder, OptionError> {
         match (&self.basic_auth, &self.bearer_token_file) {
             (None, None) => Ok(request),
-            (None, Some(path)) => Ok(request.bearer_auth(read_value("bearer_token_file", path)?)),
+            (None, Some(path)) => {
+                Ok(request.bearer_auth(read_secret_option("bearer_token_file", path)?))
+            }
             (Some(basic), None) => {
-                let password = read_value("basic_auth.password_file", &basic.password_file)?;
+                let password =
+                    read_secret_option("basic_auth.password_file", &basic.password_file)?;
                 Ok(request.basic_auth(&basic.username, Some(password)))
             }
             (Some(_), Some(_)) => Err(OptionError::new(
                 "bearer_token_file",
-                "`basic_auth` is set too",
+                "cannot be used with `basic_auth`",
             )),
         }
     }
 
-    /// Returns the URL, which is either in the options or in a file.
+    /// Returns the URL from `url` or `url_file`.
     pub fn url(&self) -> Result<Url, OptionError> {
         match (&self.url, &self.url_file) {
             (Some(text), None) => parse_url("url", text),
-            (None, Some(path)) => parse_url("url_file", &read_value("url_file", path)?),
+            (None, Some(path)) => parse_url("url_file", &read_secret_option("url_file", path)?),
             (None, None) => Err(OptionError::new("url", "`url` or `url_file` is required")),
-            (Some(_), Some(_)) => Err(OptionError::new("url_file", "`url` is set too")),
+            (Some(_), Some(_)) => Err(OptionError::new("url_file", "cannot be used with `url`")),
         }
     }
 
@@ -125,26 +127,26 @@ impl HttpOptions {
             .ok()
             .filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX);
         timeout.ok_or_else(|| {
-            let most = humantime::format_duration(TIMEOUT_MAX);
+            let max = humantime::format_duration(TIMEOUT_MAX);
             OptionError::new(
                 "timeout",
-                format!("expected a time such as 5s, at most {most}, found `{text}`"),
+                format!("expected a duration such as 5s, at most {max}, found `{text}`"),
             )
         })
     }
 
-    /// Checks the configured headers, which must not be among `own_headers` of the caller.
-    pub(crate) fn headers(&self, own_headers: &[&str]) -> Result<HeaderMap, OptionError> {
+    /// Validates the configured headers, rejecting any that are reserved or in `caller_headers`.
+    pub(crate) fn headers(&self, caller_headers: &[&str]) -> Result<HeaderMap, OptionError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
             if RESERVED_HEADERS
                 .iter()
-                .chain(own_headers)
+                .chain(caller_headers)
                 .any(|reserved| reserved.eq_ignore_ascii_case(name))
             {
                 return Err(OptionError::new(
                     "headers",
-                    format!("`{name}` is set by tiercel itself"),
+                    format!("`{name}` is reserved and cannot be overridden"),
                 ));
             }
 
@@ -153,7 +155,7 @@ impl HttpOptions {
             else {
                 return Err(OptionError::new(
                     "headers",
-                    format!("`{name}` or its value is not a valid header"),
+                    format!("invalid name or value for header `{name}`"),
                 ));
             };
 
@@ -179,7 +181,7 @@ pub(crate) fn parse_url(key: &'static str, text: &str) -> Result<Url, OptionErro
     })
 }
 
-/// Why a secret file is unusable. The error never contains the secret.
+/// An error reading a secret file. It never includes the secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretFileError {
     #[error("failed to read {}: {error}", path.display())]
@@ -205,6 +207,6 @@ pub fn read_secret(path: &Path) -> Result<String, SecretFileError> {
     }
 }
 
-fn read_value(key: &'static str, path: &Path) -> Result<String, OptionError> {
+fn read_secret_option(key: &'static str, path: &Path) -> Result<String, OptionError> {
     read_secret(path).map_err(|reason| OptionError::new(key, reason))
 }

@@ -1,18 +1,18 @@
-//! Which requests go through a proxy.
+//! Proxy selection.
 
 use std::net::IpAddr;
 
 use hyper_util::client::proxy::matcher::Matcher;
 use reqwest::{ClientBuilder, Proxy, Url};
 
-/// The proxies between this host and a server.
+/// A client's proxy settings.
 #[derive(Debug)]
 pub struct Proxies(Matcher);
 
 impl Proxies {
-    /// Sets the proxy of a client: the configured one, or else the one in the environment
-    /// variables. Loopback and link-local addresses, such as the metadata services of clouds,
-    /// always bypass the proxy. Kubernetes Services bypass only the proxy from the environment.
+    /// Configures a client to use `proxy_url`, falling back to the proxy environment variables.
+    /// Loopback and link-local addresses, such as cloud metadata services, always bypass the proxy.
+    /// Kubernetes Services bypass a proxy from the environment, but not an explicit `proxy_url`.
     pub fn configure(
         builder: ClientBuilder,
         server: &Url,
@@ -34,15 +34,15 @@ impl Proxies {
         }
     }
 
-    /// Whether a request goes through a proxy.
-    pub fn intercept(&self, url: &Url) -> bool {
+    /// Returns whether requests to `url` go through a proxy.
+    pub fn is_proxied(&self, url: &Url) -> bool {
         url.as_str()
             .parse()
             .is_ok_and(|url| self.0.intercept(&url).is_some())
     }
 
-    /// Names the server and the proxy of a request for error messages. Paths, queries and passwords
-    /// are left out.
+    /// Describes a request's server and proxy for error messages, omitting paths, queries and
+    /// passwords.
     pub fn route(&self, url: &Url) -> String {
         let origin = url.origin().ascii_serialization();
         match url
@@ -57,8 +57,8 @@ impl Proxies {
     }
 }
 
-/// Whether nobody on the network can read or change requests to this URL: it uses TLS, or the
-/// server is on this host.
+/// Returns whether requests to `url` are safe from eavesdropping and tampering because they use TLS
+/// or loopback.
 pub fn is_confidential(url: &Url) -> bool {
     let is_loopback =
         || host(url) == "localhost" || address(url).is_some_and(|address| address.is_loopback());
@@ -66,7 +66,7 @@ pub fn is_confidential(url: &Url) -> bool {
 }
 
 fn is_local(url: &Url) -> bool {
-    // All names below `localhost` are loopback addresses (RFC 6761, section 6.3).
+    // All subdomains of `localhost` are loopback names (RFC 6761, section 6.3).
     host(url) == "localhost"
         || host(url).ends_with(".localhost")
         || address(url).is_some_and(|address| match address {
@@ -106,16 +106,15 @@ fn no_proxy() -> String {
         .unwrap_or_default()
 }
 
-/// Whether `NO_PROXY` contains the server. Besides what the HTTP library understands, this accepts
-/// two forms that programs in Go do: `*.domain` and `host:port`.
+/// Returns whether `NO_PROXY` matches the server. In addition to the HTTP library's syntax, this
+/// supports Go's `*.domain` and `host:port` forms.
 fn is_excluded(server: &Url, no_proxy: &str) -> bool {
     let hosts = no_proxy.split(',').filter_map(|entry| {
         let (host, port) = parse_no_proxy_entry(entry.trim());
         (port.is_none() || port == server.port_or_known_default()).then_some(host)
     });
 
-    // Let the library compare the hosts: give it a made-up proxy, and ask whether the server would
-    // bypass that proxy.
+    // Reuse the library's host matching by checking whether the server would bypass a dummy proxy.
     let matcher = Matcher::builder()
         .all("http://proxy")
         .no(hosts.collect::<Vec<_>>().join(","))
@@ -126,7 +125,7 @@ fn is_excluded(server: &Url, no_proxy: &str) -> bool {
         .is_ok_and(|url| matcher.intercept(&url).is_none())
 }
 
-/// Returns the host and the port of an entry. The host of `*.domain` is `.domain`.
+/// Splits an entry into host and port. `*.domain` becomes `.domain`.
 fn parse_no_proxy_entry(entry: &str) -> (&str, Option<u16>) {
     // An IPv6 address has a port only if it is in brackets.
     let (host, port) = match entry.rsplit_once(':') {
@@ -149,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loopback_has_many_names() {
+    fn recognizes_local_hosts() {
         let is_local = |host: &str| is_local(&format!("http://{host}:1/x").parse().unwrap());
         for host in [
             "localhost",
@@ -169,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_confidential_with_tls_or_on_this_host() {
+    fn only_tls_and_loopback_are_confidential() {
         for (url, expected) in [
             ("https://sso.example", true),
             ("HTTPS://sso.example", true),
@@ -187,7 +186,7 @@ mod tests {
             ("http://evil.example/localhost", false),
             ("http://[::2]", false),
             ("http://169.254.169.254", false),
-            // DNS may resolve a name below `localhost` to another host.
+            // DNS may resolve a subdomain of `localhost` to another host.
             ("http://evil.localhost", false),
             ("ftp://localhost", false),
             ("file:///etc/passwd", false),
@@ -197,13 +196,13 @@ mod tests {
     }
 
     #[test]
-    fn no_proxy_has_the_forms_of_curl_and_go() {
+    fn no_proxy_supports_curl_and_go_syntax() {
         #[track_caller]
-        fn check(no_proxy: &str, excluded: &[&str], others: &[&str]) {
+        fn check(no_proxy: &str, excluded: &[&str], proxied: &[&str]) {
             for (url, expected) in excluded
                 .iter()
                 .map(|url| (url, true))
-                .chain(others.iter().map(|url| (url, false)))
+                .chain(proxied.iter().map(|url| (url, false)))
             {
                 assert_eq!(
                     is_excluded(&url.parse().unwrap(), no_proxy),
@@ -213,7 +212,6 @@ mod tests {
             }
         }
 
-        // Each case has a value of `NO_PROXY`, URLs that bypass the proxy, and URLs that use it.
         let (chat, pager) = ("https://chat.corp/hook", "http://pager.corp:8080/hook");
         check("", &[], &[chat, pager]);
         check("*", &[chat, pager], &[]);

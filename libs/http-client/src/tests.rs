@@ -1,4 +1,4 @@
-//! Requests to real servers on loopback.
+//! Tests against real servers on loopback.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -21,7 +21,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::*;
 
-/// Reads a request and sends a response; the connection then ends.
+/// Reads a request, sends `response` and closes the connection. Returns the request.
 fn respond(mut stream: impl Read + Write, response: &str) -> String {
     let mut request = Vec::new();
     // Every request here ends with this body.
@@ -37,7 +37,7 @@ fn respond(mut stream: impl Read + Write, response: &str) -> String {
     String::from_utf8(request).unwrap()
 }
 
-/// Sends each response to one connection. Returns the port, and the requests.
+/// Serves one response per connection. Returns the port and a channel of received requests.
 fn serve(responses: &[&str]) -> (u16, Receiver<String>) {
     serve_with(responses, respond)
 }
@@ -76,7 +76,7 @@ async fn post(options: &HttpOptions) -> Result<Response, RequestError> {
 }
 
 #[tokio::test]
-async fn an_error_response_is_explained_without_secrets() {
+async fn status_error_omits_secrets() {
     let busy = "429 Too Many Requests\r\nretry-after: 7\r\nconnection: close\r\n\r\nslow\ndown\n";
     let (port, _requests) = serve(&[busy]);
     let error = post(&options(format!(
@@ -93,7 +93,7 @@ async fn an_error_response_is_explained_without_secrets() {
 }
 
 #[tokio::test]
-async fn a_redirect_on_the_same_host_keeps_the_request() {
+async fn same_host_redirect_preserves_request() {
     let moved = "308 Permanent Redirect\r\nlocation: /new\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
     let (port, requests) = serve(&[moved, OK]);
     let response = post(&options(format!("http://127.0.0.1:{port}/old")))
@@ -109,7 +109,7 @@ async fn a_redirect_on_the_same_host_keeps_the_request() {
 }
 
 #[tokio::test]
-async fn other_redirects_are_errors_that_name_the_new_address() {
+async fn other_redirects_fail_and_report_target() {
     for (status, location) in [
         ("302 Found", "http://127.0.0.1:9/hidden"),
         ("303 See Other", "http://127.0.0.1:9/hidden"),
@@ -121,9 +121,9 @@ async fn other_redirects_are_errors_that_name_the_new_address() {
         let error = post(&options(format!("http://127.0.0.1:{port}/")))
             .await
             .unwrap_err();
-        let new = location.strip_suffix("/hidden").unwrap();
+        let target = location.strip_suffix("/hidden").unwrap();
         let expected = format!(
-            "http://127.0.0.1:{port} returned {status}: redirect to {new}; set the URL to the new address"
+            "http://127.0.0.1:{port} returned {status}: redirect to {target}; set the URL to the new address"
         );
         assert_eq!(error.to_string(), expected);
         assert!(error.retryable && error.may_have_arrived);
@@ -131,15 +131,15 @@ async fn other_redirects_are_errors_that_name_the_new_address() {
 }
 
 #[tokio::test]
-async fn only_a_server_that_was_reached_may_have_received_the_request() {
+async fn may_have_arrived_only_after_connecting() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     for (scheme, expected) in [("http", true), ("https", false)] {
-        let silent = HttpOptions {
+        let unresponsive = HttpOptions {
             timeout: Some("300ms".to_owned()),
             ..options(format!("{scheme}://{address}/"))
         };
-        let error = post(&silent).await.unwrap_err();
+        let error = post(&unresponsive).await.unwrap_err();
         assert_eq!(
             (error.retryable, error.may_have_arrived),
             (true, expected),
@@ -162,7 +162,6 @@ async fn credentials_are_read_for_each_request() {
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");
 
-    // The server responds to three requests, and passes the text of each to `requests`.
     let (port, requests) = serve(&[OK, OK, OK]);
     let mut options = options(format!("http://127.0.0.1:{port}/"));
 
@@ -177,7 +176,7 @@ async fn credentials_are_read_for_each_request() {
             .contains("\r\nauthorization: Bearer first\r\n")
     );
 
-    // The same client sends the new token after the file has changed.
+    // The same client picks up the new token when the file changes.
     fs::write(&secret, "second\n").unwrap();
     client.send(client.post().body("alert")).await.unwrap();
     assert!(
@@ -187,7 +186,7 @@ async fn credentials_are_read_for_each_request() {
             .contains("\r\nauthorization: Bearer second\r\n")
     );
 
-    // A password is read from its file too. The expected header is `user:second` in Base64.
+    // Passwords are also read from a file. The header is `user:second` in Base64.
     options.bearer_token_file = None;
     options.basic_auth = Some(BasicAuth {
         username: "user".to_owned(),
@@ -203,7 +202,7 @@ async fn credentials_are_read_for_each_request() {
 }
 
 #[tokio::test]
-async fn errors_name_the_proxy_without_its_password() {
+async fn errors_include_proxy_but_not_its_password() {
     let (port, requests) = serve(&["502 Bad Gateway\r\nconnection: close\r\n\r\n"]);
     let proxy_url = Some(format!("http://user:hidden@127.0.0.1:{port}"));
     let error = post(&HttpOptions {
@@ -224,19 +223,19 @@ async fn errors_name_the_proxy_without_its_password() {
 }
 
 #[tokio::test]
-async fn loopback_is_requested_directly() {
-    // The test runs itself again in a child process with `HTTP_PROXY` set. Nothing listens on port
-    // 9, so each request through that proxy fails.
+async fn loopback_bypasses_proxy() {
+    // Rerun this test in a child process with `HTTP_PROXY` set. Nothing listens on port 9, so every
+    // proxied request fails.
     if std::env::var_os("HTTP_PROXY").is_none() {
-        let mut itself = Command::new(std::env::current_exe().unwrap());
-        itself
-            .args(["--exact", "tests::loopback_is_requested_directly"])
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child
+            .args(["--exact", "tests::loopback_bypasses_proxy"])
             .env("HTTP_PROXY", "http://127.0.0.1:9");
-        assert!(itself.status().unwrap().success());
+        assert!(child.status().unwrap().success());
         return;
     }
 
-    // Requests to this host succeed, so they bypass the proxy of the variable and of `proxy_url`.
+    // Loopback requests bypass both `HTTP_PROXY` and `proxy_url`.
     let (port, _requests) = serve(&[OK, OK]);
     post(&options(format!("http://127.0.0.1:{port}/")))
         .await
@@ -262,7 +261,6 @@ async fn loopback_is_requested_directly() {
     );
 }
 
-/// Runs `openssl` in the directory.
 fn openssl(directory: &Path, arguments: &str) {
     let output = Command::new("openssl")
         .args(arguments.split(' '))
@@ -276,13 +274,12 @@ fn openssl(directory: &Path, arguments: &str) {
     );
 }
 
-/// Serves over TLS, with the certificate and the key in `server.crt` and `server.key`. Each of the
-/// `responses` goes to one connection. Returns the port, and a channel that gets the text of each
-/// request, or the error of its handshake.
+/// Like `serve`, but over TLS, using `server.crt` and `server.key`. If a handshake fails, the
+/// channel receives the error instead of a request.
 fn serve_tls(
     directory: &Path,
     version: &'static SupportedProtocolVersion,
-    clients: Arc<dyn ClientCertVerifier>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
     responses: &[&str],
 ) -> (u16, Receiver<String>) {
     let certificate = CertificateDer::from_pem_file(directory.join("server.crt")).unwrap();
@@ -294,7 +291,7 @@ fn serve_tls(
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[version])
         .unwrap()
-        .with_client_cert_verifier(clients)
+        .with_client_cert_verifier(client_verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
     let config = Arc::new(config);
     serve_with(responses, move |mut stream, response| {
@@ -302,7 +299,8 @@ fn serve_tls(
         match connection.complete_io(&mut stream) {
             Ok(_) => respond(StreamOwned::new(connection, stream), response),
             Err(error) => {
-                // Closing with unread bytes would discard the TLS alert for the client.
+                // Drain the socket first. Closing it with unread data would keep the client from
+                // seeing the TLS alert.
                 stream.read_to_end(&mut Vec::new()).unwrap_or_default();
                 error.to_string()
             }
@@ -312,27 +310,25 @@ fn serve_tls(
 
 /// `ca_file` can contain the server's own self-signed certificate instead of a CA, as with curl.
 #[tokio::test]
-async fn a_server_certificate_in_ca_file_is_accepted() {
+async fn accepts_server_certificate_in_ca_file() {
     if !tiercel_skip::has_program("openssl") {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
 
-    // These are arguments for `openssl`.
-    let request = "-newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key";
+    let request_args = "-newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key";
     let self_signed =
-        format!("req -x509 {request} -addext subjectAltName=DNS:localhost -out server.crt");
+        format!("req -x509 {request_args} -addext subjectAltName=DNS:localhost -out server.crt");
 
-    // Signing this request gives a certificate without alternative names. OpenSSL before 3.2 writes
-    // such a certificate as X.509 version 1.
-    let without_extensions = format!("req {request} -out server.csr");
+    // Signing this CSR produces a certificate without SANs, which OpenSSL before 3.2 encodes as
+    // X.509 v1.
+    let without_extensions = format!("req {request_args} -out server.csr");
 
-    // `other.crt` has the same name as the certificate of the server, but another key.
+    // `other.crt` has the same name as the server certificate but a different key.
     openssl(directory, &self_signed);
     fs::rename(directory.join("server.crt"), directory.join("other.crt")).unwrap();
 
-    // Both kinds of self-signed certificate are tried, each with both versions of TLS.
     for commands in [
         vec![&*self_signed],
         vec![
@@ -368,8 +364,7 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
                 "{error}"
             );
 
-            // The server is rejected if `ca_file` has another certificate. The error advises to add
-            // "the certificate itself" to that file.
+            // The server is rejected if `ca_file` contains a different certificate.
             let other_file = HttpOptions {
                 ca_file: Some(directory.join("other.crt")),
                 ..options
@@ -381,12 +376,12 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
 }
 
 #[tokio::test]
-async fn a_copy_of_a_listed_certificate_is_useless_without_its_key() {
+async fn rejects_pinned_certificate_with_wrong_key() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
-    let [listed, other] =
+    let [pinned, other] =
         [(); 2].map(|()| rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap());
-    fs::write(path("server.crt"), listed.cert.pem()).unwrap();
+    fs::write(path("server.crt"), pinned.cert.pem()).unwrap();
     fs::write(path("server.key"), other.signing_key.serialize_pem()).unwrap();
     for version in [&TLS12, &TLS13] {
         let (port, _requests) = serve_tls(
@@ -400,18 +395,17 @@ async fn a_copy_of_a_listed_certificate_is_useless_without_its_key() {
             ..options(format!("https://localhost:{port}/"))
         };
         let error = post(&options).await.unwrap_err().to_string();
-        // `HandshakeError` describes every bad signature in this way.
+        // `HandshakeError` reports every bad signature this way.
         assert!(error.contains("unknown CA"), "{error}");
     }
 }
 
 #[tokio::test]
-async fn a_renewed_client_certificate_is_used() {
+async fn picks_up_renewed_client_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| -> PathBuf { directory.path().join(name) };
 
-    // `create` writes a new self-signed certificate and its key, and returns the certificate.
-    let create = |cert: &str, key: &str| {
+    let write_self_signed = |cert: &str, key: &str| {
         let pair = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         fs::write(path(cert), pair.cert.pem()).unwrap();
         fs::write(path(key), pair.signing_key.serialize_pem()).unwrap();
@@ -419,24 +413,27 @@ async fn a_renewed_client_certificate_is_used() {
     };
 
     // The server accepts only the renewed client certificate.
-    create("server.crt", "server.key");
-    let mut accepted = RootCertStore::empty();
-    accepted.add(create("renewed.crt", "renewed.key")).unwrap();
-    let provider = Arc::new(ring::default_provider());
-    let clients = WebPkiClientVerifier::builder_with_provider(accepted.into(), provider)
-        .build()
+    write_self_signed("server.crt", "server.key");
+    let mut trusted_roots = RootCertStore::empty();
+    trusted_roots
+        .add(write_self_signed("renewed.crt", "renewed.key"))
         .unwrap();
-    let (port, _requests) = serve_tls(directory.path(), &TLS13, clients, &[OK, OK]);
+    let provider = Arc::new(ring::default_provider());
+    let client_verifier =
+        WebPkiClientVerifier::builder_with_provider(trusted_roots.into(), provider)
+            .build()
+            .unwrap();
+    let (port, _requests) = serve_tls(directory.path(), &TLS13, client_verifier, &[OK, OK]);
 
-    // The client starts with another certificate, and is rejected.
-    create("client.crt", "client.key");
-    let client = HttpOptions {
+    // The client starts out with a different certificate and is rejected.
+    write_self_signed("client.crt", "client.key");
+    let client_options = HttpOptions {
         ca_file: Some(path("server.crt")),
         cert_file: Some(path("client.crt")),
         key_file: Some(path("client.key")),
         ..options(format!("https://localhost:{port}/"))
     };
-    let client = client.client(&[]).unwrap();
+    let client = client_options.client(&[]).unwrap();
     let error = client.send(client.post().body("alert")).await.unwrap_err();
     assert!(
         error
@@ -445,7 +442,7 @@ async fn a_renewed_client_certificate_is_used() {
         "{error}"
     );
 
-    // The handshake has failed before the request was read, so a retry cannot cause a duplicate.
+    // The handshake failed before the request was read, so a retry can't cause a duplicate.
     assert_eq!((error.retryable, error.may_have_arrived), (true, false));
 
     // After the files are replaced, the same client is accepted.
@@ -454,10 +451,8 @@ async fn a_renewed_client_certificate_is_used() {
     client.send(client.post().body("alert")).await.unwrap();
 }
 
-/// Each case has options with one mistake, and the start of the error, which names the option. The
-/// client is built for a caller that sets the header `X-Attempt` itself.
 #[test]
-fn an_unusable_option_is_named() {
+fn errors_identify_invalid_option() {
     #[track_caller]
     fn check(json: &str, expected: &str) {
         let options: HttpOptions = serde_json::from_str(json).unwrap();
@@ -467,7 +462,7 @@ fn an_unusable_option_is_named() {
     check("{}", "url: `url` or `url_file` is required");
     check(
         r#"{"url": "http://a", "url_file": "b"}"#,
-        "url_file: `url` is set too",
+        "url_file: cannot be used with `url`",
     );
     check(
         r#"{"url_file": "/nowhere"}"#,
@@ -480,7 +475,7 @@ fn an_unusable_option_is_named() {
     check(r#"{"url": "ftp://receiver.example"}"#, "url: expected http");
     check(
         r#"{"url": "http://a", "timeout": "soon"}"#,
-        "timeout: expected a time such as 5s, at most 1m, found `soon`",
+        "timeout: expected a duration such as 5s, at most 1m, found `soon`",
     );
     check(
         r#"{"url": "http://a", "timeout": "2h"}"#,
@@ -504,15 +499,15 @@ fn an_unusable_option_is_named() {
     );
     check(
         r#"{"url": "http://a", "headers": {"x-attempt": "1"}}"#,
-        "headers: `x-attempt` is set by tiercel itself",
+        "headers: `x-attempt` is reserved and cannot be overridden",
     );
     check(
         r#"{"url": "http://a", "headers": {"Host": "b"}}"#,
-        "headers: `Host` is set by tiercel itself",
+        "headers: `Host` is reserved and cannot be overridden",
     );
     check(
         r#"{"url": "http://a", "headers": {"X-Two": "a\nb"}}"#,
-        "headers: `X-Two` or its value is not a valid",
+        "headers: invalid name or value for header `X-Two`",
     );
     check(
         r#"{"url": "http://a", "bearer_token_file": "/dev/null"}"#,
@@ -521,7 +516,7 @@ fn an_unusable_option_is_named() {
 }
 
 #[test]
-fn options_are_part_of_a_larger_section() {
+fn options_can_be_flattened() {
     #[derive(Debug, serde::Deserialize, schemars::JsonSchema)]
     #[serde(deny_unknown_fields)]
     struct Receiver {

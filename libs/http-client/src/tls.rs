@@ -21,7 +21,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::options::{HttpOptions, OptionError, TlsOptions};
 
 impl TlsOptions {
-    /// Reads the files and returns the configuration of connections.
+    /// Reads the certificate files and builds the TLS client configuration.
     pub fn client_config(&self) -> Result<ClientConfig, OptionError> {
         let Self {
             ca_file,
@@ -40,8 +40,8 @@ impl TlsOptions {
     }
 }
 
-/// Builds the configuration of TLS. `is_needed` is false if the URL is plain HTTP.
-pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientConfig, OptionError> {
+/// Builds the TLS client configuration. CA certificates are required only if `uses_tls` is set.
+pub(crate) fn config(options: &HttpOptions, uses_tls: bool) -> Result<ClientConfig, OptionError> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
@@ -52,12 +52,12 @@ pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientCon
             .map_err(|error| OptionError::new("ca_file", error.to_string()))?,
         None => rustls_native_certs::load_native_certs().certs,
     };
-    let builder = match Trust::new(trusted, &provider) {
-        Ok(trust) => builder
+    let builder = match ServerVerifier::new(trusted, &provider) {
+        Ok(verifier) => builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(trust)),
-        // Minimal images have no CA certificates, and plain HTTP needs none.
-        Err(_) if !is_needed => builder.with_root_certificates(RootCertStore::empty()),
+            .with_custom_certificate_verifier(Arc::new(verifier)),
+        // Minimal images have no CA certificates, and plain HTTP doesn't need any.
+        Err(_) if !uses_tls => builder.with_root_certificates(RootCertStore::empty()),
         Err(error) => return Err(error),
     };
 
@@ -68,7 +68,7 @@ pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientCon
                 cert_file: cert_file.clone(),
                 key_file: key_file.clone(),
             };
-            // An expired certificate of one receiver must not prevent the start.
+            // One receiver's expired certificate must not prevent startup.
             match check_validity(&certificate.cert_file, &certificate.key_file) {
                 Ok(()) => {}
                 Err(error @ TlsFileError::Rejected { .. }) => tracing::warn!("{error}"),
@@ -81,25 +81,25 @@ pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientCon
     })
 }
 
-/// Describes why a handshake failed, with the option that solves the problem.
+/// Describes a handshake failure, with a hint about which option to change.
 pub fn describe(error: &HandshakeError) -> String {
-    let solution = if matches!(error, HandshakeError::UnknownAuthority) {
-        "; add it, or the certificate itself, to ca_file"
+    let hint = if matches!(error, HandshakeError::UnknownAuthority) {
+        "; add the CA or the certificate itself to ca_file"
     } else if matches!(
         error,
         HandshakeError::ByPeer(AlertDescription::HandshakeFailure)
     ) {
         // Servers send this alert for several reasons.
-        "; it may require a client certificate (cert_file), or its key type is not supported"
+        "; the server may require a client certificate (cert_file) or use an unsupported key type"
     } else if matches!(error, HandshakeError::ByPeer(_)) {
         "; check cert_file"
     } else {
         ""
     };
-    format!("{error}{solution}")
+    format!("{error}{hint}")
 }
 
-/// The client certificate. Its files are read for each handshake, because certificates are renewed.
+/// A client certificate that is reloaded on every handshake to pick up renewals.
 #[derive(Debug)]
 struct ClientCertificate {
     cert_file: PathBuf,
@@ -118,53 +118,56 @@ impl ResolvesClientCert for ClientCertificate {
     }
 }
 
-const NOT_LISTED: &str =
-    "certificate is self-signed or has X.509 version 1; add the certificate itself to ca_file";
+const NOT_PINNED_MESSAGE: &str =
+    "certificate is self-signed or uses X.509 v1; add the certificate itself to ca_file";
 
-/// Verifies servers as curl does: a certificate is accepted if a trusted CA has signed it, or if it
-/// is itself in the list of trusted certificates. webpki alone would reject many listed
-/// certificates, because self-signed ones are often marked as a CA or have X.509 version 1.
+/// Verifies servers the way curl does: a certificate must be either signed by a trusted CA or
+/// *pinned*, meaning that it is itself in the trust store. On its own, webpki would reject many
+/// pinned certificates, because self-signed certificates are often marked as CAs or use X.509 v1.
 #[derive(Debug)]
-struct Trust {
+struct ServerVerifier {
     trusted: Vec<CertificateDer<'static>>,
-    authorities: Arc<WebPkiServerVerifier>,
+    ca_verifier: Arc<WebPkiServerVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Trust {
+impl ServerVerifier {
     fn new(
         trusted: Vec<CertificateDer<'static>>,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, OptionError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let authorities =
+        let ca_verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider))
                 .build();
-        let authorities = authorities.map_err(|_| {
+        let ca_verifier = ca_verifier.map_err(|_| {
             OptionError::new(
                 "ca_file",
-                "no CA certificates found; install those of the system, or set `ca_file`",
+                "no CA certificates found; install the system CA certificates or set `ca_file`",
             )
         })?;
         Ok(Self {
             trusted,
-            authorities,
+            ca_verifier,
             algorithms: provider.signature_verification_algorithms,
         })
     }
 
-    /// Returns the parsed certificate, if this very certificate is among the trusted ones.
-    fn listed<'a>(&self, certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-        let is_listed = self.trusted.iter().any(|trusted| trusted == certificate);
+    /// Returns the parsed certificate if it is pinned.
+    fn parse_if_pinned<'a>(
+        &self,
+        certificate: &'a CertificateDer<'_>,
+    ) -> Option<X509Certificate<'a>> {
+        let is_pinned = self.trusted.iter().any(|trusted| trusted == certificate);
         X509Certificate::from_der(certificate)
             .ok()
-            .filter(|_| is_listed)
+            .filter(|_| is_pinned)
             .map(|(_, parsed)| parsed)
     }
 }
 
-impl ServerCertVerifier for Trust {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -173,26 +176,25 @@ impl ServerCertVerifier for Trust {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, TlsError> {
-        // A certificate that is itself among the trusted ones needs no chain to a CA.
-        if let Some(certificate) = self.listed(end_entity) {
-            verify_listed(end_entity, &certificate, server_name, now)?;
+        // A pinned certificate doesn't need to chain to a CA.
+        if let Some(certificate) = self.parse_if_pinned(end_entity) {
+            verify_pinned(end_entity, &certificate, server_name, now)?;
             return Ok(ServerCertVerified::assertion());
         }
 
-        let verified = self.authorities.verify_server_cert(
+        let result = self.ca_verifier.verify_server_cert(
             end_entity,
             intermediates,
             server_name,
             ocsp_response,
             now,
         );
-        verified.map_err(|error| {
-            // The errors of webpki for self-signed certificates and for X.509 version 1 have no
-            // variant of their own, and do not help an operator. `NOT_LISTED` replaces them with
-            // the advice to add the certificate to `ca_file`.
-            let is_unclear = matches!(HandshakeError::of_tls(&error), HandshakeError::Other(_));
-            if is_unclear {
-                HandshakeError::Other(NOT_LISTED.to_owned()).into_tls_error()
+        result.map_err(|error| {
+            // webpki's errors for self-signed and X.509 v1 certificates are cryptic and have no
+            // dedicated variant, so replace them with an actionable message.
+            let is_cryptic = matches!(HandshakeError::from_tls(&error), HandshakeError::Other(_));
+            if is_cryptic {
+                HandshakeError::Other(NOT_PINNED_MESSAGE.to_owned()).into_tls_error()
             } else {
                 error
             }
@@ -205,16 +207,15 @@ impl ServerCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        // A certificate that is itself trusted is verified here, and any other by rustls.
-        let Some(listed) = self.listed(certificate) else {
+        let Some(pinned) = self.parse_if_pinned(certificate) else {
             return self
-                .authorities
+                .ca_verifier
                 .verify_tls12_signature(message, certificate, signature);
         };
 
-        // rustls cannot verify a TLS 1.2 signature with only a public key. So try each algorithm of
-        // the signature's scheme here.
-        let key = &listed.public_key().subject_public_key.data;
+        // rustls can't verify a TLS 1.2 signature against a raw public key, so try each algorithm
+        // for the signature scheme.
+        let key = &pinned.public_key().subject_public_key.data;
         let algorithms = self
             .algorithms
             .mapping
@@ -238,28 +239,28 @@ impl ServerCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        let Some(listed) = self.listed(certificate) else {
+        let Some(pinned) = self.parse_if_pinned(certificate) else {
             return self
-                .authorities
+                .ca_verifier
                 .verify_tls13_signature(message, certificate, signature);
         };
-        // Only the key is used, because webpki cannot parse certificates of version 1.
+        // Use the raw key, because webpki can't parse X.509 v1 certificates.
         verify_tls13_signature_with_raw_key(
             message,
-            &listed.public_key().raw.into(),
+            &pinned.public_key().raw.into(),
             signature,
             &self.algorithms,
         )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.authorities.supported_verify_schemes()
+        self.ca_verifier.supported_verify_schemes()
     }
 }
 
-/// Checks the dates and the name of a certificate that is itself trusted. If it has no alternative
-/// names, its common name counts, as for curl.
-fn verify_listed(
+/// Checks a pinned certificate's validity period and name. Like curl, falls back to the common name
+/// if there are no SANs.
+fn verify_pinned(
     der: &CertificateDer<'_>,
     certificate: &X509Certificate<'_>,
     server_name: &ServerName<'_>,
@@ -273,8 +274,8 @@ fn verify_listed(
         return Err(CertificateError::Expired.into());
     }
 
-    let lacks_alternative_names = matches!(certificate.subject_alternative_name(), Ok(None));
-    if !lacks_alternative_names {
+    let is_san_missing = matches!(certificate.subject_alternative_name(), Ok(None));
+    if !is_san_missing {
         return verify_server_name(&ParsedCertificate::try_from(der)?, server_name);
     }
 
@@ -301,22 +302,22 @@ fn verify_listed(
 mod tests {
     use super::*;
 
-    /// The client trusts the self-signed certificate of the server directly. Its dates and its name
-    /// must be checked all the same.
     #[test]
-    fn a_listed_certificate_must_be_valid_now_and_for_the_name() {
+    fn checks_pinned_certificate_dates_and_name() {
         let server = rcgen::generate_simple_self_signed(["receiver.example".to_owned()]).unwrap();
         let der = server.cert.der().clone();
-        let trust = Trust::new(vec![der.clone()], &Arc::new(ring::default_provider())).unwrap();
-        let verify = |name: &'static str, day: u64| {
-            let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(day * 86_400));
-            trust
+        let verifier =
+            ServerVerifier::new(vec![der.clone()], &Arc::new(ring::default_provider())).unwrap();
+        let verify = |name: &'static str, days_since_epoch: u64| {
+            let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(
+                days_since_epoch * 86_400,
+            ));
+            verifier
                 .verify_server_cert(&der, &[], &name.try_into().unwrap(), &[], now)
                 .map(drop)
         };
 
-        // The number is the day since 1970. Day 20,000 is in 2024, within the validity that rcgen
-        // gives by default. Day 0 is before that validity, and day 1,000,000 is after it.
+        // Day 20,000 is in 2024, within rcgen's default validity period.
         assert_eq!(verify("receiver.example", 20_000), Ok(()));
         assert_eq!(
             verify("receiver.example", 0),

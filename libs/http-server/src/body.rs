@@ -1,4 +1,4 @@
-//! The bodies of requests and responses, with their deadlines and their charges in the ledger.
+//! Request and response bodies with deadlines and memory accounting.
 
 use std::future::Future as _;
 use std::mem;
@@ -15,22 +15,22 @@ use tokio::time::{Sleep, sleep};
 use crate::ledger::{Account, Charge};
 use crate::limits::{Limits, Protocol};
 
-/// The reason why the body of a request could not be read.
+/// An error reading a request body.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
-    #[error("the body is larger than {bytes_max} bytes")]
+    #[error("request body is larger than {bytes_max} bytes")]
     TooLarge { bytes_max: usize },
-    #[error("the body was not received within {0:?}")]
+    #[error("request body was not received within {0:?}")]
     Timeout(Duration),
-    /// The client has disconnected, or has violated the protocol.
-    #[error("failed to read the body: {0}")]
+    /// The client disconnected or violated the protocol.
+    #[error("failed to read request body: {0}")]
     Incomplete(String),
 }
 
-/// Reads the whole body of a request that a [`Server`](crate::Server) has received.
+/// Reads the entire body of a request received by a [`Server`](crate::Server).
 ///
-/// Handlers must use this function instead of the extractors of axum, which keep every piece of a
-/// body separately. A client that sends single bytes would occupy much more than it is charged.
+/// Handlers must use this instead of axum's extractors, which store each chunk separately. With
+/// those, a client that sends one byte at a time would use far more memory than it is charged for.
 pub async fn read_body(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
     let mut blocks = Blocks::default();
     while let Some(frame) = body.frame().await {
@@ -48,17 +48,17 @@ pub async fn read_body(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, Body
     Ok(blocks.into_vec())
 }
 
-/// The size of the blocks in which a large body is collected.
+/// The block size for buffering large bodies.
 const BLOCK_BYTES: usize = 16 << 10;
 
-/// The part of a body that has arrived.
+/// A buffer for a partially received body.
 ///
-/// The body is kept in blocks of equal size, which the allocator can reuse at once. A single
-/// growing vector would occupy several times what the client is charged, because the allocator
-/// keeps each buffer that the vector has outgrown.
+/// It uses fixed-size blocks, which the allocator can reuse immediately. A single growing vector
+/// would use several times the memory that the client is charged for, because the allocator retains
+/// every outgrown buffer.
 #[derive(Debug, Default)]
 struct Blocks {
-    /// Each of these blocks has [`BLOCK_BYTES`].
+    /// Blocks of exactly [`BLOCK_BYTES`] bytes.
     full: Vec<Vec<u8>>,
     last: Vec<u8>,
 }
@@ -69,10 +69,10 @@ impl Blocks {
     }
 
     fn extend(&mut self, mut data: &[u8]) {
-        while let Some((fitting, rest)) = data.split_at_checked(BLOCK_BYTES - self.last.len()) {
+        while let Some((head, rest)) = data.split_at_checked(BLOCK_BYTES - self.last.len()) {
             let mut block = mem::replace(&mut self.last, Vec::with_capacity(BLOCK_BYTES));
-            block.reserve_exact(fitting.len());
-            block.extend_from_slice(fitting);
+            block.reserve_exact(head.len());
+            block.extend_from_slice(head);
             self.full.push(block);
             data = rest;
         }
@@ -88,21 +88,22 @@ impl Blocks {
     }
 }
 
-/// While a body arrives, hyper's read buffer grows up to the limit for headers. Its outgrown
-/// copies, the pieces on their way to the handler and the free part of the last block occupy memory
-/// too. Together they take up to this multiple of the received bytes, or of that limit.
+/// The buffering overhead of a request body, as a multiple of the bytes received or the header size
+/// limit, whichever is smaller. It covers hyper's read buffer (which grows up to that limit), the
+/// allocations left behind as that buffer grows, chunks in transit to the handler, and unused space
+/// in the last block.
 const READ_BUFFERS_FACTOR: usize = 4;
 
-/// The body of a request, as the router sees it.
+/// The request body passed to the router.
 pub(crate) struct RequestBody {
     inner: Incoming,
     progress: Progress,
-    /// The charge for the received bytes. The server keeps it until the handler has responded.
+    /// The charge for the bytes received so far. The server holds it until the handler responds.
     charge: Arc<Charge>,
-    /// The most that is charged for a message that a client has announced but not sent yet. The
-    /// gRPC service rejects larger messages anyway, so announcing one must not evict other clients.
+    /// The maximum charge for a message that has been announced but not yet sent. The gRPC service
+    /// rejects larger messages anyway, so announcing one must not evict other clients.
     announced_bytes_max: usize,
-    /// The size up to which the read buffer of the connection grows.
+    /// The maximum size of the connection's read buffer.
     read_buffer_bytes_max: usize,
     timeout: Duration,
     /// The deadline starts when the server first has to wait for the client.
@@ -112,8 +113,8 @@ pub(crate) struct RequestBody {
 
 /// How much of a body has arrived.
 enum Progress {
-    /// The number of bytes of a body that the handler reads as a whole.
-    Whole(usize),
+    /// The bytes received so far for a body that the handler buffers in full.
+    Buffered(usize),
     Grpc(GrpcMessage),
 }
 
@@ -125,7 +126,7 @@ impl RequestBody {
         on_timeout: impl Fn() + Send + Sync + 'static,
     ) -> Self {
         let progress = match limits.protocol {
-            Protocol::Http { .. } => Progress::Whole(0),
+            Protocol::Http { .. } => Progress::Buffered(0),
             Protocol::Grpc { .. } => Progress::Grpc(GrpcMessage::default()),
         };
         Self {
@@ -142,7 +143,7 @@ impl RequestBody {
 
     fn record(&mut self, data: &[u8]) {
         match &mut self.progress {
-            Progress::Whole(received) => {
+            Progress::Buffered(received) => {
                 *received += data.len();
                 let read_buffer = (*received).min(self.read_buffer_bytes_max);
                 self.charge
@@ -154,7 +155,7 @@ impl RequestBody {
                 }
 
                 // tonic allocates the whole message as soon as it knows the length.
-                let announced = message.announced().min(self.announced_bytes_max);
+                let announced = message.announced_len().min(self.announced_bytes_max);
                 self.charge.set(announced.max(message.received));
             }
         }
@@ -162,7 +163,7 @@ impl RequestBody {
 
     /// Completes when the client has taken too long.
     fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        // A stream of gRPC may be idle between two messages for any time.
+        // A gRPC stream may be idle between messages indefinitely.
         if matches!(&self.progress, Progress::Grpc(message) if message.received == 0) {
             return Poll::Pending;
         }
@@ -206,39 +207,39 @@ impl HttpBody for RequestBody {
     }
 }
 
-/// Each message of gRPC begins with a flag for compression and its length in four bytes.
+/// Each gRPC message starts with a one-byte compression flag and a four-byte length.
 const GRPC_PREFIX_BYTES: usize = 5;
 
-/// The part of a gRPC message that has arrived.
+/// Tracks a partially received gRPC message.
 #[derive(Debug, Default)]
 struct GrpcMessage {
-    /// The number of bytes, including those of the prefix.
+    /// The bytes received so far, including the prefix.
     received: usize,
     prefix: [u8; GRPC_PREFIX_BYTES],
 }
 
 impl GrpcMessage {
-    /// Follows the stream through further bytes. Returns whether a message has ended in them.
+    /// Consumes `data` and returns whether it completed at least one message.
     fn advance(&mut self, mut data: &[u8]) -> bool {
-        let mut has_ended = false;
+        let mut completed = false;
         while !data.is_empty() {
-            let count = data.len().min(self.missing());
+            let count = data.len().min(self.remaining());
             if self.received < GRPC_PREFIX_BYTES {
                 self.prefix[self.received..][..count].copy_from_slice(&data[..count]);
             }
             self.received += count;
             data = &data[count..];
 
-            if self.missing() == 0 {
+            if self.remaining() == 0 {
                 self.received = 0;
-                has_ended = true;
+                completed = true;
             }
         }
-        has_ended
+        completed
     }
 
-    /// Returns the size of the message with its prefix, or 0 while the prefix is incomplete.
-    fn announced(&self) -> usize {
+    /// Returns the message size including the prefix, or 0 if the prefix is incomplete.
+    fn announced_len(&self) -> usize {
         if self.received < GRPC_PREFIX_BYTES {
             return 0;
         }
@@ -247,24 +248,24 @@ impl GrpcMessage {
         GRPC_PREFIX_BYTES + u32::from_be_bytes(length) as usize
     }
 
-    /// Returns how many bytes the prefix still lacks or, once it is complete, the message.
-    fn missing(&self) -> usize {
-        self.announced().max(GRPC_PREFIX_BYTES) - self.received
+    /// Returns the number of bytes needed to complete the prefix or, after that, the message.
+    fn remaining(&self) -> usize {
+        self.announced_len().max(GRPC_PREFIX_BYTES) - self.received
     }
 }
 
-/// The body of a response, whose pieces are charged until hyper has sent them.
+/// A response body whose chunks are charged until hyper has sent them.
 pub(crate) struct ResponseBody {
     pub(crate) inner: Body,
     pub(crate) account: Arc<Account>,
-    /// The most that one piece is charged. Without this cap, a backup that exceeds the memory limit
-    /// of the listener could never be downloaded.
+    /// The maximum charge per chunk. Without this cap, a backup larger than the listener's memory
+    /// limit could never be downloaded.
     pub(crate) charge_max: usize,
-    /// The charge for the request itself, which lasts as long as its response.
+    /// The charge for the request itself, held for the lifetime of the response.
     pub(crate) _request: Charge,
 }
 
-/// A piece of a response, which hyper drops when it has written it to the connection.
+/// A response chunk, which hyper drops after writing it to the connection.
 struct ChargedBytes {
     bytes: Bytes,
     _charge: Charge,
@@ -309,13 +310,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_contain_the_body_however_it_is_cut() {
+    fn reassembles_body_for_any_chunk_size() {
         let body: Vec<u8> = (0..=250).cycle().take(3 * BLOCK_BYTES).collect();
 
         for size in [1, 1000, BLOCK_BYTES, 2 * BLOCK_BYTES + 1] {
             let mut blocks = Blocks::default();
-            for piece in body.chunks(size) {
-                blocks.extend(piece);
+            for chunk in body.chunks(size) {
+                blocks.extend(chunk);
             }
             assert_eq!(blocks.len(), body.len(), "{size}");
             assert!(blocks.into_vec() == body, "{size}");
@@ -323,20 +324,20 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_grpc_are_found_however_the_stream_is_cut() {
-        // The messages have 2, 0 and 256 bytes, and only 3 bytes of the last one have arrived.
+    fn finds_grpc_message_boundaries_for_any_chunk_size() {
+        // Messages of 2, 0 and 256 bytes. Only 3 bytes of the last one have arrived.
         let stream = [0, 0, 0, 0, 2, 7, 7, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 7, 7, 7];
 
         for size in 1..=stream.len() {
             let mut message = GrpcMessage::default();
             let mut position = 0;
-            for piece in stream.chunks(size) {
-                let range = position + 1..=position + piece.len();
-                let has_end = range.contains(&7) || range.contains(&12);
-                assert_eq!(message.advance(piece), has_end, "{size} at {position}");
-                position += piece.len();
+            for chunk in stream.chunks(size) {
+                let range = position + 1..=position + chunk.len();
+                let has_boundary = range.contains(&7) || range.contains(&12);
+                assert_eq!(message.advance(chunk), has_boundary, "{size} at {position}");
+                position += chunk.len();
             }
-            assert_eq!((message.received, message.missing()), (8, 253), "{size}");
+            assert_eq!((message.received, message.remaining()), (8, 253), "{size}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One connection: its handshake, and its requests until it ends or is evicted.
+//! Serves a single connection, from the handshake until it closes or is evicted.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -19,7 +19,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::net::sockopt::set_tcp_user_timeout;
-use tiercel_tls::{Handshakes, Peer, PendingPeer, PendingPeers, Rejections};
+use tiercel_tls::{Handshaker, Peer, PendingPeer, PendingPeers, Rejections};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -30,64 +30,67 @@ use tracing::{Instrument as _, Span, debug};
 
 use crate::body::{RequestBody, ResponseBody};
 use crate::ledger::{Account, Charge, Client, Ledger};
-use crate::limits::{Excess, HEADERS_TIMEOUT, Limits, Protocol};
+use crate::limits::{HEADERS_TIMEOUT, Limits, Protocol, Violation};
 use crate::listener::Socket;
 
-/// The first byte of a TLS connection: the content type `handshake` (RFC 8446, section 5.1). No
-/// HTTP request begins with it.
+/// The first byte of a TLS connection: the `handshake` content type (RFC 8446, section 5.1). No
+/// HTTP request starts with this byte.
 const TLS_HANDSHAKE: u8 = 22;
 
-/// The address that stands for all clients of a Unix socket.
+/// The placeholder address for Unix socket clients.
 const UNIX_CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// The limit for encrypted bytes that wait for a client to read them. It is one record of TLS.
+/// The TLS send buffer limit, which fits one TLS record.
 const TLS_SEND_BYTES_MAX: usize = 17 << 10;
 
-/// How much a browser may send with HTTP/2 before a handler reads it. This is the smallest window
-/// of the protocol. Streams of gRPC keep the 1 MiB of hyper, because their clients have a
-/// certificate, and their throughput depends on the window.
+/// The HTTP/2 flow control window for browsers, set to the protocol's initial size. gRPC streams
+/// keep hyper's 1 MiB default, because their clients have certificates and their throughput depends
+/// on the window.
 const HTTP2_WINDOW_BYTES: u32 = 65_535;
 
-/// The interval of pings to browsers with HTTP/2, which detect those that have disappeared.
+/// How often to ping HTTP/2 browser connections to detect dead peers.
 const HTTP2_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long TCP waits for the kernel of a gRPC client to acknowledge data. It is shorter than the
-/// 20 s for which hyper waits for the response to a ping, so that [`ConnectionEnd`] can tell a machine
-/// that has vanished from a program that hangs.
+/// How long TCP waits for a gRPC client's kernel to acknowledge data. This is shorter than hyper's
+/// 20-second ping timeout, so that [`CloseWatcher`] can distinguish an unreachable host from a hung
+/// process.
 const GRPC_USER_TIMEOUT_MS: u32 = 15_000;
 
-/// Estimates of what a request occupies besides its text: its task with the state of its handler,
-/// and the entry of each header in a table.
+/// Estimated memory overhead per request (its task and handler state) and per header (its table
+/// entry).
 const REQUEST_OVERHEAD_BYTES: usize = 16 << 10;
 const HEADER_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Debug, Clone, Copy)]
 struct RemoteAddress(SocketAddr);
 
-/// Returns the address from which a request was sent. If the client has a certificate of Tiercel,
-/// the extensions of the request also contain its [`Peer`].
+/// Returns a request's source address. If the client has a Tiercel certificate, the request
+/// extensions also contain its [`Peer`].
 ///
 /// # Panics
-/// If the request was not received by a [`Server`](crate::Server).
+///
+/// Panics if the request was not received by a [`Server`](crate::Server).
 pub fn remote_address(request: &Parts) -> SocketAddr {
     let address = request.extensions.get::<RemoteAddress>();
-    address.expect("the server adds it to each request").0
+    address
+        .expect("the server adds the remote address to every request")
+        .0
 }
 
-/// Tells how the connection of a request has ended. The server adds it to each request.
+/// A request extension that reports how the underlying connection closed.
 #[derive(Debug, Clone)]
-pub struct ConnectionEnd(watch::Receiver<bool>);
+pub struct CloseWatcher(watch::Receiver<bool>);
 
-impl ConnectionEnd {
-    /// Waits for the end of the connection. Returns whether the machine of the client has vanished:
-    /// not even its kernel responded any more. A kernel responds for a program that was killed or
-    /// stopped, and so does a proxy.
-    pub async fn has_client_vanished(mut self) -> bool {
-        self.0.wait_for(|has_vanished| *has_vanished).await.is_ok()
+impl CloseWatcher {
+    /// Waits for the connection to close, and returns whether the client's host became unreachable
+    /// at the TCP level. Returns `false` if the client was killed or stopped, or is behind a proxy,
+    /// because its kernel or the proxy still responds.
+    pub async fn client_became_unreachable(mut self) -> bool {
+        self.0.wait_for(|unreachable| *unreachable).await.is_ok()
     }
 }
 
-/// Whether the cause of an error is that TCP has given up on the other side.
+/// Returns whether an error was caused by TCP giving up on the peer.
 fn is_unreachable(error: &(dyn Error + 'static)) -> bool {
     let mut causes = std::iter::successors(Some(error), |error| (*error).source());
     causes.any(|cause| {
@@ -98,15 +101,15 @@ fn is_unreachable(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// The charge for all bytes that an anonymous client has sent on a connection with HTTP/2.
+/// The charge for all bytes that an anonymous client has sent on an HTTP/2 connection.
 ///
-/// The crate h2 keeps up to 107 paths in its table for header compression, and each path keeps the
-/// whole buffer in which it was received. So these bytes can stay in memory after their requests.
+/// The h2 crate keeps up to 107 paths in its HPACK table, and each path pins the entire buffer it
+/// arrived in, so these bytes can outlive their requests.
 #[derive(Debug, Clone)]
 struct ReceivedBytes(Arc<Mutex<Option<Charge>>>);
 
 impl ReceivedBytes {
-    /// Starts to charge all that is read from `stream`, and returns the stream to read from.
+    /// Wraps `stream` so that every byte read from it is charged to `account`.
     fn meter(stream: Box<dyn Stream>, account: Arc<Account>) -> (Box<dyn Stream>, Self) {
         let received = Self(Arc::new(Mutex::new(Some(Charge::new(account, 0)))));
         let shared = received.clone();
@@ -123,22 +126,22 @@ impl ReceivedBytes {
     }
 }
 
-/// Tells the server that a request has a valid token or session. From then on, its connection is
-/// charged only for requests in progress. Otherwise the charge of a browser would grow all day.
+/// Marks a request as having a valid token or session. From then on, its connection is charged only
+/// for in-flight requests; otherwise a browser's charge would grow all day.
 pub fn mark_authenticated(request: &Parts) {
     if let Some(received) = request.extensions.get::<ReceivedBytes>() {
         *received.lock() = None;
     }
 }
 
-/// What all connections of a server share.
+/// State shared by all of a server's connections.
 pub(crate) struct Shared {
-    /// Adds the name of the listener to the log lines about its connections.
+    /// Adds the listener name to connection log messages.
     pub(crate) span: Span,
     pub(crate) limits: Limits,
     pub(crate) router: Router,
-    /// The handshakes of TLS, if the server uses it. They count their connections in `anonymous`.
-    pub(crate) handshakes: Option<Handshakes>,
+    /// Set if TLS is enabled. Tracks its connections in `anonymous`.
+    pub(crate) handshaker: Option<Handshaker>,
     pub(crate) anonymous: PendingPeers,
     pub(crate) ledger: Ledger,
     pub(crate) rejections: Rejections,
@@ -150,40 +153,41 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// A connection that is ready for HTTP.
-struct Established {
+struct ReadyConnection {
     stream: Box<dyn Stream>,
     address: SocketAddr,
-    has_chosen_http2: bool,
+    is_http2: bool,
     credential: Credential,
 }
 
-/// What a client has shown in the handshake.
+/// The credential that a client presented during the handshake.
 enum Credential {
-    /// Without a certificate, the connection counts towards the limit for anonymous ones.
+    /// No certificate. The connection counts toward the anonymous connection limit.
     None(PendingPeer),
     Tiercel(Peer),
-    /// A verified certificate without an identity of Tiercel, in DER.
-    Foreign(Vec<u8>),
+    /// A verified, DER-encoded certificate without a Tiercel identity.
+    ThirdParty(Vec<u8>),
 }
 
-/// What all requests of a connection share.
+/// State shared by all requests on a connection.
 struct Connection {
     shared: Arc<Shared>,
     address: SocketAddr,
     peer: Option<Peer>,
     account: Arc<Account>,
     received: Option<ReceivedBytes>,
-    has_had_request: AtomicBool,
-    end: ConnectionEnd,
+    has_seen_request: AtomicBool,
+    close_watcher: CloseWatcher,
 }
 
 impl Shared {
-    /// Serves a connection until it ends.
+    /// Serves a connection until it closes.
     pub(crate) async fn serve(self: Arc<Self>, socket: Socket) {
-        // The handshake has a large future, which must not occupy memory for the whole connection.
-        let establishing = Box::pin(self.establish(socket).instrument(self.span.clone()));
+        // Box the large handshake future so that its memory isn't held for the life of the
+        // connection.
+        let handshake = Box::pin(self.establish(socket).instrument(self.span.clone()));
         let established = tokio::select! {
-            established = establishing => established,
+            established = handshake => established,
             () = self.stop.cancelled() => None,
         };
 
@@ -192,48 +196,52 @@ impl Shared {
         }
     }
 
-    /// Returns `None` if the client is rejected or has disconnected.
-    async fn establish(&self, socket: Socket) -> Option<Established> {
-        match (socket, &self.handshakes) {
-            (Socket::Tcp(stream, address), Some(handshakes)) => {
+    /// Returns `None` if the client is rejected or disconnects.
+    async fn establish(&self, socket: Socket) -> Option<ReadyConnection> {
+        match (socket, &self.handshaker) {
+            (Socket::Tcp(stream, address), Some(handshaker)) => {
                 if matches!(self.limits.protocol, Protocol::Grpc { .. }) {
                     set_tcp_user_timeout(&stream, GRPC_USER_TIMEOUT_MS).ok()?;
                 }
-                establish_tls(handshakes, stream, address).await
+                establish_tls(handshaker, stream, address).await
             }
             (Socket::Tcp(stream, address), None) => self.establish_plain(stream, address).await,
-            (Socket::Unix(stream), _) => Some(Established {
+            (Socket::Unix(stream), _) => Some(ReadyConnection {
                 stream: Box::new(stream),
                 address: UNIX_CLIENT,
-                has_chosen_http2: false,
+                is_http2: false,
                 credential: Credential::None(self.add_anonymous(UNIX_CLIENT)?),
             }),
         }
     }
 
-    /// Waits for the first byte of a connection without TLS, to notice a client that uses TLS.
-    async fn establish_plain(&self, stream: TcpStream, address: SocketAddr) -> Option<Established> {
+    /// Peeks at the first byte of a plaintext connection to detect clients that are using TLS.
+    async fn establish_plain(
+        &self,
+        stream: TcpStream,
+        address: SocketAddr,
+    ) -> Option<ReadyConnection> {
         let mut pending = self.add_anonymous(address)?;
         stream.set_nodelay(true).ok()?;
 
         let mut first = [0];
-        let excess = tokio::select! {
+        let violation = tokio::select! {
             received = stream.peek(&mut first) => match received {
                 Ok(0) | Err(_) => return None,
-                Ok(_) => (first[0] == TLS_HANDSHAKE).then_some(Excess::UnexpectedTls),
+                Ok(_) => (first[0] == TLS_HANDSHAKE).then_some(Violation::UnexpectedTls),
             },
-            () = tokio::time::sleep(HEADERS_TIMEOUT) => Some(Excess::SlowHeaders),
-            () = pending.evicted() => Some(Excess::AnonymousConnections),
+            () = tokio::time::sleep(HEADERS_TIMEOUT) => Some(Violation::SlowHeaders),
+            () = pending.evicted() => Some(Violation::AnonymousConnections),
         };
-        if let Some(excess) = excess {
-            self.report(address, excess);
+        if let Some(violation) = violation {
+            self.report(address, violation);
             return None;
         }
 
-        Some(Established {
+        Some(ReadyConnection {
             stream: Box::new(stream),
             address,
-            has_chosen_http2: false,
+            is_http2: false,
             credential: Credential::None(pending),
         })
     }
@@ -241,92 +249,90 @@ impl Shared {
     fn add_anonymous(&self, address: SocketAddr) -> Option<PendingPeer> {
         let pending = self.anonymous.add(address.ip());
         if pending.is_none() {
-            self.report(address, Excess::AnonymousConnections);
+            self.report(address, Violation::AnonymousConnections);
         }
         pending
     }
 
-    /// Serves a connection until it ends or is evicted, and reports the limit that it has exceeded,
-    /// if any.
-    async fn serve_requests(self: Arc<Self>, established: Established) {
-        let Established {
+    /// Serves a connection until it closes or is evicted, and reports any limit violation.
+    async fn serve_requests(self: Arc<Self>, ready: ReadyConnection) {
+        let ReadyConnection {
             stream,
             address,
-            has_chosen_http2,
+            is_http2,
             mut credential,
-        } = established;
+        } = ready;
 
-        // The ledger limits connections and their memory. The account is the share of this one.
         let (account, evicted) = credential.open_account(&self.ledger, address);
         let account = Arc::new(account);
-        // Anonymous HTTP/2 clients are charged for every byte they send: see `ReceivedBytes`.
+        // Anonymous HTTP/2 clients are charged for every byte they send. See `ReceivedBytes`.
         let is_anonymous = matches!(credential, Credential::None(_));
-        let (stream, received) = if has_chosen_http2 && is_anonymous {
+        let (stream, received) = if is_http2 && is_anonymous {
             let (stream, received) = ReceivedBytes::meter(stream, account.clone());
             (stream, Some(received))
         } else {
             (stream, None)
         };
 
-        let (has_vanished, end) = watch::channel(false);
+        let (unreachable_tx, unreachable_rx) = watch::channel(false);
         let connection = Arc::new(Connection {
-            end: ConnectionEnd(end),
+            close_watcher: CloseWatcher(unreachable_rx),
             shared: self.clone(),
             address,
             peer: credential.peer().cloned(),
             account,
             received,
-            has_had_request: AtomicBool::new(false),
+            has_seen_request: AtomicBool::new(false),
         });
 
-        // Two limits can end the connection early. The ledger sends `evicted` when it needs room
-        // for others, and an anonymous connection also gives way to newer anonymous ones.
-        let served = connection.clone().run(stream, has_chosen_http2);
-        let excess = tokio::select! {
-            result = served => result.err().and_then(|error| {
-                has_vanished.send_replace(is_unreachable(&*error));
+        // A connection can be evicted by the ledger or, if it is anonymous, by newer anonymous
+        // connections.
+        let serve = connection.clone().run(stream, is_http2);
+        let violation = tokio::select! {
+            result = serve => result.err().and_then(|error| {
+                unreachable_tx.send_replace(is_unreachable(&*error));
                 connection.classify(&*error)
             }),
-            Ok(excess) = evicted => Some(excess),
-            () = credential.evicted() => Some(Excess::AnonymousConnections),
+            Ok(violation) = evicted => Some(violation),
+            () = credential.evicted() => Some(Violation::AnonymousConnections),
         };
-        if let Some(excess) = excess {
-            self.report(address, excess);
+        if let Some(violation) = violation {
+            self.report(address, violation);
         }
     }
 
-    fn report(&self, address: SocketAddr, excess: Excess) {
+    fn report(&self, address: SocketAddr, violation: Violation) {
         let _entered = self.span.enter();
-        self.rejections.report(address, excess.name(), &excess);
+        self.rejections
+            .report(address, violation.name(), &violation);
     }
 }
 
 /// Completes the TLS handshake and identifies the client by its certificate, if it has one. Returns
 /// `None` if the handshake fails.
 async fn establish_tls(
-    handshakes: &Handshakes,
+    handshaker: &Handshaker,
     stream: TcpStream,
     address: SocketAddr,
-) -> Option<Established> {
-    let (mut stream, pending) = handshakes.complete(stream, address).await?;
+) -> Option<ReadyConnection> {
+    let (mut stream, pending) = handshaker.complete(stream, address).await?;
     let (_, tls) = stream.get_mut();
     tls.set_buffer_limit(Some(TLS_SEND_BYTES_MAX));
 
-    // `pending` counts the connection towards the limit for anonymous ones, until it is
-    // authenticated. A verified certificate without an identity of Tiercel is `Foreign`.
+    // `pending` counts the connection toward the anonymous limit until it authenticates.
     let credential = match tls.peer_certificates().and_then(<[_]>::first) {
         None => Credential::None(pending),
         Some(certificate) => {
-            pending.authenticated();
+            pending.mark_authenticated();
             Peer::new(certificate, address).map_or_else(
-                || Credential::Foreign(certificate.to_vec()),
+                || Credential::ThirdParty(certificate.to_vec()),
                 Credential::Tiercel,
             )
         }
     };
 
-    Some(Established {
-        has_chosen_http2: tls.alpn_protocol() == Some(b"h2"),
+    Some(ReadyConnection {
+        is_http2: tls.alpn_protocol() == Some(b"h2"),
         stream: Box::new(stream),
         address,
         credential,
@@ -337,7 +343,7 @@ impl Credential {
     fn peer(&self) -> Option<&Peer> {
         match self {
             Self::Tiercel(peer) => Some(peer),
-            Self::None(_) | Self::Foreign(_) => None,
+            Self::None(_) | Self::ThirdParty(_) => None,
         }
     }
 
@@ -345,19 +351,18 @@ impl Credential {
         &self,
         ledger: &Ledger,
         address: SocketAddr,
-    ) -> (Account, tokio::sync::oneshot::Receiver<Excess>) {
+    ) -> (Account, tokio::sync::oneshot::Receiver<Violation>) {
         match self {
             Self::None(_) => ledger.open(Client::Anonymous(address.ip())),
-            // Account by identity and not by certificate, because an agent can get any number of
-            // certificates by renewing.
-            // Expired certificates have an account of their own, so that a thief who has kept one
-            // cannot displace the connections of the agent.
+            // Key the account by identity rather than certificate, because an agent can get any
+            // number of certificates by renewing. Expired certificates use a separate account, so
+            // an attacker holding one can't evict the agent's connections.
             Self::Tiercel(peer) => {
                 let has_expired = peer.not_after < std::time::SystemTime::now();
                 let account = format!("{} {has_expired}", peer.identity);
-                ledger.open(Client::Certified(account.as_bytes()))
+                ledger.open(Client::Authenticated(account.as_bytes()))
             }
-            Self::Foreign(certificate) => ledger.open(Client::Certified(certificate)),
+            Self::ThirdParty(certificate) => ledger.open(Client::Authenticated(certificate)),
         }
     }
 
@@ -365,13 +370,13 @@ impl Credential {
     async fn evicted(&mut self) {
         match self {
             Self::None(pending) => pending.evicted().await,
-            Self::Tiercel(_) | Self::Foreign(_) => std::future::pending().await,
+            Self::Tiercel(_) | Self::ThirdParty(_) => std::future::pending().await,
         }
     }
 }
 
-/// Returns the settings of hyper for one connection.
-fn configure(limits: &Limits, has_chosen_http2: bool) -> Builder<TokioExecutor> {
+/// Returns the hyper configuration for a connection.
+fn configure(limits: &Limits, is_http2: bool) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http2()
@@ -386,7 +391,7 @@ fn configure(limits: &Limits, has_chosen_http2: bool) -> Builder<TokioExecutor> 
             builder.http2().keep_alive_interval(keep_alive_interval);
             builder.http2_only()
         }
-        Protocol::Http { .. } if has_chosen_http2 => {
+        Protocol::Http { .. } if is_http2 => {
             builder
                 .http2()
                 .keep_alive_interval(HTTP2_KEEP_ALIVE_INTERVAL)
@@ -394,13 +399,15 @@ fn configure(limits: &Limits, has_chosen_http2: bool) -> Builder<TokioExecutor> 
                 .initial_stream_window_size(HTTP2_WINDOW_BYTES);
             builder.http2_only()
         }
-        Protocol::Http { cancels_requests } => {
+        Protocol::Http {
+            cancel_on_disconnect,
+        } => {
             builder
                 .http1()
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEADERS_TIMEOUT)
                 .max_buf_size(limits.headers_bytes_max as usize)
-                .half_close(!cancels_requests)
+                .half_close(!cancel_on_disconnect)
                 // Otherwise hyper copies a response into its own buffer, where it is not charged.
                 .writev(true);
             builder.http1_only()
@@ -409,13 +416,9 @@ fn configure(limits: &Limits, has_chosen_http2: bool) -> Builder<TokioExecutor> 
 }
 
 impl Connection {
-    /// Speaks HTTP on the stream until the client or the server ends it.
-    async fn run(
-        self: Arc<Self>,
-        stream: Box<dyn Stream>,
-        has_chosen_http2: bool,
-    ) -> Result<(), BoxError> {
-        let builder = configure(&self.shared.limits, has_chosen_http2);
+    /// Serves HTTP on the stream until either side closes it.
+    async fn run(self: Arc<Self>, stream: Box<dyn Stream>, is_http2: bool) -> Result<(), BoxError> {
+        let builder = configure(&self.shared.limits, is_http2);
         let stop = self.shared.stop.clone();
         let service = service_fn(move |request| self.clone().respond(request));
         let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
@@ -425,27 +428,26 @@ impl Connection {
             () = stop.cancelled() => {}
         }
 
-        // The requests in progress get their responses, but no further ones are accepted.
+        // Finish in-flight requests, but don't accept new ones.
         serving.as_mut().graceful_shutdown();
         serving.await
     }
 
-    /// Charges the memory of a request to the account of the connection, and passes the request to
-    /// the router. Each `Charge` counts towards the memory limit until it is dropped.
+    /// Charges a request's memory to the connection's account and passes the request to the router.
     fn respond(
         self: Arc<Self>,
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
-        self.has_had_request.store(true, Ordering::Relaxed);
+        self.has_seen_request.store(true, Ordering::Relaxed);
         let (mut head, body) = request.into_parts();
 
-        // Charge now and not inside the future, because hyper can accept many requests before it
-        // polls their futures.
-        let head_charge = Charge::new(self.account.clone(), size_of_head(&head));
+        // Charge outside the future, because hyper can accept many requests before polling any of
+        // them.
+        let head_charge = Charge::new(self.account.clone(), head_size(&head));
 
         async move {
             head.extensions.insert(RemoteAddress(self.address));
-            head.extensions.insert(self.end.clone());
+            head.extensions.insert(self.close_watcher.clone());
             if let Some(peer) = &self.peer {
                 head.extensions.insert(peer.clone());
             }
@@ -454,14 +456,13 @@ impl Connection {
             }
 
             let Shared { limits, router, .. } = &*self.shared;
-            // The charge for the body grows while the handler reads it, and ends with the handler.
-            // The closure is called if the client sends the body too slowly.
+            // The body charge grows as the handler reads, and is released when the handler returns.
             let body_charge = Arc::new(Charge::new(self.account.clone(), 0));
             let connection = self.clone();
             let body = RequestBody::new(body, limits, body_charge.clone(), move || {
                 connection
                     .shared
-                    .report(connection.address, Excess::SlowBody);
+                    .report(connection.address, Violation::SlowBody);
             });
 
             let response = router
@@ -473,33 +474,34 @@ impl Connection {
             Ok(response.map(|inner| ResponseBody {
                 inner,
                 account: self.account.clone(),
-                // With this cap, a response above the memory limit can still be sent.
                 charge_max: limits.buffered_bytes_max / 4,
-                // The head of the request stays charged until the response is dropped.
                 _request: head_charge,
             }))
         }
     }
 
-    /// Returns the limit that the client has exceeded, if that is why the connection has failed.
-    fn classify(&self, error: &(dyn std::error::Error + Send + Sync + 'static)) -> Option<Excess> {
+    /// Returns the limit violation that caused a connection error, if any.
+    fn classify(
+        &self,
+        error: &(dyn std::error::Error + Send + Sync + 'static),
+    ) -> Option<Violation> {
         debug!(peer = %self.address, %error, "connection failed");
         let error = error.downcast_ref::<hyper::Error>()?;
 
-        // A header timeout counts only before the first request. Later, it is how an idle
-        // connection normally ends.
-        if error.is_timeout() && !self.has_had_request.load(Ordering::Relaxed) {
-            Some(Excess::SlowHeaders)
+        // A header timeout is a violation only before the first request. After that, it's how idle
+        // connections normally close.
+        if error.is_timeout() && !self.has_seen_request.load(Ordering::Relaxed) {
+            Some(Violation::SlowHeaders)
         } else if error.is_parse_too_large() {
-            Some(Excess::LargeHeaders)
+            Some(Violation::LargeHeaders)
         } else {
             None
         }
     }
 }
 
-/// Estimates the memory that a request occupies without its body.
-fn size_of_head(head: &Parts) -> usize {
+/// Estimates a request's memory usage, excluding its body.
+fn head_size(head: &Parts) -> usize {
     let url = head
         .uri
         .path_and_query()

@@ -1,8 +1,9 @@
-//! Records what the clients of a listener occupy, and closes connections when it is too much.
+//! Tracks each client's resource usage on a listener, and evicts connections when a limit is
+//! exceeded.
 //!
-//! Each connection has an [`Account`]. Whatever a request keeps in memory is a [`Charge`] on that
-//! account, until the charge is dropped. The buffers that every connection has are not charged,
-//! because the limits for the number of connections bound them.
+//! Each connection has an [`Account`], and any memory held by a request is a [`Charge`] against
+//! that account. Fixed per-connection buffers aren't charged, because the connection limits already
+//! bound them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, Hash, RandomState};
@@ -11,23 +12,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
-use tiercel_tls::network_of;
+use tiercel_tls::source_network;
 use tokio::sync::oneshot;
 
-use crate::limits::{Excess, Limits};
+use crate::limits::{Limits, Violation};
 
-/// The limit for the bytes of one client, on a listener whose limit for all clients is higher.
+/// The per-client memory limit. It matters only if the listener's overall limit is higher.
 const CLIENT_BYTES_MAX: usize = 64 << 20;
 
-/// Who has opened a connection, as far as the server can tell.
+/// The client behind a connection, as far as the server can identify it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Client<'a> {
     Anonymous(IpAddr),
     /// The identity in a client certificate, or the whole certificate if it has no identity.
-    Certified(&'a [u8]),
+    Authenticated(&'a [u8]),
 }
 
-/// The accounts of all connections of a listener. Clones share them.
+/// A shared handle to a listener's connection accounts.
 #[derive(Debug, Clone)]
 pub(crate) struct Ledger(Arc<Mutex<Accounts>>);
 
@@ -43,9 +44,9 @@ impl Ledger {
         })))
     }
 
-    /// Opens the account of a new connection. The receiver gets the reason if the connection must
-    /// be closed to make room for others.
-    pub(crate) fn open(&self, client: Client<'_>) -> (Account, oneshot::Receiver<Excess>) {
+    /// Opens an account for a new connection. If the connection is evicted, the returned channel
+    /// receives the reason.
+    pub(crate) fn open(&self, client: Client<'_>) -> (Account, oneshot::Receiver<Violation>) {
         let (evict, evicted) = oneshot::channel();
         let key = self.lock().open(client, evict);
         let account = Account {
@@ -60,7 +61,7 @@ impl Ledger {
     }
 }
 
-/// The entry of one connection in the ledger. It is removed when this value is dropped.
+/// A connection's ledger entry, which is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Account {
     ledger: Ledger,
@@ -90,16 +91,16 @@ impl Charge {
         charge
     }
 
-    /// Changes the size of the charge. That may evict connections, including this one.
+    /// Resizes the charge. This may evict connections, including the charge's own.
     pub(crate) fn set(&self, bytes: usize) {
         let previous = self.bytes.swap(bytes, Ordering::Relaxed);
         if previous != bytes {
             let Account { ledger, key } = &*self.account;
-            ledger.lock().change(*key, previous, bytes);
+            ledger.lock().resize_charge(*key, previous, bytes);
         }
     }
 
-    /// Increases the charge, with the same consequences as [`Self::set`].
+    /// Increases the charge. Like [`Self::set`], this may evict connections.
     pub(crate) fn add(&mut self, bytes: usize) {
         let total = *self.bytes.get_mut() + bytes;
         self.set(total);
@@ -112,7 +113,7 @@ impl Drop for Charge {
     }
 }
 
-/// A hash of a [`Client`] with a secret key, so that an attacker cannot cause collisions.
+/// A keyed hash of a [`Client`]. The key is secret, so an attacker can't cause collisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct ClientKey(u64);
 
@@ -124,9 +125,9 @@ struct AccountKey {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct AccountState {
     bytes: usize,
-    evict: oneshot::Sender<Excess>,
+    evict: oneshot::Sender<Violation>,
 }
 
 #[derive(Debug)]
@@ -134,18 +135,18 @@ struct Accounts {
     connections_per_certificate_max: usize,
     buffered_bytes_max: usize,
     hasher: RandomState,
-    /// The connections of each client, the oldest first.
-    by_client: HashMap<ClientKey, BTreeMap<u64, Entry>>,
-    /// The sum of the bytes of all entries.
+    /// Each client's connections, oldest first.
+    by_client: HashMap<ClientKey, BTreeMap<u64, AccountState>>,
+    /// The total across all accounts.
     buffered_bytes: usize,
     last_connection: u64,
 }
 
 impl Accounts {
-    fn open(&mut self, client: Client<'_>, evict: oneshot::Sender<Excess>) -> AccountKey {
+    fn open(&mut self, client: Client<'_>, evict: oneshot::Sender<Violation>) -> AccountKey {
         let hash = match client {
-            Client::Anonymous(address) => self.hasher.hash_one(network_of(address)),
-            Client::Certified(identity) => self.hasher.hash_one(identity),
+            Client::Anonymous(address) => self.hasher.hash_one(source_network(address)),
+            Client::Authenticated(identity) => self.hasher.hash_one(identity),
         };
         self.last_connection += 1;
         let key = AccountKey {
@@ -154,25 +155,25 @@ impl Accounts {
         };
 
         let connections = self.by_client.entry(key.client).or_default();
-        connections.insert(key.connection, Entry { bytes: 0, evict });
+        connections.insert(key.connection, AccountState { bytes: 0, evict });
 
         // A client with too many connections loses its oldest one, which may be left over from
         // before the client restarted.
-        if matches!(client, Client::Certified(_))
+        if matches!(client, Client::Authenticated(_))
             && connections.len() > self.connections_per_certificate_max
             && let Some((&connection, _)) = connections.first_key_value()
         {
             let oldest = AccountKey { connection, ..key };
-            self.evict(oldest, Excess::CertificateConnections);
+            self.evict(oldest, Violation::CertificateConnections);
         }
         key
     }
 
-    /// Replaces a charge of `previous` bytes by one of `bytes`, and evicts connections until the
-    /// limits are kept again.
-    fn change(&mut self, key: AccountKey, previous: usize, bytes: usize) {
+    /// Resizes a charge from `previous` to `bytes`, then evicts connections until usage is within
+    /// the limits.
+    fn resize_charge(&mut self, key: AccountKey, previous: usize, bytes: usize) {
         let connections = self.by_client.get_mut(&key.client);
-        let Some(entry) = connections.and_then(|all| all.get_mut(&key.connection)) else {
+        let Some(entry) = connections.and_then(|accounts| accounts.get_mut(&key.connection)) else {
             // The connection was evicted, and its requests are being dropped.
             return;
         };
@@ -182,27 +183,30 @@ impl Accounts {
         while self.exceeds_limits(key.client)
             && let Some(victim) = self.victim()
         {
-            self.evict(victim, Excess::BufferedBytes);
+            self.evict(victim, Violation::BufferedBytes);
         }
     }
 
     fn exceeds_limits(&self, client: ClientKey) -> bool {
-        let of_client = || self.by_client.get(&client).map_or(0, total);
+        let client_bytes = || self.by_client.get(&client).map_or(0, total_bytes);
         self.buffered_bytes > self.buffered_bytes_max
-            || (self.buffered_bytes > CLIENT_BYTES_MAX && of_client() > CLIENT_BYTES_MAX)
+            || (self.buffered_bytes > CLIENT_BYTES_MAX && client_bytes() > CLIENT_BYTES_MAX)
     }
 
-    /// Chooses the connection that makes room. It belongs to the client that occupies the most.
+    /// Picks a connection to evict from the client that uses the most memory.
     ///
-    /// Behind a proxy, an attacker and an operator count as the same client, so the choice among
-    /// that client's connections matters. Connections that occupy far less than the average are
-    /// spared. Of the rest, the oldest is chosen, because legitimate requests finish quickly.
+    /// Behind a proxy, an attacker and an operator look like the same client, so it matters which
+    /// connection is picked. Connections that use far less than the average are spared. Of the
+    /// rest, the oldest is evicted, because legitimate requests finish quickly.
     fn victim(&self) -> Option<AccountKey> {
-        let (client, connections) = self.by_client.iter().max_by_key(|(_, all)| total(all))?;
+        let (client, connections) = self
+            .by_client
+            .iter()
+            .max_by_key(|(_, accounts)| total_bytes(accounts))?;
 
         let busy = connections.values().filter(|entry| entry.bytes > 0).count();
-        let average = total(connections).checked_div(busy)?;
-        let is_small = |entry: &Entry| entry.bytes <= average / 2;
+        let average = total_bytes(connections).checked_div(busy)?;
+        let is_small = |entry: &AccountState| entry.bytes <= average / 2;
         let (connection, _) = connections.iter().find(|(_, entry)| !is_small(entry))?;
 
         Some(AccountKey {
@@ -211,14 +215,14 @@ impl Accounts {
         })
     }
 
-    fn evict(&mut self, key: AccountKey, reason: Excess) {
+    fn evict(&mut self, key: AccountKey, reason: Violation) {
         if let Some(entry) = self.remove(key) {
-            // Sending fails only if the connection has just ended by itself.
+            // Sending fails only if the connection has already closed.
             _ = entry.evict.send(reason);
         }
     }
 
-    fn remove(&mut self, key: AccountKey) -> Option<Entry> {
+    fn remove(&mut self, key: AccountKey) -> Option<AccountState> {
         let connections = self.by_client.get_mut(&key.client)?;
         let entry = connections.remove(&key.connection)?;
         if connections.is_empty() {
@@ -230,8 +234,7 @@ impl Accounts {
     }
 }
 
-/// Returns the bytes that the connections of a client occupy together.
-fn total(connections: &BTreeMap<u64, Entry>) -> usize {
+fn total_bytes(connections: &BTreeMap<u64, AccountState>) -> usize {
     connections.values().map(|entry| entry.bytes).sum()
 }
 
@@ -244,7 +247,7 @@ mod tests {
 
     const LIMITS: Limits = Limits {
         protocol: Protocol::Http {
-            cancels_requests: true,
+            cancel_on_disconnect: true,
         },
         anonymous_connections_max: 100,
         connections_per_certificate_max: 2,
@@ -256,7 +259,7 @@ mod tests {
 
     struct Connection {
         charge: Charge,
-        evicted: oneshot::Receiver<Excess>,
+        evicted: oneshot::Receiver<Violation>,
     }
 
     impl Connection {
@@ -266,51 +269,51 @@ mod tests {
             Self { charge, evicted }
         }
 
-        fn eviction(&mut self) -> Option<Excess> {
+        fn eviction(&mut self) -> Option<Violation> {
             self.evicted.try_recv().ok()
         }
     }
 
-    fn from(address: &str) -> Client<'static> {
+    fn anonymous(address: &str) -> Client<'static> {
         Client::Anonymous(address.parse().unwrap())
     }
 
     #[test]
-    fn client_that_occupies_the_most_makes_room() {
+    fn evicts_from_heaviest_client() {
         let ledger = Ledger::new(&LIMITS);
-        let mut operator = Connection::open(&ledger, from("192.0.2.1"), 400);
-        // One host can use all addresses of an IPv6 network.
+        let mut operator = Connection::open(&ledger, anonymous("192.0.2.1"), 400);
+        // A single host can use every address in an IPv6 network.
         let mut attacker = ["2001:db8::1", "2001:db8::2", "2001:db8::3"]
-            .map(|address| Connection::open(&ledger, from(address), 200));
+            .map(|address| Connection::open(&ledger, anonymous(address), 200));
 
         operator.charge.set(401);
 
         assert_eq!(operator.eviction(), None);
         assert_eq!(
             attacker.each_mut().map(Connection::eviction),
-            [Some(Excess::BufferedBytes), None, None]
+            [Some(Violation::BufferedBytes), None, None]
         );
     }
 
     #[test]
-    fn small_and_new_connections_of_that_client_are_spared() {
+    fn spares_small_and_new_connections() {
         let ledger = Ledger::new(&LIMITS);
-        let mut connections =
-            [0, 10, 450, 450, 500].map(|bytes| Connection::open(&ledger, from("192.0.2.1"), bytes));
+        let mut connections = [0, 10, 450, 450, 500]
+            .map(|bytes| Connection::open(&ledger, anonymous("192.0.2.1"), bytes));
 
         assert_eq!(
             connections.each_mut().map(Connection::eviction),
-            [None, None, Some(Excess::BufferedBytes), None, None]
+            [None, None, Some(Violation::BufferedBytes), None, None]
         );
     }
 
     #[test]
     fn old_connections_make_room_for_a_larger_one() {
         let ledger = Ledger::new(&LIMITS);
-        let mut connections =
-            [300, 300, 300, 500].map(|bytes| Connection::open(&ledger, from("192.0.2.1"), bytes));
+        let mut connections = [300, 300, 300, 500]
+            .map(|bytes| Connection::open(&ledger, anonymous("192.0.2.1"), bytes));
 
-        let evicted = Some(Excess::BufferedBytes);
+        let evicted = Some(Violation::BufferedBytes);
         assert_eq!(
             connections.each_mut().map(Connection::eviction),
             [evicted, evicted, None, None]
@@ -324,31 +327,32 @@ mod tests {
             ..LIMITS
         });
         let mut connections = [b"a", b"b", b"b"].map(|identity| {
-            Connection::open(&ledger, Client::Certified(identity), CLIENT_BYTES_MAX)
+            Connection::open(&ledger, Client::Authenticated(identity), CLIENT_BYTES_MAX)
         });
 
         assert_eq!(
             connections.each_mut().map(Connection::eviction),
-            [None, Some(Excess::BufferedBytes), None]
+            [None, Some(Violation::BufferedBytes), None]
         );
     }
 
     #[test]
-    fn new_connection_replaces_the_oldest_with_the_same_certificate() {
+    fn per_certificate_limit_evicts_oldest_connection() {
         let ledger = Ledger::new(&LIMITS);
         let mut connections = [b"a", b"b", b"b", b"b"]
-            .map(|identity| Connection::open(&ledger, Client::Certified(identity), 0));
+            .map(|identity| Connection::open(&ledger, Client::Authenticated(identity), 0));
 
         assert_eq!(
             connections.each_mut().map(Connection::eviction),
-            [None, Some(Excess::CertificateConnections), None, None]
+            [None, Some(Violation::CertificateConnections), None, None]
         );
     }
 
     #[test]
-    fn nothing_remains_of_closed_and_evicted_connections() {
+    fn closed_and_evicted_connections_do_not_leak() {
         let ledger = Ledger::new(&LIMITS);
-        let connections = [600, 600].map(|bytes| Connection::open(&ledger, from("::1"), bytes));
+        let connections =
+            [600, 600].map(|bytes| Connection::open(&ledger, anonymous("::1"), bytes));
         connections[0].charge.set(700);
         assert_eq!(ledger.lock().buffered_bytes, 600);
 

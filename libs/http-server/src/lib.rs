@@ -1,14 +1,16 @@
-//! The server behind every listener of the agent and the aggregator, for HTTP and for gRPC.
+//! The HTTP and gRPC server behind every agent and aggregator listener.
 //!
-//! A [`Server`] serves an axum router on one socket, within the [`Limits`] of that listener. The
-//! limits bound the memory that clients can occupy, also before they have logged in. When a limit
-//! is reached, the server does not turn the next client away. It closes a connection of the client
-//! that occupies the most, so that one client cannot shut out the others. Every such rejection is
-//! counted and logged in [`tiercel_tls::Rejections`].
+//! A [`Server`] serves an axum router on one socket and enforces that listener's [`Limits`], which
+//! bound how much memory clients can use, even before they authenticate. When a limit is reached,
+//! the server evicts a connection from the heaviest client instead of rejecting newcomers, so one
+//! client can't lock out the others. Every eviction is counted and logged by
+//! [`tiercel_tls::Rejections`].
 //!
-//! Start with `limits.rs`, which lists what a client can do to a server. `server.rs` accepts
-//! connections, and `connection.rs` serves one of them with hyper. `ledger.rs` records what each
-//! client occupies, and `body.rs` charges the bodies of requests and responses to that ledger.
+//! Start with `limits.rs`, which lists the ways a client can abuse a server. `server.rs` accepts
+//! connections, and `connection.rs` serves each one with hyper. `ledger.rs` tracks per-client
+//! usage, and `body.rs` charges request and response bodies to the ledger.
+//!
+//! The only workspace crate that this crate may depend on is `tiercel-tls`.
 
 mod body;
 mod connection;
@@ -18,7 +20,7 @@ mod listener;
 mod server;
 
 pub use body::{BodyError, read_body};
-pub use connection::{ConnectionEnd, mark_authenticated, remote_address};
+pub use connection::{CloseWatcher, mark_authenticated, remote_address};
 pub use limits::{Limits, Protocol};
 pub use listener::{Listener, bind};
 pub use server::{RunningServer, Server};

@@ -1,52 +1,51 @@
-//! The limits of a listener, and the ways in which a client can exceed them.
+//! Listener limits and the ways a client can violate them.
 
 use std::time::Duration;
 
-/// The time limit for the headers of a request in HTTP/1.1. It also ends idle connections.
+/// The timeout for reading HTTP/1.1 request headers. It doubles as the idle timeout.
 pub(crate) const HEADERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a listener speaks, and what its clients may occupy.
+/// A listener's protocol and resource limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     pub protocol: Protocol,
-    /// The limit for all connections without a client certificate, including those in their TLS
-    /// handshake. A token or a password authenticates only its request, not the connection.
+    /// The maximum number of connections without a client certificate, including those still in the
+    /// TLS handshake. A token or password authenticates only the request, not the connection.
     pub anonymous_connections_max: usize,
-    /// The limit for the connections of each client with a certificate.
+    /// The maximum number of connections per certificate-authenticated client.
     pub connections_per_certificate_max: usize,
-    /// The limit for simultaneous requests on a connection with HTTP/2.
+    /// The maximum number of concurrent requests per HTTP/2 connection.
     pub streams_max: u32,
-    /// The limit for the URL and the headers of a request, which must be at least 8 KiB. Each
-    /// connection can keep a buffer of this size, which does not count as buffered bytes.
+    /// The maximum size of a request's URL and headers. Must be at least 8 KiB. Each connection can
+    /// hold a buffer of this size, which doesn't count toward `buffered_bytes_max`.
     pub headers_bytes_max: u32,
-    /// The time in which a client must send the body of a request, or one message of gRPC.
+    /// The timeout for receiving a request body or a single gRPC message.
     pub body_timeout: Duration,
-    /// The limit for the bytes that all requests in progress occupy: their headers, the received
-    /// parts of their bodies, and the parts of their responses that the clients have not read.
+    /// The memory limit for all in-flight requests, covering headers, received body data, and
+    /// response data that clients haven't read yet.
     pub buffered_bytes_max: usize,
 }
 
 /// The protocol of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// HTTP/1.1, and HTTP/2 if the TLS configuration offers it and the client asks for it.
+    /// HTTP/1.1, or HTTP/2 if it is negotiated in the TLS handshake.
     Http {
-        /// Whether a request is cancelled when its client closes the connection. Some clients close
-        /// their side before they read the response, so requests that must not be lost need
-        /// `false`.
-        cancels_requests: bool,
+        /// Whether to cancel a request when its client closes the connection. Some clients
+        /// half-close before reading the response, so use `false` if requests must not be lost.
+        cancel_on_disconnect: bool,
     },
-    /// gRPC, whose bodies are streams of messages that may last for days.
+    /// gRPC, whose message streams may last for days.
     Grpc {
-        /// The interval of pings, which detect clients that have disappeared.
+        /// How often to ping clients to detect dead connections.
         keep_alive_interval: Duration,
     },
 }
 
-/// A reason why the server has ended a connection or a request.
+/// The reason the server terminated a connection or request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
-pub(crate) enum Excess {
+pub(crate) enum Violation {
     #[error("client uses TLS, but this listener has no certificate")]
     UnexpectedTls,
     #[error("too many connections without a client certificate")]
@@ -55,18 +54,21 @@ pub(crate) enum Excess {
     #[error("too many connections with the same client certificate")]
     #[strum(serialize = "too_many_per_certificate")]
     CertificateConnections,
-    #[error("requests and unread responses occupy too much memory, and this client has the most")]
+    #[error(
+        "memory limit for requests and unread responses exceeded; this client is the largest \
+         consumer"
+    )]
     BufferedBytes,
     #[error("no complete request within {HEADERS_TIMEOUT:?}")]
     SlowHeaders,
-    #[error("the URL and the headers of a request are too large")]
+    #[error("request URL and headers are too large")]
     LargeHeaders,
-    #[error("the body of a request was not received in time")]
+    #[error("timed out reading request body")]
     SlowBody,
 }
 
-impl Excess {
-    /// Returns the value of the label `reason` in metrics.
+impl Violation {
+    /// Returns the value for the `reason` metric label.
     pub(crate) fn name(self) -> &'static str {
         self.into()
     }

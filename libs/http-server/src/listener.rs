@@ -1,22 +1,22 @@
-//! The sockets on which a server can listen.
+//! TCP and Unix listening sockets.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, ToSocketAddrs};
 use std::os::unix::net::UnixListener;
 
-/// The error `EAFNOSUPPORT` of Linux.
-const NO_IPV6: i32 = 97;
+/// The Linux errno for an unsupported address family.
+const EAFNOSUPPORT: i32 = 97;
 
-/// The limit for connections that wait to be accepted, which is also the default limit of Linux.
-/// The standard library allows only 128. A further client would then have to wait a second or more
-/// for its next attempt, for example when all agents connect at once.
+/// The listen backlog, which matches Linux's default limit. The standard library's 128 would
+/// overflow when, for example, all agents connect at the same time, forcing clients to wait a
+/// second or more before retrying.
 const BACKLOG: i32 = 4096;
 
 /// A bound socket.
 #[derive(Debug)]
 pub enum Listener {
     Tcp(TcpListener),
-    /// All clients of a Unix socket count as one, and they never use TLS.
+    /// Unix socket clients are all treated as a single client and never use TLS.
     Unix(UnixListener),
 }
 
@@ -32,17 +32,18 @@ impl From<UnixListener> for Listener {
     }
 }
 
-/// Opens a TCP listener. `[::]` accepts IPv4 too, also on a kernel without IPv6.
+/// Opens a TCP listener. `[::]` also accepts IPv4, even on a kernel without IPv6.
 ///
 /// # Errors
-/// If the address is invalid or in use.
+///
+/// Fails if the address is invalid or in use.
 pub fn bind(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let listener = bind_with_fallback(address)?;
     rustix::net::listen(&listener, BACKLOG)?;
     Ok(listener)
 }
 
-/// Binds `0.0.0.0` instead of `[::]` if the kernel has no IPv6.
+/// Falls back from `[::]` to `0.0.0.0` if the kernel doesn't support IPv6.
 fn bind_with_fallback(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let error = match TcpListener::bind(&address) {
         Ok(listener) => return Ok(listener),
@@ -50,7 +51,7 @@ fn bind_with_fallback(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     };
 
     match address.to_socket_addrs()?.next() {
-        Some(any) if any.ip().is_unspecified() && error.raw_os_error() == Some(NO_IPV6) => {
+        Some(any) if any.ip().is_unspecified() && error.raw_os_error() == Some(EAFNOSUPPORT) => {
             TcpListener::bind((Ipv4Addr::UNSPECIFIED, any.port()))
         }
         Some(_) | None => Err(error),
@@ -106,11 +107,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_connections_can_wait_to_be_accepted() {
+    fn backlog_holds_many_connections() {
         let listener = bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
 
-        // Nobody accepts, so a connection for which the queue has no room would time out.
+        // Nothing calls `accept`, so a connection that overflows the backlog would time out.
         let connect = |_| TcpStream::connect_timeout(&address, Duration::from_secs(5));
         let connections: io::Result<Vec<_>> = (0..500).map(connect).collect();
 

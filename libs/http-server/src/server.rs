@@ -1,4 +1,4 @@
-//! The server of one listener: how it starts, accepts connections, and stops.
+//! Server startup, the accept loop and graceful shutdown.
 
 use std::io;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use rustls::ServerConfig;
-use tiercel_tls::{Handshakes, PendingPeers, Rejections};
+use tiercel_tls::{Handshaker, PendingPeers, Rejections};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -18,15 +18,17 @@ use crate::ledger::Ledger;
 use crate::limits::Limits;
 use crate::listener::{Acceptor, Listener};
 
-/// The pause after `accept` has failed, for example because the process has no free descriptor.
+/// How long to back off after `accept` fails, for example when the process is out of file
+/// descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The limit for accepted connections whose tasks have not begun to run. Further connections wait
-/// in the kernel. Otherwise a burst of new tasks would run before the tasks of the connections that
-/// they evict, and all of them would occupy memory at once.
+/// The maximum number of accepted connections whose tasks haven't started yet. Additional
+/// connections wait in the kernel's backlog. Without this limit, a burst of new tasks would run
+/// before the connections they evict could close, and all of them would hold memory at the same
+/// time.
 const UNSTARTED_MAX: usize = 32;
 
-/// How long a stopping server waits for the requests in progress.
+/// How long to wait for in-flight requests during shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A server that has not started yet.
@@ -41,12 +43,13 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a server without TLS. `key` names the listener in logs, as the configuration does.
+    /// Creates a plaintext server. `key` is the listener's configuration key, which identifies it
+    /// in logs.
     pub fn new(key: &'static str, limits: Limits, router: Router, rejections: Rejections) -> Self {
         Self {
             key,
             limits,
-            // This builds the routes once, instead of for each request.
+            // Build the routes once instead of on every request.
             router: router.with_state(()),
             rejections,
             tls: None,
@@ -54,7 +57,7 @@ impl Server {
         }
     }
 
-    /// Serves with TLS, if there is a configuration.
+    /// Enables TLS, unless `tls` is `None`.
     #[must_use]
     pub fn with_tls(self, tls: impl Into<Option<ServerConfig>>) -> Self {
         Self {
@@ -63,7 +66,7 @@ impl Server {
         }
     }
 
-    /// Sends browsers that use `http://` on a listener with TLS to `https://`.
+    /// Redirects `http://` requests on a TLS listener to `https://`.
     #[must_use]
     pub fn with_redirect_to_https(self) -> Self {
         Self {
@@ -72,11 +75,12 @@ impl Server {
         }
     }
 
-    /// Returns a future that serves until `stop` is cancelled, and then waits for the requests in
-    /// progress. Must be called inside the tokio runtime that will run the future.
+    /// Returns a future that serves until `stop` is canceled and then drains in-flight requests.
+    /// Must be called from the tokio runtime that will run the future.
     ///
     /// # Errors
-    /// If the socket cannot be registered with the runtime.
+    ///
+    /// Fails if the socket can't be registered with the runtime.
     pub fn serve(
         self,
         listener: Listener,
@@ -85,15 +89,15 @@ impl Server {
         let acceptor = Acceptor::new(listener)?;
 
         let anonymous = PendingPeers::new(self.limits.anonymous_connections_max);
-        let handshakes = self.tls.map(|config| {
-            Handshakes::new(config, anonymous.clone(), self.rejections.clone())
+        let handshaker = self.tls.map(|config| {
+            Handshaker::new(config, anonymous.clone(), self.rejections.clone())
                 .with_redirect(self.redirects_to_https)
         });
         let shared = Shared {
             span: warn_span!("listener", key = self.key),
             limits: self.limits,
             router: self.router,
-            handshakes,
+            handshaker,
             anonymous,
             ledger: Ledger::new(&self.limits),
             rejections: self.rejections,
@@ -103,11 +107,12 @@ impl Server {
         Ok(accept(acceptor, Arc::new(shared)))
     }
 
-    /// Serves on threads of its own, so that handlers and the rest of the program cannot delay each
-    /// other. The server runs until it is stopped, even if the returned value is dropped.
+    /// Serves on dedicated threads, so that handlers and the rest of the process can't delay each
+    /// other. Dropping the returned handle doesn't stop the server.
     ///
     /// # Errors
-    /// If the threads cannot be started.
+    ///
+    /// Fails if the threads can't be spawned.
     pub fn start(self, listener: Listener, threads: usize) -> io::Result<RunningServer> {
         let runtime = runtime(threads)?;
         let running = RunningServer::default();
@@ -120,7 +125,7 @@ impl Server {
         let serving = match serving {
             Ok(serving) => serving,
             Err(error) => {
-                // The caller may be async, and tokio forbids the blocking drop of a runtime there.
+                // Dropping a runtime blocks, which tokio forbids if the caller is async.
                 runtime.shutdown_background();
                 return Err(error);
             }
@@ -137,7 +142,7 @@ impl Server {
     }
 }
 
-/// A server on its own threads.
+/// A handle to a server running on dedicated threads.
 #[derive(Debug, Clone, Default)]
 pub struct RunningServer {
     stop: CancellationToken,
@@ -145,7 +150,7 @@ pub struct RunningServer {
 }
 
 impl RunningServer {
-    /// Closes the listener, and waits until the requests in progress have been answered.
+    /// Closes the listener and waits for in-flight requests to finish.
     pub async fn stop(&self) {
         self.stop.cancel();
         self.stopped.cancelled().await;
@@ -202,6 +207,6 @@ async fn accept(acceptor: Acceptor, shared: Arc<Shared>) {
         .await
         .is_err()
     {
-        warn!(parent: &shared.span, "closed connections whose requests did not end in time");
+        warn!(parent: &shared.span, "timed out waiting for in-flight requests; closing remaining connections");
     }
 }

@@ -1,7 +1,7 @@
-//! Clients that use the wrong protocol or exceed a limit are counted and logged, and keep nobody
-//! out.
+//! Tests that clients using the wrong protocol or exceeding a limit are counted and logged, and
+//! can't lock out other clients.
 
-#![expect(clippy::unwrap_used, reason = "a test ends where it fails")]
+#![expect(clippy::unwrap_used, reason = "panicking is fine in tests")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -20,7 +20,7 @@ use tokio::task::spawn_blocking;
 
 const LIMITS: Limits = Limits {
     protocol: Protocol::Http {
-        cancels_requests: false,
+        cancel_on_disconnect: false,
     },
     anonymous_connections_max: 64,
     connections_per_certificate_max: 8,
@@ -32,7 +32,7 @@ const LIMITS: Limits = Limits {
 
 const GET: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
 
-/// The size of the response of `/large`. It is more than the sockets of the kernel hold.
+/// The size of the `/large` response, chosen to exceed the kernel's socket buffers.
 const LARGE_BYTES: usize = 16 << 20;
 
 struct TestServer {
@@ -70,7 +70,7 @@ impl TestServer {
     }
 
     /// Opens a connection and sends bytes, without reading the response.
-    fn begin(&self, bytes: &[u8]) -> TcpStream {
+    fn connect_and_write(&self, bytes: &[u8]) -> TcpStream {
         let mut socket = TcpStream::connect(self.address).unwrap();
         // The server may close the connection before it has read everything.
         drop(socket.write_all(bytes));
@@ -81,7 +81,7 @@ impl TestServer {
         String::from_utf8(send(self.address, request).1).unwrap()
     }
 
-    /// Waits until the server has rejected at least this many clients for a reason.
+    /// Waits until the server has rejected at least `count` clients for `reason`.
     fn wait_for_rejections(&self, reason: &str, count: u64) {
         for _ in 0..1000 {
             if self.rejections.totals().get(reason) >= Some(&count) {
@@ -90,20 +90,20 @@ impl TestServer {
             std::thread::sleep(Duration::from_millis(10));
         }
         panic!(
-            "expected {count} of {reason}: {:?}",
+            "expected {count} {reason} rejections, got {:?}",
             self.rejections.totals()
         );
     }
 }
 
-/// Returns a request for `/count` that announces `length` bytes and contains `sent` of them.
+/// Returns a `/count` request with a `Content-Length` of `length` and a body of `sent` bytes.
 fn upload(length: usize, sent: usize) -> Vec<u8> {
     let headers = format!("host: a\r\nconnection: close\r\ncontent-length: {length}");
     let body = "x".repeat(sent);
     format!("POST /count HTTP/1.1\r\n{headers}\r\n\r\n{body}").into_bytes()
 }
 
-/// The log of the process, because the server has its own threads.
+/// Captured log output. The capture is process-wide because the server runs on its own threads.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -118,8 +118,8 @@ impl std::io::Write for Log {
 }
 
 impl Log {
-    /// Waits for a log line with this text. The server may write the line only after the client has
-    /// seen the connection close.
+    /// Waits for a log line containing `expected`. The server may not log it until after the client
+    /// sees the connection close.
     async fn wait_for(&self, expected: &str) -> String {
         for _ in 0..500 {
             let log = String::from_utf8(self.0.lock().unwrap().clone()).unwrap();
@@ -132,7 +132,7 @@ impl Log {
     }
 }
 
-/// Sends bytes on a new connection. Returns its address and the response.
+/// Sends `bytes` on a new connection. Returns the client address and the response.
 fn send(server: SocketAddr, bytes: &[u8]) -> (SocketAddr, Vec<u8>) {
     let mut socket = TcpStream::connect(server).unwrap();
     socket
@@ -140,14 +140,13 @@ fn send(server: SocketAddr, bytes: &[u8]) -> (SocketAddr, Vec<u8>) {
         .unwrap();
     socket.write_all(bytes).unwrap();
     let mut response = Vec::new();
-    // A server that closes the connection before it has read everything resets it.
+    // The connection is reset if the server closes it with unread data.
     drop(socket.read_to_end(&mut response));
     (socket.local_addr().unwrap(), response)
 }
 
 #[tokio::test]
-async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
-    // The log of the process is collected in `log`.
+async fn logs_wrong_protocol_with_client_address() {
     let log = Log::default();
     let writer = log.clone();
     tracing_subscriber::fmt()
@@ -155,8 +154,7 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
         .with_ansi(false)
         .init();
 
-    // The listener with TLS needs a certificate.
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let validity = Validity::days(SystemTime::now(), 1);
     let request = Request {
         role: Role::Aggregator,
@@ -169,14 +167,16 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
         .unwrap()
         .issue(&request)
         .unwrap();
-    let files = issued.save(folder.path(), Role::Aggregator, "a").unwrap();
+    let files = issued
+        .save(directory.path(), Role::Aggregator, "a")
+        .unwrap();
     let tls = HttpsFiles::new(&files.certificate, &files.key, None).into_config();
 
-    // The first three cases send the start of a TLS handshake, whose first byte is 22, to a
-    // listener without TLS. The last case sends plain HTTP to a listener with TLS.
+    // The first three cases send the start of a TLS handshake (first byte 22) to a plaintext
+    // listener. The last sends plain HTTP to a TLS listener.
     let client_hello: &[u8] = &[22, 3, 1, 0, 200, 1, 0, 0, 196, 3, 3];
     let uses_tls = "client uses TLS, but this listener has no certificate";
-    for (tls, wrong, expected) in [
+    for (tls, payload, expected) in [
         (None, client_hello, uses_tls),
         (None, &[22, 3, 3, 0, 50], uses_tls),
         (None, &[22], uses_tls),
@@ -185,9 +185,9 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
         let is_plaintext = tls.is_none();
         let address = TestServer::start(LIMITS, tls).address;
 
-        // `client` is the address from which the bytes were sent. The log line about it must have
-        // the reason, and `listen.test`, the name of the test's listener.
-        let (client, response) = spawn_blocking(move || send(address, wrong)).await.unwrap();
+        let (client, response) = spawn_blocking(move || send(address, payload))
+            .await
+            .unwrap();
         assert!(!response.starts_with(b"HTTP"), "{response:?}");
         let line = log.wait_for(&client.to_string()).await;
         assert!(
@@ -195,7 +195,7 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
             "{line}"
         );
 
-        // The listener still serves a client with the right protocol.
+        // The listener still serves clients that use the right protocol.
         if is_plaintext {
             let (_, response) = spawn_blocking(move || send(address, GET)).await.unwrap();
             assert!(response.ends_with(b"served"), "{response:?}");
@@ -204,10 +204,10 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
 }
 
 #[test]
-fn silent_clients_do_not_keep_out_others() {
+fn idle_clients_do_not_lock_out_others() {
     let server = TestServer::start(LIMITS, None);
-    let _silent: Vec<_> = (0..200)
-        .map(|index| server.begin(&GET[..index % 3]))
+    let _idle: Vec<_> = (0..200)
+        .map(|index| server.connect_and_write(&GET[..index % 3]))
         .collect();
 
     let started = Instant::now();
@@ -223,10 +223,10 @@ fn silent_clients_do_not_keep_out_others() {
 #[test]
 fn slow_and_large_headers_are_rejected() {
     let server = TestServer::start(LIMITS, None);
-    let mut slow = server.begin(&GET[..20]);
+    let mut slow = server.connect_and_write(&GET[..20]);
 
     let large = format!("GET / HTTP/1.1\r\ncookie: {}", "x".repeat(64 << 10));
-    let _large = server.begin(large.as_bytes());
+    let _large = server.connect_and_write(large.as_bytes());
     server.wait_for_rejections("large_headers", 1);
 
     slow.set_read_timeout(Some(Duration::from_secs(60)))
@@ -236,7 +236,7 @@ fn slow_and_large_headers_are_rejected() {
 }
 
 #[test]
-fn body_has_a_deadline_and_a_limit() {
+fn enforces_body_timeout_and_size_limit() {
     let limits = Limits {
         body_timeout: Duration::from_millis(200),
         ..LIMITS
@@ -261,12 +261,12 @@ fn body_has_a_deadline_and_a_limit() {
 }
 
 #[test]
-fn incomplete_bodies_make_room_for_another_request() {
+fn evicts_incomplete_uploads() {
     let server = TestServer::start(LIMITS, None);
 
-    // Only two of these 20 incomplete uploads fit into the memory limit, with their read buffers.
+    // Counting read buffers, only two of these 20 uploads fit within the memory limit.
     let _incomplete: Vec<_> = (0..20)
-        .map(|_| server.begin(&upload(240_001, 240_000)))
+        .map(|_| server.connect_and_write(&upload(240_001, 240_000)))
         .collect();
     server.wait_for_rejections("buffered_bytes", 18);
 
@@ -275,30 +275,30 @@ fn incomplete_bodies_make_room_for_another_request() {
 }
 
 #[test]
-fn unread_responses_make_room_for_another_request() {
+fn evicts_unread_responses() {
     let server = TestServer::start(LIMITS, None);
     let request = b"GET /large HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
 
-    // Each response is charged with a quarter of the limit, besides its request.
-    let _unread: Vec<_> = (0..8).map(|_| server.begin(request)).collect();
+    // Each response is charged a quarter of the limit, on top of the charge for its request.
+    let _unread: Vec<_> = (0..8).map(|_| server.connect_and_write(request)).collect();
     server.wait_for_rejections("buffered_bytes", 5);
 
     assert!(server.response_to(request).len() > LARGE_BYTES);
 }
 
 #[tokio::test]
-async fn stopping_server_answers_the_requests_in_progress() {
-    let has_begun = Arc::new(tokio::sync::Notify::new());
-    let begun = has_begun.clone();
+async fn shutdown_drains_in_flight_requests() {
+    let started = Arc::new(tokio::sync::Notify::new());
+    let notifier = started.clone();
     let slow = async move || {
-        begun.notify_one();
+        notifier.notify_one();
         tokio::time::sleep(Duration::from_millis(300)).await;
         "served"
     };
     let server = TestServer::with_router(LIMITS, None, Router::new().route("/", get(slow)));
-    let _silent = server.begin(b"");
-    let mut client = server.begin(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n");
-    has_begun.notified().await;
+    let _idle = server.connect_and_write(b"");
+    let mut client = server.connect_and_write(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+    started.notified().await;
 
     server.running.stop().await;
 
@@ -308,35 +308,39 @@ async fn stopping_server_answers_the_requests_in_progress() {
     assert!(TcpStream::connect(server.address).is_err());
 }
 
-/// Counts requests that have ended.
-struct Ended(Arc<AtomicUsize>);
+struct CountOnDrop(Arc<AtomicUsize>);
 
-impl Drop for Ended {
+impl Drop for CountOnDrop {
     fn drop(&mut self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 #[tokio::test]
-async fn request_is_cancelled_when_its_client_is_gone() {
-    for cancels_requests in [true, false] {
-        let ended = Arc::new(AtomicUsize::new(0));
-        let counted = Arc::clone(&ended);
+async fn cancels_request_on_disconnect_if_configured() {
+    for cancel_on_disconnect in [true, false] {
+        let drops = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&drops);
         let wait = async move || {
-            let _ended = Ended(counted);
+            let _guard = CountOnDrop(counter);
             tokio::time::sleep(Duration::from_secs(3)).await;
             "late"
         };
         let limits = Limits {
-            protocol: Protocol::Http { cancels_requests },
+            protocol: Protocol::Http {
+                cancel_on_disconnect,
+            },
             ..LIMITS
         };
         let server = TestServer::with_router(limits, None, Router::new().route("/", get(wait)));
 
-        let client = server.begin(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+        let client = server.connect_and_write(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n");
         tokio::time::sleep(Duration::from_millis(200)).await;
         drop(client);
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(ended.load(Ordering::Relaxed), usize::from(cancels_requests));
+        assert_eq!(
+            drops.load(Ordering::Relaxed),
+            usize::from(cancel_on_disconnect)
+        );
     }
 }

@@ -1,8 +1,11 @@
-//! Pulls rule files from an OCI registry, in the format of
+//! Pulls rule files from an OCI registry, in the format written by
 //! `falcoctl registry push --type rulesfile`.
 //!
-//! [`Reference::parse`] reads the address of an artifact. [`pull`] downloads its manifest and its
-//! layer from a [`Registry`], verifies their digests, and returns the files as an [`Artifact`].
+//! [`Reference::parse`] parses an artifact reference. [`pull`] downloads the manifest and layer
+//! from a [`Registry`], verifies their digests, and returns the files as an [`Artifact`].
+//!
+//! The only workspace crates that this crate may depend on are `tiercel-http-client` and
+//! `tiercel-tls`.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -20,24 +23,24 @@ use tiercel_http_client::{
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const LAYER_TYPE: &str = "application/vnd.cncf.falco.rulesfile.layer.v1+tar.gz";
 
-/// Where the Falco project publishes its rules, which falcoctl finds by short names.
+/// The registry for the official Falco rules, which falcoctl's short names resolve to.
 const OFFICIAL_HOST: &str = "ghcr.io/";
 
-/// Limit for a response, and for the files in it. Falco's largest file has 90 kB.
+/// The maximum size of a response and of its unpacked contents. Falco's largest file is 90 kB.
 const BYTES_MAX: u64 = 4 << 20;
 
-/// Limit for the requests of one download: without credentials, with them, and redirects to a
-/// storage service.
+/// The maximum number of requests per download: an anonymous attempt, an authenticated retry, and
+/// redirects to a storage service.
 const REQUESTS_MAX: usize = 5;
 
-/// How to connect to a registry.
+/// Registry connection settings.
 #[derive(Default)]
 pub struct Registry {
-    /// User name, and password or access token.
+    /// The username and the password or access token.
     pub credentials: Option<(String, String)>,
-    /// CA certificates to trust instead of those of the system (PEM).
+    /// A PEM file with CA certificates to use instead of the system trust store.
     pub ca_file: Option<PathBuf>,
-    /// Use HTTP without TLS, also for other hosts than this one.
+    /// Whether to use plain HTTP even for remote hosts.
     pub plain_http: bool,
 }
 
@@ -47,23 +50,23 @@ impl std::fmt::Debug for Registry {
     }
 }
 
-/// The address of an artifact.
+/// An OCI artifact reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
-    /// The host of the registry, with the port if there is one.
+    /// The registry host, with an optional port.
     pub host: String,
-    /// The path of the repository.
+    /// The repository path.
     pub name: String,
     /// A tag or a digest.
     pub version: String,
 }
 
-/// What was pulled.
+/// A downloaded artifact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Artifact {
-    /// The digest of the manifest: `sha256:...`.
+    /// The manifest digest, as `sha256:...`.
     pub digest: String,
-    /// The texts of its rule files by name.
+    /// Rule file contents, keyed by filename.
     pub files: BTreeMap<String, String>,
 }
 
@@ -86,8 +89,8 @@ struct Token {
 }
 
 impl Reference {
-    /// Parses `HOST/NAME` or a short name such as `falco-rules` or `k8saudit-rules`, followed by
-    /// `:TAG` or `@DIGEST`. `mirror` replaces the host `ghcr.io`, and can have a path.
+    /// Parses `HOST/NAME` or a short name such as `falco-rules` or `k8saudit-rules`, optionally
+    /// followed by `:TAG` or `@DIGEST`. `mirror` replaces `ghcr.io` and may include a path.
     pub fn parse(text: &str, mirror: Option<&str>) -> Option<Self> {
         let text = text.trim_start_matches("oci://");
         if text.contains("://") {
@@ -111,7 +114,7 @@ impl Reference {
             .or(path.split_once(':'))
             .map_or("latest", |(_, version)| version);
 
-        // A reference is valid if a URL can be made of it.
+        // A reference is valid if it forms a valid URL.
         let reference = Self {
             host: host.to_owned(),
             name: name.to_owned(),
@@ -121,7 +124,7 @@ impl Reference {
         reference.repository(plain_http).map(|_| reference)
     }
 
-    /// Returns `https://HOST/v2/NAME/`. As with Docker, a registry on this host needs no TLS.
+    /// Returns `https://HOST/v2/NAME/`. As with Docker, a registry on localhost doesn't need TLS.
     fn repository(&self, plain_http: bool) -> Option<Url> {
         let host = if self.host == "docker.io" {
             "registry-1.docker.io"
@@ -135,8 +138,8 @@ impl Reference {
     }
 }
 
-/// Returns the address at the Falco project for a short name such as `falco-rules:3`. Any other
-/// text is returned as it is.
+/// Expands a short name such as `falco-rules:3` to its official Falco reference. Any other input is
+/// returned unchanged.
 fn expand_short_name(text: &str) -> String {
     let name_end = text.find([':', '@']).unwrap_or(text.len());
     let (short, version) = text.split_at(name_end);
@@ -165,28 +168,31 @@ impl std::fmt::Display for Reference {
     }
 }
 
-/// Whether a file of an artifact contains rules. Hidden files, such as `.gitlab-ci.yml`, do not.
+/// Returns whether a file in an artifact is a rule file. Hidden files such as `.gitlab-ci.yml` are
+/// excluded.
 pub fn is_rule_file(name: &str) -> bool {
     !name.starts_with('.') && (name.ends_with(".yaml") || name.ends_with(".yml"))
 }
 
-/// Downloads an artifact, and verifies its digests.
+/// Downloads an artifact and verifies its digests.
 ///
 /// # Errors
-/// If a request fails or takes more than a minute, or the artifact is not one with rules.
+///
+/// Returns an error if a request fails or takes more than a minute, or if the artifact contains no
+/// rules.
 pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<Artifact> {
     let repository = reference
         .repository(registry.plain_http)
         .context("invalid host")?;
 
-    // If the version is a digest and not a tag, the manifest must have that digest.
+    // If the reference pins a digest, the manifest must match it.
     let version = &reference.version;
     let manifest = download(repository.join(&format!("manifests/{version}"))?, registry).await?;
-    let found = sha256(&manifest);
+    let manifest_digest = sha256(&manifest);
     let is_digest = version.contains(':');
     ensure!(
-        !is_digest || *version == found,
-        "the manifest has the digest {found}"
+        !is_digest || *version == manifest_digest,
+        "manifest digest mismatch: got {manifest_digest}"
     );
 
     let Manifest { layers } = serde_json::from_slice(&manifest).context("invalid manifest")?;
@@ -199,22 +205,22 @@ pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<
     .await?;
     ensure!(
         sha256(&archive) == layer.digest,
-        "the layer does not have the digest in the manifest"
+        "layer digest does not match the manifest"
     );
 
     let files = unpack(&archive).context("the layer is invalid or too large")?;
     ensure!(
         !files.is_empty(),
-        "it contains no files named *.yaml or *.yml"
+        "the artifact contains no *.yaml or *.yml files"
     );
 
     Ok(Artifact {
-        digest: found,
+        digest: manifest_digest,
         files,
     })
 }
 
-/// Downloads a URL. It follows redirects, and logs in if the registry asks for that.
+/// Downloads a URL, following redirects and authenticating if the registry requires it.
 async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
     let mut request = get(&url, registry)?;
     let mut has_tried_credentials = false;
@@ -226,47 +232,49 @@ async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
             .map_err(reqwest::Error::without_url)?;
 
         request = if response.status().is_redirection() {
-            // The new request has no credentials, because they are only for the registry.
+            // Don't send the registry credentials to the redirect target.
             get(&response.url().join(header(&response, LOCATION))?, registry)?
         } else if response.status() == StatusCode::UNAUTHORIZED
             && *response.url() == url
             && !has_tried_credentials
         {
-            // The registry itself, and not the target of a redirect, asks for a login. It wants
-            // either a token from its token service or the password.
+            // The challenge comes from the registry itself, not a redirect target. It requires
+            // either a bearer token or basic auth.
             has_tried_credentials = true;
             match header(&response, WWW_AUTHENTICATE).strip_prefix("Bearer ") {
                 Some(challenge) => {
-                    get(&url, registry)?.bearer_auth(token(challenge, registry).await?)
+                    get(&url, registry)?.bearer_auth(fetch_token(challenge, registry).await?)
                 }
-                None => with_password(get(&url, registry)?, registry),
+                None => with_basic_auth(get(&url, registry)?, registry),
             }
         } else {
-            return body(response).await;
+            return read_body(response).await;
         };
     }
     bail!("too many redirects")
 }
 
-/// Gets a token from the service in a challenge such as `realm="URL",service="NAME",scope="SCOPE"`.
-/// Most registries require one even for public artifacts.
-async fn token(challenge: &str, registry: &Registry) -> anyhow::Result<String> {
+/// Fetches a bearer token for a challenge such as `realm="URL",service="NAME",scope="SCOPE"`. Most
+/// registries require one even for public artifacts.
+async fn fetch_token(challenge: &str, registry: &Registry) -> anyhow::Result<String> {
     let parameter = |name| challenge_parameter(challenge, name);
     let mut url: Url = parameter("realm")
         .unwrap_or_default()
         .parse()
-        .context("invalid URL of the token service")?;
+        .context("invalid token service URL")?;
     url.query_pairs_mut().extend_pairs(
         ["service", "scope"]
             .iter()
             .filter_map(|name| Some((name, parameter(name)?))),
     );
 
-    let response = with_password(get(&url, registry)?, registry).send().await?;
+    let response = with_basic_auth(get(&url, registry)?, registry)
+        .send()
+        .await?;
     let Token {
         token,
         access_token,
-    } = serde_json::from_slice(&body(response).await?).context("invalid token")?;
+    } = serde_json::from_slice(&read_body(response).await?).context("invalid token")?;
     token
         .or(access_token)
         .context("the token service returned no token")
@@ -295,7 +303,7 @@ fn get(url: &Url, registry: &Registry) -> anyhow::Result<RequestBuilder> {
     Ok(options.client(&[])?.get(url.clone()))
 }
 
-fn with_password(request: RequestBuilder, registry: &Registry) -> RequestBuilder {
+fn with_basic_auth(request: RequestBuilder, registry: &Registry) -> RequestBuilder {
     let Some((user, password)) = &registry.credentials else {
         return request;
     };
@@ -310,12 +318,12 @@ fn header(response: &Response, name: HeaderName) -> &str {
         .unwrap_or_default()
 }
 
-async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
+async fn read_body(mut response: Response) -> anyhow::Result<Vec<u8>> {
     let origin = response.url().origin().ascii_serialization();
     let status = response.status();
     ensure!(
         status.is_success(),
-        "{origin} returned {status}; check the name, the tag and the credentials"
+        "{origin} returned {status}; check the name, tag and credentials"
     );
 
     let mut body = Vec::new();
@@ -323,7 +331,7 @@ async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
         body.extend(chunk);
         ensure!(
             body.len() as u64 <= BYTES_MAX,
-            "the response of {origin} exceeds {BYTES_MAX} bytes"
+            "response from {origin} exceeds {BYTES_MAX} bytes"
         );
     }
     Ok(body)
@@ -333,7 +341,7 @@ fn sha256(bytes: &[u8]) -> String {
     format!("sha256:{}", hex::encode(digest(&SHA256, bytes)))
 }
 
-/// Returns the rule files in a compressed tar archive by name.
+/// Extracts the rule files from a gzipped tarball, keyed by filename.
 fn unpack(archive: &[u8]) -> anyhow::Result<BTreeMap<String, String>> {
     let mut archive = tar::Archive::new(GzDecoder::new(archive).take(BYTES_MAX));
     let mut files = BTreeMap::new();
@@ -352,7 +360,7 @@ fn unpack(archive: &[u8]) -> anyhow::Result<BTreeMap<String, String>> {
     // Reaching the size limit is an error, because a truncated archive can look complete.
     ensure!(
         archive.into_inner().limit() > 0,
-        "it exceeds {BYTES_MAX} bytes"
+        "unpacked size exceeds {BYTES_MAX} bytes"
     );
     Ok(files)
 }
@@ -362,10 +370,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_have_a_repository_and_a_tag_or_digest() {
-        // The expected text is the URL of the repository and the version. It is empty if the
-        // reference is invalid. A name without a host must end with `-rules`, and is short for a
-        // repository of the Falco project. A digest takes precedence over a tag.
+    fn parses_references() {
+        // An empty expected value means that the reference is invalid.
         for (text, expected) in [
             (
                 "falco-rules:5",
@@ -402,14 +408,19 @@ mod tests {
         ] {
             let mirror = None;
             let plain_http = false;
-            let found = Reference::parse(text, mirror)
-                .map(|it| format!("{} {}", it.repository(plain_http).unwrap(), it.version));
-            assert_eq!(found.unwrap_or_default(), expected);
+            let actual = Reference::parse(text, mirror).map(|parsed| {
+                format!(
+                    "{} {}",
+                    parsed.repository(plain_http).unwrap(),
+                    parsed.version
+                )
+            });
+            assert_eq!(actual.unwrap_or_default(), expected);
         }
     }
 
     #[test]
-    fn mirror_replaces_only_the_registry_of_falco() {
+    fn mirror_replaces_only_ghcr() {
         let mirrored = |text| {
             Reference::parse(text, Some("harbor:8443/ghcr/"))
                 .unwrap()

@@ -1,27 +1,29 @@
-//! Reads the parts of a capture file without an allocation for each.
+//! Buffered reading for capture files, without per-record allocations.
 //!
-//! [`ReadBuffer`] returns any number of bytes as one slice of its own buffer, so that the readers
-//! of capture formats can parse them in place.
+//! [`ReadBuffer`] returns any number of bytes as a contiguous slice of its internal buffer, so
+//! capture readers can parse them in place.
+//!
+//! This crate must not depend on other workspace crates.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
-/// Size of one read: several hundred events, and small enough for the cache of a core.
+/// The read size: enough for several hundred events, but small enough to fit in a core's cache.
 const READ_BYTES: usize = 64 << 10;
 
-/// Opens a file as the input of a [`ReadBuffer`].
+/// Opens a file for use with a [`ReadBuffer`].
 pub fn open(path: &Path) -> io::Result<BufReader<File>> {
     Ok(BufReader::with_capacity(READ_BYTES, File::open(path)?))
 }
 
-/// A buffer that returns the next bytes of an input in one piece. It grows only with the data that
-/// was read, so a corrupt length cannot make it allocate more than the input contains.
+/// A buffered reader that returns contiguous slices. It grows only as data is read, so a corrupt
+/// length can't make it allocate more than the input contains.
 pub struct ReadBuffer {
     input: Box<dyn BufRead + Send>,
     bytes: Vec<u8>,
-    /// Number of bytes at the start of `bytes` that were taken.
-    taken: usize,
+    /// The number of bytes already consumed from the front of `bytes`.
+    consumed: usize,
     offset: u64,
 }
 
@@ -34,12 +36,12 @@ impl std::fmt::Debug for ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// Starts at the current position of the input.
+    /// Creates a buffer that reads from the input's current position.
     pub fn new(input: impl BufRead + Send + 'static) -> Self {
         Self {
             input: Box::new(input),
             bytes: Vec::new(),
-            taken: 0,
+            consumed: 0,
             offset: 0,
         }
     }
@@ -49,34 +51,34 @@ impl ReadBuffer {
         self.offset
     }
 
-    /// Returns the next `count` bytes without advancing; fewer at the end of the input.
+    /// Returns the next `count` bytes, or fewer at EOF, without consuming them.
     #[inline]
     pub fn peek(&mut self, count: usize) -> io::Result<&[u8]> {
-        if self.bytes.len() - self.taken < count {
+        if self.bytes.len() - self.consumed < count {
             self.fill(count)?;
         }
-        let rest = &self.bytes[self.taken..];
+        let rest = &self.bytes[self.consumed..];
         Ok(rest.get(..count).unwrap_or(rest))
     }
 
-    /// Returns the next `count` bytes and advances; fewer at the end of the input.
+    /// Consumes and returns the next `count` bytes, or fewer at EOF.
     #[inline]
     pub fn take(&mut self, count: usize) -> io::Result<&[u8]> {
         let count = self.peek(count)?.len();
-        self.taken += count;
+        self.consumed += count;
         self.offset += count as u64;
-        Ok(&self.bytes[self.taken - count..self.taken])
+        Ok(&self.bytes[self.consumed - count..self.consumed])
     }
 
     #[cold]
     fn fill(&mut self, count: usize) -> io::Result<()> {
-        self.bytes.drain(..std::mem::take(&mut self.taken));
+        self.bytes.drain(..std::mem::take(&mut self.consumed));
         while self.bytes.len() < count {
             match self.input.fill_buf() {
                 Ok([]) => break,
-                Ok(read) => {
-                    self.bytes.extend_from_slice(read);
-                    let length = read.len();
+                Ok(chunk) => {
+                    self.bytes.extend_from_slice(chunk);
+                    let length = chunk.len();
                     self.input.consume(length);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -87,9 +89,9 @@ impl ReadBuffer {
     }
 }
 
-/// Returns the little-endian number at this position; `None` if the bytes end before.
+/// Reads a little-endian `u32` at offset `at`. Returns `None` if it is out of bounds.
 #[inline]
-pub fn word(bytes: &[u8], at: usize) -> Option<u32> {
+pub fn read_u32_le(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?))
 }
 
@@ -98,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_span_several_reads_and_end_with_the_input() {
+    fn slices_span_reads_and_stop_at_eof() {
         let mut buffer = ReadBuffer::new(BufReader::with_capacity(3, &b"0123456789"[..]));
         assert_eq!(buffer.take(2).unwrap(), b"01");
         assert_eq!(buffer.peek(6).unwrap(), b"234567");

@@ -1,4 +1,4 @@
-//! Client side: connects to members of the cluster and verifies them.
+//! The TLS client, which connects to and verifies cluster members.
 
 use std::io::{self, Cursor};
 use std::net::SocketAddr;
@@ -23,34 +23,34 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use super::credentials::{Credentials, CurrentCredentials, host_of};
+use super::credentials::{Credentials, CurrentCredentials, parse_host};
 use super::files::TlsFileError;
 use super::handshake_error::HandshakeError;
 use super::identity::Role;
 use super::server::check_peer;
 
-/// Limit for connecting, including name resolution and TLS handshake.
+/// The connect timeout, including name resolution and the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a name is resolved again while its addresses do not respond.
+/// How often to re-resolve a hostname while its addresses are unresponsive.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Interval of keep-alive pings: half of the shortest idle timeout of common firewalls.
+/// The keep-alive ping interval: half the shortest idle timeout among common firewalls.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Limit for the response to a ping before the connection is closed.
+/// How long to wait for a ping response before closing the connection.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Members ping each other more often. A member that has moved to another address cannot be reached
-/// until the connection to its previous address is closed.
+/// Members ping each other more often, because a member that changes address is unreachable until
+/// the stale connection is closed.
 const MEMBER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const MEMBER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Buffer for the first bytes of the server; its HTTP/2 settings take about 60 bytes.
+/// The buffer size for the server's first bytes. Its HTTP/2 settings take about 60 bytes.
 const GREETING_BYTES_MAX: usize = 1024;
 
-/// Connects to members of the cluster. The certificate of the server must be issued by our CA for
-/// the host name of the connection, and have role aggregator and our trust domain.
+/// Connects to cluster members. The server certificate must be issued by our CA, match the
+/// hostname, and have the `aggregator` role and our trust domain.
 #[derive(Debug, Clone)]
 pub struct ClientTls {
     current: CurrentCredentials,
@@ -71,13 +71,13 @@ impl ClientTls {
         })
     }
 
-    /// Creates the configuration of an HTTPS client for the API.
+    /// Builds an HTTPS client configuration for the API.
     pub fn web_config(&self) -> ClientConfig {
         self.config(&[&TLS13, &TLS12], &[b"http/1.1"])
     }
 
-    /// Opens a gRPC connection to `host:port`. The certificate must match `server_name`, by default
-    /// the host. Returns after both sides have accepted each other.
+    /// Opens a gRPC connection to `host:port`. The certificate must match `server_name`, which
+    /// defaults to the host. Returns once both sides have accepted each other.
     pub async fn connect(
         &self,
         address: &str,
@@ -94,8 +94,8 @@ impl ClientTls {
             .map_err(error)
     }
 
-    /// Like [`ClientTls::connect`], for members: connects at the first request and reconnects when
-    /// the connection is lost.
+    /// Like [`ClientTls::connect`], but connects on the first request and reconnects automatically.
+    /// Used between members.
     pub fn connect_lazy(
         &self,
         address: &str,
@@ -109,7 +109,7 @@ impl ClientTls {
     }
 
     fn target(&self, address: &str, server_name: Option<&str>) -> Result<Target, ConnectError> {
-        let host = host_of(address).ok_or_else(|| ConnectError::Address {
+        let host = parse_host(address).ok_or_else(|| ConnectError::Address {
             address: address.to_owned(),
         })?;
         let name = server_name.unwrap_or(host);
@@ -140,8 +140,8 @@ impl ClientTls {
             .with_client_cert_resolver(Arc::new(CurrentCertificate(self.current.clone())));
         config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
 
-        // A resumed session would skip the certificate check and could outlive expiration or a
-        // change of the CA.
+        // A resumed session would skip certificate verification, so it could outlive the
+        // certificate or a CA rotation.
         config.resumption = Resumption::disabled();
         config
     }
@@ -167,64 +167,62 @@ struct Target {
     connector: TlsConnector,
 }
 
-type Encrypted = TokioIo<Greeted>;
+type TlsIo = TokioIo<PeekedStream>;
 
 impl Target {
     fn connector(
         self,
-    ) -> impl tower::Service<Uri, Response = Encrypted, Error = ConnectError, Future: Send>
-    + Send
-    + 'static {
+    ) -> impl tower::Service<Uri, Response = TlsIo, Error = ConnectError, Future: Send> + Send + 'static
+    {
         tower::service_fn(move |_: Uri| self.clone().connect())
     }
 
-    async fn connect(self) -> Result<Encrypted, ConnectError> {
+    async fn connect(self) -> Result<TlsIo, ConnectError> {
         let timeout = ConnectError::Timeout {
             address: self.address.clone(),
         };
-        tokio::time::timeout(CONNECT_TIMEOUT, self.connect_and_shake_hands())
+        tokio::time::timeout(CONNECT_TIMEOUT, self.connect_and_handshake())
             .await
             .unwrap_or(Err(timeout))
     }
 
-    /// Resolves the address, connects and completes the TLS handshake. Each step has its own error.
-    async fn connect_and_shake_hands(self) -> Result<Encrypted, ConnectError> {
+    /// Resolves the address, connects and completes the TLS handshake.
+    async fn connect_and_handshake(self) -> Result<TlsIo, ConnectError> {
         let Self {
             address,
             server_name,
             connector,
         } = self;
         let resolve = || async { lookup_host(&address).await.map(Vec::from_iter) };
-        let found = resolve().await.map_err(|source| ConnectError::Name {
+        let addresses = resolve().await.map_err(|source| ConnectError::Resolve {
             address: address.clone(),
             source,
         })?;
 
-        let connected = async {
-            let socket = connect_tcp(found, resolve).await?;
+        let connect = async {
+            let socket = connect_tcp(addresses, resolve).await?;
             socket.set_nodelay(true)?;
             Ok(socket)
         };
-        let socket = connected.await.map_err(|source| ConnectError::Tcp {
+        let socket = connect.await.map_err(|source| ConnectError::Tcp {
             address: address.clone(),
             source,
         })?;
 
-        let failed = |error| ConnectError::Tls {
+        let tls_error = |error| ConnectError::Tls {
             address,
-            reason: HandshakeError::of(&error),
+            reason: HandshakeError::from_io(&error),
         };
 
-        // In TLS 1.3, only the first bytes of the server prove that it has accepted our
-        // certificate. `greeted` waits for them.
-        let greeting = async { greeted(connector.connect(server_name, socket).await?).await };
-        greeting.await.map(TokioIo::new).map_err(failed)
+        let greeting =
+            async { wait_for_greeting(connector.connect(server_name, socket).await?).await };
+        greeting.await.map(TokioIo::new).map_err(tls_error)
     }
 }
 
-/// Connects to one of the addresses of a host name. Meanwhile it keeps resolving the name, and
-/// starts again if the addresses change. Without this, the attempt could hang: the previous address
-/// of a restarted pod neither accepts nor refuses a connection.
+/// Connects to one of a host's addresses. Keeps re-resolving the name in the meantime, and starts
+/// over if the addresses change. Otherwise the attempt could hang, because a restarted pod's old
+/// address neither accepts nor refuses connections.
 async fn connect_tcp<F>(
     mut addresses: Vec<SocketAddr>,
     resolve: impl Fn() -> F,
@@ -233,14 +231,14 @@ where
     F: Future<Output = io::Result<Vec<SocketAddr>>>,
 {
     loop {
-        // Completes with the new addresses once DNS returns none of those being tried.
+        // Completes with the new addresses once DNS stops returning any of the current ones.
         let moved = async {
             loop {
                 tokio::time::sleep(RESOLVE_INTERVAL).await;
-                if let Ok(found) = resolve().await
-                    && !found.iter().any(|address| addresses.contains(address))
+                if let Ok(resolved) = resolve().await
+                    && !resolved.iter().any(|address| addresses.contains(address))
                 {
-                    return found;
+                    return resolved;
                 }
             }
         };
@@ -252,22 +250,18 @@ where
     }
 }
 
-/// Reason why connecting to a member failed.
+/// An error connecting to a member.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The address is not `host:port`.
     #[error("invalid address `{address}`: expected host:port")]
     Address { address: String },
-    /// The server name is not valid in a certificate.
-    #[error("failed to connect to {address}: `{name}` is not a host name or IP address")]
-    ServerName {
-        address: String,
-        /// Server name.
-        name: String,
-    },
-    /// The host name cannot be resolved.
-    #[error("failed to connect to {address}: its name does not resolve")]
-    Name {
+    /// The server name is malformed.
+    #[error("failed to connect to {address}: `{name}` is not a hostname or IP address")]
+    ServerName { address: String, name: String },
+    /// The hostname could not be resolved.
+    #[error("failed to connect to {address}: hostname does not resolve")]
+    Resolve {
         address: String,
         #[source]
         source: std::io::Error,
@@ -297,16 +291,16 @@ pub enum ConnectError {
     },
 }
 
-/// Connection with the first bytes of the server read ahead.
-type Greeted =
+/// A connection that replays the server's greeting, which has already been read.
+type PeekedStream =
     Join<Chain<Cursor<BytesMut>, ReadHalf<TlsStream<TcpStream>>>, WriteHalf<TlsStream<TcpStream>>>;
 
-/// Waits for the first bytes of the server, which prove that it has accepted our certificate.
+/// Waits for the server's first bytes, which prove that it accepted our certificate.
 ///
-/// In TLS 1.3 the client completes the handshake before the server has verified the client
-/// certificate; a rejection would only fail a later request. A gRPC server sends its HTTP/2
-/// settings first, and only to accepted peers.
-async fn greeted(mut stream: TlsStream<TcpStream>) -> io::Result<Greeted> {
+/// In TLS 1.3, the client completes the handshake before the server verifies the client
+/// certificate, so a rejection would otherwise surface only on a later request. A gRPC server
+/// starts by sending its HTTP/2 settings, but only to peers that it has accepted.
+async fn wait_for_greeting(mut stream: TlsStream<TcpStream>) -> io::Result<PeekedStream> {
     let mut greeting = BytesMut::with_capacity(GREETING_BYTES_MAX);
     if stream.read_buf(&mut greeting).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -334,7 +328,7 @@ impl ResolvesClientCert for CurrentCertificate {
     }
 }
 
-/// Verifies servers with the current CA at each handshake, then checks their identity.
+/// Verifies a server against the current CA on each handshake, then checks its identity.
 #[derive(Debug)]
 struct MemberVerifier(CurrentCredentials);
 
@@ -397,8 +391,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn connection_follows_a_name_whose_previous_address_does_not_respond() {
-        // The kernel ignores connections while the queue of a listener is full.
+    async fn connect_follows_dns_change_when_old_address_hangs() {
+        // The kernel ignores connection attempts while a listener's backlog is full.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let full = socket.listen(0).unwrap();
@@ -408,10 +402,10 @@ mod tests {
         let current = listener.local_addr().unwrap();
 
         let connecting = connect_tcp(vec![previous], || async { Ok(vec![current]) });
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting)
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting)
             .await
             .unwrap()
             .unwrap();
-        assert_eq!(connected.peer_addr().unwrap(), current);
+        assert_eq!(stream.peer_addr().unwrap(), current);
     }
 }

@@ -1,4 +1,4 @@
-//! Certificate, key and CA of a process, replaced together when the files are reloaded.
+//! A process's certificate, key and CA, which are swapped atomically on reload.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::files::{CaVerifiers, KeyPair, TlsFileError, TlsFiles, unix_time};
 use super::handshake_error::HandshakeError;
-use super::identity::{Identity, Role, role_of_ca};
+use super::identity::{Identity, Role, ca_role_constraint};
 use super::rejections::Rejections;
 use super::reloading::FileStamp;
 
-/// Certificates of a process. Clones share them: [`Credentials::reload`] applies to every listener
-/// and connector created from them. Existing connections keep their certificates.
+/// A shared handle to a process's certificates. [`Credentials::reload`] affects every listener and
+/// connector created from it, but not existing connections.
 #[derive(Debug, Clone)]
 pub struct Credentials {
     files: Arc<TlsFiles>,
@@ -26,11 +26,11 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the files, whose certificate must have this role.
+    /// Loads the files and checks that the certificate has the given role.
     ///
-    /// This does not check whether peers accept the certificate; [`Credentials::verify`] does. A
-    /// program must be able to start with a rejected certificate, so that an agent still keeps its
-    /// alerts.
+    /// Use [`Credentials::verify`] to check whether peers will accept the certificate. The steps
+    /// are separate because an agent must be able to start and spool alerts even if its certificate
+    /// is rejected.
     pub fn load(files: TlsFiles, role: Role) -> Result<Self, TlsFileError> {
         let loaded = read(&files, role)?;
         let current = CurrentCredentials(Arc::new(ArcSwap::from_pointee(loaded)));
@@ -42,8 +42,8 @@ impl Credentials {
         })
     }
 
-    /// Returns an error if every peer will reject our certificate. `address` is the `host:port` at
-    /// which other members connect to this one, if there are any.
+    /// Returns an error if every peer would reject our certificate. `address` is the `host:port`
+    /// advertised to other members, if any.
     pub fn verify(&self, address: Option<&str>) -> Result<(), TlsFileError> {
         self.verify_loaded(&self.current.0.load(), address)
     }
@@ -57,9 +57,9 @@ impl Credentials {
             return Ok(());
         };
 
-        let error = HandshakeError::of_tls(&error);
+        let error = HandshakeError::from_tls(&error);
         let reason = if error == HandshakeError::UnknownAuthority {
-            format!("it was not issued by the CA in {}", self.files.ca.display())
+            format!("not issued by the CA in {}", self.files.ca.display())
         } else if matches!(error, HandshakeError::WrongName(_)) {
             format!("{error}; add the name with `tiercel-certs renew FILE --dns NAME`")
         } else if matches!(error, HandshakeError::Expired { .. }) {
@@ -73,8 +73,8 @@ impl Credentials {
         })
     }
 
-    /// Reloads the files. If a file is invalid, or if peers would reject the new certificate, the
-    /// previous certificates stay in use.
+    /// Reloads the files. Keeps the previous certificates if a file is invalid or peers would
+    /// reject the new certificate.
     pub fn reload(&self) -> Result<(), TlsFileError> {
         let loaded = read(&self.files, self.role)?;
         self.verify_loaded(&loaded, None)?;
@@ -92,34 +92,34 @@ impl Credentials {
 
     /// Returns our identity.
     pub fn identity(&self) -> Identity {
-        self.key_pair(|key_pair| key_pair.identity.clone())
+        self.with_key_pair(|key_pair| key_pair.identity.clone())
     }
 
     /// Returns the expiration time of our certificate.
     pub fn not_after(&self) -> SystemTime {
-        self.key_pair(|key_pair| key_pair.not_after)
+        self.with_key_pair(|key_pair| key_pair.not_after)
     }
 
-    /// Returns whether expiry is the only problem of our certificate: it has expired, but passes
-    /// verification for the last moment of its validity.
-    pub fn has_merely_expired(&self) -> bool {
+    /// Returns whether our certificate has expired but is otherwise valid, meaning that it verifies
+    /// as of its expiration time.
+    pub fn is_valid_except_for_expiry(&self) -> bool {
         let not_after = self.not_after();
         let loaded = self.current.0.load();
         not_after < SystemTime::now()
             && loaded.verify(self.role, None, unix_time(not_after)).is_ok()
     }
 
-    /// Returns whether an aggregator has issued our certificate, and so can renew it.
-    pub fn are_renewable(&self) -> bool {
-        self.key_pair(|key_pair| {
-            // The second certificate of the chain is the issuer. Aggregators issue certificates
-            // with a CA that is limited to one role.
+    /// Returns whether our certificate was issued by an aggregator, which can therefore renew it.
+    pub fn is_renewable(&self) -> bool {
+        self.with_key_pair(|key_pair| {
+            // The second certificate in the chain is the issuer. Aggregators sign with a CA that is
+            // restricted to one role.
             let issuer = key_pair.certified.cert.get(1);
-            issuer.is_some_and(|issuer| role_of_ca(issuer).is_some())
+            issuer.is_some_and(|issuer| ca_role_constraint(issuer).is_some())
         })
     }
 
-    /// Returns the counters of rejected connections that all listeners of this process share.
+    /// Returns the rejection counters, which all listeners in this process share.
     pub fn rejections(&self) -> Rejections {
         self.rejections.clone()
     }
@@ -128,22 +128,20 @@ impl Credentials {
         self.current.clone()
     }
 
-    fn key_pair<T>(&self, take: impl FnOnce(&KeyPair) -> T) -> T {
+    fn with_key_pair<T>(&self, f: impl FnOnce(&KeyPair) -> T) -> T {
         let loaded = self.current.0.load();
-        take(
-            loaded
-                .key_pair
-                .as_ref()
-                .expect("credentials are always loaded with a certificate of our own"),
-        )
+        f(loaded
+            .key_pair
+            .as_ref()
+            .expect("credentials always include a key pair"))
     }
 }
 
-/// The stamps of the CA, the certificate and the key; `None` for a file that cannot be found.
+/// File stamps for the CA, certificate and key. A missing file is `None`.
 type Stamp = [Option<FileStamp>; 3];
 
 fn stamp(files: &TlsFiles) -> Stamp {
-    [&files.ca, &files.certificate, &files.key].map(|path| FileStamp::of(path))
+    [&files.ca, &files.certificate, &files.key].map(|path| FileStamp::for_path(path))
 }
 
 fn read(files: &TlsFiles, role: Role) -> Result<LoadedCertificates, TlsFileError> {
@@ -159,7 +157,7 @@ fn read(files: &TlsFiles, role: Role) -> Result<LoadedCertificates, TlsFileError
     })
 }
 
-/// Certificates in use, shared by all listeners and connectors.
+/// The active certificates, shared by all listeners and connectors.
 #[derive(Debug, Clone)]
 pub(super) struct CurrentCredentials(pub(super) Arc<ArcSwap<LoadedCertificates>>);
 
@@ -183,8 +181,8 @@ pub(super) struct LoadedCertificates {
 }
 
 impl LoadedCertificates {
-    /// Verifies our certificate as peers do. `address` is the `host:port` at which peers connect to
-    /// us, if known. A client without a certificate has nothing to verify.
+    /// Verifies our certificate the way a peer would. `address` is our advertised `host:port`, if
+    /// known. This is a no-op for a client without a certificate.
     fn verify(&self, role: Role, address: Option<&str>, now: UnixTime) -> Result<(), TlsError> {
         let Some((leaf, intermediates)) = self
             .key_pair
@@ -201,20 +199,20 @@ impl LoadedCertificates {
             return Ok(());
         }
 
-        if !has_host_name(leaf) {
-            let reason = "certificate has no host name (SAN DNS or IP address)".to_owned();
+        if !has_hostname(leaf) {
+            let reason = "certificate has no hostname (DNS or IP address SAN)".to_owned();
             return Err(HandshakeError::WrongName(reason).into_tls_error());
         }
 
         let host = address
-            .and_then(host_of)
+            .and_then(parse_host)
             .and_then(|host| ServerName::try_from(host).ok());
         self.ca
             .verify_server(leaf, intermediates, host.as_ref(), now)
     }
 }
 
-fn has_host_name(certificate: &[u8]) -> bool {
+fn has_hostname(certificate: &[u8]) -> bool {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
         return false;
     };
@@ -225,8 +223,8 @@ fn has_host_name(certificate: &[u8]) -> bool {
     names.is_some_and(|names| names.value.general_names.iter().any(is_host))
 }
 
-/// Returns the host of `host:port`; IPv6 addresses are in brackets.
-pub(crate) fn host_of(address: &str) -> Option<&str> {
+/// Extracts the host from `host:port`. IPv6 addresses must be bracketed.
+pub(crate) fn parse_host(address: &str) -> Option<&str> {
     let (host, port) = address.rsplit_once(':')?;
     port.parse::<u16>().ok()?;
     let host = match host.strip_prefix('[') {

@@ -1,8 +1,8 @@
-//! Server for clients of Falco's gRPC API.
+//! TLS for the Falco-compatible gRPC API.
 //!
-//! The certificates of these clients have no identity. Most were made with `openssl x509 -req`, so
-//! they have X.509 version 1. webpki rejects that version, because it has no extensions that could
-//! limit the use of a certificate, so this module verifies such certificates itself.
+//! These clients' certificates have no Tiercel identity. Most were created with `openssl x509 -req`
+//! and are therefore X.509 v1. webpki rejects v1 because it has no extensions to restrict a
+//! certificate's usage, so this module verifies v1 certificates itself.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,11 +22,12 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 use super::files::{CaVerifiers, TlsFileError, read_certificates, read_key_pair};
 
-/// Creates the configuration of a server with this certificate: TLS 1.3, HTTP/2, and only clients
-/// with a certificate that this CA has issued.
+/// Builds a TLS 1.3 server configuration for HTTP/2 that requires a client certificate issued by
+/// `client_ca`.
 ///
 /// # Errors
-/// Returns an error if a file cannot be read or is invalid.
+///
+/// Returns an error if a file is unreadable or invalid.
 pub fn falco_config(
     certificate: &Path,
     key: &Path,
@@ -42,13 +43,13 @@ pub fn falco_config(
         .with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = vec![b"h2".to_vec()];
 
-    // A resumed session would skip the certificate check and could outlive expiration.
+    // A resumed session would skip certificate verification, so it could outlive the certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
 }
 
-/// Verifies clients as webpki does, but also accepts certificates of X.509 version 1.
+/// Verifies clients like webpki, but also accepts X.509 v1 certificates.
 #[derive(Debug)]
 struct FalcoClientVerifier {
     ca: CaVerifiers,
@@ -67,13 +68,9 @@ impl FalcoClientVerifier {
         Ok(Self { ca, ca_keys })
     }
 
-    /// Verifies validity and signature of a certificate of X.509 version 1. That version has no
-    /// extensions, so there is nothing else to verify.
-    fn verify_version_1(
-        &self,
-        certificate: &X509Certificate<'_>,
-        now: UnixTime,
-    ) -> Result<(), TlsError> {
+    /// Verifies an X.509 v1 certificate's validity period and signature. With no extensions, there
+    /// is nothing else to check.
+    fn verify_v1(&self, certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), TlsError> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         if now < certificate.validity().not_before.timestamp() {
             return Err(CertificateError::NotValidYet.into());
@@ -118,7 +115,7 @@ impl ClientCertVerifier for FalcoClientVerifier {
     ) -> Result<ClientCertVerified, TlsError> {
         let certificate = parse(end_entity)?;
         if certificate.version() == X509Version::V1 && certificate.extensions().is_empty() {
-            self.verify_version_1(&certificate, now)?;
+            self.verify_v1(&certificate, now)?;
             return Ok(ClientCertVerified::assertion());
         }
 
@@ -138,7 +135,7 @@ impl ClientCertVerifier for FalcoClientVerifier {
             .verify_tls12_signature(message, certificate, signature)
     }
 
-    /// Verifies the signature with the public key alone, so that it also works for X.509 version 1.
+    /// Verifies the signature against the raw public key, which also works for X.509 v1.
     fn verify_tls13_signature(
         &self,
         message: &[u8],

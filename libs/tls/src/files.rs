@@ -21,33 +21,33 @@ use x509_parser::public_key::PublicKey;
 use super::handshake_error::{HandshakeError, SECONDS_PER_DAY};
 use super::identity::{Identity, IdentityError, Role};
 
-/// Paths of CA, certificate and key.
+/// Paths to the CA, certificate and key files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// CA certificates that peers are verified with; several while the CA is being replaced.
+    /// The CA certificates used to verify peers. There is more than one during a CA rotation.
     pub ca: PathBuf,
-    /// Our certificate, followed by intermediate certificates if there are any.
+    /// Our certificate, followed by any intermediates.
     pub certificate: PathBuf,
-    /// Private key of our certificate.
+    /// Our certificate's private key.
     pub key: PathBuf,
 }
 
-/// Reason why a file cannot be used. Each message names the file.
+/// An error loading a certificate or key. Every message includes the path.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsFileError {
     /// The file could not be read.
     #[error("failed to read {what} {}: {source}", path.display())]
     Read {
-        /// Kind of the file.
+        /// The kind of file, such as `certificate` or `key`.
         what: &'static str,
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    /// The content of the file is invalid.
+    /// The file's contents are invalid.
     #[error("failed to load {what} {}: {reason}", path.display())]
     Content {
-        /// Kind of the file.
+        /// The kind of file, such as `certificate` or `key`.
         what: &'static str,
         path: PathBuf,
         reason: String,
@@ -61,16 +61,16 @@ pub enum TlsFileError {
         #[source]
         source: IdentityError,
     },
-    /// The certificate has another role.
+    /// The certificate has the wrong role.
     #[error("certificate {} belongs to {identity}, expected role {expected}", path.display())]
     Role {
         path: PathBuf,
         identity: Identity,
-        /// Role of this program.
+        /// The role that this process requires.
         expected: Role,
     },
-    /// Every peer rejects the certificate.
-    #[error("no peer accepts certificate {}: {reason}", path.display())]
+    /// Every peer would reject the certificate.
+    #[error("peers will reject certificate {}: {reason}", path.display())]
     Rejected { path: PathBuf, reason: String },
 }
 
@@ -78,10 +78,10 @@ const CA: &str = "CA certificate";
 const CERTIFICATE: &str = "certificate";
 const KEY: &str = "key";
 
-/// Keys and signatures that the cryptography provider supports.
-const ALGORITHMS: &str = "use ECDSA P-256 or P-384, RSA with 2048 to 4096 bits, or Ed25519";
+/// A hint listing the key types that the crypto provider supports.
+const KEY_TYPE_HINT: &str = "use ECDSA P-256 or P-384, RSA with 2048 to 4096 bits, or Ed25519";
 
-/// Object identifiers of curves (RFC 5480) and of the algorithm Ed25519 (RFC 8410).
+/// OIDs for elliptic curves (RFC 5480) and Ed25519 (RFC 8410).
 const OID_P256: &str = "1.2.840.10045.3.1.7";
 const OID_P384: &str = "1.3.132.0.34";
 const OID_P521: &str = "1.3.132.0.35";
@@ -90,7 +90,7 @@ const OID_ED25519: &str = "1.3.101.112";
 /// Verifies certificates issued by our CA.
 #[derive(Debug)]
 pub(super) struct CaVerifiers {
-    /// Verifies the certificates of clients, and the handshake signatures of clients and servers.
+    /// Verifies client certificates, as well as both client and server handshake signatures.
     pub(super) clients: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -99,14 +99,14 @@ pub(super) struct CaVerifiers {
 impl CaVerifiers {
     /// Reads the CA certificates in a PEM file, and builds verifiers that trust all of them.
     pub(super) fn load(path: &Path) -> Result<Self, TlsFileError> {
-        Self::of(certificates(CA, path)?).map_err(|reason| TlsFileError::Content {
+        Self::from_certificates(certificates(CA, path)?).map_err(|reason| TlsFileError::Content {
             what: CA,
             path: path.to_owned(),
             reason,
         })
     }
 
-    fn of(certificates: Vec<CertificateDer<'static>>) -> Result<Self, String> {
+    fn from_certificates(certificates: Vec<CertificateDer<'static>>) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
         for certificate in certificates {
             check_ca(&certificate)?;
@@ -128,22 +128,22 @@ impl CaVerifiers {
         })
     }
 
-    /// Verifies the certificate of a client, except its identity.
+    /// Verifies a client certificate, without checking its identity.
     pub(super) fn verify_client(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), TlsError> {
-        let verified = self
+        let result = self
             .clients
             .verify_client_cert(certificate, intermediates, now);
-        verified.map_err(|error| explain(error, certificate))?;
-        check_key_of_peer(certificate)
+        result.map_err(|error| clarify_error(error, certificate))?;
+        check_peer_key(certificate)
     }
 
-    /// Verifies the certificate of a server, except its identity. Without `name`, any host name is
-    /// accepted.
+    /// Verifies a server certificate, without checking its identity. If `name` is `None`, any
+    /// hostname is accepted.
     pub(super) fn verify_server(
         &self,
         certificate: &CertificateDer<'_>,
@@ -163,48 +163,48 @@ impl CaVerifiers {
             )?;
             name.map_or(Ok(()), |name| verify_server_name(&parsed, name))
         };
-        verify().map_err(|error| explain(error, certificate))?;
-        check_key_of_peer(certificate)
+        verify().map_err(|error| clarify_error(error, certificate))?;
+        check_peer_key(certificate)
     }
 }
 
-/// Checks that peers with the CA certificates in `ca_pem` accept a certificate now. `chain_pem` has
-/// the certificate, followed by intermediate ones.
+/// Checks that peers that trust `ca_pem` would currently accept a certificate. `chain_pem` is the
+/// certificate followed by any intermediates.
 pub fn verify_issued(chain_pem: &str, ca_pem: &str) -> Result<(), HandshakeError> {
     let parse = |text: &str| -> Vec<_> {
         let certificates = CertificateDer::pem_slice_iter(text.as_bytes());
         certificates.flatten().collect()
     };
 
-    let ca = CaVerifiers::of(parse(ca_pem)).map_err(HandshakeError::Other)?;
+    let ca = CaVerifiers::from_certificates(parse(ca_pem)).map_err(HandshakeError::Other)?;
     let chain = parse(chain_pem);
     let (leaf, intermediates) = chain.split_first().ok_or(HandshakeError::NoCertificate)?;
     ca.verify_client(leaf, intermediates, UnixTime::now())
-        .map_err(|error| HandshakeError::of_tls(&error))
+        .map_err(|error| HandshakeError::from_tls(&error))
 }
 
 pub(super) fn unix_time(time: SystemTime) -> UnixTime {
-    let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
-    UnixTime::since_unix_epoch(since_1970.unwrap_or_default())
+    let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
+    UnixTime::since_unix_epoch(since_epoch.unwrap_or_default())
 }
 
 /// Checks that a certificate is a CA certificate with a supported key.
 ///
-/// rustls would accept any certificate as a CA, but other programs, such as browsers, do not. It
-/// would also report an unsupported key only as an unknown CA.
+/// rustls accepts any certificate as a CA, but browsers and other programs don't. rustls also
+/// misreports an unsupported key as an unknown CA.
 fn check_ca(certificate: &CertificateDer<'_>) -> Result<(), String> {
     let (_, certificate) =
         X509Certificate::from_der(certificate).map_err(|_| IdentityError::Encoding.to_string())?;
     if certificate.version() == X509Version::V3 && !certificate.is_ca() {
         return Err(format!(
-            "certificate of `{}` is not a CA certificate",
+            "certificate for `{}` is not a CA certificate",
             certificate.subject()
         ));
     }
     check_key(&certificate)
 }
 
-/// Checks that the cryptography provider supports the key of a certificate.
+/// Checks that the crypto provider supports a certificate's key.
 fn check_key(certificate: &X509Certificate<'_>) -> Result<(), String> {
     let key = certificate.public_key();
     let algorithm = key.algorithm.algorithm.to_id_string();
@@ -215,7 +215,7 @@ fn check_key(certificate: &X509Certificate<'_>) -> Result<(), String> {
         .and_then(|parameters| parameters.as_oid().ok())
         .map(|oid| oid.to_id_string());
 
-    let found = match (key.parsed(), curve.as_deref()) {
+    let key_type = match (key.parsed(), curve.as_deref()) {
         (Ok(PublicKey::RSA(rsa)), _) if (2048..=8192).contains(&rsa.key_size()) => return Ok(()),
         (Ok(PublicKey::EC(_)), Some(OID_P256 | OID_P384)) => return Ok(()),
         _ if algorithm == OID_ED25519 => return Ok(()),
@@ -223,23 +223,25 @@ fn check_key(certificate: &X509Certificate<'_>) -> Result<(), String> {
         (Ok(PublicKey::EC(_)), Some(OID_P521)) => "ECDSA P-521".to_owned(),
         (_, curve) => format!("algorithm {}", curve.unwrap_or(&algorithm)),
     };
-    Err(format!("key type is not supported ({found}); {ALGORITHMS}"))
+    Err(format!(
+        "key type is not supported ({key_type}); {KEY_TYPE_HINT}"
+    ))
 }
 
-/// Rejects a peer whose key is not supported. Its handshake would fail anyway, but with an error
-/// that does not name the reason.
-fn check_key_of_peer(certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
+/// Rejects a peer with an unsupported key. The handshake would fail anyway, but with an unhelpful
+/// error.
+fn check_peer_key(certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
     let parsed = X509Certificate::from_der(certificate);
     let (_, parsed) =
         parsed.map_err(|_| HandshakeError::NoIdentity(IdentityError::Encoding).into_tls_error())?;
     check_key(&parsed).map_err(|reason| HandshakeError::UnsupportedKey(reason).into_tls_error())
 }
 
-/// Replaces an obscure error of rustls, such as `UnsupportedCertVersion`, by the reason why the
-/// certificate has no identity, if there is such a reason.
-fn explain(error: TlsError, certificate: &[u8]) -> TlsError {
+/// Replaces an obscure rustls error, such as `UnsupportedCertVersion`, with the certificate's
+/// identity error, if there is one.
+fn clarify_error(error: TlsError, certificate: &[u8]) -> TlsError {
     match (
-        HandshakeError::of_tls(&error),
+        HandshakeError::from_tls(&error),
         Identity::from_certificate(certificate),
     ) {
         (HandshakeError::Other(_), Err(reason)) => {
@@ -258,7 +260,7 @@ pub(super) struct KeyPair {
 }
 
 impl KeyPair {
-    /// Reads our certificate and its key, and checks that the certificate has this role.
+    /// Loads our certificate and key, and checks that the certificate has the given role.
     pub(super) fn load(certificate: &Path, key: &Path, role: Role) -> Result<Self, TlsFileError> {
         let certified = read_key_pair(certificate, key)?;
         let leaf = &certified.cert[0];
@@ -292,17 +294,17 @@ impl KeyPair {
 pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, TlsFileError> {
     let mut chain = read_certificates(certificate)?;
 
-    let wrong_key = |_| TlsFileError::Content {
+    let invalid_key = |_| TlsFileError::Content {
         what: KEY,
         path: key.to_owned(),
-        reason: format!("key is damaged or its type is not supported; {ALGORITHMS}"),
+        reason: format!("key is corrupt or its type is not supported; {KEY_TYPE_HINT}"),
     };
     let signer = super::provider()
         .key_provider
         .load_private_key(read_private_key(key)?)
-        .map_err(wrong_key)?;
+        .map_err(invalid_key)?;
 
-    // The chain must begin with the certificate of the key, but some tools write the CA first.
+    // The chain must start with the leaf certificate, but some tools write the CA first.
     let leaf = chain
         .iter()
         .position(|candidate| has_key(candidate, &*signer))
@@ -324,7 +326,7 @@ fn has_key(certificate: &CertificateDer<'_>, signer: &dyn SigningKey) -> bool {
         .is_some_and(|ours| *ours == *parsed.public_key().raw)
 }
 
-/// Returns an error if a certificate without Tiercel identity has expired or is not valid yet.
+/// Returns an error if a third-party certificate is expired or not yet valid.
 pub fn check_validity(certificate: &Path, key: &Path) -> Result<(), TlsFileError> {
     let certified = read_key_pair(certificate, key)?;
     let Ok((_, leaf)) = X509Certificate::from_der(&certified.cert[0]) else {
@@ -348,7 +350,7 @@ pub fn check_validity(certificate: &Path, key: &Path) -> Result<(), TlsFileError
     })
 }
 
-/// Reads all certificates of a PEM file. A file without certificates is an error.
+/// Reads all certificates from a PEM file. Fails if there are none.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     certificates(CERTIFICATE, path)
 }
@@ -358,20 +360,20 @@ fn certificates(
     path: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let text = read(what, path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    let wrong = |reason| TlsFileError::Content {
+    let result: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let invalid = |reason| TlsFileError::Content {
         what,
         path: path.to_owned(),
         reason,
     };
-    match found {
-        Ok(found) if found.is_empty() => Err(wrong(pem_reason(
+    match result {
+        Ok(chain) if chain.is_empty() => Err(invalid(pem_reason(
             &pem::Error::NoItemsFound,
             &text,
             "certificate",
         ))),
-        Ok(found) => Ok(found),
-        Err(error) => Err(wrong(pem_reason(&error, &text, "certificate"))),
+        Ok(chain) => Ok(chain),
+        Err(error) => Err(invalid(pem_reason(&error, &text, "certificate"))),
     }
 }
 
@@ -394,11 +396,11 @@ fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsFileError> {
     })
 }
 
-/// First byte of a DER certificate or key: a sequence.
+/// The first byte of a DER certificate or key: the `SEQUENCE` tag.
 const DER_START: u8 = 0x30;
 
 /// Describes what a file contains instead of the expected item. Usually two paths were swapped.
-fn not_found(bytes: &[u8], expected: &str) -> String {
+fn describe_unexpected_content(bytes: &[u8], expected: &str) -> String {
     let text = String::from_utf8_lossy(bytes);
     match text
         .lines()
@@ -423,20 +425,20 @@ fn not_found(bytes: &[u8], expected: &str) -> String {
     }
 }
 
-/// Explains why a PEM file could not be parsed, and where possible how to repair it.
+/// Describes a PEM parse error and, where possible, how to fix it.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the library's errors are an open enum"
+    reason = "the library's error enum is non-exhaustive"
 )]
 fn pem_reason(error: &pem::Error, text: &[u8], expected: &str) -> String {
-    // `ENCRYPTED` appears in the PEM label of a PKCS #8 key, and in a header of older formats.
+    // `ENCRYPTED` appears in the PEM label for PKCS #8 keys, and in a header for older formats.
     if String::from_utf8_lossy(text).contains("ENCRYPTED") {
         return format!(
             "{expected} is encrypted; decrypt it with `openssl pkey -in FILE -out NEW_FILE`"
         );
     }
     match error {
-        pem::Error::NoItemsFound => not_found(text, expected),
+        pem::Error::NoItemsFound => describe_unexpected_content(text, expected),
         pem::Error::MissingSectionEnd { .. } => {
             format!("{expected} is truncated (END line missing)")
         }
@@ -457,18 +459,18 @@ fn warn_if_readable_by_others(path: &Path) {
     };
     let mode = metadata.mode() & 0o777;
 
-    let is_of_own_group = metadata.gid() == getegid().as_raw();
-    if is_open_to_others(mode, metadata.uid(), is_of_own_group) {
-        tracing::warn!(path = %path.display(), mode = format!("{mode:04o}"), "private key is readable by other users, set mode 0600");
+    let is_our_group = metadata.gid() == getegid().as_raw();
+    if is_too_permissive(mode, metadata.uid(), is_our_group) {
+        tracing::warn!(path = %path.display(), mode = format!("{mode:04o}"), "private key is readable by other users; set its mode to 0600");
     }
 }
 
-/// Returns whether a file with this mode is open to more users than its owner and this process.
-fn is_open_to_others(mode: u32, owner: u32, is_of_own_group: bool) -> bool {
-    // Kubernetes gives the files of a Secret to root, and lets the pod read them through its group.
-    let is_given_by_group = owner == 0 && is_of_own_group;
-    let others = if is_given_by_group { 0o007 } else { 0o077 };
-    mode & others != 0
+/// Returns whether anyone other than the file's owner and this process can access it.
+fn is_too_permissive(mode: u32, owner: u32, is_our_group: bool) -> bool {
+    // Kubernetes Secret files are owned by root, and the pod reads them through its group.
+    let allow_group = owner == 0 && is_our_group;
+    let forbidden_bits = if allow_group { 0o007 } else { 0o077 };
+    mode & forbidden_bits != 0
 }
 
 #[cfg(test)]
@@ -476,15 +478,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_key_of_root_may_be_open_to_the_group_of_the_process() {
+    fn allows_group_access_only_for_root_owned_keys() {
         const ROOT: u32 = 0;
         const USER: u32 = 1000;
 
-        assert!(!is_open_to_others(0o600, USER, true));
-        assert!(!is_open_to_others(0o440, ROOT, true));
+        assert!(!is_too_permissive(0o600, USER, true));
+        assert!(!is_too_permissive(0o440, ROOT, true));
 
-        assert!(is_open_to_others(0o444, ROOT, true));
-        assert!(is_open_to_others(0o440, ROOT, false));
-        assert!(is_open_to_others(0o440, USER, true));
+        assert!(is_too_permissive(0o444, ROOT, true));
+        assert!(is_too_permissive(0o440, ROOT, false));
+        assert!(is_too_permissive(0o440, USER, true));
     }
 }

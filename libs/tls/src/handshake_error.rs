@@ -1,4 +1,4 @@
-//! Reasons why a TLS handshake failed.
+//! TLS handshake errors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,60 +8,60 @@ use rustls::{AlertDescription, CertificateError, Error as TlsError, InvalidMessa
 
 use super::identity::{Identity, IdentityError, Role};
 
-/// Time limit for the handshake after the `ClientHello`: ten times what the slowest link to a node
-/// needs.
+/// The timeout for the rest of the handshake after the `ClientHello`: ten times what the slowest
+/// link to a node needs.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Limit for the ClientHello. Peers send it as soon as they are connected, so this is enough for
+/// The timeout for the `ClientHello`. Peers send it as soon as they connect, so this allows for
 /// three lost packets.
 pub(super) const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) const SECONDS_PER_DAY: u64 = 86_400;
 
-/// Reason why a TLS handshake failed.
+/// The reason a TLS handshake failed.
 #[derive(Debug, Clone, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum HandshakeError {
     /// The peer does not use TLS.
     Plaintext,
-    /// The peer uses TLS for another protocol, usually because the port is that of another
+    /// The peer uses a different protocol over TLS, usually because the port belongs to another
     /// listener.
     OtherProtocol,
     /// The certificate was issued by an unknown CA.
     UnknownAuthority,
     Expired {
-        /// Days since the expiration.
+        /// Days since the certificate expired.
         days: Option<u64>,
     },
-    /// The certificate is not valid yet; usually the clock of one side is wrong.
+    /// The certificate is not yet valid, usually because one side's clock is wrong.
     NotYetValid,
     /// The peer presented no certificate.
     NoCertificate,
     /// The certificate is valid but has no Tiercel identity.
     NoIdentity(IdentityError),
-    /// The key of the certificate, or the signature of its CA, has a type that is not supported.
+    /// The certificate's key type or signature algorithm is unsupported.
     UnsupportedKey(String),
-    /// The certificate is valid but its role is not permitted here.
+    /// The certificate is valid, but its role isn't allowed here.
     WrongRole {
         identity: Identity,
-        /// Permitted roles.
+        /// The allowed roles.
         accepted: Vec<Role>,
     },
     /// The certificate belongs to another installation that uses the same CA.
     WrongTrustDomain {
         identity: Identity,
-        /// Trust domain of this installation.
+        /// This installation's trust domain.
         expected: String,
     },
-    /// The certificate of the server was not issued for the host name of the connection.
+    /// The server certificate doesn't match the hostname.
     WrongName(String),
     /// The peer rejected our certificate or protocol version.
     ByPeer(AlertDescription),
-    /// The peer did not send a ClientHello in time.
+    /// The peer did not send a `ClientHello` in time.
     Silent,
     /// The handshake was not completed in time.
     Timeout,
-    /// The connection was closed because too many peers have not completed their handshake.
+    /// The connection was closed because too many handshakes were pending.
     TooMany,
     /// The peer closed the connection without sending data, as port scanners and health checks do.
     Closed,
@@ -70,13 +70,13 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// Extracts the reason from the error of the handshake.
-    pub fn of(error: &io::Error) -> Self {
+    /// Classifies an I/O error from a handshake.
+    pub fn from_io(error: &io::Error) -> Self {
         match error
             .get_ref()
             .and_then(|inner| inner.downcast_ref::<TlsError>())
         {
-            Some(error) => Self::of_tls(error),
+            Some(error) => Self::from_tls(error),
             None if error.kind() == io::ErrorKind::UnexpectedEof
                 || error.kind() == io::ErrorKind::ConnectionReset =>
             {
@@ -86,17 +86,17 @@ impl HandshakeError {
         }
     }
 
-    /// Wraps the reason for the TLS library; [`HandshakeError::of`] unwraps it.
+    /// Wraps this error so that it can pass through rustls. [`HandshakeError::from_io`] unwraps it.
     pub fn into_tls_error(self) -> TlsError {
         TlsError::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(self))))
     }
 
-    /// Extracts the reason from an error of the TLS library.
+    /// Classifies a rustls error.
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the library's errors are open enums"
+        reason = "rustls error enums are non-exhaustive"
     )]
-    pub fn of_tls(error: &TlsError) -> Self {
+    pub fn from_tls(error: &TlsError) -> Self {
         match error {
             TlsError::InvalidMessage(
                 InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
@@ -107,19 +107,19 @@ impl HandshakeError {
             }
             TlsError::NoCertificatesPresented => Self::NoCertificate,
             TlsError::AlertReceived(alert) => Self::ByPeer(*alert),
-            TlsError::InvalidCertificate(error) => Self::of_certificate(error),
+            TlsError::InvalidCertificate(error) => Self::from_certificate_error(error),
             error => Self::Other(error.to_string()),
         }
     }
 
-    /// Translates an error of rustls about a certificate into a reason that an operator can act on.
+    /// Translates a rustls certificate error into one that an operator can act on.
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the library's errors are open enums"
+        reason = "rustls error enums are non-exhaustive"
     )]
-    fn of_certificate(error: &CertificateError) -> Self {
+    fn from_certificate_error(error: &CertificateError) -> Self {
         match error {
-            // A wrong signature means that another CA with the same name issued the certificate.
+            // A bad signature means that a different CA with the same name issued the certificate.
             CertificateError::UnknownIssuer
             | CertificateError::BadSignature
             | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
@@ -138,7 +138,7 @@ impl HandshakeError {
                 expected,
                 presented,
             } => {
-                let names = host_names(presented);
+                let names = format_hostnames(presented);
                 Self::WrongName(format!(
                     "certificate is not valid for name {}: it contains {names}",
                     expected.to_str()
@@ -162,20 +162,20 @@ impl HandshakeError {
     }
 }
 
-/// Lists the host names of a certificate. rustls describes each name like `DnsName("localhost")`.
-fn host_names(presented: &[String]) -> String {
+/// Formats a certificate's hostnames, which rustls reports in the form `DnsName("localhost")`.
+fn format_hostnames(presented: &[String]) -> String {
     let mut names = Vec::new();
-    for described in presented {
-        // The URI is the identity of the certificate, not a host name.
-        if described.starts_with("UniformResourceIdentifier(") {
+    for entry in presented {
+        // The URI is the certificate's identity, not a hostname.
+        if entry.starts_with("UniformResourceIdentifier(") {
             continue;
         }
-        let inner = described.rsplit('(').next().unwrap_or(described);
+        let inner = entry.rsplit('(').next().unwrap_or(entry);
         names.push(inner.trim_end_matches(')').replace('"', ""));
     }
 
     if names.is_empty() {
-        "no host name".to_owned()
+        "no hostname".to_owned()
     } else {
         names.join(", ")
     }
@@ -185,15 +185,19 @@ impl fmt::Display for HandshakeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Plaintext => write!(formatter, "peer does not use TLS"),
-            Self::OtherProtocol => write!(formatter, "peer uses another protocol on this port"),
+            Self::OtherProtocol => write!(formatter, "peer uses a different protocol on this port"),
             Self::UnknownAuthority => write!(formatter, "certificate was issued by an unknown CA"),
+            Self::Expired { days: Some(0) } => {
+                write!(formatter, "certificate expired less than a day ago")
+            }
+            Self::Expired { days: Some(1) } => write!(formatter, "certificate expired 1 day ago"),
             Self::Expired { days: Some(days) } => {
                 write!(formatter, "certificate expired {days} days ago")
             }
             Self::Expired { days: None } => write!(formatter, "certificate has expired"),
             Self::NotYetValid => write!(
                 formatter,
-                "certificate is not valid yet; check the clocks of both hosts"
+                "certificate is not valid yet; check the clocks on both hosts"
             ),
             Self::NoCertificate => write!(formatter, "no certificate presented"),
             Self::NoIdentity(error) => error.fmt(formatter),
@@ -201,14 +205,14 @@ impl fmt::Display for HandshakeError {
                 let accepted: Vec<_> = accepted.iter().map(|role| role.name()).collect();
                 write!(
                     formatter,
-                    "certificate of {identity} has the wrong role, expected {}",
+                    "certificate for {identity} has the wrong role, expected {}",
                     accepted.join(" or ")
                 )
             }
             Self::WrongTrustDomain { identity, expected } => {
                 write!(
                     formatter,
-                    "certificate of {identity} has the wrong trust domain, expected {expected}"
+                    "certificate for {identity} has the wrong trust domain, expected {expected}"
                 )
             }
             Self::UnsupportedKey(text) | Self::WrongName(text) => formatter.write_str(text),
@@ -220,14 +224,8 @@ impl fmt::Display for HandshakeError {
                 formatter,
                 "peer did not start a TLS handshake within {CLIENT_HELLO_TIMEOUT:?}"
             ),
-            Self::Timeout => write!(
-                formatter,
-                "handshake not completed within {HANDSHAKE_TIMEOUT:?}"
-            ),
-            Self::TooMany => write!(
-                formatter,
-                "too many connections without a completed handshake"
-            ),
+            Self::Timeout => write!(formatter, "handshake timed out after {HANDSHAKE_TIMEOUT:?}"),
+            Self::TooMany => write!(formatter, "too many pending handshakes"),
             Self::Closed => write!(formatter, "peer closed the connection during the handshake"),
             Self::Other(text) => formatter.write_str(text),
         }

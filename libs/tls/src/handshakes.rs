@@ -1,4 +1,4 @@
-//! The server side of TLS handshakes, with limits for peers that do not complete them.
+//! Server-side TLS handshakes, with limits on peers that stall.
 
 use std::future::Future;
 use std::io;
@@ -17,30 +17,34 @@ use super::handshake_error::{CLIENT_HELLO_TIMEOUT, HANDSHAKE_TIMEOUT, HandshakeE
 use super::pending::{PendingPeer, PendingPeers};
 use super::rejections::Rejections;
 
-/// Performs the handshakes of a listener. Clones share its limits.
+/// Performs a listener's TLS handshakes. Clones share the same limits.
 #[derive(Debug, Clone)]
-pub struct Handshakes {
+pub struct Handshaker {
     config: Arc<ServerConfig>,
     pending: PendingPeers,
     rejections: Rejections,
-    redirects: bool,
+    redirect_to_https: bool,
 }
 
-impl Handshakes {
-    /// Creates the handshakes of a listener, whose unauthenticated connections are in `pending`.
+impl Handshaker {
+    /// Creates a handshaker that tracks unauthenticated connections in `pending`.
     pub fn new(config: ServerConfig, pending: PendingPeers, rejections: Rejections) -> Self {
         Self {
             config: Arc::new(config),
             pending,
             rejections,
-            redirects: false,
+            redirect_to_https: false,
         }
     }
 
-    /// Sets whether browsers that use `http://` are sent to `https://` before they are rejected.
+    /// Sets whether `http://` requests are redirected to `https://` before the connection is
+    /// rejected.
     #[must_use]
-    pub fn with_redirect(self, redirects: bool) -> Self {
-        Self { redirects, ..self }
+    pub fn with_redirect(self, redirect_to_https: bool) -> Self {
+        Self {
+            redirect_to_https,
+            ..self
+        }
     }
 
     /// Performs a handshake. If it fails, the reason is counted and logged.
@@ -49,9 +53,9 @@ impl Handshakes {
         socket: TcpStream,
         address: SocketAddr,
     ) -> Option<(TlsStream<TcpStream>, PendingPeer)> {
-        match self.shake_hands(socket, address).await {
+        match self.handshake(socket, address).await {
             Ok(completed) => return Some(completed),
-            // Port scanners and health checks do this, so it is no rejection.
+            // Port scanners and health checks do this, so don't count it as a rejection.
             Err(HandshakeError::Closed) => {
                 tracing::debug!(peer = %address, "peer closed connection during handshake");
             }
@@ -60,10 +64,8 @@ impl Handshakes {
         None
     }
 
-    /// Performs the TLS handshake with a new connection, which counts as a pending peer meanwhile.
-    /// `first_step` and `step` wait for the peer, and fail after a timeout or if the peer is
-    /// evicted to make room for a new connection.
-    async fn shake_hands(
+    /// Performs the handshake, tracking the connection as a pending peer.
+    async fn handshake(
         &self,
         mut socket: TcpStream,
         address: SocketAddr,
@@ -74,10 +76,10 @@ impl Handshakes {
             .ok_or(HandshakeError::TooMany)?;
         socket
             .set_nodelay(true)
-            .map_err(|error| HandshakeError::of(&error))?;
+            .map_err(|error| HandshakeError::from_io(&error))?;
 
-        // A browser that uses `http://` is sent to `https://`, which ends this connection.
-        if self.redirects {
+        // Redirect `http://` requests to `https://`, then close the connection.
+        if self.redirect_to_https {
             let redirecting = redirect(&mut socket);
             let was_plain_http = first_step(&mut peer, redirecting).await?;
             if was_plain_http {
@@ -88,8 +90,8 @@ impl Handshakes {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), socket);
         let handshake = first_step(&mut peer, hello).await?;
 
-        // The peer has sent a whole ClientHello, and the server is about to do the costly part of
-        // the handshake. So the peer is now protected against eviction by new connections.
+        // A complete `ClientHello` has arrived and the expensive part of the handshake is next, so
+        // protect the peer from eviction.
         peer.protect();
         let rest = handshake.into_stream(Arc::clone(&self.config));
         let stream = step(&mut peer, rest, HANDSHAKE_TIMEOUT, HandshakeError::Timeout).await?;
@@ -97,8 +99,8 @@ impl Handshakes {
     }
 }
 
-/// Answers a GET request without TLS. Returns false if the client begins with something else, which
-/// stays unread.
+/// Responds to a plaintext GET request with a redirect. If the client sends anything else, returns
+/// `false` without consuming it.
 async fn redirect(socket: &mut TcpStream) -> io::Result<bool> {
     const HEAD_BYTES_MAX: usize = 16 << 10;
     let mut first = [0];
@@ -113,7 +115,7 @@ async fn redirect(socket: &mut TcpStream) -> io::Result<bool> {
         }
     }
 
-    if let Some(url) = url_with_https(&head) {
+    if let Some(url) = https_url(&head) {
         let headers = format!("location: {url}\r\ncontent-length: 0\r\nconnection: close");
         let response = format!("HTTP/1.1 307 Temporary Redirect\r\n{headers}\r\n\r\n");
         socket.write_all(response.as_bytes()).await?;
@@ -121,8 +123,8 @@ async fn redirect(socket: &mut TcpStream) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Returns the URL of a request in HTTP/1.1, with the scheme `https`.
-fn url_with_https(head: &[u8]) -> Option<String> {
+/// Returns the `https` URL for an HTTP/1.1 request.
+fn https_url(head: &[u8]) -> Option<String> {
     const HEADERS_MAX: usize = 64;
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
@@ -137,15 +139,15 @@ fn url_with_https(head: &[u8]) -> Option<String> {
     ))
 }
 
-/// Waits for the first message of a peer.
+/// Waits for a peer's first message.
 async fn first_step<T>(
     peer: &mut PendingPeer,
-    reading: impl Future<Output = io::Result<T>>,
+    read: impl Future<Output = io::Result<T>>,
 ) -> Result<T, HandshakeError> {
-    step(peer, reading, CLIENT_HELLO_TIMEOUT, HandshakeError::Silent).await
+    step(peer, read, CLIENT_HELLO_TIMEOUT, HandshakeError::Silent).await
 }
 
-/// Runs a step of a handshake, unless it takes too long or its connection is evicted.
+/// Runs a handshake step, failing on timeout or eviction.
 async fn step<T>(
     peer: &mut PendingPeer,
     step: impl Future<Output = io::Result<T>>,
@@ -154,7 +156,7 @@ async fn step<T>(
 ) -> Result<T, HandshakeError> {
     tokio::select! {
         result = tokio::time::timeout(timeout, step) => {
-            result.map_or(Err(timeout_error), |result| result.map_err(|error| HandshakeError::of(&error)))
+            result.map_or(Err(timeout_error), |result| result.map_err(|error| HandshakeError::from_io(&error)))
         }
         () = peer.evicted() => Err(HandshakeError::TooMany),
     }

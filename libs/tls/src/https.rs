@@ -1,4 +1,4 @@
-//! HTTPS server for third-party clients, such as the audit webhook of the Kubernetes API server.
+//! Server-side TLS for third-party clients, such as the Kubernetes API server's audit webhook.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use super::files::{CaVerifiers, TlsFileError, read_key_pair};
 use super::reloading::Reloading;
 
-/// The certificates of an HTTPS server. Each handshake uses the files as they are then, so that a
-/// renewal needs no restart. Handshakes fail until the files have been valid once.
+/// An HTTPS server's certificate files. Each handshake uses their latest contents, so renewal
+/// doesn't require a restart. Handshakes fail until the first successful load.
 #[derive(Debug)]
 pub struct HttpsFiles {
     key_pair: Reloading<CertifiedKey, TlsFileError>,
-    /// `None` if clients need no certificate.
+    /// `None` if client certificates aren't required.
     client_ca: Option<Reloading<CaVerifiers, TlsFileError>>,
 }
 
 impl HttpsFiles {
-    /// Takes the paths of the server's certificate and key, which are read when they are first
-    /// needed. If `client_ca` is set, clients need a certificate issued by that CA.
+    /// Sets up lazy loading of the server's certificate and key. If `client_ca` is set, clients
+    /// must present a certificate issued by that CA.
     pub fn new(certificate: &Path, key: &Path, client_ca: Option<&Path>) -> Self {
         let certificate = certificate.to_owned();
         let key = key.to_owned();
@@ -44,10 +44,10 @@ impl HttpsFiles {
         }
     }
 
-    /// Returns why a file cannot be used.
+    /// Returns the current load error, if any.
     pub fn error(&self) -> Option<String> {
-        let of_client_ca = self.client_ca.as_ref().and_then(Reloading::error);
-        let error = of_client_ca.or_else(|| self.key_pair.error())?;
+        let ca_error = self.client_ca.as_ref().and_then(Reloading::error);
+        let error = ca_error.or_else(|| self.key_pair.error())?;
         Some(error.to_string())
     }
 
@@ -55,7 +55,7 @@ impl HttpsFiles {
         Arc::new(self).into_shared_config()
     }
 
-    /// Like [`Self::into_config`], for a caller that goes on to watch [`Self::error`].
+    /// Like [`Self::into_config`], but lets the caller keep a handle to poll [`Self::error`].
     pub fn into_shared_config(self: Arc<Self>) -> ServerConfig {
         let mut config = ServerConfig::builder_with_provider(super::provider())
             .with_protocol_versions(&[&TLS13, &TLS12])
@@ -63,12 +63,12 @@ impl HttpsFiles {
             .with_client_cert_verifier(self.clone())
             .with_cert_resolver(self);
 
-        // Probes and senders of alerts send one request at a time, so HTTP/2 would only cost memory.
+        // Probes and alert senders make one request at a time, so HTTP/2 would only waste memory.
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         config
     }
 
-    fn clients(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    fn client_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         let ca = self.client_ca.as_ref();
         let ca = ca.ok_or(TlsError::NoCertificatesPresented)?.get();
         let ca = ca.map_err(|error| TlsError::General(error.to_string()))?;
@@ -87,7 +87,7 @@ impl ClientCertVerifier for HttpsFiles {
         self.client_ca.is_some()
     }
 
-    /// Sends no names of CAs, because a borrowed list could not change when the CA is reloaded.
+    /// Returns no CA hints, because a borrowed list couldn't be updated when the CA is reloaded.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -98,7 +98,7 @@ impl ClientCertVerifier for HttpsFiles {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, TlsError> {
-        self.clients()?
+        self.client_verifier()?
             .verify_client_cert(end_entity, intermediates, now)
     }
 
@@ -108,7 +108,7 @@ impl ClientCertVerifier for HttpsFiles {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.clients()?
+        self.client_verifier()?
             .verify_tls12_signature(message, certificate, signature)
     }
 
@@ -118,7 +118,7 @@ impl ClientCertVerifier for HttpsFiles {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.clients()?
+        self.client_verifier()?
             .verify_tls13_signature(message, certificate, signature)
     }
 

@@ -1,4 +1,4 @@
-//! Identity in a certificate.
+//! SPIFFE identities in certificates.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,10 +6,11 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
 
-/// The longest trust domain or name. It is the limit of DNS, because host names are used as names.
+/// The maximum length of a trust domain or name. It matches the DNS limit, because hostnames are
+/// used as names.
 const PART_BYTES_MAX: usize = 253;
 
-/// Role of a peer, which determines its permissions.
+/// A peer's role, which determines its permissions.
 #[derive(
     Debug,
     Clone,
@@ -25,11 +26,11 @@ const PART_BYTES_MAX: usize = 253;
 )]
 #[strum(serialize_all = "snake_case")]
 pub enum Role {
-    /// Agent of a node: may send alerts.
+    /// A node's agent, which can send alerts.
     Agent,
-    /// Member of the cluster: may replicate and accept alerts.
+    /// A cluster member, which can accept and replicate alerts.
     Aggregator,
-    /// Person or program: may use the API.
+    /// A person or program that can use the API.
     Client,
 }
 
@@ -61,7 +62,7 @@ impl FromStr for Role {
     }
 }
 
-/// Role of an API client, which determines its permissions.
+/// An API client's role, which determines its permissions.
 #[derive(
     Debug,
     Clone,
@@ -78,19 +79,19 @@ impl FromStr for Role {
 )]
 #[strum(serialize_all = "snake_case")]
 pub enum ClientRole {
-    /// May read.
+    /// Has read-only access.
     #[default]
     Viewer,
-    /// May also handle alerts and notifications.
+    /// Can also manage alerts and notifications.
     Analyst,
-    /// May also kill, pause and isolate what the nodes permit.
+    /// Can also kill, pause or isolate the source of an alert, on nodes that allow it.
     Responder,
-    /// May also change the cluster.
+    /// Can also modify the cluster.
     Admin,
 }
 
 impl ClientRole {
-    /// All roles, those with fewer permissions first.
+    /// All roles, from least to most privileged.
     pub const ALL: [Self; 4] = [Self::Viewer, Self::Analyst, Self::Responder, Self::Admin];
 
     /// Returns the name used in the URI.
@@ -116,20 +117,20 @@ impl FromStr for ClientRole {
     }
 }
 
-/// Identity of a peer: `spiffe://<trust domain>/<role>/<name>`; for clients,
-/// `.../client/<client role>/<name>`.
+/// A peer's identity: `spiffe://<trust domain>/<role>/<name>`, or `.../client/<client role>/<name>`
+/// for clients.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     trust_domain: String,
     role: Role,
-    /// The role in the API, which only a [`Role::Client`] has.
+    /// The API role. Set only for [`Role::Client`].
     client_role: Option<ClientRole>,
     name: String,
 }
 
 impl Identity {
-    /// Creates an identity. Fails if a part is empty, too long or has characters that are not
-    /// permitted. A client starts as a viewer; see [`Identity::with_client_role`].
+    /// Creates an identity. Fails if a part is empty, is too long or contains invalid characters.
+    /// Clients default to the `viewer` role; see [`Identity::with_client_role`].
     pub fn new(trust_domain: &str, role: Role, name: &str) -> Result<Self, IdentityError> {
         check_trust_domain(trust_domain)?;
         check_part(name).map_err(|reason| IdentityError::Name {
@@ -146,7 +147,7 @@ impl Identity {
         })
     }
 
-    /// Sets the role of a client. The identity of an agent or aggregator is returned unchanged.
+    /// Sets a client's role. This is a no-op for agents and aggregators.
     #[must_use]
     pub fn with_client_role(self, client_role: ClientRole) -> Self {
         Self {
@@ -207,18 +208,18 @@ impl FromStr for Identity {
     type Err = IdentityError;
 
     fn from_str(uri: &str) -> Result<Self, IdentityError> {
-        let wrong = || IdentityError::Uri {
+        let invalid = || IdentityError::Uri {
             uri: uri.to_owned(),
         };
-        let path = uri.strip_prefix("spiffe://").ok_or_else(wrong)?;
-        let (trust_domain, path) = path.split_once('/').ok_or_else(wrong)?;
-        let (role, name) = path.split_once('/').ok_or_else(wrong)?;
+        let path = uri.strip_prefix("spiffe://").ok_or_else(invalid)?;
+        let (trust_domain, path) = path.split_once('/').ok_or_else(invalid)?;
+        let (role, name) = path.split_once('/').ok_or_else(invalid)?;
 
         let role = role.parse()?;
         if role != Role::Client {
             return Self::new(trust_domain, role, name);
         }
-        let (client_role, name) = name.split_once('/').ok_or_else(wrong)?;
+        let (client_role, name) = name.split_once('/').ok_or_else(invalid)?;
         Ok(Self::new(trust_domain, role, name)?.with_client_role(client_role.parse()?))
     }
 }
@@ -240,21 +241,22 @@ fn uris<'a>(certificate: &X509Certificate<'a>) -> Result<Vec<&'a str>, IdentityE
     Ok(uris)
 }
 
-/// Returns the only role for which a CA may issue certificates, or `None` if it is not limited.
+/// Returns the role that a CA is restricted to issuing certificates for, or `None` if it is
+/// unrestricted.
 ///
-/// The limit is a SAN URI of the CA, such as `spiffe://<trust domain>/agent`. The name constraints
-/// of X.509 cannot express it, because they ignore the path of a URI.
-pub(super) fn role_of_ca(der: &[u8]) -> Option<String> {
+/// The restriction is a SAN URI in the CA certificate, such as `spiffe://<trust domain>/agent`.
+/// X.509 name constraints can't express it, because they ignore the URI path.
+pub(super) fn ca_role_constraint(der: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    let limit = uris(&certificate)
+    let constraint = uris(&certificate)
         .ok()?
         .into_iter()
         .find_map(|uri| uri.strip_prefix("spiffe://")?.split_once('/'));
-    limit.map(|(_, role)| role.to_owned())
+    constraint.map(|(_, role)| role.to_owned())
 }
 
-/// Returns whether people take two names for the same host: they differ only in case or by a domain,
-/// like `web-1` and `web-1.example.org`.
+/// Returns whether two names appear to refer to the same host, differing only in case or a domain
+/// suffix, like `web-1` and `web-1.example.org`.
 pub fn is_same_host(left: &str, right: &str) -> bool {
     let (short, long) = if left.len() <= right.len() {
         (left, right)
@@ -276,10 +278,10 @@ pub fn check_trust_domain(text: &str) -> Result<(), IdentityError> {
 
 fn check_part(text: &str) -> Result<(), &'static str> {
     if text.is_empty() {
-        return Err("it is empty");
+        return Err("must not be empty");
     }
     if text.len() > PART_BYTES_MAX {
-        return Err("it is longer than 253 characters");
+        return Err("must not be longer than 253 characters");
     }
     if !text
         .bytes()
@@ -288,37 +290,37 @@ fn check_part(text: &str) -> Result<(), &'static str> {
         return Err("only letters, digits, `.`, `-` and `_` are allowed");
     }
     if text.starts_with('.') || text.starts_with('-') {
-        return Err("it starts with `.` or `-`");
+        return Err("must not start with `.` or `-`");
     }
     Ok(())
 }
 
-/// How to get a certificate with an identity.
+/// A hint on how to issue a certificate with an identity.
 const ISSUE: &str = "issue one with `tiercel-certs issue`, or with openssl and subjectAltName=URI:spiffe://TRUST_DOMAIN/ROLE/NAME";
 
-/// Reason why a certificate or string is not a valid identity.
+/// An error parsing an identity from a certificate or string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     #[error("not a valid X.509 certificate")]
     Encoding,
-    /// The certificate has no extensions: `openssl x509 -req` without `-extfile` creates it.
-    #[error("certificate has X.509 version 1, which contains no identity; {ISSUE}")]
+    /// The certificate has no extensions, as when `openssl x509 -req` is run without `-extfile`.
+    #[error("certificate is X.509 version 1, which cannot hold an identity; {ISSUE}")]
     Version,
-    #[error("CA certificate found instead of the certificate of a peer; {ISSUE}")]
+    #[error("expected a peer certificate, found a CA certificate; {ISSUE}")]
     Authority,
     /// The certificate has no SAN URI.
     #[error("certificate has no identity; {ISSUE}")]
     Absent,
     #[error("certificate has more than one identity (SAN URI)")]
     Ambiguous,
-    /// The certificate was issued by a CA that is limited to another role.
-    #[error("certificate of {identity} was issued by a CA that is limited to role {role}")]
+    /// The certificate was issued by a CA that is restricted to a different role.
+    #[error("certificate for {identity} was issued by a CA that is restricted to the {role} role")]
     Issuer {
         identity: String,
-        /// Permitted role.
+        /// The role that the CA is restricted to.
         role: String,
     },
-    /// The URI has another form.
+    /// The URI is malformed.
     #[error("invalid identity `{uri}`: expected spiffe://<trust domain>/<role>/<name>")]
     Uri { uri: String },
     /// The role does not exist.
@@ -326,10 +328,7 @@ pub enum IdentityError {
     Role { role: String },
     /// The client role does not exist.
     #[error("unknown client role `{role}`: expected viewer, analyst, responder or admin")]
-    ClientRole {
-        /// Client role.
-        role: String,
-    },
+    ClientRole { role: String },
     #[error("invalid trust domain `{text}`: {reason}")]
     TrustDomain { text: String, reason: &'static str },
     #[error("invalid name `{text}`: {reason}")]
@@ -341,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn identity_survives_uri_form() {
+    fn identity_round_trips_through_uri() {
         let identity: Identity = "spiffe://tiercel/agent/web-1.example".parse().unwrap();
         assert_eq!(
             (identity.trust_domain(), identity.role(), identity.name()),
@@ -364,8 +363,6 @@ mod tests {
         assert_eq!(uri.parse::<Identity>().unwrap_err().to_string(), expected);
     }
 
-    /// Each case has an invalid identity and its whole error message. A client needs one more part
-    /// than the other roles: `spiffe://<trust domain>/client/<client role>/<name>`.
     #[test]
     fn invalid_uri_is_rejected_with_reason() {
         let expected = "expected spiffe://<trust domain>/<role>/<name>";
@@ -389,14 +386,17 @@ mod tests {
             "spiffe://t/client/x/ada",
             "unknown client role `x`: expected viewer, analyst, responder or admin",
         );
-        check_rejected("spiffe:///agent/x", "invalid trust domain ``: it is empty");
+        check_rejected(
+            "spiffe:///agent/x",
+            "invalid trust domain ``: must not be empty",
+        );
         check_rejected(
             "spiffe://t/agent/../x",
             "invalid name `../x`: only letters, digits, `.`, `-` and `_` are allowed",
         );
         check_rejected(
             "spiffe://t/agent/..",
-            "invalid name `..`: it starts with `.` or `-`",
+            "invalid name `..`: must not start with `.` or `-`",
         );
     }
 }

@@ -1,14 +1,16 @@
-//! Mutual TLS: the only place that reads certificates, verifies peers and configures TLS.
+//! Mutual TLS: certificate loading, peer verification and TLS configuration.
 //!
-//! Agents, aggregators and API clients all authenticate with certificates. Start reading at
-//! [`Credentials`], which holds the certificate, key and CA of a process and reloads them. From it,
-//! [`ServerTls`] accepts connections and [`ClientTls`] opens them. An accepted peer has an
+//! Agents, aggregators and API clients all authenticate with certificates. Start with
+//! [`Credentials`], which holds and reloads a process's certificate, key and CA. [`ServerTls`] uses
+//! them to accept connections, and [`ClientTls`] to open them. An accepted peer has an
 //! [`Identity`], and [`HandshakeError`] explains why a peer was rejected. [`HttpsFiles`] and
 //! [`falco_config`] serve third-party clients, whose certificates have no identity.
 //!
-//! A peer is identified by the SAN URI of its certificate, `spiffe://<trust domain>/<role>/<name>`,
-//! never by a message. It is accepted if its certificate was issued by our CA, is valid now, and
-//! has our trust domain and a permitted role.
+//! A peer is identified by its certificate's SAN URI, `spiffe://<trust domain>/<role>/<name>`,
+//! never by what it claims in a message. It is accepted if the certificate was issued by our CA, is
+//! currently valid, and has our trust domain and an allowed role.
+//!
+//! This crate must not depend on other workspace crates.
 
 mod client;
 mod credentials;
@@ -32,11 +34,11 @@ pub use files::{
     verify_issued,
 };
 pub use handshake_error::HandshakeError;
-pub use handshakes::Handshakes;
+pub use handshakes::Handshaker;
 pub use https::HttpsFiles;
 pub use identity::{ClientRole, Identity, IdentityError, Role, check_trust_domain, is_same_host};
 pub use peer::{Peer, peer};
-pub use pending::{PENDING_MAX, PendingPeer, PendingPeers, network_of};
+pub use pending::{PENDING_MAX, PendingPeer, PendingPeers, source_network};
 pub use rejections::Rejections;
 pub use reloading::Reloading;
 pub use server::ServerTls;
@@ -45,8 +47,8 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-/// The only cryptography provider. It is passed explicitly, so that nothing depends on the default
-/// of the process.
+/// Returns the crypto provider. It is always passed explicitly, so nothing depends on the
+/// process-wide default.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -1,4 +1,4 @@
-//! The verified client of a connection, as handlers see it.
+//! Information about an authenticated client, for use by handlers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,38 +10,38 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::identity::Identity;
 
-/// The identity and address of a client with a certificate of Tiercel.
+/// The identity and address of a client with a Tiercel certificate.
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub identity: Arc<Identity>,
-    /// The start of the validity of the certificate, which revocations refer to.
+    /// When the certificate became valid. Revocations are matched against this time.
     pub not_before: SystemTime,
-    /// The end of the validity of the certificate.
+    /// When the certificate expires.
     pub not_after: SystemTime,
     /// The remote address of the connection.
     pub address: SocketAddr,
 }
 
 impl Peer {
-    /// Describes a client whose certificate the handshake has verified. Returns `None` if the
-    /// certificate has no identity of Tiercel.
+    /// Creates a peer from a certificate that was verified during the handshake. Returns `None` if
+    /// it has no Tiercel identity.
     pub fn new(certificate: &CertificateDer<'_>, address: SocketAddr) -> Option<Self> {
         let identity = Identity::from_certificate(certificate).ok()?;
 
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let seconds = parsed.validity().not_before.timestamp();
-        let since_1970 = Duration::from_secs(seconds.try_into().unwrap_or(0));
+        let since_epoch = Duration::from_secs(seconds.try_into().unwrap_or(0));
 
         Some(Self {
             identity: Arc::new(identity),
-            not_before: SystemTime::UNIX_EPOCH + since_1970,
+            not_before: SystemTime::UNIX_EPOCH + since_epoch,
             not_after: super::files::not_after(certificate)?,
             address,
         })
     }
 }
 
-/// Returns the peer that has sent a gRPC request. A request without one must be rejected.
+/// Returns the peer that sent a gRPC request. A request without a peer must be rejected.
 pub fn peer<T>(request: &Request<T>) -> Result<&Peer, Status> {
     request
         .extensions()

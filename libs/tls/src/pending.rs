@@ -1,9 +1,9 @@
-//! Connections whose peer is not authenticated yet.
+//! Limits connections that haven't authenticated yet.
 //!
-//! Opening a connection costs a peer nothing, so these connections have a limit of their own. When
-//! the limit is reached, a new connection replaces the oldest connection of the network that has
-//! the most connections. Known networks, whose last peer was authenticated, lose their connections
-//! last, unless they have more than an eighth of all.
+//! Opening a connection costs a peer nothing, so unauthenticated connections have their own limit.
+//! At the limit, a new connection evicts the oldest one from the network with the most connections.
+//! A network is *known* if its most recent peer authenticated. Known networks are evicted last,
+//! unless they hold more than an eighth of all connections.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -14,32 +14,32 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-/// Limit for a listener of the aggregator. rustls buffers up to 64 KiB of a handshake, so all
-/// handshakes together need about 80 MiB at most.
+/// The pending connection limit for an aggregator listener. rustls buffers up to 64 KiB per
+/// handshake, so the total is at most about 80 MiB.
 pub const PENDING_MAX: usize = 1024;
 
-/// How long a connection is protected from eviction after its ClientHello: the time for
-/// [`PENDING_MAX`] handshakes of 2 ms each. Without this protection, no handshake would finish
-/// while all agents reconnect at once.
+/// How long a connection is protected from eviction after its `ClientHello`: enough for
+/// [`PENDING_MAX`] handshakes at 2ms each. Without this, no handshake would finish when all agents
+/// reconnect at the same time.
 const HANDSHAKE_PROTECTION: Duration = Duration::from_secs(2);
 
-/// Limit for known networks: a cluster has at most 10,000 agents. When the limit is reached, a new
-/// network replaces an arbitrary one.
+/// The maximum number of known networks, sized for a cluster's limit of 10,000 agents. Beyond this,
+/// each new network replaces an arbitrary one.
 const KNOWN_NETWORKS_MAX: usize = 16_384;
 
-/// The unauthenticated connections of a listener.
+/// A listener's unauthenticated connections.
 #[derive(Debug, Clone)]
 pub struct PendingPeers(Arc<Mutex<Table>>);
 
 impl PendingPeers {
-    /// Creates an empty table with a limit.
+    /// Creates an empty table that holds up to `connections_max` connections.
     pub fn new(connections_max: usize) -> Self {
         Self(Arc::new(Mutex::new(Table::new(connections_max))))
     }
 
-    /// Adds a connection; `None` if there are too many.
+    /// Adds a connection. Returns `None` if there is no room.
     pub fn add(&self, address: IpAddr) -> Option<PendingPeer> {
-        let network = network_of(address);
+        let network = source_network(address);
         let (id, evicted) = self.lock().add(network, Instant::now())?;
         Some(PendingPeer {
             peers: self.clone(),
@@ -54,7 +54,7 @@ impl PendingPeers {
     }
 }
 
-/// An unauthenticated connection. It counts until this value is dropped.
+/// An unauthenticated connection, which counts toward the limit until dropped.
 #[derive(Debug)]
 pub struct PendingPeer {
     peers: PendingPeers,
@@ -81,8 +81,8 @@ impl PendingPeer {
         }
     }
 
-    /// Stops counting the connection, because its peer is authenticated.
-    pub fn authenticated(self) {
+    /// Stops counting the connection toward the limit, and marks its network as known.
+    pub fn mark_authenticated(self) {
         let mut table = self.peers.lock();
         table.remove(self.network, self.id);
         table.add_known(self.network);
@@ -98,7 +98,7 @@ impl Drop for PendingPeer {
 #[derive(Debug)]
 struct Table {
     connections_max: usize,
-    /// The connections of each network. IDs ascend, so the oldest connection is the first.
+    /// Each network's connections. IDs are increasing, so the oldest comes first.
     networks: HashMap<IpAddr, BTreeMap<u64, Connection>>,
     count: usize,
     last_id: u64,
@@ -109,7 +109,7 @@ struct Table {
 #[derive(Debug)]
 struct Connection {
     protected_until: Instant,
-    /// Dropping this sender tells the connection that it is evicted.
+    /// Dropping this sender signals eviction.
     _open: oneshot::Sender<()>,
 }
 
@@ -144,18 +144,15 @@ impl Table {
         Some((self.last_id, evicted))
     }
 
-    /// Returns the connection to evict for a new connection from the network `newcomer`. Returns
-    /// `None` if the new connection must be rejected instead.
-    ///
-    /// A network is known if its last peer has authenticated. A connection is protected for a
-    /// short time while its handshake is under way.
+    /// Picks a connection to evict in favor of a new one from the `newcomer` network. Returns
+    /// `None` if the new connection should be rejected instead.
     fn victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
-        // The network with the highest rank loses a connection. All networks that are not spared
-        // rank above the spared ones, and within each group, more connections rank higher. In a
-        // tie, the network with the oldest connection, which has the lowest ID, loses.
+        // Evict from the highest-ranked network. Spared networks rank below all others; after that,
+        // networks rank by connection count. Ties go against the network with the oldest connection
+        // (the lowest ID).
         let rank = |network: &IpAddr, count: usize| {
-            // A known network is spared only up to an eighth of all connections. Otherwise it could
-            // push out all unknown networks.
+            // Spare a known network only while it holds at most an eighth of all connections, so
+            // that it can't crowd out every unknown network.
             let is_spared = self.known.contains(network) && count <= self.connections_max / 8;
             (!is_spared, count)
         };
@@ -180,7 +177,7 @@ impl Table {
         Some((*network, *id))
     }
 
-    /// Removes a connection whose peer was not authenticated.
+    /// Removes a connection that never authenticated.
     fn fail(&mut self, network: IpAddr, id: u64) {
         if self.remove(network, id) {
             self.known.remove(&network);
@@ -191,12 +188,12 @@ impl Table {
         let Some(connections) = self.networks.get_mut(&network) else {
             return false;
         };
-        let is_removed = connections.remove(&id).is_some();
+        let was_present = connections.remove(&id).is_some();
         if connections.is_empty() {
             self.networks.remove(&network);
         }
-        self.count -= usize::from(is_removed);
-        is_removed
+        self.count -= usize::from(was_present);
+        was_present
     }
 
     fn add_known(&mut self, network: IpAddr) {
@@ -209,9 +206,9 @@ impl Table {
     }
 }
 
-/// Returns the address, or the /64 network of an IPv6 address, because a single host can use all
-/// addresses in it.
-pub fn network_of(address: IpAddr) -> IpAddr {
+/// Returns an IPv4 address as is, or an IPv6 address's /64 prefix, because a single host can use an
+/// entire /64.
+pub fn source_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),
         IpAddr::V6(address) => {
@@ -225,18 +222,21 @@ mod tests {
     use super::*;
 
     fn network(text: &str) -> IpAddr {
-        network_of(text.parse().unwrap())
+        source_network(text.parse().unwrap())
     }
 
-    /// Returns a full table, and the connections of each network, the oldest first.
-    fn full(networks: &[&str], now: Instant) -> (Table, Vec<(IpAddr, oneshot::Receiver<()>)>) {
+    /// Returns a full table and its connections, oldest first.
+    fn full_table(
+        networks: &[&str],
+        now: Instant,
+    ) -> (Table, Vec<(IpAddr, oneshot::Receiver<()>)>) {
         let mut table = Table::new(PENDING_MAX);
-        let added = networks.iter().cycle().take(PENDING_MAX).map(|text| {
+        let connections = networks.iter().cycle().take(PENDING_MAX).map(|text| {
             let network = network(text);
             (network, table.add(network, now).unwrap().1)
         });
-        let added = added.collect();
-        (table, added)
+        let connections = connections.collect();
+        (table, connections)
     }
 
     fn protect(table: &mut Table, until: Instant) {
@@ -244,7 +244,7 @@ mod tests {
             .networks
             .values_mut()
             .flat_map(BTreeMap::values_mut)
-            .for_each(|it| it.protected_until = until);
+            .for_each(|connection| connection.protected_until = until);
     }
 
     fn is_evicted(connection: &mut (IpAddr, oneshot::Receiver<()>)) -> bool {
@@ -252,15 +252,16 @@ mod tests {
     }
 
     #[test]
-    fn new_connection_replaces_the_oldest_of_the_busiest_network() {
+    fn evicts_oldest_connection_from_busiest_network() {
         let now = Instant::now();
-        let (mut table, mut added) = full(&["192.0.2.1", "2001:db8::1", "2001:db8::2"], now);
+        let (mut table, mut connections) =
+            full_table(&["192.0.2.1", "2001:db8::1", "2001:db8::2"], now);
         for newcomer in ["192.0.2.1", "198.51.100.7", "2001:db8::9"] {
             assert!(table.add(network(newcomer), now).is_some());
         }
         assert_eq!(table.count, PENDING_MAX);
-        let evicted: Vec<_> = (0..added.len())
-            .filter(|index| is_evicted(&mut added[*index]))
+        let evicted: Vec<_> = (0..connections.len())
+            .filter(|index| is_evicted(&mut connections[*index]))
             .collect();
         assert_eq!(
             evicted,
@@ -270,56 +271,58 @@ mod tests {
     }
 
     #[test]
-    fn handshakes_in_progress_are_not_replaced_by_more_of_the_same_network() {
+    fn same_network_cannot_evict_protected_handshakes() {
         let now = Instant::now();
-        let (mut table, mut added) = full(&["192.0.2.1"], now);
+        let (mut table, mut connections) = full_table(&["192.0.2.1"], now);
         protect(&mut table, now + HANDSHAKE_PROTECTION);
         assert!(table.add(network("192.0.2.1"), now).is_none());
         assert!(table.add(network("192.0.2.2"), now).is_some());
-        assert!(is_evicted(&mut added[0]) && !is_evicted(&mut added[1]));
+        assert!(is_evicted(&mut connections[0]) && !is_evicted(&mut connections[1]));
         assert!(
             table
                 .add(network("192.0.2.1"), now + HANDSHAKE_PROTECTION)
                 .is_some()
         );
-        assert!(is_evicted(&mut added[1]));
+        assert!(is_evicted(&mut connections[1]));
 
-        // All agents connect at once, each from its own address.
+        // All agents connect at the same time, each from its own address.
         let agents: Vec<_> = (0..PENDING_MAX)
             .map(|n| format!("10.0.{}.{}", n / 256, n % 256))
             .collect();
-        let (mut table, _added) = full(&agents.iter().map(String::as_str).collect::<Vec<_>>(), now);
+        let (mut table, _connections) =
+            full_table(&agents.iter().map(String::as_str).collect::<Vec<_>>(), now);
         protect(&mut table, now + HANDSHAKE_PROTECTION);
         assert!(table.add(network("10.1.0.0"), now).is_none());
     }
 
     #[test]
-    fn known_networks_are_replaced_last() {
+    fn known_networks_are_evicted_last() {
         let now = Instant::now();
         // The known network has twice as many connections as each of 30 unknown networks.
         let unknown: Vec<String> = (0..30).map(|n| format!("10.0.0.{n}")).collect();
         let mut networks = vec!["192.0.2.1", "192.0.2.1"];
         networks.extend(unknown.iter().map(String::as_str));
-        let (mut table, mut added) = full(&networks, now);
+        let (mut table, mut connections) = full_table(&networks, now);
         table.add_known(network("192.0.2.1"));
         assert!(table.add(network("192.0.2.3"), now).is_some());
-        assert!(is_evicted(&mut added[2]) && !is_evicted(&mut added[0]));
+        assert!(is_evicted(&mut connections[2]) && !is_evicted(&mut connections[0]));
         // After a failure the network is unknown again.
         table.fail(network("192.0.2.1"), 1);
         assert!(table.add(network("192.0.2.3"), now).is_some());
         assert!(table.add(network("192.0.2.3"), now).is_some());
-        assert!(is_evicted(&mut added[1]));
+        assert!(is_evicted(&mut connections[1]));
     }
 
     #[test]
-    fn known_network_with_most_connections_is_not_spared() {
+    fn known_network_with_too_many_connections_is_not_spared() {
         let now = Instant::now();
-        let (mut table, mut added) = full(&["192.0.2.1", "192.0.2.1", "192.0.2.2"], now);
+        let (mut table, mut connections) =
+            full_table(&["192.0.2.1", "192.0.2.1", "192.0.2.2"], now);
         table.add_known(network("192.0.2.1"));
 
         assert!(table.add(network("192.0.2.3"), now).is_some());
 
-        assert!(is_evicted(&mut added[0]) && !is_evicted(&mut added[2]));
+        assert!(is_evicted(&mut connections[0]) && !is_evicted(&mut connections[2]));
     }
 
     #[test]
@@ -329,7 +332,7 @@ mod tests {
             peers
                 .add("192.0.2.1".parse().unwrap())
                 .unwrap()
-                .authenticated();
+                .mark_authenticated();
         }
         drop(peers.add("192.0.2.2".parse().unwrap()));
         let table = peers.lock();

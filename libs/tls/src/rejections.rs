@@ -1,4 +1,4 @@
-//! Counts rejected peers by reason, and logs a limited number of them.
+//! Counts rejected peers by reason, with rate-limited logging.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -8,22 +8,22 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Limit for log lines per reason and [`LOG_INTERVAL`]. It is enough to name the hosts of a faulty
-/// deployment, and too low to fill a disk.
+/// The maximum number of log lines per reason per [`LOG_INTERVAL`]: enough to identify the hosts in
+/// a broken deployment, but not enough to fill a disk.
 const LOG_LINES_MAX: u64 = 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The connections and requests that the listeners of a program have rejected. Clones share them.
+/// Shared counters for the connections and requests that a process's listeners have rejected.
 #[derive(Debug, Clone, Default)]
-pub struct Rejections(Arc<Mutex<BTreeMap<&'static str, Rejected>>>);
+pub struct Rejections(Arc<Mutex<BTreeMap<&'static str, ReasonStats>>>);
 
 #[derive(Debug, Clone, Copy)]
-struct Rejected {
+struct ReasonStats {
     total: u64,
     interval_start: Instant,
-    /// The number of lines that were logged since `interval_start`.
+    /// The number of lines logged since `interval_start`.
     logged: u64,
-    /// Rejections without a line since the last line.
+    /// The number of rejections omitted from the log since the last line.
     omitted: u64,
 }
 
@@ -33,11 +33,11 @@ impl Rejections {
         let rejections = self.0.lock();
         rejections
             .iter()
-            .map(|(reason, rejected)| (*reason, rejected.total))
+            .map(|(reason, stats)| (*reason, stats.total))
             .collect()
     }
 
-    /// Counts a rejection and logs it. `kind` is the value of the label `reason` in metrics.
+    /// Counts and logs a rejection. `kind` is the value for the `reason` metric label.
     pub fn report(&self, peer: SocketAddr, kind: &'static str, error: &dyn Display) {
         if let Some(omitted) = self.count(kind, Instant::now()) {
             let omitted = (omitted > 0).then_some(omitted);
@@ -45,30 +45,30 @@ impl Rejections {
         }
     }
 
-    /// Counts a rejection. Returns `None` if it must not be logged, and otherwise the number of
-    /// rejections that were omitted since the last log line.
+    /// Counts a rejection. Returns the number omitted since the last log line, or `None` if this
+    /// one should be omitted too.
     fn count(&self, reason: &'static str, now: Instant) -> Option<u64> {
         let mut rejections = self.0.lock();
-        let new = Rejected {
+        let new = ReasonStats {
             total: 0,
             interval_start: now,
             logged: 0,
             omitted: 0,
         };
-        let rejected = rejections.entry(reason).or_insert(new);
+        let stats = rejections.entry(reason).or_insert(new);
 
-        if now.duration_since(rejected.interval_start) >= LOG_INTERVAL {
-            rejected.interval_start = now;
-            rejected.logged = 0;
+        if now.duration_since(stats.interval_start) >= LOG_INTERVAL {
+            stats.interval_start = now;
+            stats.logged = 0;
         }
 
-        rejected.total += 1;
-        if rejected.logged >= LOG_LINES_MAX {
-            rejected.omitted += 1;
+        stats.total += 1;
+        if stats.logged >= LOG_LINES_MAX {
+            stats.omitted += 1;
             return None;
         }
-        rejected.logged += 1;
-        Some(std::mem::take(&mut rejected.omitted))
+        stats.logged += 1;
+        Some(std::mem::take(&mut stats.omitted))
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flood_of_one_reason_is_counted_and_does_not_hide_others() {
+    fn rate_limits_logging_per_reason() {
         let rejections = Rejections::default();
         let now = Instant::now();
         let logged = (0..500)

@@ -1,4 +1,4 @@
-//! Values that are read from files, and read again when the files change.
+//! File-backed values that reload automatically.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -16,8 +16,8 @@ pub(super) struct FileStamp {
 }
 
 impl FileStamp {
-    /// Returns `None` for a file that cannot be found.
-    pub(super) fn of(path: &Path) -> Option<Self> {
+    /// Returns `None` if the file can't be found.
+    pub(super) fn for_path(path: &Path) -> Option<Self> {
         let metadata = std::fs::metadata(path).ok()?;
         Some(Self {
             changed_seconds: metadata.ctime(),
@@ -28,17 +28,17 @@ impl FileStamp {
     }
 }
 
-type Load<T, E> = Box<dyn Fn() -> Result<T, E> + Send + Sync>;
+type Loader<T, E> = Box<dyn Fn() -> Result<T, E> + Send + Sync>;
 
-/// A value that follows its files. While they are missing or invalid, the last valid value stays in
-/// use.
+/// A value that is reloaded when its files change. If they are missing or invalid, the last good
+/// value is kept.
 pub struct Reloading<T, E> {
     paths: Vec<PathBuf>,
-    load: Load<T, E>,
-    loaded: Mutex<Loaded<T, E>>,
+    load: Loader<T, E>,
+    state: Mutex<State<T, E>>,
 }
 
-struct Loaded<T, E> {
+struct State<T, E> {
     /// `None` until the first load.
     stamps: Option<Vec<Option<FileStamp>>>,
     value: Option<Arc<T>>,
@@ -46,8 +46,8 @@ struct Loaded<T, E> {
 }
 
 impl<T, E: std::error::Error> Reloading<T, E> {
-    /// Creates a value that `load` reads from the files at `paths`. `load` is first called when the
-    /// value is needed, and again after one of the files has changed.
+    /// Creates a value backed by the files at `paths`. `load` runs on first access, and again
+    /// whenever a file has changed.
     pub fn new(
         paths: Vec<PathBuf>,
         load: impl Fn() -> Result<T, E> + Send + Sync + 'static,
@@ -55,7 +55,7 @@ impl<T, E: std::error::Error> Reloading<T, E> {
         Self {
             paths,
             load: Box::new(load),
-            loaded: Mutex::new(Loaded {
+            state: Mutex::new(State {
                 stamps: None,
                 value: None,
                 error: None,
@@ -63,12 +63,12 @@ impl<T, E: std::error::Error> Reloading<T, E> {
         }
     }
 
-    /// Returns the last valid value, or the error if there has never been one.
+    /// Returns the last good value, or the error if no load has ever succeeded.
     pub fn get(&self) -> Result<Arc<T>, Arc<E>> {
-        self.read(|loaded| {
-            let value = loaded.value.clone();
+        self.read(|state| {
+            let value = state.value.clone();
             value.ok_or_else(|| {
-                loaded
+                state
                     .error
                     .clone()
                     .expect("a load yields a value or an error")
@@ -76,33 +76,37 @@ impl<T, E: std::error::Error> Reloading<T, E> {
         })
     }
 
-    /// Returns why the files cannot be used as they are now.
+    /// Returns the error from loading the current files, if any.
     pub fn error(&self) -> Option<Arc<E>> {
-        self.read(|loaded| loaded.error.clone())
+        self.read(|state| state.error.clone())
     }
 
-    fn read<R>(&self, read: impl FnOnce(&Loaded<T, E>) -> R) -> R {
-        let mut loaded = self.loaded.lock();
+    fn read<R>(&self, read: impl FnOnce(&State<T, E>) -> R) -> R {
+        let mut state = self.state.lock();
 
-        // The stamps come before the content, so that the next call notices a file that changes
-        // while it is being read.
-        let stamps: Vec<_> = self.paths.iter().map(|path| FileStamp::of(path)).collect();
-        if loaded.stamps.as_ref() != Some(&stamps) {
-            let was_loaded = loaded.value.is_some();
-            loaded.stamps = Some(stamps);
-            loaded.error = (self.load)()
-                .map(|value| loaded.value = Some(Arc::new(value)))
+        // Stat the files before reading them, so that the next call notices any change made during
+        // the read.
+        let stamps: Vec<_> = self
+            .paths
+            .iter()
+            .map(|path| FileStamp::for_path(path))
+            .collect();
+        if state.stamps.as_ref() != Some(&stamps) {
+            let was_loaded = state.value.is_some();
+            state.stamps = Some(stamps);
+            state.error = (self.load)()
+                .map(|value| state.value = Some(Arc::new(value)))
                 .err()
                 .map(Arc::new);
 
-            if let Some(error) = loaded.error.as_ref().filter(|_| was_loaded) {
+            if let Some(error) = state.error.as_ref().filter(|_| was_loaded) {
                 tracing::warn!(
                     %error,
-                    "failed to reload changed files, keeping the previous ones"
+                    "failed to reload changed files; keeping the previous version"
                 );
             }
         }
-        read(&loaded)
+        read(&state)
     }
 }
 

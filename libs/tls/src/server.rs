@@ -1,4 +1,4 @@
-//! Server side: presents the current certificate and verifies clients.
+//! The TLS server, which presents the current certificate and verifies clients.
 
 use std::sync::Arc;
 
@@ -16,30 +16,30 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use super::credentials::{Credentials, CurrentCredentials};
 use super::files::{not_after, unix_time};
 use super::handshake_error::HandshakeError;
-use super::identity::{Identity, IdentityError, Role, role_of_ca};
+use super::identity::{Identity, IdentityError, Role, ca_role_constraint};
 
-/// TLS settings of a listener: our certificate and the permitted roles.
+/// A listener's TLS settings: our certificate and the allowed peer roles.
 #[derive(Debug, Clone)]
 pub struct ServerTls {
     current: CurrentCredentials,
-    accepted: Arc<[Role]>,
+    allowed_roles: Arc<[Role]>,
     accepts_expired: bool,
 }
 
 impl ServerTls {
-    /// Creates settings that accept peers with these roles.
-    pub fn new(credentials: &Credentials, accepted: &[Role]) -> Self {
+    /// Creates settings that accept peers with any of the given roles.
+    pub fn new(credentials: &Credentials, allowed_roles: &[Role]) -> Self {
         Self {
             current: credentials.current(),
-            accepted: accepted.into(),
+            allowed_roles: allowed_roles.into(),
             accepts_expired: false,
         }
     }
 
-    /// Also accepts certificates that were valid until they expired, so that they can be renewed.
-    /// Each handler must then check [`Peer::not_after`](crate::Peer::not_after).
+    /// Also accepts expired but otherwise valid certificates, so that they can be renewed. Every
+    /// handler must then check [`Peer::not_after`](crate::Peer::not_after).
     #[must_use]
-    pub fn accepting_expired(self) -> Self {
+    pub fn allow_expired(self) -> Self {
         Self {
             accepts_expired: true,
             ..self
@@ -51,8 +51,8 @@ impl ServerTls {
         self.config(ClientAuth::Required, &[&TLS13], &[b"h2"])
     }
 
-    /// Returns the configuration for browsers and API clients: HTTP/2 and HTTP/1.1, and also TLS
-    /// 1.2. A client certificate is optional, but must be valid if it is presented.
+    /// Returns the configuration for browsers and API clients, which also allows HTTP/1.1 and TLS
+    /// 1.2. A client certificate is optional, but must be valid if presented.
     pub fn web_config(&self) -> ServerConfig {
         self.config(
             ClientAuth::Optional,
@@ -69,7 +69,7 @@ impl ServerTls {
     ) -> ServerConfig {
         let verifier = ClientVerifier {
             current: self.current.clone(),
-            accepted: Arc::clone(&self.accepted),
+            allowed_roles: Arc::clone(&self.allowed_roles),
             accepts_expired: self.accepts_expired,
             client_auth,
         };
@@ -80,27 +80,29 @@ impl ServerTls {
             .with_cert_resolver(Arc::new(CurrentCertificate(self.current.clone())));
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
 
-        // Disables session resumption: a resumed session skips the certificate check, so it could
-        // outlive expiration or a change of the CA.
+        // Disable session resumption. A resumed session skips certificate verification, so it could
+        // outlive the certificate or a CA rotation.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         config
     }
 }
 
-/// Checks trust domain and role of a peer whose certificate chain is already verified. `ours` is
-/// our own identity, if we have one, and the peer must be in its trust domain.
+/// Checks the trust domain and role of a peer whose chain has already been verified. If we have an
+/// identity, the peer must share its trust domain.
 pub(super) fn check_peer(
     certificate: &[u8],
     intermediates: &[CertificateDer<'_>],
     ours: Option<&Identity>,
-    accepted: &[Role],
+    allowed_roles: &[Role],
 ) -> Result<Identity, HandshakeError> {
     let identity = Identity::from_certificate(certificate).map_err(HandshakeError::NoIdentity)?;
 
-    // An intermediate CA can be limited to one role. The issuer is always among the intermediates,
-    // or else the chain could not have been verified.
-    let mut issuer_roles = intermediates.iter().filter_map(|issuer| role_of_ca(issuer));
+    // An intermediate CA can be restricted to one role. The peer can't omit its issuer from the
+    // intermediates, because the chain wouldn't have verified.
+    let mut issuer_roles = intermediates
+        .iter()
+        .filter_map(|issuer| ca_role_constraint(issuer));
     if let Some(role) = issuer_roles.find(|role| role != identity.role().name()) {
         return Err(HandshakeError::NoIdentity(IdentityError::Issuer {
             identity: identity.to_string(),
@@ -117,10 +119,10 @@ pub(super) fn check_peer(
         });
     }
 
-    if !accepted.contains(&identity.role()) {
+    if !allowed_roles.contains(&identity.role()) {
         return Err(HandshakeError::WrongRole {
             identity,
-            accepted: accepted.to_vec(),
+            accepted: allowed_roles.to_vec(),
         });
     }
     Ok(identity)
@@ -144,11 +146,11 @@ impl ResolvesServerCert for CurrentCertificate {
     }
 }
 
-/// Verifies clients with the current CA at each handshake, then checks their identity.
+/// Verifies a client against the current CA on each handshake, then checks its identity.
 #[derive(Debug)]
 struct ClientVerifier {
     current: CurrentCredentials,
-    accepted: Arc<[Role]>,
+    allowed_roles: Arc<[Role]>,
     accepts_expired: bool,
     client_auth: ClientAuth,
 }
@@ -158,8 +160,8 @@ impl ClientCertVerifier for ClientVerifier {
         self.client_auth == ClientAuth::Required
     }
 
-    /// Sends no names of CAs to clients. Peers have only one certificate to choose from, and a
-    /// borrowed list could not change when the CA is reloaded.
+    /// Returns no CA hints. Peers have only one certificate to choose from, and a borrowed list
+    /// couldn't be updated when the CA is reloaded.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -171,14 +173,14 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, TlsError> {
         let time = match not_after(end_entity) {
-            Some(end) if self.accepts_expired => now.min(unix_time(end)),
+            Some(expiry) if self.accepts_expired => now.min(unix_time(expiry)),
             Some(_) | None => now,
         };
 
         let loaded = self.current.0.load();
         loaded.ca.verify_client(end_entity, intermediates, time)?;
         let ours = loaded.key_pair.as_ref().map(|key_pair| &key_pair.identity);
-        check_peer(end_entity, intermediates, ours, &self.accepted)
+        check_peer(end_entity, intermediates, ours, &self.allowed_roles)
             .map_err(HandshakeError::into_tls_error)?;
         Ok(ClientCertVerified::assertion())
     }

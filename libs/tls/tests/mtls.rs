@@ -1,8 +1,5 @@
-//! Which peers a listener accepts, and what it logs about the others.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
+//! Tests which peers a listener accepts and how it logs rejections.
+#![expect(clippy::unwrap_used, reason = "panicking is fine in tests")]
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -17,7 +14,7 @@ use tempfile::TempDir;
 use tiercel_certs::{Ca, KeyPairFiles, Request, SigningRequest, Validity};
 use tiercel_proto::error::Chain;
 use tiercel_tls::{
-    ClientTls, Credentials, Handshakes, Identity, PENDING_MAX, Peer, PendingPeers, Rejections,
+    ClientTls, Credentials, Handshaker, Identity, PENDING_MAX, Peer, PendingPeers, Rejections,
     Role, ServerTls, TlsFiles, falco_config, read_certificates, read_key_pair, read_private_key,
 };
 use tokio::io::AsyncWriteExt;
@@ -31,15 +28,15 @@ use tracing_subscriber::fmt::MakeWriter;
 /// A CA with a directory of certificates.
 struct Pki {
     dir: TempDir,
-    authority: Ca,
+    ca: Ca,
 }
 
 impl Pki {
     fn new(trust_domain: &str) -> Self {
         let dir = TempDir::new().unwrap();
-        let authority = Ca::create(trust_domain, Validity::days(SystemTime::now(), 1)).unwrap();
-        authority.save(dir.path()).unwrap();
-        Self { dir, authority }
+        let ca = Ca::create(trust_domain, Validity::days(SystemTime::now(), 1)).unwrap();
+        ca.save(dir.path()).unwrap();
+        Self { dir, ca }
     }
 
     fn issue(&self, role: Role, name: &str, validity: Validity) -> TlsFiles {
@@ -50,7 +47,7 @@ impl Pki {
             addresses: Vec::new(),
             validity,
         };
-        self.authority
+        self.ca
             .issue(&request)
             .unwrap()
             .save(self.dir.path(), role, name)
@@ -59,7 +56,7 @@ impl Pki {
     }
 
     fn files(&self, role: Role, name: &str) -> TlsFiles {
-        let pair = KeyPairFiles::of(self.dir.path(), role, name);
+        let pair = KeyPairFiles::for_peer(self.dir.path(), role, name);
         TlsFiles {
             ca: self.dir.path().join("ca.pem"),
             certificate: pair.certificate,
@@ -76,35 +73,35 @@ impl Pki {
     }
 }
 
-/// The connection of a verified peer.
+/// A connection from a verified peer.
 struct PeerStream {
     stream: TlsStream<TcpStream>,
     peer: Peer,
 }
 
-/// Performs the handshakes of all connections at once, as the server does.
+/// Performs handshakes concurrently, like the real server.
 async fn accept(
     listener: TcpListener,
-    handshakes: Handshakes,
-    admitted: mpsc::UnboundedSender<PeerStream>,
+    handshaker: Handshaker,
+    sender: mpsc::UnboundedSender<PeerStream>,
 ) {
     while let Ok((socket, address)) = listener.accept().await {
-        let handshakes = handshakes.clone();
-        let admitted = admitted.clone();
+        let handshaker = handshaker.clone();
+        let sender = sender.clone();
         tokio::spawn(async move {
-            if let Some((stream, pending)) = handshakes.complete(socket, address).await {
-                pending.authenticated();
+            if let Some((stream, pending)) = handshaker.complete(socket, address).await {
+                pending.mark_authenticated();
                 let certificates = stream.get_ref().1.peer_certificates().unwrap();
                 let peer = Peer::new(&certificates[0], address).unwrap();
-                drop(admitted.send(PeerStream { stream, peer }));
+                drop(sender.send(PeerStream { stream, peer }));
             }
         });
     }
 }
 
-/// Listener for agents on a free port, with its log.
+/// An agent listener on an ephemeral port, with captured logs.
 struct TestListener {
-    admitted: mpsc::UnboundedReceiver<PeerStream>,
+    accepted: mpsc::UnboundedReceiver<PeerStream>,
     address: String,
     log: Log,
     _guard: DefaultGuard,
@@ -122,19 +119,20 @@ impl TestListener {
         let address = listener.local_addr().unwrap().to_string();
         let config = ServerTls::new(credentials, &[Role::Agent]).grpc_config();
         let pending = PendingPeers::new(PENDING_MAX);
-        let handshakes = Handshakes::new(config, pending, credentials.rejections());
-        let (sender, admitted) = mpsc::unbounded_channel();
-        tokio::spawn(accept(listener, handshakes, sender));
+        let handshaker = Handshaker::new(config, pending, credentials.rejections());
+        let (sender, accepted) = mpsc::unbounded_channel();
+        tokio::spawn(accept(listener, handshaker, sender));
         Self {
-            admitted,
+            accepted,
             address,
             log,
             _guard: guard,
         }
     }
 
-    /// Accepts a connection and sends the first frame of an HTTP/2 server: empty settings.
-    async fn admit(&mut self, client: &ClientTls) -> PeerStream {
+    /// Accepts a connection from `client` and sends an empty HTTP/2 SETTINGS frame, as a server
+    /// would.
+    async fn accept_from(&mut self, client: &ClientTls) -> PeerStream {
         let address = self.address.clone();
         let (connected, stream) = tokio::join!(client.connect(&address, None), self.next());
         connected.unwrap();
@@ -142,18 +140,18 @@ impl TestListener {
     }
 
     async fn next(&mut self) -> PeerStream {
-        let mut admitted = self.admitted.recv().await.unwrap();
-        let stream = &mut admitted.stream;
+        let mut connection = self.accepted.recv().await.unwrap();
+        let stream = &mut connection.stream;
         stream
             .write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0])
             .await
             .unwrap();
         stream.flush().await.unwrap();
-        admitted
+        connection
     }
 
-    /// Waits for the log line about a rejected peer.
-    async fn rejection(&self) -> String {
+    /// Waits for a rejection to be logged and returns the line.
+    async fn wait_for_rejection(&self) -> String {
         for _ in 0..1000 {
             if let Some(line) = self
                 .log
@@ -210,7 +208,7 @@ async fn check_rejected(server: &Pki, client: ClientTls, kind: &str, reason: &st
         "{}",
         Chain(&error)
     );
-    let line = listener.rejection().await;
+    let line = listener.wait_for_rejection().await;
     assert!(line.contains(" WARN "), "{line}");
     assert!(line.contains("peer=127.0.0.1:"), "{line}");
     assert!(
@@ -224,7 +222,7 @@ async fn agent_is_accepted_with_its_identity() {
     let pki = Pki::new("tiercel");
     let mut listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     let agent = ClientTls::new(&pki.credentials(Role::Agent, "web-1"));
-    let stream = listener.admit(&agent).await;
+    let stream = listener.accept_from(&agent).await;
     let peer = stream.peer;
     assert_eq!(peer.identity.to_string(), "spiffe://tiercel/agent/web-1");
     assert_eq!(peer.address.ip().to_string(), "127.0.0.1");
@@ -235,24 +233,17 @@ async fn wrong_role_is_rejected() {
     let pki = Pki::new("tiercel");
     let client = ClientTls::new(&pki.credentials(Role::Client, "ops"));
     let reason =
-        "certificate of spiffe://tiercel/client/viewer/ops has the wrong role, expected agent";
+        "certificate for spiffe://tiercel/client/viewer/ops has the wrong role, expected agent";
     check_rejected(&pki, client, "wrong_role", reason).await;
 }
 
 #[tokio::test]
-async fn ca_for_agents_cannot_issue_other_certificates() {
-    // `pki` has the root CA, which issues the real certificates. `ca` is an intermediate CA below
-    // it that is limited to agents.
+async fn agent_ca_cannot_issue_other_roles() {
     let pki = Pki::new("tiercel");
     let validity = Validity::days(SystemTime::now(), 1);
-    let ca = Ca::read(
-        &pki.authority
-            .create_agent_ca(pki.dir.path(), validity)
-            .unwrap(),
-    )
-    .unwrap();
+    let agent_ca = Ca::read(&pki.ca.create_agent_ca(pki.dir.path(), validity).unwrap()).unwrap();
 
-    // The CA that is limited to agents signs a certificate for any role. Peers must notice that.
+    // The agent CA will sign a certificate for any role, so peers must enforce its restriction.
     let credentials = |role: Role| {
         let request = Request {
             role,
@@ -270,34 +261,35 @@ async fn ca_for_agents_cannot_issue_other_certificates() {
         };
         signing_request
             .save(
-                &ca.sign(&request, &signing_request.request_pem).unwrap(),
+                &agent_ca
+                    .sign(&request, &signing_request.request_pem)
+                    .unwrap(),
                 &files,
             )
             .unwrap();
         Credentials::load(files, role).unwrap()
     };
 
-    // A certificate for an agent is valid, and a real aggregator admits the agent. It counts as
-    // renewable because aggregators issue certificates with such a CA.
+    // An agent certificate is valid, and a real aggregator accepts it. It is also renewable,
+    // because this is the kind of CA that aggregators sign with.
     let agent = credentials(Role::Agent);
-    assert!(agent.are_renewable() && agent.verify(None).is_ok());
+    assert!(agent.is_renewable() && agent.verify(None).is_ok());
     {
         let mut listener = TestListener::open(&pki.credentials(Role::Aggregator, "a0")).await;
-        listener.admit(&ClientTls::new(&agent)).await;
+        listener.accept_from(&ClientTls::new(&agent)).await;
 
-        // The agent rejects an aggregator whose certificate is from that CA.
+        // The agent rejects an aggregator certificate signed by the agent CA.
         let impostor = TestListener::open(&credentials(Role::Aggregator)).await;
         ClientTls::new(&agent)
             .connect(&impostor.address, None)
             .await
             .unwrap_err();
-        let line = impostor.rejection().await;
+        let line = impostor.wait_for_rejection().await;
         assert!(line.contains("peer rejected our certificate"), "{line}");
     }
 
-    // A real aggregator rejects a client whose certificate is from that CA, and logs this reason
-    // with the kind `no_identity`.
-    let reason = "certificate of spiffe://tiercel/client/viewer/x was issued by a CA that is limited to role agent";
+    // A real aggregator rejects a client certificate signed by the agent CA.
+    let reason = "certificate for spiffe://tiercel/client/viewer/x was issued by a CA that is restricted to the agent role";
     check_rejected(
         &pki,
         ClientTls::new(&credentials(Role::Client)),
@@ -325,18 +317,22 @@ async fn unknown_ca_is_rejected() {
 #[tokio::test]
 async fn expired_certificate_is_rejected() {
     let pki = Pki::new("tiercel");
-    let files = pki.issue(Role::Agent, "web-1", Validity::ended(SystemTime::now(), 2));
+    let files = pki.issue(
+        Role::Agent,
+        "web-1",
+        Validity::expired(SystemTime::now(), 2),
+    );
     let client = ClientTls::new(&Credentials::load(files, Role::Agent).unwrap());
     check_rejected(&pki, client, "expired", "certificate expired 2 days ago").await;
 }
 
 #[tokio::test]
-async fn certificate_without_extensions_is_named_in_words() {
+async fn v1_certificate_is_rejected_with_clear_error() {
     let pki = Pki::new("tiercel");
     let mut files = pki.issue(Role::Agent, "web-1", Validity::days(SystemTime::now(), 1));
     files.certificate = pki.dir.path().join("v1.pem");
 
-    // Since OpenSSL 3.2, version 1 needs an option that older releases do not know.
+    // OpenSSL 3.2 and later need `-x509v1`, which older releases don't support.
     let command = "openssl req -x509v1 -config /dev/null -key agent-web-1.key -subj /CN=web-1 \
             -CA ca.pem -CAkey ca.key -out v1.pem ||
         openssl req -new -key agent-web-1.key -subj /CN=web-1 |
@@ -353,9 +349,9 @@ async fn certificate_without_extensions_is_named_in_words() {
     let _connection = TlsConnector::from(Arc::new(trusting_client(&files)))
         .connect(name, socket)
         .await;
-    let line = listener.rejection().await;
+    let line = listener.wait_for_rejection().await;
     assert!(
-        line.contains("kind=\"no_identity\" error=certificate has X.509 version 1"),
+        line.contains("kind=\"no_identity\" error=certificate is X.509 version 1"),
         "{line}"
     );
 }
@@ -369,22 +365,18 @@ async fn missing_certificate_is_rejected() {
 
 /// Returns two installations that trust each other's CA, as happens when one installation is split
 /// in two.
-fn twins() -> (Pki, Pki) {
-    let (one, other) = (Pki::new("tiercel"), Pki::new("another"));
-    let both = [
-        one.authority.certificate_pem(),
-        other.authority.certificate_pem(),
-    ]
-    .concat();
-    for pki in [&one, &other] {
+fn cross_trusting_pkis() -> (Pki, Pki) {
+    let (first, second) = (Pki::new("tiercel"), Pki::new("another"));
+    let both = [first.ca.certificate_pem(), second.ca.certificate_pem()].concat();
+    for pki in [&first, &second] {
         std::fs::write(pki.dir.path().join("ca.pem"), &both).unwrap();
     }
-    (one, other)
+    (first, second)
 }
 
 #[tokio::test]
 async fn server_rejects_other_trust_domain() {
-    let (pki, other) = twins();
+    let (pki, other) = cross_trusting_pkis();
     let files = other.issue(Role::Agent, "web-1", Validity::days(SystemTime::now(), 1));
     let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     // Connect without `ClientTls`, which would reject this server.
@@ -393,8 +385,8 @@ async fn server_rejects_other_trust_domain() {
     let _connection = TlsConnector::from(Arc::new(trusting_client(&files)))
         .connect(name, socket)
         .await;
-    let line = listener.rejection().await;
-    let reason = "error=certificate of spiffe://another/agent/web-1 has the wrong trust domain, expected tiercel";
+    let line = listener.wait_for_rejection().await;
+    let reason = "error=certificate for spiffe://another/agent/web-1 has the wrong trust domain, expected tiercel";
     assert!(line.contains(reason), "{line}");
 }
 
@@ -415,15 +407,15 @@ fn trusting_client(files: &TlsFiles) -> rustls::ClientConfig {
 
 #[tokio::test]
 async fn client_rejects_other_trust_domain() {
-    let (pki, other) = twins();
+    let (pki, other) = cross_trusting_pkis();
     let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     let client = ClientTls::new(&other.credentials(Role::Agent, "web-1"));
     let text = Chain(&client.connect(&listener.address, None).await.unwrap_err()).to_string();
     assert!(
-        text.contains("certificate of spiffe://tiercel/aggregator/a1 has the wrong trust domain"),
+        text.contains("certificate for spiffe://tiercel/aggregator/a1 has the wrong trust domain"),
         "{text}"
     );
-    let line = listener.rejection().await;
+    let line = listener.wait_for_rejection().await;
     assert!(
         line.contains("error=peer rejected our certificate or protocol"),
         "{line}"
@@ -440,7 +432,7 @@ async fn plaintext_is_rejected() {
         let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
         let mut socket = TcpStream::connect(&listener.address).await.unwrap();
         socket.write_all(bytes.as_bytes()).await.unwrap();
-        let line = listener.rejection().await;
+        let line = listener.wait_for_rejection().await;
         assert!(line.contains("error=peer does not use TLS"), "{line}");
     }
 }
@@ -451,12 +443,12 @@ async fn peer_that_closes_without_data_is_not_logged() {
     let mut listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     drop(TcpStream::connect(&listener.address).await.unwrap());
     let agent = ClientTls::new(&pki.credentials(Role::Agent, "web-1"));
-    listener.admit(&agent).await;
+    listener.accept_from(&agent).await;
     assert_eq!(listener.log.lines(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn client_rejects_server_with_other_host_name() {
+async fn client_rejects_hostname_mismatch() {
     let pki = Pki::new("tiercel");
     let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     let agent = ClientTls::new(&pki.credentials(Role::Agent, "web-1"));
@@ -489,12 +481,12 @@ async fn reload_applies_to_new_connections() {
 
     std::fs::copy(&renewed.certificate, &files.certificate).unwrap();
     credentials.reload().unwrap();
-    let stream = listener.admit(&client).await;
+    let stream = listener.accept_from(&client).await;
     assert_eq!(stream.peer.identity.name(), "web-2");
 }
 
 #[track_caller]
-fn check_files(files: TlsFiles, expected: &str) {
+fn assert_load_error(files: TlsFiles, expected: &str) {
     let error = Credentials::load(files, Role::Agent)
         .unwrap_err()
         .to_string();
@@ -505,10 +497,10 @@ fn check_files(files: TlsFiles, expected: &str) {
 }
 
 #[test]
-fn invalid_files_are_named_with_reason() {
+fn load_errors_include_path_and_reason() {
     let pki = Pki::new("tiercel");
     let good = pki.issue(Role::Agent, "web-1", Validity::days(SystemTime::now(), 1));
-    let other = pki.issue(Role::Client, "ops", Validity::days(SystemTime::now(), 1));
+    let client_files = pki.issue(Role::Client, "ops", Validity::days(SystemTime::now(), 1));
     let write = |name: &str, text: &str| {
         let path = pki.dir.path().join(name);
         std::fs::write(&path, text).unwrap();
@@ -519,63 +511,61 @@ fn invalid_files_are_named_with_reason() {
         ..good.clone()
     };
 
-    // Each case loads the files of an agent with one wrong certificate, key or CA, and names a part
-    // of the error. `good` has valid files of an agent, and `other` has those of a client.
-    check_files(
+    assert_load_error(
         with_certificate(Path::new("/nonexistent.pem")),
         "failed to read certificate /nonexistent.pem: No such",
     );
-    check_files(
+    assert_load_error(
         with_certificate(&write("empty.pem", "")),
         "empty.pem: file is empty",
     );
-    check_files(
+    assert_load_error(
         with_certificate(&write("text.pem", "hello")),
         "text.pem: expected a certificate, found no PEM data",
     );
-    check_files(
+    assert_load_error(
         with_certificate(&good.key),
         "expected a certificate, found PRIVATE KEY",
     );
-    let cut = std::fs::read_to_string(&good.certificate).unwrap()[..200].to_owned();
-    check_files(
-        with_certificate(&write("cut.pem", &cut)),
+    let truncated = std::fs::read_to_string(&good.certificate).unwrap()[..200].to_owned();
+    assert_load_error(
+        with_certificate(&write("cut.pem", &truncated)),
         "cut.pem: certificate is truncated (END line missing)",
     );
     let ca_key = good.ca.with_extension("key");
-    check_files(
+    assert_load_error(
         TlsFiles {
             key: ca_key,
             ..with_certificate(&good.ca)
         },
-        "CA certificate found instead of",
+        "found a CA certificate",
     );
-    check_files(
-        other.clone(),
+    assert_load_error(
+        client_files.clone(),
         "belongs to spiffe://tiercel/client/viewer/ops, expected role agent",
     );
-    check_files(
+    assert_load_error(
         TlsFiles {
             key: good.ca.clone(),
             ..good.clone()
         },
         "expected a private key, found CERTIFICATE",
     );
-    check_files(
+    assert_load_error(
         TlsFiles {
-            key: other.key.clone(),
+            key: client_files.key.clone(),
             ..good.clone()
         },
         "does not match certificate",
     );
-    check_files(
+    assert_load_error(
         TlsFiles {
             ca: write("ca2.pem", "x"),
             ..good.clone()
         },
         "failed to load CA certificate",
     );
-    check_files(
+    assert_load_error(
         TlsFiles {
             ca: good.certificate.clone(),
             ..good
@@ -584,9 +574,9 @@ fn invalid_files_are_named_with_reason() {
     );
 }
 
-/// Shell prelude that creates a CA and a key with openssl instead of our own tools. `authority`
-/// replaces the CA. `issue` signs a certificate for the key, with the alternative names in `$names`
-/// and the extensions in `$more`.
+/// A shell prelude that creates a CA and a key with openssl instead of our own tools. `ca`
+/// regenerates the CA with a given key type. `issue` signs `cert.pem` for `key.pem`, with the SANs
+/// in `$names` and the extensions in `$more`.
 const OPENSSL: &str = r#"
 authority() { openssl req -x509 -newkey $1 -nodes -subj /O=Lab/CN=lab.example -keyout ca.key -out ca.pem; }
 names=URI:spiffe://lab/aggregator/one,DNS:localhost
@@ -614,8 +604,8 @@ fn run_openssl(dir: &Path, script: &str) {
     );
 }
 
-/// Runs `script`, and checks that loading and verifying its files gives an error that contains
-/// `expected`. An empty `expected` means that there must be no error.
+/// Runs `script`, then loads and verifies the resulting files. Expects an error containing
+/// `expected`, or success if `expected` is empty.
 #[track_caller]
 fn check_openssl(script: &str, expected: &str) {
     let dir = TempDir::new().unwrap();
@@ -626,9 +616,9 @@ fn check_openssl(script: &str, expected: &str) {
         certificate: path("cert.pem"),
         key: path("key.pem"),
     };
-    let verified =
-        Credentials::load(files, Role::Aggregator).and_then(|it| it.verify(Some("localhost:5051")));
-    let text = verified.map_or_else(|error| error.to_string(), |()| String::new());
+    let result = Credentials::load(files, Role::Aggregator)
+        .and_then(|credentials| credentials.verify(Some("localhost:5051")));
+    let text = result.map_or_else(|error| error.to_string(), |()| String::new());
     assert!(
         if expected.is_empty() {
             text.is_empty()
@@ -640,7 +630,7 @@ fn check_openssl(script: &str, expected: &str) {
 }
 
 #[test]
-fn certificates_of_openssl_are_accepted() {
+fn openssl_certificates_are_accepted() {
     for script in [
         "issue",
         "openssl genrsa -traditional -out key.pem 2048; issue",
@@ -655,11 +645,7 @@ fn certificates_of_openssl_are_accepted() {
 }
 
 #[test]
-fn certificates_that_peers_reject_are_explained() {
-    // Each case is a shell script that makes bad files for an aggregator at `localhost`, and a part
-    // of the error. A script starts with a valid CA in `ca.pem` and a valid key in `key.pem`. The
-    // shell function `authority` replaces the CA with one of the given key type. `issue` signs
-    // `cert.pem` for `key.pem`, with the alternative names in `names` and the extensions in `more`.
+fn bad_certificates_produce_helpful_errors() {
     for (script, expected) in [
         (
             "openssl ecparam -name secp521r1 -genkey -out key.pem; issue",
@@ -704,7 +690,7 @@ fn certificates_that_peers_reject_are_explained() {
         ),
         (
             "names=URI:spiffe://lab/aggregator/one; issue",
-            "certificate has no host name",
+            "certificate has no hostname",
         ),
         (
             "names=URI:spiffe://lab/aggregator/one,DNS:two; issue",
@@ -712,7 +698,7 @@ fn certificates_that_peers_reject_are_explained() {
         ),
         (
             "more=basicConstraints=CA:TRUE; issue",
-            "CA certificate found instead of the certificate of a peer",
+            "expected a peer certificate, found a CA certificate",
         ),
         (
             "more=extendedKeyUsage=serverAuth; issue",
@@ -724,7 +710,7 @@ fn certificates_that_peers_reject_are_explained() {
         ),
         (
             "issue; authority ed25519",
-            "cert.pem: it was not issued by the CA in",
+            "cert.pem: not issued by the CA in",
         ),
         (
             "issue; cp cert.pem ca.pem",
@@ -736,14 +722,11 @@ fn certificates_that_peers_reject_are_explained() {
 }
 
 #[tokio::test]
-async fn clients_of_falco_need_a_certificate_of_the_ca() {
-    // The script makes a certificate and a key for each case. `named` and `version-1` are from the
-    // trusted CA, and `authority` is that CA itself. `foreign` is from a second CA with the same
-    // name, and `stolen` is a valid certificate with a wrong key. The pause lets `expired` expire.
-    //
-    // `run_openssl` first creates a CA and defines two shell functions: `issue` signs `cert.pem`
-    // for `key.pem`, which the server uses too, and `authority` replaces the CA. `client` signs
-    // without extensions, which gives X.509 version 1.
+async fn falco_clients_need_ca_signed_certificate() {
+    // `named` and `version-1` are signed by the trusted CA, and `ca` is that CA itself.
+    // `wrong-ca` is signed by a second CA with the same name, and `stolen` is a valid certificate
+    // with the wrong key. Signing without extensions produces X.509 v1, and the final sleep lets
+    // `expired` expire.
     const CLIENTS: &str = "
         client() {
             name=$1; shift
@@ -756,15 +739,15 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
         client version-1
         client expired -days 0
         openssl x509 -req -in expired.csr -signkey expired.key -out self-signed.pem; cp expired.key self-signed.key
-        authority \"ec -pkeyopt ec_paramgen_curve:P-256\"; client foreign
-        cp version-1.pem stolen.pem; cp foreign.key stolen.key
+        authority \"ec -pkeyopt ec_paramgen_curve:P-256\"; client wrong-ca
+        cp version-1.pem stolen.pem; cp wrong-ca.key stolen.key
         sleep 1";
     let dir = TempDir::new().unwrap();
     run_openssl(dir.path(), CLIENTS);
     let path = |name: &str| dir.path().join(name);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = falco_config(&path("cert.pem"), &path("key.pem"), &path("trusted.pem")).unwrap();
-    let handshakes = Handshakes::new(
+    let handshaker = Handshaker::new(
         config,
         PendingPeers::new(PENDING_MAX),
         Rejections::default(),
@@ -780,12 +763,11 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
         ("version-1", true),
         ("expired", false),
         ("self-signed", false),
-        ("foreign", false),
+        ("wrong-ca", false),
         ("stolen", false),
         ("authority", false),
     ] {
-        // `files` only makes the client trust the server. The certificate of the case is set by
-        // hand, so that the client presents it without checking it first.
+        // Set the client certificate directly to bypass client-side validation.
         let key = read_private_key(&path(&format!("{name}.key"))).unwrap();
         let signer = rustls::crypto::ring::default_provider()
             .key_provider
@@ -804,7 +786,7 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
         };
         let server = async {
             let (socket, address) = listener.accept().await.unwrap();
-            handshakes.complete(socket, address).await.is_some()
+            handshaker.complete(socket, address).await.is_some()
         };
         let (_connection, accepted) = tokio::join!(client, server);
         assert_eq!(accepted, is_accepted, "{name}");
@@ -817,11 +799,11 @@ fn documented_certificates_are_accepted() {
     let (_, section) = text.split_once("## Your own CA").unwrap();
     let (_, recipe) = section.split_once("```sh\n").unwrap();
     let (recipe, manifest) = recipe.split_once("```").unwrap();
-    let files = "cp ca.pem ca.crt\n";
-    let names = "mv aggregator-1.crt cert.pem; mv aggregator-1.key key.pem";
-    // The host name in the recipe is not the one that the other tests use.
+    let setup = "cp ca.pem ca.crt\n";
+    let rename_outputs = "mv aggregator-1.crt cert.pem; mv aggregator-1.key key.pem";
+    // The recipe uses a different hostname than `check_openssl` expects.
     let recipe = recipe.replace("one.example.org", "localhost");
-    check_openssl(&[files, &recipe, names].concat(), "");
+    check_openssl(&[setup, &recipe, rename_outputs].concat(), "");
     let uri = manifest
         .split('"')
         .find(|text| text.starts_with("spiffe://"))
@@ -830,29 +812,26 @@ fn documented_certificates_are_accepted() {
 }
 
 #[test]
-fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
+fn bad_certificate_does_not_replace_valid_one() {
     let pki = Pki::new("tiercel");
     let credentials = pki.credentials(Role::Agent, "web-1");
     let files = pki.files(Role::Agent, "web-1");
     let now = SystemTime::now();
 
-    // There are three bad certificates: one expired two days ago, one becomes valid in 15 minutes,
-    // and one is from another CA.
-    let expired = pki.issue(Role::Agent, "old", Validity::ended(now, 2));
+    let expired = pki.issue(Role::Agent, "old", Validity::expired(now, 2));
     let later = Validity {
         not_before: now + Duration::from_secs(900),
         ..Validity::days(now, 1)
     };
-    let early = pki.issue(Role::Agent, "new", later);
+    let not_yet_valid = pki.issue(Role::Agent, "new", later);
     let other = Pki::new("tiercel");
-    let foreign = other.issue(Role::Agent, "web-1", Validity::days(now, 1));
+    let wrong_ca = other.issue(Role::Agent, "web-1", Validity::days(now, 1));
 
-    // Each bad certificate overwrites the files. A running program reports the reason, and keeps
-    // its valid certificate.
+    // A running process reports the error and keeps its valid certificate.
     for (bad, reason) in [
         (expired, "expired 2 days ago; renew it"),
-        (early, "not valid yet"),
-        (foreign, "not issued by the CA"),
+        (not_yet_valid, "not valid yet"),
+        (wrong_ca, "not issued by the CA"),
     ] {
         std::fs::copy(&bad.certificate, &files.certificate).unwrap();
         std::fs::copy(&bad.key, &files.key).unwrap();
@@ -860,7 +839,7 @@ fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
         assert!(error.contains(reason), "{error}");
         credentials.verify(None).unwrap();
 
-        // A program that starts now has only the bad certificate, so its verification fails.
+        // A newly started process has only the bad certificate, so verification fails.
         let error = Credentials::load(files.clone(), Role::Agent)
             .unwrap()
             .verify(None)
@@ -870,18 +849,17 @@ fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
     }
 }
 
-/// Agents must be admitted while more connections than the listener permits are stuck in their
-/// handshake.
+/// Agents must be accepted even when stalled handshakes exceed the listener's limit.
 #[tokio::test]
-async fn silent_connections_do_not_keep_out_agents() {
-    // The test needs more sockets than the usual limit for open files allows.
+async fn stalled_handshakes_do_not_lock_out_agents() {
+    // This test needs more sockets than the default open file limit allows.
     let (_, open_files_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, open_files_max, open_files_max).unwrap();
 
     let pki = Pki::new("tiercel");
     let mut listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
 
-    // A client that is never connected provides the bytes of a real `ClientHello`.
+    // Capture a real `ClientHello` from an unconnected client.
     let mut client_hello = Vec::new();
     let files = pki.issue(Role::Agent, "scanner", Validity::days(SystemTime::now(), 1));
     let config = Arc::new(trusting_client(&files));
@@ -890,8 +868,8 @@ async fn silent_connections_do_not_keep_out_agents() {
     connection.write_tls(&mut client_hello).unwrap();
 
     // A third of the connections send nothing, a third send half of a `ClientHello`, and a third
-    // send one byte every 100 ms.
-    let mut silent = Vec::new();
+    // send one byte every 100ms.
+    let mut stalled = Vec::new();
     for index in 0..PENDING_MAX + 500 {
         let mut socket = TcpStream::connect(&listener.address).await.unwrap();
         match index % 3 {
@@ -913,13 +891,13 @@ async fn silent_connections_do_not_keep_out_agents() {
                 continue;
             }
         }
-        silent.push(socket);
+        stalled.push(socket);
     }
 
-    // Each agent is admitted within a second, and the stuck connections do not flood the log.
+    // Each agent is accepted within a second, and the stalled connections don't flood the log.
     for name in ["web-1", "web-2", "web-3"] {
         let agent = ClientTls::new(&pki.credentials(Role::Agent, name));
-        tokio::time::timeout(Duration::from_secs(1), listener.admit(&agent))
+        tokio::time::timeout(Duration::from_secs(1), listener.accept_from(&agent))
             .await
             .unwrap();
     }

@@ -1,4 +1,4 @@
-//! Users, their sessions and tokens.
+//! Users, sessions and API tokens.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,8 @@ use crate::common::Secret;
 use crate::string_enum::string_enum;
 
 string_enum! {
-    /// Permissions of a user or token. Each role includes the previous ones.
+    /// The access level of a user or token. Each role includes the permissions of the roles before
+    /// it.
     pub enum Role {
         Viewer = "viewer",
         Analyst = "analyst",
@@ -17,11 +18,11 @@ string_enum! {
     }
 }
 
-/// The ways to log in, apart from a password.
+/// Available login methods other than a password.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LoginOptions {
-    /// Name of the OpenID Connect provider, if one is configured. Its login starts at
+    /// Name of the OpenID Connect provider, if one is configured. The login flow starts at
     /// `GET /api/v1/login/oidc`.
     pub oidc: Option<String>,
 }
@@ -30,36 +31,36 @@ pub struct LoginOptions {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Login {
-    /// Name of the user.
+    /// The username.
     pub name: String,
-    /// Current password of the user.
+    /// The user's current password.
     pub password: Secret,
-    /// Replaces the password. Required after the error `password_change_required`.
+    /// A new password to set. Required after a `password_change_required` error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new_password: Option<Secret>,
 }
 
-/// The sender of a request, and what the sender may do.
+/// The caller's identity and permissions.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Session {
-    /// How the sender was identified. Only a `user` can change a password and create tokens.
+    /// How the caller was authenticated. Only a `user` can change a password or create tokens.
     pub kind: AuthorKind,
-    /// Name of the user, or the name in the certificate. For a token it is `USER/TOKEN`, or the
-    /// name in `api.tokens`.
+    /// The username or certificate name. For a token, either `USER/TOKEN` or its name in
+    /// `api.tokens`.
     pub name: String,
-    /// After single sign-on, the name at the provider, which is not unique. Otherwise the same as
-    /// `name`.
+    /// For single sign-on, the name reported by the provider, which may not be unique. Otherwise,
+    /// the same as `name`.
     pub display_name: String,
-    /// Role of the sender.
+    /// The caller's role.
     pub role: Role,
     /// Permissions, such as `read` or `silence`.
     pub permissions: Vec<String>,
-    /// A condition that limits which alerts the sender sees. Empty if the sender sees all alerts.
+    /// A condition that limits which alerts the caller can see. Empty if unrestricted.
     pub scope: String,
 }
 
-/// Changes the password of the user who is logged in. All other sessions of that user end.
+/// Changes the current user's password and revokes their other sessions.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PasswordChange {
@@ -69,7 +70,7 @@ pub struct PasswordChange {
     pub password: Secret,
 }
 
-/// Sets a password with a one-time link, and logs in.
+/// Sets a password using a one-time link, then logs in.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LinkLogin {
@@ -91,32 +92,32 @@ pub struct Users {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct User {
-    /// Unique name, which never changes. For single sign-on, it is the name that the provider had
-    /// at the first login, with a suffix: `ada~5f0c2b1e`.
+    /// Unique, immutable username. For single sign-on, this is the name that the provider reported
+    /// at first login plus a suffix, such as `ada~5f0c2b1e`.
     pub name: String,
-    /// Role of the user.
+    /// The user's role.
     pub role: Role,
-    /// A condition that limits which alerts the user sees. Empty if the user sees all alerts.
+    /// A condition that limits which alerts the user can see. Empty if unrestricted.
     pub scope: String,
-    /// Whether the user is disabled: logins and the tokens of the user are then rejected.
+    /// Whether the user is disabled. Disabled users can't log in, and their tokens are rejected.
     pub disabled: bool,
     /// How the user logs in.
     pub login: LoginMethod,
-    /// The person at the provider, if `login` is `oidc`.
+    /// The user's OpenID Connect identity, if `login` is `oidc`.
     pub oidc: Option<OidcIdentity>,
     /// When the user was created.
     pub created_at: String,
-    /// When a session or token of the user was last used. The time can lag by up to 10 minutes.
+    /// When any of the user's sessions or tokens was last used. May lag by up to 10 minutes.
     pub last_used_at: Option<String>,
-    /// Number of sessions of the user.
+    /// Number of sessions the user has.
     pub sessions: usize,
-    /// Number of API tokens of the user.
+    /// Number of API tokens the user owns.
     pub tokens: usize,
 }
 
 string_enum! {
-    /// How a user logs in. With `link`, the user has yet to set a password. With `none`, only the
-    /// tokens of the user are valid.
+    /// How a user logs in. `link` means that the user hasn't set a password yet. `none` means that
+    /// the user can only authenticate with tokens.
     pub enum LoginMethod {
         Password = "password",
         Link = "link",
@@ -125,15 +126,15 @@ string_enum! {
     }
 }
 
-/// A person at an OpenID Connect provider.
+/// An identity from an OpenID Connect provider.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OidcIdentity {
-    /// URL of the provider.
+    /// The provider's issuer URL.
     pub issuer: String,
-    /// Claim `sub`, which identifies the person at this provider.
+    /// The `sub` claim, which identifies the user within the provider.
     pub subject: String,
-    /// Name of the person at the latest login. Several people can have the same name.
+    /// The user's name as of their last login. Not necessarily unique.
     pub name: String,
 }
 
@@ -141,48 +142,48 @@ pub struct OidcIdentity {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
-    /// Name of the user: letters, digits and `. _ - + @`.
+    /// The username. May contain letters, digits and `. _ - + @`.
     pub name: String,
-    /// Role of the user.
+    /// The user's role.
     pub role: Role,
-    /// A condition that limits which alerts the user sees. Empty for all alerts.
+    /// A condition that limits which alerts the user can see. Leave empty to allow all alerts.
     #[serde(default)]
     pub scope: String,
-    /// First password of the user. Without it, the response contains a one-time link to set one.
+    /// The initial password. If omitted, the response contains a one-time link to set one.
     pub password: Option<Secret>,
 }
 
-/// Changes a user. Missing keys stay as they are. All sessions of the user end.
+/// Updates a user and revokes all of their sessions. Omitted fields are left unchanged.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserChange {
-    /// New role of the user.
+    /// The user's new role.
     pub role: Option<Role>,
-    /// A condition that limits which alerts the user sees. Empty for all alerts.
+    /// A condition that limits which alerts the user can see. An empty string allows all alerts.
     pub scope: Option<String>,
-    /// Whether the user cannot log in.
+    /// Whether to block the user from logging in.
     pub disabled: Option<bool>,
 }
 
-/// Removes the password of a user and ends all sessions of that user.
+/// Resets a user's password and revokes all of their sessions.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PasswordReset {
-    /// The new password. Without it, the response contains a one-time link to set one.
+    /// The new password. If omitted, the response contains a one-time link to set one.
     pub password: Option<Secret>,
 }
 
-/// A one-time link with which a user sets a password.
+/// A one-time link for setting a password.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PasswordLink {
-    /// The link, as a path below the URL of the web UI. Absent if the request has set the password.
+    /// The link, as a path relative to the web UI's URL. Absent if the request included a password.
     pub link: Option<Secret>,
     /// When the link expires.
     pub expires_at: Option<String>,
 }
 
-/// API tokens. Admins get all tokens, and other users get their own.
+/// A list of API tokens. Admins see all tokens; other users see only their own.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Tokens {
@@ -190,24 +191,24 @@ pub struct Tokens {
     pub tokens: Vec<Token>,
 }
 
-/// An API token. It loses the permissions that its user loses, and never gains any.
+/// An API token. It loses any permissions that its owner loses, but never gains new ones.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Token {
     /// Name of the user who owns the token.
     pub user: String,
-    /// Name of the token, unique among the tokens of its user.
+    /// The token's name, unique per user.
     pub name: String,
-    /// Role of the token.
+    /// The token's role.
     pub role: Role,
-    /// A condition that limits which alerts the token sees, including the scope of its user. Empty
-    /// if the token sees all alerts.
+    /// A condition that limits which alerts the token can access, including its owner's scope.
+    /// Empty if unrestricted.
     pub scope: String,
     /// When the token was created.
     pub created_at: String,
     /// When the token expires.
     pub expires_at: String,
-    /// When the token was last used. The time can lag by up to 10 minutes.
+    /// When the token was last used. May lag by up to 10 minutes.
     pub last_used_at: Option<String>,
 }
 
@@ -215,22 +216,22 @@ pub struct Token {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
-    /// Name of the token: letters, digits and `. _ - + @`.
+    /// The token's name. May contain letters, digits and `. _ - + @`.
     pub name: String,
-    /// The user who will own the token. Default: the sender. Only admins can create tokens for
-    /// others.
+    /// The user who will own the token. Defaults to the caller. Only admins can create tokens for
+    /// other users.
     pub user: Option<String>,
-    /// Role of the token, at most the role of its user. Default: `viewer`.
+    /// The token's role, which can't exceed its owner's. Default: `viewer`.
     pub role: Option<Role>,
-    /// A condition that limits which alerts the token sees. Empty for all alerts that its user
-    /// sees.
+    /// A condition that limits which alerts the token can access. Leave empty to inherit the
+    /// owner's scope.
     #[serde(default)]
     pub scope: String,
     /// Time until the token expires, at most `1year`. Default: `90days`.
     pub expires_in: Option<String>,
 }
 
-/// Response to a new token.
+/// A newly created token.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TokenAdded {

@@ -1,4 +1,4 @@
-//! Activity: what the origin of an incident did, what of it still runs, and searches of the journals.
+//! Incident activity, running processes and journal searches.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,28 +6,28 @@ use serde::{Deserialize, Serialize};
 use crate::string_enum::string_enum;
 use crate::{HostResponse, MissingHost, ResponseTarget};
 
-/// What the origin of an incident did, from its alerts and from the journals of its hosts.
+/// The activity of an incident's origin, reconstructed from alerts and host journals.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Activity {
-    /// The commands in the order of their start. Each entry of the incident's `timeline` belongs to at
-    /// least one of them. Commands that are built into a shell are not recorded.
+    /// The commands, ordered by start time. Every entry in the incident's `timeline` belongs to at
+    /// least one command. Shell builtins are not recorded.
     pub commands: Vec<Command>,
-    /// What is not known, each as a sentence. The list is empty if nothing is known to be missing.
+    /// Known gaps in the recorded activity, one sentence each.
     pub gaps: Vec<String>,
-    /// What to look for on other hosts.
+    /// Indicators to search for on other hosts.
     pub indicators: Vec<Indicator>,
-    /// What was changed or read, and may have to be removed, restored or replaced.
+    /// Files that were changed or read and may need to be removed, restored or replaced.
     pub cleanup: Vec<Cleanup>,
 }
 
-/// One run of a program, or several runs of the same command. Each list has at most 20 items.
+/// One or more runs of the same command. Each list holds at most 20 items.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Command {
-    /// When the first run began, by the clock of its host.
+    /// When the first run started, according to the host's clock.
     pub time: String,
-    /// When the last run began.
+    /// When the last run started.
     pub last_time: String,
     /// Number of runs.
     pub runs: u64,
@@ -35,44 +35,46 @@ pub struct Command {
     pub hostname: String,
     /// The effective user.
     pub user: String,
-    /// The command line. For an alert without a process, this is what the alert says.
+    /// The command line, or a description of the alert if the alert has no process.
     pub command: String,
-    /// Whether the process was started earlier, as a shell is that redirects the output of `echo`.
-    /// `time` is then the time of the first thing that this entry has.
+    /// Whether the process was already running, as is the case for a shell that redirects the
+    /// output of `echo`. If true, `time` is the time of the first event in this entry.
     pub started_earlier: bool,
-    /// The path of the script, or else of the executable. It is empty if it is not known.
+    /// Path to the script, or to the executable if there is no script. Empty if unknown.
     pub program: String,
-    /// How the last run has ended unless it succeeded, such as `exit status 1` or `signal 9`.
+    /// How the last run exited if it failed, such as `exit status 1` or `signal 9`.
     pub failure: Option<String>,
-    /// The findings with alerts of the command, as indexes into the incident's `timeline`.
+    /// The findings that the command triggered, as indexes into the incident's `timeline`.
     pub findings: Vec<usize>,
-    /// The addresses, with their ports, to which it has connected or tried to.
+    /// Addresses and ports that the command connected to or tried to connect to.
     pub connections: Vec<String>,
-    /// The addresses, with their ports, on which it has listened.
+    /// Addresses and ports that the command listened on.
     pub listeners: Vec<String>,
-    /// The domains that it has resolved.
+    /// Domains that the command resolved.
     pub domains: Vec<String>,
-    /// The files that it has written, as far as the rules of the agent capture them.
+    /// Files that the command wrote. Includes only writes captured by the agent's rules.
     pub written: Vec<String>,
-    /// The well-known files with secrets that it has read, as far as the rules capture them.
+    /// Well-known credential files that the command read. Includes only reads captured by the
+    /// agent's rules.
     pub secrets: Vec<String>,
-    /// Number of further connections, domains and files that the lists lack.
+    /// Number of connections, domains and files omitted from the lists.
     pub omitted: u64,
 }
 
 impl Command {
-    /// Returns whether the command line or one of the lists has a file or an address.
-    pub fn names(&self, object: &str) -> bool {
+    /// Returns whether the given file or address appears in the command line, or in the command's
+    /// files, connections or listeners.
+    pub fn mentions(&self, object: &str) -> bool {
         let lists = [
             &self.secrets,
             &self.connections,
             &self.listeners,
             &self.written,
         ];
-        self.command.contains(object) || lists.into_iter().flatten().any(|it| it == object)
+        self.command.contains(object) || lists.into_iter().flatten().any(|item| item == object)
     }
 
-    /// Returns what the command did as phrases, such as `connected to 192.0.2.7:80`.
+    /// Describes the command's activity in phrases such as `connected to 192.0.2.7:80`.
     pub fn details(&self) -> Vec<String> {
         let lists = [
             ("read", &self.secrets),
@@ -89,29 +91,33 @@ impl Command {
             details.push(format!("and {} more", self.omitted));
         }
         if self.runs > 1 {
-            details.push(format!("ran {} times until {}", self.runs, self.last_time));
+            details.push(format!(
+                "ran {} times, last at {}",
+                self.runs, self.last_time
+            ));
         }
         details.extend(self.failure.clone());
         details
     }
 }
 
-/// A hash, domain, URL or address in the activity of an incident.
+/// A hash, domain, URL or address found in an incident's activity.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Indicator {
-    /// What the value is.
+    /// The indicator type.
     pub kind: IndicatorKind,
-    /// The SHA-256, the domain, the URL, or the address without a port.
+    /// The SHA-256 hash, domain, URL, or address without the port.
     pub value: String,
-    /// Where the value has first occurred: the path of the hashed file, or the name of a program.
+    /// Where the value was first seen: the path of the hashed file, or a program name.
     pub source: String,
-    /// Whether the value is probably on every host, as the hash of `cat` or a loopback address is.
+    /// Whether the value is likely to appear on every host, such as the hash of `cat` or a loopback
+    /// address.
     pub routine: bool,
 }
 
 string_enum! {
-    /// What an indicator is.
+    /// The type of an indicator.
     pub enum IndicatorKind {
         Hash = "hash",
         Url = "url",
@@ -120,25 +126,26 @@ string_enum! {
     }
 }
 
-/// A file that an incident has changed or read.
+/// A file that was changed or read during an incident.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Cleanup {
     /// Why the file matters.
     pub kind: CleanupKind,
-    /// The path, as the process has seen it.
+    /// The path as seen by the process.
     pub path: String,
     /// The host.
     pub hostname: String,
-    /// The first command that has changed or read the file.
+    /// The first command that changed or read the file.
     pub command: String,
 }
 
 string_enum! {
-    /// Why a file of an incident matters. A `secret` was read, and all others were written. `key`:
-    /// authorized SSH keys. `job`: a scheduled job. `unit`: a service or timer. `account`: users,
-    /// groups or rights. `startup`: read at each login or start of a program. `program`: it was also
-    /// run, or has got the setuid bit. `copy`: a program such as `cp` has put a secret into it.
+    /// Why a file needs attention. A `secret` is a file that was read; all other kinds were
+    /// written. `key`: SSH authorized keys. `job`: a scheduled job. `unit`: a service or timer.
+    /// `account`: users, groups or privileges. `startup`: a file that is read at every login or
+    /// program start. `program`: a file that was also executed or made setuid. `copy`: a copy of a
+    /// secret, made by a program such as `cp`.
     pub enum CleanupKind {
         Key = "key",
         Job = "job",
@@ -151,28 +158,28 @@ string_enum! {
     }
 }
 
-/// The processes of an incident's origin that run now.
+/// Processes from an incident's origin that are still running.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RunningProcesses {
-    /// When the agents were asked.
+    /// When the agents were queried.
     pub checked_at: String,
-    /// At most 100 processes of each host. Those that have alerted come first.
+    /// Up to 100 processes per host. Processes that triggered an alert are listed first.
     pub processes: Vec<RunningProcess>,
-    /// Number of processes, including those that are not listed.
+    /// Total number of processes, including any that aren't listed.
     pub total: u64,
-    /// Number of hosts that have answered.
+    /// Number of hosts that responded.
     pub hosts_checked: usize,
-    /// Whether all alerts of the incident were read. Otherwise `alerted` may be false for a process that
-    /// has alerted, and hosts may not have been asked.
+    /// Whether all of the incident's alerts were read. If not, `alerted` may be false for a process
+    /// that triggered an alert, and some hosts may not have been queried.
     pub alerts_complete: bool,
-    /// The hosts of the incident whose processes are unknown.
+    /// Hosts involved in the incident whose processes couldn't be listed.
     pub missing: Vec<MissingHost>,
-    /// What each host that has answered lets a person do.
+    /// The manual response actions available on each host that responded.
     pub response: Vec<HostResponse>,
 }
 
-/// A process that runs now.
+/// A running process.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RunningProcess {
@@ -186,59 +193,63 @@ pub struct RunningProcess {
     pub user: String,
     /// The command line.
     pub command: String,
-    /// The first eight IP sockets: `CLIENT->SERVER` for a connection, and otherwise the local address.
+    /// The first eight IP sockets, shown as `CLIENT->SERVER` for connections and as the local
+    /// address otherwise.
     pub sockets: Vec<String>,
-    /// Whether the process has caused an alert of the incident.
+    /// Whether the process triggered one of the incident's alerts.
     pub alerted: bool,
-    /// Identifies the process on its host for a response, although its PID may be reused.
+    /// Identifies the process on its host in response actions, even if its PID is reused.
     pub id: String,
-    /// The targets that its host permits for it.
+    /// The response targets that the host allows for this process.
     pub targets: Vec<ResponseTarget>,
 }
 
-/// A search of the journals of all agents.
+/// Searches the journals of all agents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewActivitySearch {
-    /// A SHA-256, a domain, an IP address, or any text of a command line or a path: 3 to 512 bytes.
-    /// A domain also finds its subdomains.
+    /// A SHA-256 hash, a domain, an IP address, or a substring of a command line or path. Must be 3
+    /// to 512 bytes long. A domain also matches its subdomains.
     pub text: String,
 }
 
-/// The result of a search of the journals.
+/// The result of a journal search.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ActivitySearch {
-    /// The result in one line, such as `on 3 hosts; 48 of 50 searched, back to 21 December`.
+    /// A one-line summary, such as `on 3 hosts; 48 of 50 searched, back to 21 December`.
     pub summary: String,
-    /// The matches, by host and then the latest first.
+    /// The matches, sorted by host, then newest first.
     pub matches: Vec<ActivityMatch>,
-    /// The hosts that were searched. A user whose scope is not only about hosts gets only those with
-    /// matches.
+    /// The hosts that were searched. If the caller's scope filters on anything other than hosts,
+    /// only hosts with matches are listed.
     pub searched: Vec<SearchedHost>,
-    /// The hosts that were not searched. The list is empty for such a user.
+    /// The hosts that were not searched. Empty if the caller's scope filters on anything other than
+    /// hosts.
     pub missing: Vec<MissingHost>,
-    /// Whether all hosts were searched, and all of their matches are listed. It is false for such a user.
+    /// Whether all hosts were searched and all matches are listed. Always false if the caller's
+    /// scope filters on anything other than hosts.
     pub complete: bool,
 }
 
-/// The entries of one origin that match a search.
+/// The matching journal entries from one origin.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ActivityMatch {
     /// The host.
     pub hostname: String,
-    /// The origin, such as `login of carol from 192.0.2.7`. It is empty for the host itself.
+    /// The origin, such as `login by carol from 192.0.2.7`. Empty if the origin is the host itself.
     pub origin: String,
     /// Number of matching entries.
     pub entries: u64,
-    /// The time of the first entry, by the clock of the host.
+    /// The time of the first entry, according to the host's clock.
     pub first_seen: String,
     /// The time of the latest entry.
     pub last_seen: String,
     /// The effective user of the latest entry.
     pub user: String,
-    /// Its command line, followed by its file, domain or address unless the command names that.
+    /// The latest entry's command line, followed by its file, domain or address if the command line
+    /// doesn't already include it.
     pub activity: String,
 }
 
@@ -250,6 +261,7 @@ pub struct SearchedHost {
     pub hostname: String,
     /// The time of the oldest entry that was searched.
     pub searched_since: String,
-    /// Why the search may have missed something after that time, such as `its journal has gaps`.
+    /// Reasons why the search may have missed entries after `searched_since`, such as
+    /// `its journal has gaps`.
     pub warnings: Vec<String>,
 }

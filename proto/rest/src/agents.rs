@@ -18,11 +18,11 @@ pub struct Agents {
     pub agents: Vec<Agent>,
     /// Number of agents that match the query.
     pub total: usize,
-    /// Number of all agents by state.
+    /// Number of agents in each state, regardless of the query.
     pub counts: BTreeMap<String, usize>,
-    /// Events that all agents have dropped, each since its start.
+    /// Total number of events dropped by all agents since they started.
     pub dropped: u64,
-    /// Value of the parameter `cursor` for the next page. Absent on the last page.
+    /// The `cursor` parameter for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
 }
 
@@ -30,54 +30,54 @@ pub struct Agents {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Agent {
-    /// Name in the certificate of the agent.
+    /// The name in the agent's certificate.
     pub name: String,
     /// Whether the agent is connected.
     pub state: AgentState,
-    /// Time of the last heartbeat. The time is updated only when the state of the agent changes.
+    /// Time of the last heartbeat. Only updated when the agent's state changes.
     pub last_heartbeat_at: String,
-    /// Release of Tiercel that the agent runs.
+    /// The agent's Tiercel version.
     pub version: String,
     /// Kernel release.
     pub kernel: String,
     /// Boot ID of the machine.
     pub boot_id: String,
-    /// SHA-256 of the rules of the agent.
+    /// SHA-256 hash of the agent's rules.
     pub rules_sha256: String,
-    /// Version of the rule bundle that the agent uses. Absent if the agent uses the rules in its
-    /// own configuration.
+    /// Version of the agent's active rule bundle. Absent if the agent uses locally configured
+    /// rules.
     pub rule_bundle: Option<u64>,
-    /// SHA-256 of the BPF programs.
+    /// SHA-256 hash of the BPF programs.
     pub bpf_programs_sha256: String,
     /// Hooks that could not be attached.
     pub missing_hooks: Vec<String>,
-    /// What the agent does not monitor because of the missing hooks, such as `completed io_uring
-    /// requests`.
+    /// Activity that the agent can't monitor because of missing hooks, such as
+    /// `completed io_uring requests`.
     pub not_monitored: Vec<String>,
-    /// The components of the agent that are not `ok`. With a failed component, the agent misses
-    /// events or cannot keep alerts.
+    /// Agent components that are not `ok`. A failed component means that the agent is missing
+    /// events or can't store alerts.
     pub components: Vec<Component>,
-    /// In what the agent differs from most other agents: `rules`, `programs` or both.
+    /// How the agent differs from the majority of agents: `rules`, `programs` or both.
     pub differences: Vec<String>,
     /// Number of captured events.
     pub events: u64,
     /// Number of dropped events.
     pub dropped: u64,
-    /// Number of dropped events in each class. Classes without dropped events are left out.
+    /// Number of dropped events by class. Classes with no drops are omitted.
     pub dropped_by_class: BTreeMap<String, u64>,
     /// Captured events per second. The agent reports the rate at least every five minutes. Absent
     /// for a new agent.
     pub events_per_second: Option<u64>,
-    /// Dropped events per second. While it drops events, the agent reports the rate at least once a
-    /// minute.
+    /// Dropped events per second. Reported at least once a minute while the agent is dropping
+    /// events.
     pub dropped_per_second: Option<u64>,
-    /// Number of alerts of the agent.
+    /// Number of alerts raised by the agent.
     pub alerts: u64,
 }
 
 string_enum! {
-    /// State of an agent. A `stopped` agent has shut down cleanly; an `offline` agent has not. The
-    /// certificate of a `rejected` agent is revoked or has expired.
+    /// The state of an agent. A `stopped` agent shut down cleanly; an `offline` agent did not. A
+    /// `rejected` agent has a revoked or expired certificate.
     pub enum AgentState {
         Connected = "connected",
         Offline = "offline",
@@ -86,7 +86,7 @@ string_enum! {
     }
 }
 
-/// Valid tokens with which hosts join as agents.
+/// All valid agent join tokens.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AgentTokens {
@@ -94,44 +94,45 @@ pub struct AgentTokens {
     pub tokens: Vec<AgentToken>,
 }
 
-/// A token with which hosts join as agents.
+/// A join token for enrolling agents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AgentToken {
-    /// ID of the token, which is the first part of its text, or `preloaded`.
+    /// The token ID: either the first part of the token or `preloaded`.
     pub id: String,
-    /// How many hosts can still join. Absent if there is no limit.
+    /// Number of remaining uses. Absent if unlimited.
     pub uses: Option<u32>,
     /// When the token expires. Absent if it never does.
     pub expires_at: Option<String>,
 }
 
-/// Creates a token with which hosts join as agents.
+/// Creates an agent join token.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewAgentToken {
-    /// How many hosts can join. Default: 1.
+    /// Number of hosts that can enroll with the token. Default: 1.
     pub uses: Option<NonZeroU32>,
     /// Time until the token expires, at most `1year`. Default: `24h`.
     pub expires_in: Option<String>,
 }
 
-/// Returns the command with which a host joins as an agent. `server` is the API address of a member, `host:port`.
+/// Returns the command that enrolls a host as an agent. `server` is a member's API address, as
+/// `host:port`.
 pub fn agent_join_command(server: &str, token: &Secret) -> String {
     format!("tiercel-agent join --server {server} --token {}", token.0)
 }
 
-/// A host that could not be asked.
+/// A host that could not be queried.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MissingHost {
     /// The host.
     pub hostname: String,
-    /// Why, such as `its agent is offline`.
+    /// The reason, such as `its agent is offline`.
     pub reason: String,
 }
 
-/// The request of a host to join the cluster as an agent.
+/// Enrolls a host as an agent.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewAgent {
@@ -139,16 +140,16 @@ pub struct NewAgent {
     pub name: String,
     /// The part of the token before the colon.
     pub token: Secret,
-    /// Certificate signing request in PEM (PKCS #10). Only its public key is used.
+    /// PEM-encoded PKCS #10 certificate signing request. Only its public key is used.
     pub signing_request: String,
 }
 
-/// Response to an agent that has joined.
+/// The result of enrolling an agent.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AgentAdded {
-    /// The certificate of the agent and the certificate of its issuer, in PEM.
+    /// The PEM-encoded certificates of the agent and its issuer.
     pub certificate: String,
-    /// Addresses of the aggregators to which the agent sends its alerts.
+    /// Aggregator addresses that the agent should send alerts to.
     pub aggregators: Vec<String>,
 }

@@ -14,18 +14,18 @@ use crate::string_enum::string_enum;
 pub struct Alerts {
     /// The alerts.
     pub alerts: Vec<Alert>,
-    /// Value of the parameter `cursor` for the next page. Absent on the last page.
+    /// The `cursor` parameter for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
-    /// Value of the parameter `after` with which a later request gets only newer alerts.
+    /// Pass this value as the `after` parameter in a later request to get only newer alerts.
     pub head: Option<String>,
-    /// Warnings about probable mistakes in the `match` parameters.
+    /// Warnings about likely errors in the `match` parameters.
     pub warnings: Vec<String>,
-    /// Set if the page may be incomplete. The text says how many alerts this member lacks, and of
-    /// which period.
+    /// Set if the page may be incomplete. Describes how many alerts this member is missing, and
+    /// from which time range.
     pub missing: Option<String>,
 }
 
-/// An alert: the fields of Falco's JSON output, and the fields that Tiercel adds.
+/// An alert, with the fields of Falco's JSON output plus Tiercel's own.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Alert {
@@ -33,37 +33,37 @@ pub struct Alert {
     pub id: String,
     /// When the cluster accepted the alert.
     pub received_at: String,
-    /// ID of the finding: alerts with the same fingerprint belong together.
+    /// The finding ID. Alerts with the same fingerprint belong to the same finding.
     pub fingerprint: String,
-    /// ID of the incident that the alert belongs to. A silenced alert belongs to none.
+    /// ID of the incident that the alert belongs to. Absent for silenced alerts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incident: Option<String>,
-    /// Number of earlier alerts of the finding within the deduplication window.
+    /// Number of earlier alerts for the same finding within the deduplication window.
     pub duplicates: u64,
     /// Who delivered the alert. This can differ from `hostname`, which the sender chooses.
     pub sender: Sender,
-    /// What the aggregator decided about the alert.
+    /// How the aggregator handled the alert.
     pub outcome: Outcome,
     /// Host on which the event happened.
     pub hostname: String,
-    /// Text of the alert, made from the `output` of its rule.
+    /// The alert message, rendered from the rule's `output`.
     pub output: String,
-    /// Values of the fields in the text of the alert.
+    /// Values of the fields used in the alert message.
     pub output_fields: Map<String, Value>,
     /// Priority of the alert.
     pub priority: Priority,
     /// Name of the rule that matched.
     pub rule: String,
-    /// Source of the event, such as `syscall`.
+    /// The event source, such as `syscall`.
     pub source: String,
-    /// Tags of the rule.
+    /// The rule's tags.
     pub tags: Vec<String>,
     /// Time of the event.
     pub time: String,
 }
 
 string_enum! {
-    /// Priority of an alert or a rule, the most severe first.
+    /// The priority of an alert or rule, from most to least severe.
     pub enum Priority {
         Emergency = "Emergency",
         Alert = "Alert",
@@ -76,7 +76,7 @@ string_enum! {
     }
 }
 
-/// What the aggregator decided about an alert.
+/// How the aggregator handled an alert.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Outcome {
@@ -90,12 +90,12 @@ pub enum Outcome {
         /// ID of the first alert.
         duplicate_of: String,
     },
-    /// The rule of the alert is above its rate limit. A summary includes the alert.
+    /// The rule exceeded its rate limit, so the alert is covered by a summary.
     RateLimited,
     /// No route matches the alert.
     #[default]
     NoRoute,
-    /// The incident of the alert is acknowledged.
+    /// The alert belongs to an acknowledged incident.
     Acknowledged {
         /// Who acknowledged the incident.
         #[serde(default)]
@@ -114,7 +114,7 @@ pub enum Outcome {
         #[serde(default)]
         author: String,
     },
-    /// A time interval mutes the routes of the alert.
+    /// The alert's routes are muted by a time interval.
     Muted {
         /// Name of the time interval.
         by: String,
@@ -122,7 +122,7 @@ pub enum Outcome {
 }
 
 string_enum! {
-    /// What the aggregator decides about an alert, without the details.
+    /// The type of an alert's outcome.
     pub enum OutcomeKind {
         Notified = "notified",
         Duplicate = "duplicate",
@@ -141,12 +141,12 @@ string_enum! {
 pub struct Sender {
     /// How the alert reached the cluster.
     pub kind: SenderKind,
-    /// Name in the certificate of the agent, or address of the client.
+    /// The name in the agent's certificate, or the client's address.
     pub name: String,
 }
 
 string_enum! {
-    /// How an alert reached the cluster. Alerts of the kind `cluster` are created by the cluster
+    /// How an alert reached the cluster. `cluster` means that the cluster generated the alert
     /// itself.
     pub enum SenderKind {
         Agent = "agent",
@@ -155,30 +155,29 @@ string_enum! {
     }
 }
 
-/// What would happen to an alert now.
+/// How an alert would be routed if it arrived now.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RouteTest {
-    /// Rule of the alert.
+    /// The alert's rule.
     pub rule: String,
-    /// Fingerprint of the alert.
+    /// The alert's fingerprint.
     pub fingerprint: String,
     /// Where the event happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: String,
-    /// What the aggregator would decide about the alert.
+    /// How the aggregator would handle the alert.
     pub outcome: OutcomeKind,
     /// The routes that would send the alert to their receivers.
     pub routes: Vec<MatchedRoute>,
-    /// The routes that would not send the alert. Children of a route that does not match are left
-    /// out.
+    /// The routes that would not send the alert. Children of non-matching routes are omitted.
     pub skipped_routes: Vec<SkippedRoute>,
     /// IDs of matching silences.
     pub silences: Vec<String>,
-    /// Who has acknowledged the incident.
+    /// Who acknowledged the incident.
     pub acknowledged_by: Option<String>,
     /// ID of the alert that would inhibit this one.
     pub inhibited_by: Option<String>,
-    /// Set if the alert would be a duplicate of an earlier alert of its finding.
+    /// Set if the alert would duplicate an earlier alert for the same finding.
     pub duplicate: Option<Duplicate>,
 }
 
@@ -188,9 +187,9 @@ pub struct RouteTest {
 pub struct SkippedRoute {
     /// Name of the receiver.
     pub receiver: String,
-    /// The matchers of each route, from the top route down to this one.
+    /// The matchers for each route, from the root route down to this one.
     pub path: Vec<String>,
-    /// Why the receiver does not get the alert from this route.
+    /// Why the route was skipped.
     pub reason: String,
 }
 
@@ -200,16 +199,16 @@ pub struct SkippedRoute {
 pub struct MatchedRoute {
     /// Name of the receiver.
     pub receiver: String,
-    /// The matchers of each route, from the top route down to this one.
+    /// The matchers for each route, from the root route down to this one.
     pub path: Vec<String>,
-    /// When the receiver would be notified. If the alert is rate limited, this is the time of the
-    /// summary.
+    /// When the receiver would be notified. For a rate-limited alert, this is when the summary
+    /// would be sent.
     pub notified_at: Option<String>,
     /// The group that the finding would join, if the route groups findings.
     pub group: Option<Group>,
 }
 
-/// Group of findings that share a notification.
+/// A group of findings that share a notification.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Group {
@@ -223,12 +222,12 @@ pub struct Group {
     pub repeat_interval_ms: u64,
 }
 
-/// Earlier alert of the same finding.
+/// An earlier alert for the same finding.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Duplicate {
     /// ID of the first alert.
     pub duplicate_of: String,
-    /// When the next alert of the finding triggers a notification.
+    /// When alerts for this finding will trigger a notification again.
     pub until: String,
 }

@@ -11,39 +11,39 @@ use crate::string_enum::string_enum;
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleBundles {
-    /// The bundles, the latest first.
+    /// The bundles, newest first.
     pub bundles: Vec<RuleBundle>,
 }
 
-/// A rule bundle and the progress of its rollout.
+/// A rule bundle and its rollout status.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleBundle {
-    /// Version of the bundle, starting at 1. All pools share one sequence of versions.
+    /// The bundle version, starting at 1. All pools share the same version sequence.
     pub version: u64,
-    /// Matchers for the nodes in the pool of the bundle. Empty for all nodes.
+    /// Matchers that select the nodes in the bundle's pool. An empty selector matches all nodes.
     pub selector: String,
     /// Matchers for the canary nodes, which get the bundle first. Empty if there are none.
     pub canary: String,
-    /// Progress of the rollout.
+    /// The rollout state.
     pub state: RolloutState,
-    /// Why the bundle was rolled back, or what its rollout waits for.
+    /// Why the bundle was rolled back, or what the rollout is waiting for.
     pub message: String,
     /// When the bundle was pushed.
     pub at: String,
     /// Who pushed the bundle.
     pub author: String,
-    /// Comment of the author.
+    /// The author's comment.
     pub comment: String,
     /// Number of agents that use the bundle.
     pub agents: usize,
-    /// The first 10 agents that should use the bundle but do not, each with the reason.
+    /// The first 10 agents that should be using the bundle but aren't, mapped to the reason.
     pub failures: BTreeMap<String, String>,
 }
 
 string_enum! {
-    /// Progress of a rule bundle. In `canary`, only the canary nodes get the bundle. In `verifying`,
-    /// all nodes of its pool get it and still check its limits.
+    /// The rollout state of a rule bundle. In `canary`, only canary nodes get the bundle. In
+    /// `verifying`, all nodes in the pool get the bundle, but its canary period hasn't ended.
     pub enum RolloutState {
         Canary = "canary",
         Verifying = "verifying",
@@ -53,25 +53,25 @@ string_enum! {
     }
 }
 
-/// The content of a rule bundle, compared with the previous bundle of its pool.
+/// The differences between a rule bundle and the previous bundle for the same pool.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleBundleDiff {
     /// Version of the bundle.
     pub version: u64,
-    /// Version of the previous bundle of the pool, if that bundle is still stored.
+    /// Version of the pool's previous bundle, if it is still stored.
     pub previous: Option<u64>,
-    /// The changes of the rule files, as printed by `diff -u`.
+    /// The rule file changes, in unified diff format.
     pub diff: String,
 }
 
-/// Adds a rule bundle. Its version must follow the latest one.
+/// Adds a rule bundle. Its version must be the next in the sequence.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewRuleBundle {
-    /// `content` of `SignedBundle` in bundle.proto, in Base64.
+    /// The Base64-encoded `content` field of `SignedBundle` in bundle.proto.
     pub content: String,
-    /// `signature` of `SignedBundle` in bundle.proto, in Base64.
+    /// The Base64-encoded `signature` field of `SignedBundle` in bundle.proto.
     pub signature: String,
     /// Comment, such as a commit ID.
     #[serde(default)]
@@ -79,7 +79,7 @@ pub struct NewRuleBundle {
     /// Only validate the bundle, without adding it.
     #[serde(default)]
     pub dry_run: bool,
-    /// Add the bundle even if it lacks rules that agents of its pool run now.
+    /// Add the bundle even if it removes rules that agents in the pool are currently running.
     #[serde(default)]
     pub remove_rules: bool,
 }
@@ -88,15 +88,16 @@ pub struct NewRuleBundle {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleBundleAdded {
-    /// Version of the new bundle. If nothing has changed, the version of the existing bundle.
+    /// Version of the new bundle, or of the existing bundle if nothing changed.
     pub version: u64,
-    /// Whether the bundle equals the latest bundle of its pool, so that nothing was added.
+    /// Whether the bundle is identical to the pool's latest bundle, in which case nothing was
+    /// added.
     pub unchanged: bool,
     /// Number of enabled rules.
     pub rules: usize,
-    /// Number of examples in the rules. All of them have passed.
+    /// Number of rule examples, all of which passed.
     pub examples: usize,
-    /// What the bundle changes for its pool, as printed by `diff -u`.
+    /// The changes to the pool's rules, in unified diff format.
     pub diff: String,
     /// Warnings about the rules in the bundle.
     pub warnings: Vec<String>,
@@ -106,6 +107,6 @@ pub struct RuleBundleAdded {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rollback {
-    /// Also roll back all other bundles of the same pool.
+    /// Also roll back all other bundles for the same pool.
     pub pool: bool,
 }

@@ -9,19 +9,19 @@ use crate::string_enum::string_enum;
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewMember {
-    /// Name in the certificate of the new member.
+    /// The name in the new member's certificate.
     pub name: String,
-    /// Address for other members, `host:port`.
+    /// The address that other members connect to, as `host:port`.
     pub raft: String,
-    /// Address for agents, `host:port`.
+    /// The address that agents connect to, as `host:port`.
     pub ingest: String,
-    /// Whether the new host has no certificate yet. The token then also contains the CA, for
-    /// `tiercel-aggregator join --server`.
+    /// Whether the new host still needs a certificate. If true, the token also identifies the CA,
+    /// for use with `tiercel-aggregator join --server`.
     #[serde(default)]
     pub needs_keys: bool,
 }
 
-/// The request of a new member for the keys of the cluster.
+/// Requests the cluster's keys for a new member.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberKeysRequest {
@@ -29,27 +29,27 @@ pub struct MemberKeysRequest {
     pub token: crate::Secret,
 }
 
-/// What a new member needs to issue its own certificate, and those of agents.
+/// Everything a new member needs to issue certificates for itself and for agents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MemberKeys {
-    /// The name that its certificate must have.
+    /// The name to use in the member's certificate.
     pub name: String,
-    /// Its address for other members, `host:port`.
+    /// The address that other members connect to, as `host:port`.
     pub raft: String,
-    /// Its address for agents, `host:port`.
+    /// The address that agents connect to, as `host:port`.
     pub ingest: String,
-    /// The CA certificates that the cluster trusts, in PEM.
+    /// The PEM-encoded CA certificates that the cluster trusts.
     pub ca_certificate: String,
-    /// The private key of the CA, in PEM.
+    /// The PEM-encoded CA private key.
     pub ca_key: crate::Secret,
-    /// The certificate of the CA for agents, in PEM.
+    /// The PEM-encoded agent CA certificate.
     pub agent_ca_certificate: String,
-    /// The private key of the CA for agents, in PEM.
+    /// The PEM-encoded agent CA private key.
     pub agent_ca_key: crate::Secret,
 }
 
-/// Options of a membership change.
+/// Options for a membership change.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Force {
@@ -61,20 +61,20 @@ pub struct Force {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Replacement {
-    /// ID of the learner that becomes a voter.
+    /// ID of the learner to promote to voter.
     pub with: u64,
     /// Make the change even if the cluster could lose its quorum.
     #[serde(default)]
     pub force: bool,
 }
 
-/// New addresses of a member.
+/// Updates a member's addresses.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Addresses {
-    /// Address for other members, `host:port`.
+    /// The address that other members connect to, as `host:port`.
     pub raft: String,
-    /// Address for agents, `host:port`.
+    /// The address that agents connect to, as `host:port`.
     pub ingest: String,
     /// Make the change even if the cluster could lose its quorum.
     #[serde(default)]
@@ -89,25 +89,26 @@ pub struct TransferTarget {
     pub to: Option<u64>,
 }
 
-/// Response to a change of the cluster.
+/// The result of a cluster change.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-// Generated clients have their own type `Response`.
+// Generated clients define their own `Response` type.
 #[schemars(rename = "ClusterChange")]
 pub struct Response {
-    /// What was done.
+    /// A description of the change.
     pub message: String,
     /// ID of the member.
     pub member: Option<u64>,
-    /// Secret with which a new member joins.
+    /// The join token for a new member.
     pub token: Option<String>,
 }
 
-/// The statement of an operator that the clocks of the members are right.
+/// An operator's confirmation that the members' clocks are correct.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TimeConfirmation {
-    /// The time by the clock of the operator, in RFC 3339. It must be within a minute of those clocks.
+    /// The current time on the operator's clock, in RFC 3339 format. Must be within one minute of
+    /// the members' clocks.
     pub time: String,
 }
 
@@ -115,7 +116,7 @@ pub struct TimeConfirmation {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConfirmedTime {
-    /// The time of the cluster afterwards, in RFC 3339.
+    /// The resulting cluster time, in RFC 3339 format.
     pub time: String,
 }
 
@@ -123,9 +124,9 @@ pub struct ConfirmedTime {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Snapshot {
-    /// What was done.
+    /// A description of the result.
     pub message: String,
-    /// Last log entry in the snapshot.
+    /// Index of the last log entry in the snapshot.
     pub snapshot_index: u64,
 }
 
@@ -139,58 +140,57 @@ pub struct HealthReport {
     pub members: Vec<MemberHealth>,
     /// Number of voters.
     pub voters: usize,
-    /// Number of voters that make a quorum.
+    /// Number of voters required for a quorum.
     pub quorum: usize,
-    /// Conditions that will cause a failure, with the action to take.
+    /// Problems that will lead to a failure, and how to fix them.
     pub warnings: Vec<String>,
 }
 
-/// Health of a member. For a member that is unreachable, the optional fields are absent, except for
-/// `error`.
+/// The health of a member. If the member is unreachable, all optional fields except `error` are
+/// absent.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MemberHealth {
     /// ID of the member.
     pub id: u64,
-    /// Whether the member has a vote.
+    /// Whether the member is a voter.
     pub voter: bool,
     /// Whether the member responded.
     pub reachable: bool,
     /// Round-trip time in microseconds.
     pub round_trip_us: u64,
-    /// Difference between the clock of the member and the clock of the member that asked it, in
-    /// milliseconds.
+    /// Clock skew between this member and the reporting member, in milliseconds.
     pub clock_skew_ms: i64,
     /// Name of the member.
     pub name: Option<String>,
-    /// Release of Tiercel that the member runs.
+    /// The member's Tiercel version.
     pub version: Option<String>,
-    /// When the certificate of the member expires.
+    /// When the member's certificate expires.
     pub certificate_expires_at: Option<String>,
     /// Index of the last log entry that the member has applied.
     pub applied_index: Option<u64>,
-    /// Median duration of a log write in microseconds.
+    /// Median log write latency in microseconds.
     pub log_write_p50_us: Option<u64>,
-    /// 99th percentile of the duration of a log write in microseconds.
+    /// 99th percentile log write latency in microseconds.
     pub log_write_p99_us: Option<u64>,
-    /// Mean duration of a log write in each of the last 24 hours, in microseconds, oldest first; 0
-    /// without writes.
+    /// Mean log write latency in microseconds for each of the last 24 hours, oldest first. Hours
+    /// with no writes are 0.
     pub log_write_trend_us: Vec<u64>,
-    /// How full the disk with the data of the member is, in percent.
+    /// Usage of the member's data disk, as a percentage.
     pub disk_used_percent: Option<u64>,
-    /// How full the disk was at the end of each of the last 24 hours, in percent, oldest first.
+    /// Disk usage percentage at the end of each of the last 24 hours, oldest first.
     pub disk_used_trend_percent: Vec<u64>,
-    /// Number of agents that are connected to the member.
+    /// Number of agents connected to the member.
     pub agents: Option<u64>,
     /// Why the member did not respond.
     pub error: Option<String>,
 }
 
-/// The last 1,000 changes.
+/// The audit log, which holds the last 1,000 changes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AuditLog {
-    /// The changes, the latest first.
+    /// The changes, newest first.
     pub entries: Vec<AuditEntry>,
 }
 
@@ -202,7 +202,7 @@ pub struct AuditEntry {
     pub at: String,
     /// Who made the change.
     pub author: Author,
-    /// Verb and kind of the object, such as `expire silence`.
+    /// The verb and object type, such as `expire silence`.
     pub action: String,
     /// ID or name of the object.
     pub object: String,
@@ -215,15 +215,15 @@ pub struct AuditEntry {
 /// Author of a change.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Author {
-    /// How the author was identified.
+    /// How the author was authenticated.
     pub kind: AuthorKind,
-    /// Name of the author, such as the name of the user, of the token, or in the certificate.
+    /// The author's name, such as a username, token name or certificate name.
     pub name: String,
 }
 
 string_enum! {
-    /// How the author of a request or a change was identified. `member` means that a member of the
-    /// cluster acted by itself, and `link` that somebody used a link in a notification.
+    /// How the author of a request or change was authenticated. `member` indicates an automatic
+    /// action by a cluster member, and `link` means that someone used a link in a notification.
     pub enum AuthorKind {
         Certificate = "certificate",
         User = "user",

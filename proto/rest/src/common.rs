@@ -1,4 +1,4 @@
-//! Responses that any request can get, and the type of secrets.
+//! Response types shared by all endpoints, and the [`Secret`] type.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
 
-/// A password, a token or a one-time link. It is not shown in logs.
+/// A password, token or one-time link. Redacted in logs.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Secret(pub String);
 
@@ -24,19 +24,19 @@ pub struct ErrorResponse {
     pub error: ErrorDetails,
 }
 
-/// Reason why a request failed.
+/// Details about a failed request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorDetails {
-    /// Kind of the error, for programs.
+    /// A machine-readable error code.
     pub code: ErrorCode,
-    /// Description of the error, for people.
+    /// A human-readable error message.
     pub message: String,
-    /// What to do next.
+    /// A suggested next step.
     pub hint: String,
 }
 
 string_enum! {
-    /// Kind of an error, for programs.
+    /// A machine-readable error code.
     pub enum ErrorCode {
         InvalidParameter = "invalid_parameter",
         Unauthorized = "unauthorized",
@@ -54,6 +54,6 @@ string_enum! {
     }
 }
 
-/// Response without content.
+/// An empty response.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Empty {}

@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConfigVersion {
-    /// Number of the version, starting at 1.
+    /// The version number, starting at 1.
     pub version: u64,
     /// When the version was applied.
     pub at: String,
-    /// Who applied the version: a user, or the member whose file was changed.
+    /// Who applied the version: a user, or the member whose `aggregator.yaml` was changed.
     pub author: String,
-    /// The keys that differ from the version before.
+    /// The keys that changed since the previous version.
     pub changes: String,
     /// A digest of the content that ignores formatting and comments.
     pub digest: String,
-    /// Whether the text is still stored, so that the version can be applied again.
+    /// Whether the content is still stored, which allows the version to be reapplied.
     pub stored: bool,
 }
 
-/// The versions of the shared configuration, the latest first.
+/// The version history of the shared configuration, newest first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConfigVersions {
@@ -33,7 +33,7 @@ pub struct ConfigVersions {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConfigQuery {
-    /// Number of the version. Default: the current one.
+    /// The version number. Defaults to the current version.
     pub version: Option<u64>,
 }
 
@@ -41,31 +41,31 @@ pub struct ConfigQuery {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Config {
-    /// Number of the version.
+    /// The version number.
     pub version: u64,
     /// The sections as written.
     pub text: String,
-    /// Whether any member has shared sections in its `aggregator.yaml`. A change through the API
-    /// outdates these files.
+    /// Whether any member has shared sections in its `aggregator.yaml`. Changes made through the
+    /// API leave these files out of date.
     pub from_files: bool,
-    /// Number of the version by which the responding member routes alerts.
+    /// The version that the responding member is using to route alerts.
     pub active_version: u64,
 }
 
-/// Stores a secret of a receiver.
+/// Stores a receiver secret.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewSecret {
-    /// The secret, such as the URL of a webhook. It must not be empty.
+    /// The secret, such as a webhook URL. Must not be empty.
     pub secret: crate::Secret,
 }
 
-/// Where a secret is stored. Each member copies the file when the shared configuration names it.
-/// A secret that no stored version names may be deleted after an hour.
+/// The location of a stored secret. Each member copies the file once the shared configuration
+/// references it. Secrets that no stored version references may be deleted after an hour.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StoredSecret {
-    /// The path for a key such as `url_file`.
+    /// The path to use in a key such as `url_file`.
     pub file: String,
 }
 
@@ -73,16 +73,16 @@ pub struct StoredSecret {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewConfig {
-    /// An `aggregator.yaml`, or its shared sections. Other sections are ignored.
+    /// The contents of `aggregator.yaml`, or just its shared sections. Other sections are ignored.
     pub text: String,
-    /// Name of the file, for error messages.
+    /// The filename to show in error messages.
     #[serde(default)]
     pub file: String,
     /// Only validate the configuration, without applying it.
     #[serde(default)]
     pub dry_run: bool,
-    /// The version of which the text is an edit. The request fails with 409 if another version is
-    /// current. Without it, the text replaces any version.
+    /// The version that the edit is based on. The request fails with 409 if this is not the current
+    /// version. If omitted, the configuration is replaced unconditionally.
     #[serde(default)]
     pub base_version: Option<u64>,
 }
@@ -91,12 +91,12 @@ pub struct NewConfig {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConfigChange {
-    /// Number of the current version.
+    /// The current version number.
     pub version: u64,
-    /// The changed keys. Empty if the configuration equals the current one.
+    /// The keys that changed. Empty if the configuration is identical to the current one.
     pub changes: Vec<String>,
     /// The shared sections of the file.
     pub text: String,
-    /// Values that are valid, but probably mistakes.
+    /// Warnings about values that are valid but probably unintended.
     pub warnings: Vec<String>,
 }

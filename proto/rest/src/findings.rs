@@ -15,17 +15,17 @@ pub struct Findings {
     pub findings: Vec<Finding>,
     /// Number of findings that match the query.
     pub total: usize,
-    /// Value of the parameter `cursor` for the next page. Absent on the last page.
+    /// The `cursor` parameter for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
-    /// Value of the parameter `after` with which the stream continues after this response.
+    /// Pass this value as the `after` parameter to stream the events that follow this response.
     pub head: String,
     /// Whether the whole time range was searched.
     pub complete: bool,
 }
 
-/// The alerts in the history that have the same fingerprint. The counts, times, hosts and the
-/// latest alert cover only the alerts that match the search. A finding has no status: its incident
-/// has.
+/// A set of stored alerts with the same fingerprint. Counts, timestamps, hosts and the latest alert
+/// reflect only the alerts that match the search. Status is tracked on the incident, not the
+/// finding.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Finding {
@@ -33,26 +33,26 @@ pub struct Finding {
     pub fingerprint: String,
     /// Name of the rule that matched.
     pub rule: String,
-    /// Highest priority among the alerts of the finding.
+    /// Highest priority among the finding's alerts.
     pub priority: Priority,
     /// Where the events happened: a Kubernetes workload, a container on a host, or a host.
     pub resource: String,
-    /// The hosts with alerts of the finding: the first eight in alphabetical order.
+    /// The first eight affected hosts, in alphabetical order.
     pub hostnames: Vec<String>,
-    /// When the cluster accepted the first alert of the finding.
+    /// When the cluster accepted the finding's first alert.
     pub first_seen: String,
-    /// When the cluster accepted the latest alert of the finding.
+    /// When the cluster accepted the finding's latest alert.
     pub last_seen: String,
-    /// Number of alerts of the finding.
+    /// Number of alerts in the finding.
     pub alerts: u64,
     /// Number of alerts in each of the last 24 hours, ending with the current hour.
     pub trend: Vec<u32>,
-    /// The incident of the latest alert. Absent if that alert was silenced, or if its incident is
-    /// no longer kept.
+    /// The incident that the latest alert belongs to. Absent if the alert was silenced or the
+    /// incident is no longer retained.
     pub incident: Option<FindingIncident>,
     /// ID of the silence, if the latest alert was silenced.
     pub silence: Option<String>,
-    /// A key of the process tree: findings with the same key belong to the same tree. Absent if the
+    /// The process tree key. Findings with the same key belong to the same tree. Absent if the
     /// latest alert contains no processes.
     pub process_tree: Option<String>,
     /// The latest alert.
@@ -65,38 +65,37 @@ pub struct Finding {
 pub struct FindingIncident {
     /// ID of the incident.
     pub id: String,
-    /// The origin as text, such as `www-2, service nginx`.
+    /// The origin's display name, such as `www-2, service nginx`.
     pub name: String,
-    /// Status of the incident. Absent if the incident needs no decision and has none, because all
-    /// its alerts are less severe than a warning.
+    /// The incident's status. Absent if the incident hasn't been triaged and doesn't need to be,
+    /// because all of its alerts are below warning priority.
     pub status: Option<IncidentStatus>,
-    /// Who is responsible for the incident.
+    /// Who the incident is assigned to.
     pub assignee: Option<String>,
-    /// The verdict, if a person has resolved the incident.
+    /// The verdict, if a user resolved the incident.
     pub classification: Option<Classification>,
-    /// Receivers whose notification about the incident is pending or has failed.
+    /// Receivers with a pending or failed notification for the incident.
     pub undelivered: Vec<String>,
 }
 
-/// An event of the stream. `event` and `data` are the fields of a server-sent event; `data` is
-/// JSON.
+/// A stream event. `event` and `data` are server-sent event fields, and `data` is JSON.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", content = "data", rename_all = "snake_case")]
 pub enum StreamEvent {
     /// A new alert that matches the query.
     Alert(Box<Alert>),
-    /// Further alerts of a finding.
+    /// Additional alerts for an existing finding.
     Duplicate(Duplicates),
     /// An incident that is new, or whose revision, status, assignee or log has changed.
     Incident(Box<Incident>),
-    /// The status of the cluster, at the beginning and after changes.
+    /// The cluster status, sent when the stream opens and whenever the status changes.
     Status(StreamStatus),
-    /// The client missed too many events, or the member lacks some alerts. The stream continues, but
-    /// the client should read its lists again.
+    /// The client missed too many events, or the member is missing some alerts. The stream
+    /// continues, but the client should reload its data.
     Reload(Empty),
 }
 
-/// Further alerts of a finding.
+/// Additional alerts for an existing finding.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Duplicates {
     /// ID of the finding.
@@ -105,7 +104,7 @@ pub struct Duplicates {
     pub alerts: u64,
 }
 
-/// The numbers that the web UI shows in the header of each page.
+/// The status summary shown in the web UI's header.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StreamStatus {

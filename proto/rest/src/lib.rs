@@ -1,15 +1,15 @@
-//! Requests and responses of the REST API `/api/v1`, and of the silences in `/api/v2`.
+//! Request and response types for the `/api/v1` REST API and the `/api/v2` silences API.
 //!
-//! The aggregator serves these types, and `tiercelctl` and the agent use them as clients. The crate
-//! has no logic. Each module covers one resource. Start with [`Alert`], [`Finding`] and
-//! [`Incident`], which build on each other. A type named `New...` is the body of a request, and a
-//! failed request gets an [`ErrorResponse`].
+//! The aggregator serves these types, and `tiercelctl` and the agent consume them. The crate
+//! contains no logic, and each module covers one resource. Start with [`Alert`], [`Finding`] and
+//! [`Incident`], which build on each other. Types named `New...` are request bodies. Failed
+//! requests return an [`ErrorResponse`].
 //!
-//! The doc comments are the descriptions in the OpenAPI document, from which the types of the web
-//! UI are generated. Times are RFC 3339 strings in UTC.
+//! Doc comments become descriptions in the OpenAPI document, which is used to generate the web UI's
+//! types. Timestamps are RFC 3339 strings in UTC.
 //!
-//! Clients must work with servers of another release. So they ignore unknown fields, use defaults
-//! for missing fields, and keep an unknown value of a string enum in its variant `Unknown`.
+//! Clients must work with older and newer servers, so they ignore unknown fields, use defaults for
+//! missing fields, and preserve unrecognized string enum values in the `Unknown` variant.
 
 #![warn(missing_docs)]
 

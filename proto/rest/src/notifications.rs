@@ -26,20 +26,20 @@ pub struct Notification {
     pub receiver: String,
     /// Summary of the content.
     pub summary: String,
-    /// Progress of the notification: `pending`, `sending` or `failed`.
+    /// The delivery state: `pending`, `sending` or `failed`.
     pub state: NotificationState,
     /// When the notification was created.
     pub created_at: String,
-    /// Time of the failure, or earliest time of the next attempt.
+    /// When the notification failed, or the earliest time of the next attempt.
     pub at: String,
-    /// Number of attempts to deliver the notification.
+    /// Number of delivery attempts.
     pub attempts: u32,
-    /// Error of the last attempt.
+    /// The error from the last attempt.
     pub error: Option<String>,
 }
 
 string_enum! {
-    /// Progress of a notification.
+    /// The delivery state of a notification.
     pub enum NotificationState {
         Pending = "pending",
         Sending = "sending",
@@ -49,7 +49,7 @@ string_enum! {
 }
 
 string_enum! {
-    /// Why something became a dead letter.
+    /// Why a notification or alert was dead-lettered.
     pub enum FailureReason {
         Rejected = "rejected",
         Expired = "expired",
@@ -69,27 +69,26 @@ pub struct AlertNotifications {
     pub notifications: Vec<AlertNotification>,
 }
 
-/// One step in the processing of an alert.
+/// One step in processing an alert.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Step {
-    /// What the step tests.
+    /// The check that this step performs.
     pub kind: StepKind,
-    /// Whether the step decided the outcome. Otherwise the step did not apply to the alert.
+    /// Whether this step decided the outcome. If false, the step didn't apply to the alert.
     pub decided: bool,
-    /// What decided the outcome, as text for people: the author of a silence, the owner of an
-    /// acknowledgement, a time interval, or the receivers.
+    /// A human-readable description of what decided the outcome: the silence's author, the
+    /// acknowledging user, a time interval, or the receivers.
     pub by: String,
-    /// ID of the silence, of the inhibiting alert, or of the alert of which this one is a
-    /// duplicate.
+    /// ID of the silence, the inhibiting alert, or the original alert that this one duplicates.
     pub id: Option<String>,
 }
 
 string_enum! {
-    /// A step in the processing of an alert, in the order of evaluation.
+    /// The alert processing steps, in evaluation order.
     pub enum StepKind {
         Silence = "silence",
-        Acknowledgement = "acknowledgement",
+        Acknowledgment = "acknowledgment",
         Inhibition = "inhibition",
         TimeInterval = "time_interval",
         Duplicate = "duplicate",
@@ -106,9 +105,9 @@ pub struct AlertNotification {
     pub id: u64,
     /// Name of the receiver.
     pub receiver: String,
-    /// Summary of the content, such as the labels of the group.
+    /// Summary of the content, such as the group labels.
     pub summary: String,
-    /// Progress of the notification.
+    /// The delivery state.
     pub state: NotificationState,
     /// When the notification was created.
     pub created_at: String,
@@ -148,8 +147,8 @@ pub struct DeadLetter {
     pub receiver: String,
     /// Why delivery stopped.
     pub reason: FailureReason,
-    /// The notification with its last error; its `at` is the time of the failure. Absent for an
-    /// archive.
+    /// The failed notification, including its last error. Its `at` field is the time of the
+    /// failure. Absent for an archive.
     pub notification: Option<Notification>,
 }
 
@@ -171,10 +170,10 @@ pub struct DeadLetterSelection {
 /// The result of resending dead letters.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ResendResult {
-    /// Number of notifications queued again, plus alerts that archives accepted.
+    /// Number of notifications requeued, plus alerts that archives accepted.
     pub resent: usize,
-    /// Number of pending notifications that skip their retry delay. This happens only if the
-    /// selection has neither `ids` nor `reason`.
+    /// Number of pending notifications that were retried without waiting for their retry delay.
+    /// Nonzero only if the selection has neither `ids` nor `reason`.
     pub retried: u64,
 }
 
@@ -199,42 +198,40 @@ pub struct Receivers {
 pub struct Receiver {
     /// Name of the receiver.
     pub name: String,
-    /// Kind of the receiver, such as `webhook`.
+    /// The receiver type, such as `webhook`.
     pub kind: String,
     /// Destination, without secrets.
     pub target: String,
     /// Whether the receiver gets notifications or is an archive.
     pub mode: ReceiverMode,
-    /// Whether deliveries to the receiver succeed. Absent in the first second after the receiver
-    /// was added.
+    /// The receiver's delivery health. Absent for the first second after the receiver is added.
     pub health: Option<Component>,
     /// Number of pending notifications. For an archive, the number of pending alerts.
     pub pending: u64,
-    /// Number of notifications that are being sent.
+    /// Number of notifications in flight.
     pub sending: u64,
     /// Creation time of the oldest pending notification.
     pub oldest_at: Option<String>,
     /// Earliest time of the next attempt.
     pub next_attempt_at: Option<String>,
-    /// Number of notifications delivered in the last 24 hours. Only the latest 10,000 notifications
-    /// of the cluster are counted.
+    /// Number of notifications delivered in the last 24 hours. Only the cluster's latest 10,000
+    /// notifications are counted.
     pub delivered: u64,
-    /// Number of delivered notifications in each hour, oldest first.
+    /// Number of notifications delivered per hour, oldest first.
     pub trend: Vec<u64>,
-    /// 99th percentile of the time from the creation of a notification to the response of the
-    /// receiver.
+    /// 99th percentile latency from creating a notification to the receiver's response.
     pub latency_p99_ms: Option<u64>,
-    /// Error of the last failed attempt. Later successes do not remove it.
+    /// The error from the last failed attempt. Not cleared by later successes.
     pub last_error: Option<String>,
     /// When the last failed attempt ended.
     pub last_error_at: Option<String>,
-    /// Counts of the attempts that this member has made.
+    /// Delivery attempts made by this member.
     pub local_attempts: LocalAttempts,
     /// Number of alerts that the archive has accepted.
     pub archived: u64,
     /// Number of alerts that the archive has rejected.
     pub rejected: u64,
-    /// Number of alerts that left the history before they were archived.
+    /// Number of alerts that were removed from the history before they could be archived.
     pub missed: u64,
 }
 
@@ -246,7 +243,7 @@ string_enum! {
     }
 }
 
-/// Attempts of one member to deliver notifications.
+/// Delivery attempt counts for one member.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LocalAttempts {
@@ -254,7 +251,7 @@ pub struct LocalAttempts {
     pub delivered: u64,
     /// Number of attempts that failed and can be retried.
     pub retryable: u64,
-    /// Number of attempts that the receiver rejected for good.
+    /// Number of attempts that the receiver rejected permanently.
     pub permanent: u64,
 }
 
@@ -266,23 +263,23 @@ pub struct ReceiverTest {
     pub member: String,
     /// Whether the receiver accepted the test notification.
     pub delivered: bool,
-    /// Time until the response.
+    /// How long the receiver took to respond.
     pub duration_ms: u64,
-    /// The ID that the receiver gave the message, if its response has one.
+    /// The message ID assigned by the receiver, if it returned one.
     pub reference: Option<String>,
-    /// Error, with the response of the receiver.
+    /// The error, including the receiver's response.
     pub error: Option<String>,
 }
 
-/// The routes, with the alerts of the last 24 hours that each one selects now.
+/// The current routes, and how many alerts from the last 24 hours each one matches.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Routes {
-    /// The routes in the order of evaluation, so the default route is the last one.
+    /// The routes in evaluation order, with the default route last.
     pub routes: Vec<Route>,
-    /// Number of alerts that were tested against the routes, starting with the latest.
+    /// Number of alerts tested against the routes, starting with the newest.
     pub alerts: u64,
-    /// Whether all alerts of the last 24 hours were tested.
+    /// Whether all alerts from the last 24 hours were tested.
     pub complete: bool,
 }
 
@@ -290,15 +287,15 @@ pub struct Routes {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Route {
-    /// Matchers and conditions of the routes from the root to this one.
+    /// The matchers and conditions for each route, from the root route down to this one.
     pub path: Vec<String>,
-    /// Name of the receiver of the route.
+    /// Name of the route's receiver.
     pub receiver: String,
-    /// Fields by which findings are grouped; missing if each finding is sent immediately.
+    /// The fields used to group findings. Absent if each finding is sent immediately.
     pub group_by: Option<Vec<String>>,
-    /// Whether the following routes are evaluated after this one has matched.
+    /// Whether to continue evaluating subsequent routes after this one matches.
     #[serde(rename = "continue")]
     pub continue_matching: bool,
-    /// Number of the tested alerts that the route sends to its receiver.
+    /// Number of tested alerts that the route would send to its receiver.
     pub alerts: u64,
 }

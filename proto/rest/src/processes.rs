@@ -1,20 +1,20 @@
-//! The process tree of an alert.
+//! Alert process trees.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::alerts::Priority;
 
-/// The process of an alert, its ancestors, and other processes with alerts that descend from these
-/// ancestors.
+/// The process that triggered an alert, its ancestors, and any other descendants of those ancestors
+/// that triggered alerts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessTree {
-    /// The processes in depth-first order, with siblings sorted by start time. Empty if the alert
-    /// contains no processes, as with alerts from Falco, from Kubernetes audit events and about
-    /// Tiercel itself.
+    /// The processes in depth-first order, with siblings sorted by start time. Empty for alerts
+    /// without processes, such as Falco alerts, Kubernetes audit alerts and Tiercel's internal
+    /// alerts.
     pub processes: Vec<Process>,
-    /// Index of the process of the alert in `processes`.
+    /// Index of the alerting process in `processes`.
     pub alerted: Option<usize>,
     /// Whether all alerts within an hour of this one were searched for related processes.
     pub complete: bool,
@@ -24,28 +24,28 @@ pub struct ProcessTree {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Process {
-    /// PID on the host. The kernel reuses PIDs, so two processes of a tree can have the same one.
+    /// The PID on the host. Because of PID reuse, it may not be unique within a tree.
     pub pid: u32,
     /// Start time; absent if unknown.
     pub started: Option<String>,
     /// Index of the parent process in `processes`. Absent if no ancestor is known.
     pub parent: Option<usize>,
-    /// Whether there are unknown processes between `parent` and this process. An alert names only
-    /// eight ancestors.
+    /// Whether there are unknown processes between `parent` and this process. An alert records at
+    /// most eight ancestors.
     pub indirect: bool,
-    /// The agent that has reported the process.
+    /// The agent that reported the process.
     pub agent: String,
     /// Path of the executable.
     pub exe: String,
-    /// Name and arguments. A long command line ends with `…`.
+    /// The process name and arguments. Long command lines are truncated with `…`.
     pub command: String,
     /// Name of the effective user.
     pub user: String,
-    /// The alerts of the process, with one entry for each rule.
+    /// The alerts that the process triggered, one entry per rule.
     pub alerts: Vec<ProcessAlert>,
 }
 
-/// The alerts that one rule has raised about a process.
+/// The alerts that one rule raised for a process.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessAlert {

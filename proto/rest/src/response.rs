@@ -1,4 +1,4 @@
-//! Response: what a person can do about the running processes of an incident.
+//! Manual response actions against an incident's running processes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::string_enum::string_enum;
 
 string_enum! {
-    /// What a node does with a target.
+    /// An action that an agent can take against a target.
     pub enum ResponseAction {
         Collect = "collect",
         Isolate = "isolate",
@@ -16,8 +16,9 @@ string_enum! {
 }
 
 string_enum! {
-    /// What an action hits: a process with its descendants, its login, or its container. `collect` hits
-    /// only a process, and `pause` and `isolate` never do.
+    /// The target of an action: a process and its descendants, its login, or its container.
+    /// `collect` can only target a process; `pause` and `isolate` can only target a login or
+    /// container.
     pub enum ResponseTarget {
         Process = "process",
         Login = "login",
@@ -26,7 +27,7 @@ string_enum! {
 }
 
 string_enum! {
-    /// How a request has ended. A dry run and a preview end with `would_apply` if all checks pass.
+    /// The outcome of a request. Dry runs and previews return `would_apply` if all checks pass.
     pub enum ResponseOutcome {
         Applied = "applied",
         WouldApply = "would_apply",
@@ -39,99 +40,101 @@ string_enum! {
     }
 }
 
-/// What a host of an incident permits.
+/// The response capabilities of a host involved in an incident.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct HostResponse {
     /// The host.
     pub hostname: String,
-    /// Whether its `agent.yaml` has response switched on.
+    /// Whether response actions are enabled in the host's `agent.yaml`.
     pub enabled: bool,
-    /// The actions that a person may request.
+    /// The actions that users can request.
     pub actions: Vec<ResponseAction>,
-    /// Why requests are only dry runs now, if they are.
+    /// Why requests are currently treated as dry runs. Absent if they aren't.
     pub dry_run: Option<String>,
-    /// What keeps actions from working, if anything does.
+    /// The error that prevents actions from working, if any.
     pub error: Option<String>,
-    /// The pauses and isolations of the incident's origin.
+    /// Active pauses and isolations for the incident's origin.
     pub active: Vec<ActiveAction>,
 }
 
-/// A pause or an isolation that is in effect.
+/// An active pause or isolation.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ActiveAction {
-    /// The ID for an undo.
+    /// The ID to use when undoing the action.
     pub id: String,
     /// `pause` or `isolate`.
     pub action: ResponseAction,
-    /// Such as `container shop`.
+    /// A description of the target, such as `container shop`.
     pub target: String,
-    /// The person or the policy that has asked for it.
+    /// The user or policy that requested the action.
     pub requester: String,
-    /// When it ends by itself.
+    /// When the action expires.
     pub expires_at: String,
 }
 
-/// An action on a running process of an incident.
+/// Requests an action against one of an incident's running processes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewResponse {
-    /// The host of the process.
+    /// The host that the process is running on.
     pub hostname: String,
     /// The `id` of the running process.
     pub process: String,
-    /// What to do.
+    /// The action to take.
     pub action: ResponseAction,
-    /// What to hit.
+    /// The target of the action.
     pub target: ResponseTarget,
-    /// Why, for the audit log and the log of the incident. Only a preview needs no reason.
+    /// The reason to record in the audit log and the incident log. Required except for previews.
     #[serde(default)]
     pub reason: String,
-    /// Up to 64 letters, digits and dashes. A request that is sent again with the same ID is carried out
-    /// and audited once. Default: a new ID.
+    /// An idempotency key of up to 64 letters, digits and dashes. Requests with the same ID are
+    /// executed and audited only once. Generated if omitted.
     #[serde(default)]
     pub request_id: Option<String>,
-    /// Only ask the node what it would hit. Nothing is done or recorded.
+    /// Only report what the action would affect, without executing or recording it.
     #[serde(default)]
     pub preview: bool,
 }
 
-/// The end of a pause or an isolation.
+/// Undoes a pause or isolation.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UndoRequest {
-    /// The host of the action.
+    /// The host where the action is active.
     pub hostname: String,
     /// The `id` of the active action.
     pub id: String,
-    /// Why, for the audit log and the log of the incident.
+    /// The reason to record in the audit log and the incident log.
     #[serde(default)]
     pub reason: String,
 }
 
-/// The decision of a node.
+/// The result of an action, as reported by the agent.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ResponseResult {
-    /// How the request has ended.
+    /// The outcome of the request.
     pub result: ResponseOutcome,
-    /// The same for people, with the target and the reason, such as `killed container shop`.
+    /// A human-readable outcome that includes the target and reason, such as
+    /// `killed container shop`.
     pub text: String,
-    /// The command lines of the first ten processes of the target.
+    /// The command lines of the target's first ten processes.
     pub commands: Vec<String>,
-    /// The number of all its processes.
+    /// Total number of processes in the target.
     pub processes: u32,
-    /// What a person should know before taking the action.
+    /// A warning to review before taking the action.
     pub warning: Option<String>,
 }
 
-/// Whether response is suspended in the whole cluster.
+/// Whether response actions are suspended cluster-wide.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Suspension {
-    /// While this is true, all actions on all nodes are dry runs.
+    /// While this is true, all actions on all hosts are dry runs.
     pub suspended: bool,
-    /// After a change: the agents that have not confirmed it. Each follows with its next heartbeat.
+    /// After a change, the hosts whose agents haven't confirmed it yet. They pick up the change
+    /// with their next heartbeat.
     pub missing: Vec<crate::MissingHost>,
 }

@@ -13,24 +13,25 @@ pub struct Revocations {
     pub revocations: Vec<Revocation>,
 }
 
-/// The latest revocation of a name.
+/// The latest revocation for a name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Revocation {
-    /// Role in the revoked certificates.
+    /// The role of the revoked certificates.
     pub role: CertificateRole,
-    /// Name in the certificates.
+    /// The name in the revoked certificates.
     pub name: String,
-    /// Time of the revocation. Certificates whose validity begins after this time are accepted.
+    /// When the certificates were revoked. Certificates that become valid after this time are
+    /// accepted.
     pub revoked_at: String,
-    /// Who has revoked the certificates.
+    /// Who revoked the certificates.
     pub author: String,
     /// Why the certificates were revoked. Can be empty.
     pub reason: String,
 }
 
 string_enum! {
-    /// The role in a certificate.
+    /// A certificate's role.
     pub enum CertificateRole {
         Agent = "agent",
         Aggregator = "aggregator",
@@ -38,18 +39,18 @@ string_enum! {
     }
 }
 
-/// Revokes all certificates of a name that are already valid.
+/// Revokes all certificates issued to a name, except those that only become valid later.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewRevocation {
-    /// Role in the certificates.
+    /// The role of the certificates to revoke.
     pub role: CertificateRole,
-    /// Name in the certificates.
+    /// The name in the certificates to revoke.
     pub name: String,
-    /// The reason for the audit log, at most 1,000 bytes.
+    /// The reason to record in the audit log, at most 1,000 bytes.
     #[serde(default)]
     pub reason: String,
-    /// Revoke the certificates even if the cluster does not know the name.
+    /// Revoke the certificates even if the cluster doesn't recognize the name.
     #[serde(default)]
     pub force: bool,
 }

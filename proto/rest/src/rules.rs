@@ -1,11 +1,11 @@
-//! Rules of the agents.
+//! The rules that agents have loaded.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::alerts::Priority;
 
-/// The rules of all agents, the most severe first.
+/// The rules from all agents, most severe first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Rules {
@@ -18,7 +18,7 @@ pub struct Rules {
     pub complete: bool,
 }
 
-/// A rule in the list.
+/// A rule summary.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Rule {
@@ -27,34 +27,34 @@ pub struct Rule {
     /// Priority of the rule. If agents define the rule differently, `priority`, `source`, `tags`
     /// and `enabled` come from the most common definition.
     pub priority: Priority,
-    /// Source of the events that the rule tests, such as `syscall`.
+    /// The rule's event source, such as `syscall`.
     pub source: String,
-    /// Tags of the rule.
+    /// The rule's tags.
     pub tags: Vec<String>,
     /// Whether the rule is enabled in the rule files.
     pub enabled: bool,
     /// Number of agents that have the rule.
     pub agents: usize,
-    /// Number of different definitions that agents have for the rule.
+    /// Number of distinct definitions of the rule across agents.
     pub definitions: usize,
-    /// Number of alerts of the rule. The count restarts from 0 after a week without alerts.
+    /// Number of alerts raised by the rule. Resets to 0 after a week without alerts.
     pub alerts: u64,
-    /// When the latest alert of the rule was received.
+    /// When the rule's latest alert was received.
     pub last_alert_at: Option<String>,
-    /// How the incidents with this rule were resolved, if their latest alert is at most 30 days
-    /// old.
+    /// How incidents involving this rule were resolved. Includes only incidents with an alert in
+    /// the last 30 days.
     pub verdicts: Verdicts,
 }
 
-/// Number of resolved incidents by their verdict.
+/// Number of resolved incidents by verdict.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Verdicts {
     /// Number of attacks.
     pub true_positive: usize,
-    /// Number of permitted activities.
+    /// Number of incidents caused by authorized activity.
     pub benign: usize,
-    /// Number of incidents in which a rule was wrong.
+    /// Number of incidents caused by an incorrect rule match.
     pub false_positive: usize,
 }
 
@@ -64,41 +64,41 @@ pub struct Verdicts {
 pub struct RuleDetails {
     /// Name of the rule.
     pub name: String,
-    /// Number of alerts of the rule. The count restarts from 0 after a week without alerts.
+    /// Number of alerts raised by the rule. Resets to 0 after a week without alerts.
     pub alerts: u64,
-    /// When the latest alert of the rule was received.
+    /// When the rule's latest alert was received.
     pub last_alert_at: Option<String>,
-    /// The definitions of the rule, the most common one first.
+    /// The rule's definitions, most common first.
     pub definitions: Vec<RuleDefinition>,
 }
 
-/// A definition of a rule that one or more agents use.
+/// A rule definition used by one or more agents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleDefinition {
     /// The file that defines the rule.
     pub file: String,
-    /// Line in the file.
+    /// The line number in the file.
     pub line: usize,
     /// Priority of the rule.
     pub priority: Priority,
-    /// Source of the events that the rule tests, such as `syscall`.
+    /// The rule's event source, such as `syscall`.
     pub source: String,
-    /// Tags of the rule.
+    /// The rule's tags.
     pub tags: Vec<String>,
     /// Whether the rule is enabled in the rule files.
     pub enabled: bool,
-    /// `desc` of the rule.
+    /// The rule's `desc`.
     pub description: String,
     /// Condition as written.
     pub condition: String,
-    /// Condition in which macros, lists and exceptions are expanded.
+    /// The condition with macros, lists and exceptions expanded.
     pub expanded_condition: String,
     /// Output as written.
     pub output: String,
     /// The macros that the condition uses, directly or through other macros.
     pub macros: Vec<Macro>,
-    /// SHA-256 of the rule files, as agents report it.
+    /// SHA-256 hashes of the rule files, as reported by the agents.
     pub rules_sha256: Vec<String>,
     /// Names of the first 100 agents with this definition.
     pub agents: Vec<String>,

@@ -1,4 +1,4 @@
-//! Search: conditions, and the alerts that match them over time and by value.
+//! Search conditions, histograms and facets.
 
 use std::collections::BTreeMap;
 
@@ -11,33 +11,34 @@ use crate::string_enum::string_enum;
 /// Query parameters that select alerts. An alert must match all of them.
 #[derive(Debug, JsonSchema)]
 pub struct SearchQuery {
-    /// Condition as in rules, such as `proc.name = cat and priority <= warning`.
+    /// A condition in rule syntax, such as `proc.name = cat and priority <= warning`.
     pub condition: Option<String>,
-    /// Name of the rule. `*` matches any text, and case is ignored.
+    /// The rule name. Case-insensitive, with `*` as a wildcard.
     pub rule: Option<String>,
-    /// Only alerts with this priority or a higher one.
+    /// Only include alerts with this priority or higher.
     pub priority: Option<MinimumPriority>,
-    /// Host name. `*` matches any text.
+    /// The hostname, with `*` as a wildcard.
     pub hostname: Option<String>,
-    /// Event source, such as `syscall`. `*` matches any text.
+    /// The event source, such as `syscall`, with `*` as a wildcard.
     pub source: Option<String>,
     /// Fingerprint of a finding.
     #[schemars(pattern("^[0-9a-fA-F]{32}$"))]
     pub fingerprint: Option<String>,
-    /// Start of the time range: an RFC 3339 time, or an age such as `15m` or `7days`.
+    /// Start of the time range, as an RFC 3339 timestamp or a relative duration such as `15m` or
+    /// `7days`.
     pub since: Option<String>,
-    /// End of the time range: an RFC 3339 time, or an age.
+    /// End of the time range, as an RFC 3339 timestamp or a relative duration.
     pub until: Option<String>,
-    /// Text anywhere in the alert.
+    /// Text to search for anywhere in the alert.
     pub text: Option<String>,
-    /// Matchers as in routes and silences, such as `proc.name = cat`.
+    /// Matchers in the syntax used by routes and silences, such as `proc.name = cat`.
     #[schemars(length(max = 32))]
     pub r#match: Option<Vec<String>>,
-    /// `head` of an earlier response, to get only newer results.
+    /// The `head` value from an earlier response. Only newer results are returned.
     pub after: Option<String>,
 }
 
-/// A priority as a query parameter, the highest first.
+/// The values accepted by a priority query parameter, from highest to lowest.
 #[derive(Debug, JsonSchema)]
 #[schemars(extend("enum" = ["emergency", "alert", "critical", "error", "warning", "notice", "informational", "debug"]))]
 pub struct MinimumPriority(pub String);
@@ -48,7 +49,7 @@ pub struct PageQuery {
     /// Maximum number of results. Default: 100.
     #[schemars(range(min = 1, max = 1000))]
     pub limit: Option<u32>,
-    /// `next_cursor` of the previous page.
+    /// The `next_cursor` value from the previous page.
     pub cursor: Option<String>,
 }
 
@@ -56,7 +57,7 @@ pub struct PageQuery {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Fields {
-    /// The properties of alerts first, then the fields of events by name.
+    /// Alert properties, followed by event fields sorted by name.
     pub fields: Vec<Field>,
 }
 
@@ -66,19 +67,19 @@ pub struct Fields {
 pub struct Field {
     /// Name of the field.
     pub name: String,
-    /// Type of the values of the field.
+    /// The field's value type.
     #[serde(rename = "type")]
     pub kind: FieldType,
-    /// Whether the field has several values.
+    /// Whether the field holds a list of values.
     pub list: bool,
-    /// Whether the name of the field takes an argument in brackets.
+    /// Whether the field takes an argument in brackets.
     pub argument: FieldArgument,
-    /// What the field contains.
+    /// A description of the field.
     pub description: String,
 }
 
 string_enum! {
-    /// Type of the values of a field.
+    /// The value type of a field.
     pub enum FieldType {
         Text = "text",
         Number = "number",
@@ -90,7 +91,7 @@ string_enum! {
 }
 
 string_enum! {
-    /// Whether the name of a field takes an argument in brackets, as in `proc.aname[2]`.
+    /// Whether a field takes an argument in brackets, as in `proc.aname[2]`.
     pub enum FieldArgument {
         None = "none",
         Optional = "optional",
@@ -113,26 +114,26 @@ pub struct ConditionCheck {
     pub errors: Vec<ConditionError>,
 }
 
-/// An error in a condition. Positions count UTF-16 code units, as editors do.
+/// An error in a condition. Offsets are in UTF-16 code units, as used by editors.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConditionError {
-    /// Start of the invalid part.
+    /// Start offset of the invalid span.
     pub from: usize,
-    /// End of the invalid part.
+    /// End offset of the invalid span.
     pub to: usize,
-    /// Kind of the error.
+    /// The error code.
     pub code: ConditionErrorCode,
     /// Description of the error.
     pub message: String,
-    /// How to correct the error. Empty if there is no advice.
+    /// How to fix the error. May be empty.
     pub hint: String,
-    /// Names that can replace the invalid part.
+    /// Suggested replacements for the invalid span.
     pub suggestions: Vec<String>,
 }
 
 string_enum! {
-    /// Kind of an error in a condition.
+    /// The type of a condition error.
     pub enum ConditionErrorCode {
         Syntax = "syntax",
         UnknownField = "unknown_field",
@@ -148,10 +149,10 @@ pub struct Histogram {
     pub from: String,
     /// Length of a step in milliseconds.
     pub step_ms: u64,
-    /// Alerts in each step, by priority. Priorities without alerts are missing.
+    /// Alert counts per step, by priority. Priorities with no alerts are omitted.
     pub alerts: BTreeMap<String, Vec<u64>>,
-    /// Usual number of alerts in each step: the median of the same hour on the previous 14 days.
-    /// Absent unless it is requested and the history covers at least a day.
+    /// The typical alert count per step, calculated as the median for the same hour over the
+    /// previous 14 days. Only present if requested and if the history covers at least one day.
     pub baseline: Option<Vec<f64>>,
     /// Whether all matching alerts were counted.
     pub complete: bool,
@@ -159,7 +160,7 @@ pub struct Histogram {
     pub reason: Option<String>,
 }
 
-/// Number of alerts by the values of fields.
+/// Alert counts by field value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Facets {
@@ -179,7 +180,7 @@ pub struct Facets {
 pub struct Facet {
     /// Name of the field.
     pub field: String,
-    /// Number of different values.
+    /// Number of distinct values.
     pub distinct: u64,
     /// The most frequent values.
     pub values: Vec<FacetValue>,
@@ -189,13 +190,12 @@ pub struct Facet {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct FacetValue {
-    /// The value as text.
+    /// The value as a string.
     pub value: String,
     /// Number of alerts with this value.
     pub alerts: u64,
     /// The highest priority among the alerts with this value.
     pub priority: Priority,
-    /// The alerts with this value, counted by the values of the field that the parameter `by`
-    /// names.
+    /// Alert counts for this value, broken down by the field given in the `by` parameter.
     pub by: BTreeMap<String, u64>,
 }

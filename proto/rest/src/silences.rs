@@ -1,4 +1,4 @@
-//! Silences, which have the format of Alertmanager.
+//! Alertmanager-compatible silences.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub struct Silence {
     pub status: SilenceStatus,
     /// The matchers. An alert is silenced if it matches all of them.
     pub matchers: Vec<Matcher>,
-    /// The matchers as a sentence. Alertmanager does not have this key.
+    /// A one-sentence description of the matchers. Not part of the Alertmanager API.
     pub description: String,
     /// When the silence starts.
     pub starts_at: String,
@@ -36,7 +36,8 @@ pub struct Silence {
     pub comment: String,
     /// Number of silenced alerts.
     pub alerts: u64,
-    /// Set if the silence is active only in recurring periods. Alertmanager does not have this key.
+    /// Set if the silence is only active during recurring periods. Not part of the Alertmanager
+    /// API.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recurrence: Option<Recurrence>,
 }
@@ -60,7 +61,8 @@ pub struct SilenceStatus {
 }
 
 string_enum! {
-    /// State of a silence. A `pending` silence waits for its start or for its next period.
+    /// The state of a silence. A `pending` silence hasn't started yet or is between recurring
+    /// periods.
     pub enum SilenceState {
         Pending = "pending",
         Active = "active",
@@ -68,20 +70,20 @@ string_enum! {
     }
 }
 
-/// Matcher of a silence.
+/// A silence matcher.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Matcher {
     /// Name of the field.
     pub name: String,
-    /// The value to compare with. It begins with the operator if Alertmanager does not have that
-    /// operator, such as `<`.
+    /// The value to compare against. Operators that Alertmanager doesn't support, such as `<`, are
+    /// prefixed to the value.
     pub value: String,
     /// Whether the value is a regular expression.
     pub is_regex: bool,
-    /// Whether the field must match the value. If `false`, the field must differ from the value.
+    /// Whether the field must match the value. If `false`, the match is negated.
     pub is_equal: bool,
-    /// The matcher as text, such as `proc.name =~ "python.*"`.
+    /// The matcher in text form, such as `proc.name =~ "python.*"`.
     pub text: String,
 }
 
@@ -89,9 +91,9 @@ pub struct Matcher {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NewSilence {
-    /// Matchers as text.
+    /// The matchers in text form.
     pub matchers: Vec<String>,
-    /// When the silence starts. Default: now, by the clock of the cluster.
+    /// When the silence starts. Defaults to the current cluster time.
     pub starts_at: Option<String>,
     /// When the silence ends. A time in the year 9999 means that it lasts until it's removed.
     pub ends_at: String,
@@ -101,13 +103,13 @@ pub struct NewSilence {
     pub recurrence: Option<Recurrence>,
 }
 
-/// Response to a new silence.
+/// The result of creating a silence.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SilenceAdded {
     /// ID of the silence.
     #[serde(rename = "silenceID")]
     pub silence_id: String,
-    /// Probable mistakes in the matchers. Alertmanager does not have this key.
+    /// Warnings about likely errors in the matchers. Not part of the Alertmanager API.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -118,9 +120,9 @@ pub struct SilenceAdded {
 pub struct Preview {
     /// Number of matching alerts.
     pub alerts: u64,
-    /// Number of alerts that triggered a notification.
+    /// Number of matching alerts that triggered a notification.
     pub notified: u64,
-    /// Number of alerts that triggered a notification to each receiver.
+    /// Number of matching alerts that triggered a notification, by receiver.
     pub receivers: BTreeMap<String, u64>,
     /// Number of matching alerts over time.
     pub histogram: Histogram,
@@ -132,19 +134,20 @@ pub struct Preview {
     pub resources: usize,
     /// Resources with the most alerts.
     pub top_resources: Vec<TopResource>,
-    /// Number of open incidents with a matching alert. A silence leaves them in the queue.
+    /// Number of open incidents with a matching alert. Creating the silence doesn't remove them
+    /// from the queue.
     pub open_incidents: usize,
-    /// The ten most urgent of these incidents.
+    /// The ten most urgent open incidents with a matching alert.
     pub top_incidents: Vec<Incident>,
-    /// Whether the whole period was searched.
+    /// Whether the whole time range was searched.
     pub complete: bool,
-    /// Whether the matchers are specific. It is `false` if they would match nearly all alerts.
+    /// Whether the matchers are selective. `false` if they would match nearly all alerts.
     pub selective: bool,
-    /// Probable mistakes in the matchers.
+    /// Warnings about likely errors in the matchers.
     pub warnings: Vec<String>,
 }
 
-/// Number of alerts of a rule.
+/// The alert count for a rule.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TopRule {
     /// Name of the rule.
@@ -153,7 +156,7 @@ pub struct TopRule {
     pub alerts: u64,
 }
 
-/// Number of alerts of a resource.
+/// The alert count for a resource.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TopResource {
     /// A Kubernetes workload, a container on a host, or a host.

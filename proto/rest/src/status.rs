@@ -12,17 +12,17 @@ use crate::string_enum::string_enum;
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Status {
-    /// The member that has responded.
+    /// The member that served the request.
     pub member: LocalMember,
     /// ID of the cluster.
     pub cluster_id: Option<String>,
-    /// Role of this member in the cluster.
+    /// This member's Raft role.
     pub role: RaftRole,
     /// ID of the leader.
     pub leader: Option<u64>,
     /// Raft term.
     pub term: u64,
-    /// Index of the last entry in the log of this member.
+    /// Index of the last entry in this member's log.
     pub last_log_index: Option<u64>,
     /// Index of the last log entry that this member has applied.
     pub applied_index: Option<u64>,
@@ -32,7 +32,7 @@ pub struct Status {
     pub last_quorum_contact_ms: Option<u64>,
     /// The members of the cluster.
     pub members: Vec<Member>,
-    /// Members that were added and have not joined yet.
+    /// Members that were added but haven't joined yet.
     pub joining: Vec<JoiningMember>,
     /// Whether this member can serve requests.
     pub ready: bool,
@@ -40,17 +40,17 @@ pub struct Status {
     pub not_ready: Option<String>,
     /// The alerts that this member stores.
     pub history: History,
-    /// The counters of the whole cluster.
+    /// Cluster-wide counters.
     pub counters: Counters,
-    /// The latest alerts that the HTTP input of this member rejected, newest first. They are lost
-    /// unless their sender retries.
+    /// Alerts recently rejected by this member's HTTP input, newest first. They are lost unless the
+    /// sender retries.
     pub rejected_alerts: Vec<RejectedAlert>,
-    /// The components of all members that respond, and the receivers.
+    /// Component health for all reachable members and for the receivers.
     pub components: Vec<Component>,
 }
 
 string_enum! {
-    /// Role of a member in the cluster.
+    /// A member's Raft role.
     pub enum RaftRole {
         Leader = "leader",
         Follower = "follower",
@@ -60,18 +60,19 @@ string_enum! {
     }
 }
 
-/// The state of a part of an aggregator or an agent, or of a receiver.
+/// The health of an aggregator component, agent component or receiver.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Component {
-    /// Name of the component. Aggregators have for example `commits`, `disk`, `clock`, `history`,
-    /// `backups` and `receiver/NAME`. Agents have others, such as `detect` and `rules`.
+    /// The component name. Examples are `commits`, `disk`, `clock`, `history`, `backups` and
+    /// `receiver/NAME` on aggregators, and `detect` and `rules` on agents.
     pub name: String,
-    /// ID of the member with the component. Absent for those of the whole cluster, such as receivers.
+    /// ID of the member that the component belongs to. Absent for cluster-wide components, such as
+    /// receivers.
     pub member: Option<u64>,
     /// Health of the component.
     pub state: ComponentState,
-    /// Why the component has this state.
+    /// Why the component is in this state.
     pub reason: String,
     /// When the component entered this state.
     pub since: String,
@@ -86,7 +87,7 @@ string_enum! {
     }
 }
 
-/// An alert that the HTTP input rejected, or several alerts of one request.
+/// One or more alerts from a single request that the HTTP input rejected.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RejectedAlert {
@@ -96,7 +97,7 @@ pub struct RejectedAlert {
     pub sender: String,
     /// Name of the rule, if known.
     pub rule: String,
-    /// Name of the node, if known.
+    /// The alert's hostname, if known.
     pub hostname: String,
     /// Why the alert was rejected.
     pub reason: RejectionReason,
@@ -127,7 +128,7 @@ pub struct LocalMember {
     pub id: u64,
     /// Name of the member.
     pub name: String,
-    /// Release of Tiercel that the member runs.
+    /// The member's Tiercel version.
     pub version: String,
 }
 
@@ -139,16 +140,15 @@ pub struct Member {
     pub id: u64,
     /// Name of the member.
     pub name: String,
-    /// Address to which other members connect.
+    /// The address that other members connect to.
     pub raft: String,
-    /// Address to which agents connect.
+    /// The address that agents connect to.
     pub ingest: String,
-    /// Whether the member has a vote.
+    /// Whether the member is a voter.
     pub voter: bool,
     /// Whether the member is the leader.
     pub leader: bool,
-    /// Index of the last log entry that the member has. Absent unless the responding member is the
-    /// leader.
+    /// Index of the last log entry replicated to the member. Only reported by the leader.
     pub match_index: Option<u64>,
 }
 
@@ -160,9 +160,9 @@ pub struct JoiningMember {
     pub id: u64,
     /// Name of the member.
     pub name: String,
-    /// Address to which other members connect.
+    /// The address that other members connect to.
     pub raft: String,
-    /// Address to which agents connect.
+    /// The address that agents connect to.
     pub ingest: String,
 }
 
@@ -172,19 +172,20 @@ pub struct JoiningMember {
 pub struct History {
     /// Number of alerts.
     pub alerts: u64,
-    /// Size of the files in bytes.
+    /// Total file size in bytes.
     pub bytes: u64,
     /// Time of the newest alert.
     pub newest_at: Option<String>,
-    /// Alerts that are not written yet.
+    /// Number of alerts waiting to be written.
     pub queued: u64,
-    /// Alerts that this member lacks now.
+    /// Number of alerts that this member is currently missing.
     pub missing: u64,
-    /// Number of alerts that did not reach the history through the log since the member started.
+    /// Number of alerts in the Raft log that were dropped before reaching the history, since the
+    /// member started.
     pub dropped: u64,
-    /// Alerts removed because the history was full.
+    /// Number of alerts evicted because the history was full.
     pub evicted: u64,
-    /// The sender that lost most alerts when the history was last full.
+    /// The sender that had the most alerts evicted the last time the history was full.
     pub top_sender: Option<Sender>,
 }
 
@@ -199,7 +200,7 @@ pub struct Counters {
     pub applied_index: Option<u64>,
     /// Accepted alerts.
     pub accepted: u64,
-    /// Alerts that agents sent again.
+    /// Alerts that agents retransmitted.
     pub retransmitted: u64,
     /// Invalid alerts.
     pub invalid: u64,
@@ -213,32 +214,32 @@ pub struct Counters {
     pub dropped: BTreeMap<String, u64>,
     /// Rejected batches, by reason.
     pub rejected_batches: BTreeMap<String, u64>,
-    /// Number of pairs of an alert and a receiver: under `total`, and under each outcome.
+    /// Number of alert-receiver pairs by outcome, plus a `total`.
     pub routed: BTreeMap<String, u64>,
-    /// Counters of notifications.
+    /// Notification counters.
     pub notifications: NotificationCounters,
-    /// A consistency check: the difference between sums of counters that must be equal. It is
-    /// always 0.
+    /// A consistency check: the difference between counter totals that must be equal. Should always
+    /// be 0.
     pub imbalance: u64,
 }
 
-/// Counters of notifications.
+/// Notification counters.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NotificationCounters {
-    /// Number of all notifications.
+    /// Total number of notifications.
     pub total: u64,
     /// Delivered notifications.
     pub delivered: u64,
     /// Failed notifications, by reason.
     pub failed: BTreeMap<String, u64>,
-    /// Notifications that a silence or acknowledgement cancelled.
-    pub cancelled: u64,
-    /// Failed notifications that were sent again.
+    /// Notifications canceled by a silence or acknowledgment.
+    pub canceled: u64,
+    /// Failed notifications that were resent.
     pub resent: u64,
     /// Pending notifications.
     pub pending: u64,
-    /// Number of attempts to deliver a notification.
+    /// Number of delivery attempts.
     pub attempts: u64,
     /// Attempts that failed and were retried.
     pub retries: u64,

@@ -1,9 +1,9 @@
-//! Enums that are strings in JSON.
+//! Enums that serialize as JSON strings.
 
-/// Defines an enum whose values are strings in JSON and in the OpenAPI document.
+/// Defines an enum that is represented as a string in JSON and in the OpenAPI document.
 ///
-/// Each enum also gets the variant `Unknown`, which keeps any other string as it is. So a client
-/// can show a value that a later release has added, and the server can name an invalid value in
+/// Each enum also gets an `Unknown` variant that preserves any unrecognized string. This lets a
+/// client display values added in a later release, and lets the server quote an invalid value in
 /// its error message. The OpenAPI document lists only the known values.
 macro_rules! string_enum {
     (
@@ -19,15 +19,15 @@ macro_rules! string_enum {
                 #[doc = concat!("`", $text, "` in JSON.")]
                 $variant,
             )+
-            /// A value that this release does not know. It is empty if the field was missing.
+            /// A value that this release doesn't recognize. Empty if the field was missing.
             Unknown(String),
         }
 
         impl $name {
-            /// The known values, as they are written in JSON.
+            /// The JSON representations of all known values.
             pub const NAMES: &[&str] = &[$($text),+];
 
-            /// Returns the value as it is written in JSON.
+            /// Returns the value's JSON representation.
             pub fn as_str(&self) -> &str {
                 match self {
                     $(Self::$variant => $text,)+
@@ -95,7 +95,7 @@ mod tests {
     use crate::{Agent, AgentState};
 
     #[test]
-    fn known_and_unknown_values_keep_their_text() {
+    fn known_and_unknown_values_round_trip() {
         for (text, state) in [
             ("offline", AgentState::Offline),
             ("paused", AgentState::Unknown("paused".to_owned())),

@@ -1,4 +1,4 @@
-//! A configuration file with the environment on top of it, and the errors found in both.
+//! A configuration file with its environment overrides and accumulated errors.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,45 +12,45 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_saphyr::DuplicateKeyPolicy;
 
 use crate::environment;
-use crate::error::{ConfigError, ConfigErrors, ConfigWarning, Place};
+use crate::error::{ConfigError, ConfigErrors, ConfigWarning, Location};
 use crate::key_hashes::KeyHashes;
-use crate::reader::{Child, Located, ReadError, Reader, children, join, text_of};
+use crate::reader::{Child, Located, ReadError, Reader, children, join, scalar_or_empty};
 use crate::yaml::{self, Node, NodeValue};
 
-/// A part of a document that has a place but no type yet.
+/// A part of a document that hasn't been deserialized yet.
 pub type Section = Located<IgnoredAny>;
 
-/// Some of the top-level keys of a document.
+/// A subset of a document's top-level keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Part {
-    /// The keys as they are written, with comments. If environment variables replace any of their
-    /// values, this is the same as `values`.
+    /// The source text, including comments. Same as `values` if an environment variable overrides
+    /// any of the keys.
     pub text: String,
-    /// The values without formatting and comments.
+    /// The values, stripped of formatting and comments.
     pub values: String,
-    /// The keys with hashes of their values.
+    /// A hash of each key's value.
     pub keys: KeyHashes,
 }
 
-/// A configuration file with the environment on top of it, and the errors found in both.
+/// A configuration file with its environment overrides and accumulated errors.
 #[derive(Debug)]
 pub struct Document {
     file: String,
     text: String,
     root: Node,
-    /// Each key whose value comes from an environment variable, with the name of that variable.
+    /// The keys set by environment variables, as `(key, variable name)` pairs.
     variables: Vec<(String, String)>,
-    /// The keys that already have an error. The reader treats their values as empty, and reports no
-    /// further error for them or for keys below them.
+    /// The keys that already have an error. The reader treats their values as empty and suppresses
+    /// additional errors for them and their descendants.
     reported: BTreeSet<String>,
     errors: Vec<ConfigError>,
     warnings: Vec<ConfigError>,
 }
 
 impl Document {
-    /// Parses the text of a file and puts every variable that starts with `prefix` on top of it:
-    /// `PREFIX__OUTPUTS__STDOUT={enabled: true}` replaces `outputs.stdout`. Empty variables are
-    /// ignored.
+    /// Parses a file's contents and applies each variable that starts with `prefix` as an override.
+    /// For example, `PREFIX__OUTPUTS__STDOUT={enabled: true}` replaces `outputs.stdout`. Empty
+    /// variables are ignored.
     pub fn parse(
         file: &str,
         text: &str,
@@ -60,7 +60,7 @@ impl Document {
         let mut document = Self {
             file: file.to_owned(),
             text: text.to_owned(),
-            root: Node::unplaced(NodeValue::Null),
+            root: Node::synthetic(NodeValue::Null),
             variables: Vec::new(),
             reported: BTreeSet::new(),
             errors: Vec::new(),
@@ -82,7 +82,7 @@ impl Document {
             Err(error) => document.syntax_error(error.offset, error.reason()),
         }
 
-        // In sorted order, a variable for a key comes after a variable for its whole section.
+        // Sort so that a key's override is applied after any override of its enclosing section.
         let mut variables: Vec<_> = variables
             .into_iter()
             .filter(|(_, value)| !value.is_empty())
@@ -90,44 +90,43 @@ impl Document {
         variables.sort();
         for (variable, value) in variables {
             if let Some(path) = variable.strip_prefix(prefix).map(str::to_ascii_lowercase) {
-                document.replace(&path.split("__").collect::<Vec<_>>(), variable, &value);
+                document.apply_override(&path.split("__").collect::<Vec<_>>(), variable, &value);
             }
         }
 
         document
     }
 
-    /// Reports invalid YAML. This suppresses all further errors, because the meaning of the file is
-    /// unknown.
+    /// Reports invalid YAML and suppresses all later errors, because the file can't be interpreted.
     fn syntax_error(&mut self, offset: usize, message: &str) {
-        let place = Place::File {
+        let location = Location::File {
             start: offset,
             end: offset,
         };
         self.errors.push(ConfigError {
-            place,
+            location,
             message: message.to_owned(),
             help: None,
         });
         self.reported.insert(String::new());
     }
 
-    /// Replaces the value at `path` by the value of an environment variable.
-    fn replace(&mut self, path: &[&str], variable: String, value: &str) {
+    /// Overrides the value at `path` with an environment variable.
+    fn apply_override(&mut self, path: &[&str], variable: String, value: &str) {
         match environment::parse(value) {
             Ok(value) => {
                 environment::replace(&mut self.root, path, value);
                 self.variables.push((path.join("."), variable));
             }
             Err(error) => self.errors.push(ConfigError {
-                place: Place::Variable(variable),
+                location: Location::Variable(variable),
                 message: error.reason().to_owned(),
                 help: None,
             }),
         }
     }
 
-    /// The whole document.
+    /// Returns the section for the entire document.
     pub fn root(&self) -> Section {
         Located {
             value: IgnoredAny,
@@ -135,10 +134,10 @@ impl Document {
         }
     }
 
-    /// Reads a section into a type and reports every error in it. A wrong or missing value reads as
-    /// an empty one. Returns `None` if the type does not accept an empty value there.
+    /// Deserializes a section and reports all of its errors. Invalid and missing values are read as
+    /// empty. Returns `None` if `T` rejects such an empty value.
     pub fn read<T: DeserializeOwned>(&mut self, section: &Section) -> Option<T> {
-        // Serde stops at the first error, so the section is read again without each wrong key.
+        // Serde stops at the first error, so hide the offending key and retry.
         loop {
             let mut error = match self.read_once(section) {
                 Ok(value) => return Some(value),
@@ -152,9 +151,9 @@ impl Document {
             error.key = Some(key.clone());
             self.add(error);
 
-            // Give up if the same key fails twice. That happens when a key of a type with `flatten`
-            // is missing: serde does not list the keys of such a type, so the reader cannot supply
-            // an empty value.
+            // Give up if the same key fails twice. This happens when a type with `flatten` is
+            // missing a key: serde doesn't list that type's fields, so the reader can't supply an
+            // empty value.
             if !self.reported.insert(key) {
                 return None;
             }
@@ -162,9 +161,9 @@ impl Document {
     }
 
     fn read_once<T: DeserializeOwned>(&self, section: &Section) -> Result<T, ReadError> {
-        let found = self.find(&section.key);
-        let node = (found.key == section.key && !self.reported.contains(&found.key))
-            .then_some(found.value);
+        let nearest = self.find(&section.key);
+        let node = (nearest.key == section.key && !self.reported.contains(&nearest.key))
+            .then_some(nearest.value);
         Reader {
             node,
             key: section.key.clone(),
@@ -173,74 +172,78 @@ impl Document {
         .read(PhantomData)
     }
 
-    /// Finds the key that has caused an error of the mapping at `key`.
+    /// Finds the entry that caused an error in the mapping at `key`.
     ///
-    /// For a type with `flatten`, serde blames the whole mapping when one value has the wrong type.
-    /// So this hides one key of the mapping at a time, until the error disappears.
+    /// For a type with `flatten`, serde blames the entire mapping when one value has the wrong
+    /// type. This hides one key at a time until the error disappears.
     fn flattened_cause<T: DeserializeOwned>(
         &mut self,
         section: &Section,
         key: &str,
         message: &str,
     ) -> Option<String> {
-        // Only an error of the form "expected ..., found ..." at an existing key is examined.
-        let found = self.find(key);
-        if found.key != key || !message.contains(", found ") {
+        // Consider only "expected ..., found ..." errors on keys that exist.
+        let nearest = self.find(key);
+        if nearest.key != key || !message.contains(", found ") {
             return None;
         }
 
-        let candidates: Vec<_> = children(found.value, key)
+        let candidates: Vec<_> = children(nearest.value, key)
             .into_iter()
             .map(|child| child.key)
             .collect();
         candidates.into_iter().find(|candidate| {
-            // Hide the candidate by marking it as reported, and read the section again. A key that
-            // is hidden already cannot be the cause.
+            // Hide the candidate by marking it as reported, then retry. A key that is already
+            // hidden can't be the cause.
             if !self.reported.insert(candidate.clone()) {
                 return false;
             }
             let next_error = self.read_once::<T>(section).err();
             self.reported.remove(candidate);
 
-            // The candidate is the cause if there is no error now, or only one at an unrelated key.
+            // The candidate is the cause if the retry succeeds or fails on an unrelated key.
             let next_key = next_error.and_then(|error| error.key);
             next_key.is_none_or(|next_key| next_key != key && next_key != *candidate)
         })
     }
 
-    /// Reads a section that has the keys of `T` and also `further` keys, whose names are known only
-    /// at run time. Returns the value, and the further keys that are present.
-    pub fn read_with_further_keys<T: DeserializeOwned + JsonSchema>(
+    /// Reads a section that has the keys of `T` plus `extra` keys that are known only at run time.
+    /// Returns the value and any extra keys that are present.
+    pub fn read_with_extra_keys<T: DeserializeOwned + JsonSchema>(
         &mut self,
         section: &Section,
-        further: &[&str],
+        extra: &[&str],
     ) -> Option<(T, BTreeMap<String, Section>)> {
-        let own = keys::<T>();
-        let further: Vec<String> = further.iter().map(|name| (*name).to_owned()).collect();
-        self.check_names(section, further.iter().chain(&own));
+        let struct_keys = keys::<T>();
+        let extra: Vec<String> = extra.iter().map(|name| (*name).to_owned()).collect();
+        self.report_unknown_keys(section, extra.iter().chain(&struct_keys));
 
-        let value = self.read_without(section, &further)?;
-        let mut found: BTreeMap<String, Section> = self.read_without(section, &own)?;
-        found.retain(|name, _| further.contains(name));
-        Some((value, found))
+        let value = self.read_without(section, &extra)?;
+        let mut extra_sections: BTreeMap<String, Section> =
+            self.read_without(section, &struct_keys)?;
+        extra_sections.retain(|name, _| extra.contains(name));
+        Some((value, extra_sections))
     }
 
-    /// Reads a section whose keys belong to two types, as `serde(flatten)` would, but with the
-    /// place of each error.
+    /// Reads a section whose keys are split between two types. Like `serde(flatten)`, but preserves
+    /// error locations.
     pub fn read_both<A, B>(&mut self, section: &Section) -> Option<(A, B)>
     where
         A: DeserializeOwned + JsonSchema,
         B: DeserializeOwned + JsonSchema,
     {
-        let first = keys::<A>();
-        let second = keys::<B>();
-        self.check_names(section, first.iter().chain(&second));
-        let own = self.read_without(section, &second);
-        own.zip(self.read_without(section, &first))
+        let a_keys = keys::<A>();
+        let b_keys = keys::<B>();
+        self.report_unknown_keys(section, a_keys.iter().chain(&b_keys));
+        let a_value = self.read_without(section, &b_keys);
+        a_value.zip(self.read_without(section, &a_keys))
     }
 
-    /// Reports every key of the section that is not among `known`.
-    fn check_names<'a>(&mut self, section: &Section, known: impl Iterator<Item = &'a String>) {
+    fn report_unknown_keys<'a>(
+        &mut self,
+        section: &Section,
+        known: impl Iterator<Item = &'a String>,
+    ) {
         let known: Vec<&str> = known.map(String::as_str).collect();
         let entries = children(self.find(&section.key).value, &section.key).into_iter();
         let unknown = entries.filter(|entry| {
@@ -262,25 +265,25 @@ impl Document {
         }
     }
 
-    /// Reads the keys of `A` from a section that can also have those of `B`.
+    /// Reads `A` from a section that may also contain `B`'s keys.
     pub fn read_part<A, B>(&mut self, section: &Section) -> Option<A>
     where
         A: DeserializeOwned + JsonSchema,
         B: JsonSchema,
     {
-        let own = keys::<A>();
-        let others = keys::<B>();
-        self.check_names(section, own.iter().chain(&others));
-        self.read_without(section, &others)
+        let a_keys = keys::<A>();
+        let b_keys = keys::<B>();
+        self.report_unknown_keys(section, a_keys.iter().chain(&b_keys));
+        self.read_without(section, &b_keys)
     }
 
-    /// Reads a section as if it did not have the keys `names`.
+    /// Reads a section, ignoring the keys in `names`.
     fn read_without<T: DeserializeOwned>(
         &mut self,
         section: &Section,
         names: &[String],
     ) -> Option<T> {
-        // Keys that count as reported are invisible to the reader.
+        // Keys marked as reported are invisible to the reader.
         let hidden = names.iter().map(|name| join(&section.key, name));
         let hidden: Vec<_> = hidden
             .filter(|key| self.reported.insert(key.clone()))
@@ -291,17 +294,17 @@ impl Document {
         value
     }
 
-    /// Reports an error of a key in a section, such as `url` or `basic_auth.username`.
+    /// Reports an error for a key within a section, such as `url` or `basic_auth.username`.
     pub fn error_in(&mut self, section: &Section, key: &str, message: impl Into<String>) {
         self.add(ReadError::new(message.into()).at(join(&section.key, key)));
     }
 
-    /// Reports an error of a value that was read.
+    /// Reports an error for a deserialized value.
     pub fn error<T>(&mut self, at: &Located<T>, message: impl Into<String>) {
         self.add(ReadError::new(message.into()).at(at.key.clone()));
     }
 
-    /// Reports an error at an offset in a text that was read, such as a condition.
+    /// Reports an error at an offset within a string value, such as a condition.
     pub fn error_at(
         &mut self,
         text: &Located<String>,
@@ -309,87 +312,85 @@ impl Document {
         message: impl Into<String>,
         help: Option<String>,
     ) {
-        let mut place = self.place_of_value(&text.key);
+        let mut location = self.locate_value(&text.key);
 
-        // Narrow the place to the one character at the offset. That is not possible for an
-        // environment variable, or for the range `0..0`, which stands for the whole file. The text
-        // as `written` can have quotes and indentation, so the offset must be translated.
-        if let Place::File { start, end } = place
+        // Narrow the location to the character at `offset`. This isn't possible for an environment
+        // variable or for `0..0`, which means the entire file. The source may include quotes and
+        // indentation, so the offset has to be translated.
+        if let Location::File { start, end } = location
             && end > 0
         {
-            let written = self.written(text, start);
-            let start = start + yaml::offset_in(written, &text.value, offset);
+            let source = self.source_text(text, start);
+            let start = start + yaml::offset_in(source, &text.value, offset);
             let character = self.text.get(start..).and_then(|rest| rest.chars().next());
-            place = Place::File {
+            location = Location::File {
                 start,
                 end: start + character.map_or(0, char::len_utf8),
             };
         }
 
         self.errors.push(ConfigError {
-            place,
+            location,
             message: message.into(),
             help,
         });
     }
 
-    /// Reports a value that is valid, but probably a mistake.
+    /// Warns about a value that is valid but probably unintended.
     pub fn warn<T>(&mut self, at: &Located<T>, message: String, help: String) {
         self.warnings.push(ConfigError {
-            place: self.place_of_value(&at.key),
+            location: self.locate_value(&at.key),
             message,
             help: Some(help),
         });
     }
 
-    /// Warns if YAML has joined lines within a regular expression. `pattern` is the range of the
-    /// expression in the value of `text`. Joining inserts a space, which changes what the
-    /// expression matches.
-    pub fn warn_of_folding(&mut self, text: &Located<String>, pattern: Range<usize>) {
-        let Place::File { start, .. } = self.place_of_value(&text.key) else {
+    /// Warns if YAML folded a line break inside a regex. Folding inserts a space, which changes
+    /// what the regex matches. `pattern` is the regex's range within `text.value`.
+    pub fn warn_if_folded(&mut self, text: &Located<String>, pattern: Range<usize>) {
+        let Location::File { start, .. } = self.locate_value(&text.key) else {
             return;
         };
 
-        // The first and last character of the pattern are located in the file.
-        let written = self.written(text, start);
+        // Locate the pattern's first and last characters in the file.
+        let source = self.source_text(text, start);
         let last = text
             .value
             .floor_char_boundary(pattern.end.saturating_sub(1));
         let [first, last] =
-            [pattern.start, last].map(|offset| yaml::offset_in(written, &text.value, offset));
-        let is_split = written
+            [pattern.start, last].map(|offset| yaml::offset_in(source, &text.value, offset));
+        let is_split = source
             .get(first..last)
             .is_some_and(|pattern| pattern.contains('\n'));
 
-        // A split alone is no problem: in double quotes, a backslash joins lines without a space.
-        let has_white_space = text
+        // A line break can be harmless: in double quotes, a backslash joins lines without a space.
+        let has_whitespace = text
             .value
             .get(pattern)
             .is_some_and(|pattern| pattern.contains([' ', '\n']));
-        if is_split && has_white_space {
-            let place = Place::File {
+        if is_split && has_whitespace {
+            let location = Location::File {
                 start: start + first,
                 end: start + first + 1,
             };
             let message =
-                "the regular expression continues in the next line, so it contains white space"
+                "regular expression spans multiple lines, which inserts whitespace into it"
                     .to_owned();
             self.warnings.push(ConfigError {
-                place,
+                location,
                 message,
-                help: Some("write it in one line".to_owned()),
+                help: Some("put it on a single line".to_owned()),
             });
         }
     }
 
-    /// Returns a text as it is written in the file from `start` on, with its quotes and line
-    /// breaks.
-    fn written(&self, text: &Located<String>, start: usize) -> &str {
+    /// Returns the source of the string value at `start`, including quotes and line breaks.
+    fn source_text(&self, text: &Located<String>, start: usize) -> &str {
         let length = self.find(&text.key).value.length;
         self.text.get(start..start + length).unwrap_or_default()
     }
 
-    /// Returns the warnings so far, in the order of the file.
+    /// Returns the warnings collected so far, in file order.
     pub fn warnings(&mut self) -> Vec<ConfigWarning> {
         self.warnings.sort();
         self.warnings
@@ -399,71 +400,69 @@ impl Document {
     }
 
     /// Returns all scalar values in a section, at any depth.
-    pub fn texts(&self, section: &Section) -> Vec<Located<String>> {
+    pub fn scalars(&self, section: &Section) -> Vec<Located<String>> {
         let node = self.find(&section.key).value;
         let text = node.scalar().map(|text| Located {
             value: text.to_owned(),
             key: section.key.clone(),
         });
-        let below = children(node, &section.key).into_iter();
-        let below = below.flat_map(|child| {
-            self.texts(&Section {
+        let nested = children(node, &section.key).into_iter();
+        let nested = nested.flat_map(|child| {
+            self.scalars(&Section {
                 value: IgnoredAny,
                 key: child.key,
             })
         });
-        text.into_iter().chain(below).collect()
+        text.into_iter().chain(nested).collect()
     }
 
-    /// Returns the keys with hashes of their values.
+    /// Returns a hash of each key's value.
     pub fn key_hashes(&self) -> KeyHashes {
-        KeyHashes::of(&self.root)
+        KeyHashes::new(&self.root)
     }
 
     /// Returns the part of the document whose top-level keys are fields of `T`.
     pub fn part<T: JsonSchema>(&self) -> Part {
         let names = keys::<T>();
-        let is_part = |name: &Node| {
+        let is_selected = |name: &Node| {
             name.scalar()
-                .is_some_and(|name| names.iter().any(|part| part == name))
+                .is_some_and(|name| names.iter().any(|key| key == name))
         };
         let entries = self
             .root
             .entries()
             .iter()
-            .filter(|(name, _)| is_part(name))
+            .filter(|(name, _)| is_selected(name))
             .cloned()
             .collect();
 
-        // `values` is these entries as lines of `key: JSON`. `written` is their lines in the file,
-        // with comments.
-        let root = Node::unplaced(NodeValue::Mapping(entries));
+        let root = Node::synthetic(NodeValue::Mapping(entries));
         let values = json_lines(&root);
-        let written = self.lines(is_part);
+        let source = self.lines(is_selected);
 
-        // Prefer the lines as written, but only if parsing them alone gives the same values. The
-        // values differ if an environment variable overrides one, or if a YAML alias refers to an
-        // anchor outside of these lines.
-        let is_self_contained = yaml::parse(&written)
-            .is_ok_and(|read| read.iter().map(json_lines).eq([values.clone()]));
+        // Prefer the source lines, but only if they parse to the same values on their own. They
+        // won't if an environment variable overrides a value or a YAML alias refers to an anchor
+        // elsewhere in the file.
+        let is_self_contained = yaml::parse(&source)
+            .is_ok_and(|documents| documents.iter().map(json_lines).eq([values.clone()]));
 
         Part {
             text: if is_self_contained {
-                written
+                source
             } else {
                 values.clone()
             },
             values,
-            keys: KeyHashes::of(&root),
+            keys: KeyHashes::new(&root),
         }
     }
 
-    /// Returns the lines of some top-level keys, with the comments directly above them.
-    fn lines(&self, is_part: impl Fn(&Node) -> bool) -> String {
+    /// Returns the source lines of the selected top-level keys, including their leading comments.
+    fn lines(&self, is_selected: impl Fn(&Node) -> bool) -> String {
         let entries = self.root.entries();
         let mut lines = String::new();
         for (index, (name, _)) in entries.iter().enumerate() {
-            if !is_part(name) {
+            if !is_selected(name) {
                 continue;
             }
 
@@ -478,7 +477,7 @@ impl Document {
         lines
     }
 
-    /// Returns the offset of the line of a top-level key, or of the comments directly above it.
+    /// Returns the offset at which a top-level key starts, including its leading comments.
     fn start_with_comments(&self, name: &Node) -> usize {
         let before = self.text.get(..name.offset).unwrap_or_default();
         let above = &before[..before.rfind('\n').map_or(0, |end| end + 1)];
@@ -489,19 +488,19 @@ impl Document {
         above.len() - comments.map(str::len).sum::<usize>()
     }
 
-    /// Reports that the key of a section is not one of `known`.
+    /// Reports that a section's key isn't in `known`.
     pub fn unknown_key(&mut self, section: &Section, known: &[&str]) {
         let name = section.key.rsplit('.').next().unwrap_or_default();
         self.add(ReadError::unknown_key(name, known).at(section.key.clone()));
     }
 
-    /// Reports a name that is not one of `known`, for example of a receiver.
+    /// Reports a name, such as a receiver name, that isn't in `known`.
     pub fn unknown_name(&mut self, name: &Located<String>, kind: &str, known: &[&str]) {
         self.add(ReadError::unknown(kind, &name.value, known).at(name.key.clone()));
     }
 
-    /// Returns the value, or `default` if there is none. Reports a value outside of the range,
-    /// which has a start, an inclusive end, or both.
+    /// Returns the value, or `default` if it is unset. Reports an error if the value is outside
+    /// `range`, whose bounds must be inclusive or unbounded.
     pub fn in_range<T: PartialOrd + Display>(
         &mut self,
         value: Option<Located<T>>,
@@ -514,7 +513,7 @@ impl Document {
                 (Bound::Included(min), Bound::Included(max)) => format!("{min} to {max}"),
                 (Bound::Included(min), _) => format!("at least {min}"),
                 (_, Bound::Included(max)) => format!("at most {max}"),
-                (_, _) => "another value".to_owned(),
+                (_, _) => "a different value".to_owned(),
             };
             self.error(
                 &value,
@@ -524,7 +523,7 @@ impl Document {
         value.value
     }
 
-    /// Returns the configuration, or all errors in the order of the file.
+    /// Returns the configuration, or all errors in file order.
     pub fn finish<T>(self, config: Option<T>) -> Result<T, ConfigErrors> {
         match config {
             Some(config) if self.errors.is_empty() => Ok(config),
@@ -532,7 +531,7 @@ impl Document {
         }
     }
 
-    /// Returns all errors in the order of the file.
+    /// Returns all errors in file order.
     pub fn into_errors(mut self) -> ConfigErrors {
         self.errors.sort();
         ConfigErrors {
@@ -542,10 +541,10 @@ impl Document {
         }
     }
 
-    /// Records an error, unless it only follows from an error that was reported before.
+    /// Records an error, unless it was caused by one that has already been reported.
     fn add(&mut self, error: ReadError) {
         let key = error.key.unwrap_or_default();
-        if error.is_consequence
+        if error.is_cascading
             || self
                 .reported
                 .iter()
@@ -554,82 +553,82 @@ impl Document {
             return;
         }
 
-        let place = self.place(&key, error.is_key_wrong);
+        let location = self.locate(&key, error.is_key_error);
         self.errors.push(ConfigError {
-            place,
+            location,
             message: error.message,
             help: error.help,
         });
     }
 
-    fn place_of_value(&self, key: &str) -> Place {
-        let is_key_wrong = false;
-        self.place(key, is_key_wrong)
+    fn locate_value(&self, key: &str) -> Location {
+        let is_key_error = false;
+        self.locate(key, is_key_error)
     }
 
-    /// Returns the place of a key's value, or of the key itself if `is_key_wrong`. A missing key is
-    /// shown at the name of the section that should contain it.
-    fn place(&self, key: &str, is_key_wrong: bool) -> Place {
-        // The last environment variable that has replaced the key, or a section around it, is the
-        // source of the value.
+    /// Returns the location of a key's value, or of the key itself if `is_key_error` is set. For a
+    /// missing key, returns the location of the enclosing section's name.
+    fn locate(&self, key: &str, is_key_error: bool) -> Location {
+        // The value comes from the last environment variable that overrode the key or one of its
+        // ancestors.
         if let Some((_, variable)) = self
             .variables
             .iter()
-            .rfind(|(replaced, _)| contains(replaced, key))
+            .rfind(|(overridden_key, _)| contains(overridden_key, key))
         {
-            return Place::Variable(variable.clone());
+            return Location::Variable(variable.clone());
         }
 
-        // For a missing key, `find` returns the nearest section that exists. If there is none, the
-        // range `0..0` stands for the whole file.
-        let found = self.find(key);
-        if found.key.is_empty() {
-            return Place::File { start: 0, end: 0 };
+        // For a missing key, `find` returns the nearest existing ancestor. If that is the root,
+        // point to the entire file.
+        let nearest = self.find(key);
+        if nearest.key.is_empty() {
+            return Location::File { start: 0, end: 0 };
         }
 
-        let node = if is_key_wrong || found.key != key {
-            found.name
+        let node = if is_key_error || nearest.key != key {
+            nearest.name
         } else {
-            found.value
+            nearest.value
         };
-        let written = self
+        let source = self
             .text
             .get(node.offset..node.offset + node.length)
             .unwrap_or_default();
-        let first_line = written.lines().next().unwrap_or_default().trim_end();
-        Place::File {
+        let first_line = source.lines().next().unwrap_or_default().trim_end();
+        Location::File {
             start: node.offset,
             end: node.offset + first_line.len(),
         }
     }
 
-    /// Returns the entry of a key or, if the key is missing, of its nearest existing ancestor.
+    /// Returns the entry for `key`, falling back to its nearest existing ancestor.
     fn find(&self, key: &str) -> Child<'_> {
-        let mut found = Child {
+        let mut nearest = Child {
             key: String::new(),
             name: &self.root,
             value: &self.root,
         };
-        while let Some(child) = children(found.value, &found.key)
+        while let Some(child) = children(nearest.value, &nearest.key)
             .into_iter()
             .rfind(|child| contains(&child.key, key))
         {
-            found = child;
+            nearest = child;
         }
-        found
+        nearest
     }
 }
 
-/// The entries of a mapping as JSON, which is also YAML.
+/// Formats a mapping as `key: JSON` lines, which are valid YAML.
 fn json_lines(root: &Node) -> String {
     root.entries()
         .iter()
-        .map(|(name, value)| format!("{}: {}\n", text_of(name), value.to_json()))
+        .map(|(name, value)| format!("{}: {}\n", scalar_or_empty(name), value.to_json()))
         .collect()
 }
 
-/// Returns the keys of a type. They are cached, because they come from the type's schema, and
-/// generating the schema of all receivers takes much longer than reading a configuration.
+/// Returns a type's keys, as listed in its schema. The result is cached because generating the
+/// schemas for all receivers takes much longer than reading a configuration.
 fn keys<T: JsonSchema>() -> Vec<String> {
     static KEYS_BY_SCHEMA_ID: Mutex<BTreeMap<Cow<'static, str>, Vec<String>>> =
         Mutex::new(BTreeMap::new());
@@ -639,7 +638,7 @@ fn keys<T: JsonSchema>() -> Vec<String> {
         return keys.clone();
     }
 
-    // The lock is not held meanwhile, because generating a schema may itself read a document.
+    // Don't hold the lock here: generating a schema may itself read a document.
     let keys = keys_in_schema::<T>();
     cache().insert(T::schema_id(), keys.clone());
     keys
@@ -656,7 +655,7 @@ fn keys_in_schema<T: JsonSchema>() -> Vec<String> {
         .collect()
 }
 
-/// Whether `key` is `outer` or below it.
+/// Returns whether `key` is `outer` or one of its descendants.
 fn contains(outer: &str, key: &str) -> bool {
     key.strip_prefix(outer)
         .is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']))

@@ -1,4 +1,4 @@
-//! A file and variables in, a value or errors out.
+//! Tests for deserialization, environment overrides and error reports.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::{ByteSize, TimeSpan};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[expect(dead_code, reason = "shown by Debug")]
+#[expect(dead_code, reason = "only read by the Debug impl")]
 struct Raw {
     mode: Option<Mode>,
     threads: Option<u8>,
@@ -25,7 +25,7 @@ struct Raw {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[expect(dead_code, reason = "shown by Debug")]
+#[expect(dead_code, reason = "only read by the Debug impl")]
 struct Tls {
     cert_file: PathBuf,
     key_file: PathBuf,
@@ -33,7 +33,7 @@ struct Tls {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[expect(dead_code, reason = "shown by Debug")]
+#[expect(dead_code, reason = "only read by the Debug impl")]
 struct Member {
     id: u64,
     name: Located<String>,
@@ -57,8 +57,8 @@ fn check(text: &str, variables: &[(&str, &str)], expected: Expect) {
         document.in_range(raw.max_size.clone(), ByteSize(1 << 20)..=max, max);
         raw.members
             .iter()
-            .filter(|it| it.name.value.contains(' '))
-            .for_each(|it| document.error(&it.name, "a blank"));
+            .filter(|member| member.name.value.contains(' '))
+            .for_each(|member| document.error(&member.name, "name contains a space"));
     });
     match document.finish(raw) {
         Ok(raw) => expected.assert_eq(&format!("{raw:?}")),
@@ -67,7 +67,7 @@ fn check(text: &str, variables: &[(&str, &str)], expected: Expect) {
 }
 
 #[test]
-fn values_are_read_from_the_file_and_the_environment() {
+fn reads_file_and_environment() {
     check(
         "mode: all\nmax_size: 500MB\ntls:\nmembers: [{id: 1, name: 010}]\n",
         &[
@@ -83,11 +83,7 @@ fn values_are_read_from_the_file_and_the_environment() {
 }
 
 #[test]
-fn all_errors_are_reported_at_once() {
-    // `check` reads a file with environment variables on top of it, and compares the report of its
-    // errors. The file and the two variables have 16 mistakes, and one report must show them all.
-    // Two rules come from `check` itself: `max_size` must be from 1MiB to 1GiB, and a name with a
-    // space is the error "a blank".
+fn reports_all_errors_together() {
     check(
         "\
 mode: frist
@@ -126,7 +122,7 @@ members:
               |
               = help: did you mean `threads`?
 
-            error: expected a whole number from 0 to 255, found `256`
+            error: expected an integer from 0 to 255, found `256`
              --> test.yaml:3:10
               |
             3 | threads: 256
@@ -156,25 +152,25 @@ members:
             8 | tls:
               | ^^^
 
-            error: expected text, found a list
+            error: expected a string, found a list
              --> test.yaml:9:14
               |
             9 |   cert_file: [a, b]
               |              ^
 
-            error: a blank
+            error: name contains a space
               --> test.yaml:11:19
                |
             11 |   - {id: 1, name: a b}
                |                   ^^^
 
-            error: expected a whole number that is not negative, found `one`
+            error: expected a non-negative integer, found `one`
               --> test.yaml:12:9
                |
             12 |   - id: one
                |         ^^^
 
-            error: a blank
+            error: name contains a space
               --> test.yaml:13:11
                |
             13 |     name: b c
@@ -228,10 +224,10 @@ fn invalid_yaml_is_one_error() {
 }
 
 #[test]
-fn unknown_key_beside_flattened_ones_has_a_place() {
+fn locates_unknown_key_in_flattened_struct() {
     #[derive(Debug, Deserialize)]
     #[serde(deny_unknown_fields)]
-    #[expect(dead_code, reason = "shown by Debug")]
+    #[expect(dead_code, reason = "only read by the Debug impl")]
     struct Output {
         enabled: bool,
         #[serde(flatten)]

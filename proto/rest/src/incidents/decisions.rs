@@ -1,4 +1,4 @@
-//! Decisions about incidents, and the silences that are offered with them.
+//! Triage decisions and suggested silences.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::incidents::{Classification, Incident};
 use crate::string_enum::string_enum;
 
-/// A decision about one or several incidents. If it fails for one incident, none is changed.
+/// A triage decision for one or more incidents. If it fails for any incident, no incidents are
+/// changed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewDecision {
@@ -17,27 +18,27 @@ pub struct NewDecision {
     pub action: DecisionAction,
     /// The verdict. Required for `resolve`.
     pub classification: Option<Classification>,
-    /// The new assignee, for `assign`. Without one, the incidents have no assignee afterwards.
+    /// The new assignee, for `assign`. Omit to unassign the incidents.
     pub assignee: Option<String>,
-    /// Note for the log of each incident. Required for `comment`.
+    /// A note to add to each incident's log. Required for `comment`.
     #[serde(default)]
     pub note: String,
 }
 
-/// An incident as the author of a decision has seen it.
+/// An incident and the revision that a decision is based on.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SeenIncident {
     /// ID of the incident.
     pub id: String,
-    /// The revision that the author has seen. If the incident has newer findings, `resolve` fails
-    /// with the code `unseen_findings`, and `acknowledge` leaves the incident open. Without a
-    /// revision, the decision is about whatever the incident contains by now.
+    /// The revision that the author saw. If the incident has newer findings, `resolve` fails with
+    /// `unseen_findings`, and `acknowledge` leaves the incident open. If omitted, the decision
+    /// applies to the current revision.
     pub revision: Option<u64>,
 }
 
 string_enum! {
-    /// What a person does with an incident.
+    /// A triage action.
     pub enum DecisionAction {
         Acknowledge = "acknowledge",
         Resolve = "resolve",
@@ -51,23 +52,24 @@ string_enum! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DecisionResult {
-    /// The incidents after the decision, in the order of the request.
+    /// The updated incidents, in request order.
     pub incidents: Vec<Incident>,
 }
 
-/// Asks for a silence for expected incidents, which must share an origin apart from the host.
+/// Requests a suggested silence for incidents caused by expected activity. The incidents' origins
+/// may differ only by host.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewSilenceProposal {
     /// IDs of the incidents.
     #[schemars(length(min = 1, max = 1000))]
     pub incidents: Vec<String>,
-    /// Whether to silence the routine administration rules instead of the rules that alerted. Only
-    /// for logins. Default: true if a routine administration rule alerted.
+    /// Whether to silence the routine administration rules instead of the rules that matched.
+    /// Applies only to logins. Default: true if a routine administration rule matched.
     pub administration: Option<bool>,
-    /// Host names, where `*` matches any text. Default: the incidents' hosts.
+    /// Hostnames, with `*` as a wildcard. Default: the incidents' hosts.
     pub hosts: Option<Vec<String>>,
-    /// Client addresses, where `*` matches any text. Only for SSH logins. Default: the login's
+    /// Client addresses, with `*` as a wildcard. Applies only to SSH logins. Default: the login's
     /// address.
     pub addresses: Option<Vec<String>>,
 }
@@ -76,13 +78,13 @@ pub struct NewSilenceProposal {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SilenceProposal {
-    /// The silence as a sentence.
+    /// A one-sentence description of the silence.
     pub description: String,
-    /// The matchers as text.
+    /// The matchers in text form.
     pub matchers: Vec<String>,
     /// The silenced rules.
     pub rules: Vec<String>,
-    /// Whether these are the routine administration rules. Absent unless the origin is a login.
+    /// Whether `rules` lists the routine administration rules. Absent unless the origin is a login.
     pub administration: Option<bool>,
     /// The incidents' hosts. Absent if the origin isn't tied to a host.
     pub hosts: Option<Vec<String>>,
@@ -90,10 +92,10 @@ pub struct SilenceProposal {
     pub address: Option<String>,
     /// The suggested duration in days. Absent if the silence should last until it's removed.
     pub days: Option<u32>,
-    /// A rule file that stops the same alerts on the agents. Absent for correlations, and for alerts
-    /// that don't come from rules.
+    /// A rule file that suppresses the same alerts on the agents. Absent for correlations, and for
+    /// alerts that don't come from rules.
     pub rule_file: Option<String>,
-    /// What the silence doesn't cover, and why its origin may be easy to imitate.
+    /// Warnings about what the silence doesn't cover and how the silenced origin could be spoofed.
     pub warnings: Vec<String>,
     /// The incident revisions that the silence was derived from.
     pub incidents: Vec<SeenIncident>,

@@ -1,4 +1,4 @@
-//! Incidents: as an item of a list, and as a report.
+//! Incident summaries and detailed reports.
 
 pub(crate) mod decisions;
 pub(crate) mod queue;
@@ -19,23 +19,23 @@ pub struct Incidents {
     pub incidents: Vec<Incident>,
     /// Number of incidents that match the query.
     pub total: usize,
-    /// Value of the parameter `cursor` for the next page. Absent on the last page.
+    /// The `cursor` parameter for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
     /// Whether the whole time range was searched.
     pub complete: bool,
 }
 
-/// The alerts of one origin, until a person resolves the incident or the origin has been quiet for
-/// an hour. For a user with a scope, the counts, times, rules and hosts cover only the alerts in
-/// that scope.
+/// The alerts from one origin. An incident collects alerts until a user resolves it or the origin
+/// has been quiet for an hour. If the caller has a scope, the counts, timestamps, rules and hosts
+/// reflect only the alerts in that scope.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Incident {
     /// ID of the incident. The condition `incident = ID` finds all of its alerts.
     pub id: String,
-    /// Grows with each new finding. A decision names the revision that its author has seen.
+    /// Increases with each new finding. A decision specifies the revision that its author saw.
     pub revision: u64,
-    /// The origin as text, such as `www-2, service nginx`.
+    /// The origin's display name, such as `www-2, service nginx`.
     pub name: String,
     /// Who or what is behind the alerts.
     pub origin: Origin,
@@ -47,9 +47,9 @@ pub struct Incident {
     pub status: IncidentStatus,
     /// When the status last changed. Absent if the incident has always been open.
     pub status_since: Option<String>,
-    /// Who is responsible for the incident.
+    /// Who the incident is assigned to.
     pub assignee: Option<String>,
-    /// The verdict, if a person has resolved the incident.
+    /// The verdict, if a user resolved the incident.
     pub classification: Option<Classification>,
     /// When the cluster accepted the first alert.
     pub first_seen: String,
@@ -59,17 +59,17 @@ pub struct Incident {
     pub alerts: u64,
     /// Number of findings.
     pub findings: u64,
-    /// MITRE ATT&CK tactics, in the order of an attack.
+    /// MITRE ATT&CK tactics, in kill chain order.
     pub tactics: Vec<String>,
-    /// The first hosts with alerts of the incident.
+    /// The first few affected hosts.
     pub hostnames: Vec<String>,
-    /// The rules, in the order of their first alerts.
+    /// The rules that matched, ordered by first alert.
     pub rules: Vec<IncidentRule>,
 }
 
 string_enum! {
-    /// Status of an incident. An incident is `expired` if it had to leave the queue without a
-    /// decision, because its sender needed the room.
+    /// The status of an incident. An `expired` incident was evicted from the queue without a
+    /// decision to make room for other incidents from the same sender.
     pub enum IncidentStatus {
         Open = "open",
         Acknowledged = "acknowledged",
@@ -79,7 +79,7 @@ string_enum! {
 }
 
 string_enum! {
-    /// The verdict of an analyst: an attack, a permitted activity, or a wrong rule.
+    /// An analyst's verdict: an attack, authorized activity, or an incorrect rule match.
     pub enum Classification {
         TruePositive = "true_positive",
         Benign = "benign",
@@ -87,31 +87,30 @@ string_enum! {
     }
 }
 
-/// Who or what is behind the alerts of an incident. Texts that do not apply to its kind are empty,
-/// and long texts are cut off.
+/// Who or what is behind an incident's alerts. Fields that don't apply to the origin's kind are
+/// empty, and long values are truncated.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Origin {
-    /// What the origin is.
+    /// The origin type.
     pub kind: OriginKind,
-    /// The host. Workloads and Kubernetes users have none.
+    /// The hostname. Empty for workloads and Kubernetes users.
     pub host: String,
-    /// The user of a login or a scheduled job, or the Kubernetes user.
+    /// The user behind a login or scheduled job, or the Kubernetes user.
     pub user: String,
-    /// The address from which a login came. Below tmux or screen, these are the addresses of all
-    /// open logins of the user, separated by `, `.
+    /// The login's source address. Inside tmux or screen, the addresses of all of the user's open
+    /// logins, separated by `, `.
     pub address: String,
-    /// The command of a job, the unit of a service, or the name of a workload, a container or a
-    /// component.
+    /// The job's command, the service's unit, or the name of the workload, container or component.
     pub name: String,
-    /// The origin without its host, such as `login of carol from 192.0.2.7`. It is empty if the
-    /// origin is the host itself.
+    /// A description of the origin without its host, such as `login by carol from 192.0.2.7`. Empty
+    /// if the origin is the host itself.
     pub description: String,
 }
 
 string_enum! {
-    /// What an origin is. A `component` is a part of Tiercel. An `overflow` stands for the alerts
-    /// of a sender that has too many findings.
+    /// The type of an origin. A `component` is part of Tiercel itself. `overflow` collects alerts
+    /// from a sender that has too many findings.
     pub enum OriginKind {
         Login = "login",
         Job = "job",
@@ -125,7 +124,7 @@ string_enum! {
     }
 }
 
-/// The alerts of one rule in an incident.
+/// A summary of one rule's alerts in an incident.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct IncidentRule {
@@ -139,37 +138,37 @@ pub struct IncidentRule {
     pub alerts: u64,
 }
 
-/// An incident as a report.
+/// A detailed incident report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct IncidentDetails {
     /// The incident.
     pub incident: Incident,
-    /// Where the incident began, such as `apache2, CGI program lookup, as www-data`. It is empty if
-    /// the alerts do not say so.
+    /// Where the incident started, such as `apache2, CGI program lookup, as www-data`. Empty if
+    /// this can't be determined from the alerts.
     pub entry_point: String,
-    /// What the rules of the incident advise to do, the most severe rule first.
+    /// Recommended actions from the incident's rules, most severe rule first.
     pub advice: Vec<Advice>,
-    /// What has happened to the incident apart from its alerts, oldest first.
+    /// The incident's history, excluding alerts, oldest first.
     pub log: Vec<LogEntry>,
-    /// Incidents that may be part of the same activity. At most 50: first those that a login, an
-    /// address, a hash or a URL links, then those of the same group.
+    /// Up to 50 incidents that may be part of the same activity. Incidents linked by a login,
+    /// address, hash or URL come first, followed by incidents in the same group.
     pub related: Vec<RelatedIncident>,
-    /// Number of related incidents, including those after the first 50.
+    /// Total number of related incidents, including any that aren't listed.
     pub related_total: usize,
     /// One entry for each finding, sorted by the time of its first event. Only the 200 most severe
     /// findings are included.
     pub timeline: Vec<TimelineEntry>,
-    /// All commands of the origin, with and without alerts, and what follows from them. It is empty with
-    /// the parameter `activity=false`.
+    /// All of the origin's commands, whether or not they triggered alerts, and the information
+    /// derived from them. Empty if the request sets `activity=false`.
     pub activity: Activity,
-    /// The processes in the alerts of the incident.
+    /// The processes that appear in the incident's alerts.
     pub tree: ProcessTree,
     /// Why the timeline is incomplete. Absent if it is complete.
     pub missing: Option<String>,
 }
 
-/// What the description of a rule says after `What to do:`.
+/// The text that follows `What to do:` in a rule's description.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Advice {
@@ -179,28 +178,29 @@ pub struct Advice {
     pub text: String,
 }
 
-/// An entry in the log of an incident.
+/// An entry in an incident's log.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LogEntry {
-    /// When it happened.
+    /// Time of the entry.
     pub at: String,
-    /// What happened.
+    /// The entry type.
     pub kind: LogEntryKind,
-    /// What happened as text, without the note, such as `ada resolved it as an attack`.
+    /// A description of what happened, such as `ada resolved it as an attack`. Doesn't include the
+    /// note.
     pub text: String,
     /// Who made the decision. Absent if the entry is not a decision.
     pub author: Option<String>,
     /// The verdict, if the kind is `resolved`.
     pub classification: Option<Classification>,
-    /// The note of the author. Users with a scope get only their own notes.
+    /// The author's note. Users with a scope see only their own notes.
     pub note: String,
 }
 
 string_enum! {
-    /// What an entry in the log of an incident records. `notified` is the first notification that
-    /// has reached a receiver. With `new_findings`, an acknowledged incident is open again. With
-    /// `recovered`, a component is healthy again.
+    /// The type of an incident log entry. `notified` records the first notification delivered to a
+    /// receiver. `new_findings` means that new findings reopened an acknowledged incident.
+    /// `recovered` means that a component is healthy again.
     pub enum LogEntryKind {
         Notified = "notified",
         Acknowledged = "acknowledged",
@@ -223,16 +223,16 @@ pub struct RelatedIncident {
     pub incident: Incident,
     /// How the two incidents are related.
     pub relation: Relation,
-    /// The relation as text, such as `the login came from web-1 (192.0.2.7)`.
+    /// A description of the relation, such as `the login came from web-1 (192.0.2.7)`.
     pub reason: String,
 }
 
 string_enum! {
     /// How another incident is related to this one. `login_source`: the other incident is on the
-    /// node from which this login came. `login_target`: the other incident is a login that came
-    /// from the node of this one. `same_address`: both are logins from the same address.
-    /// `same_indicator`: both have run the same file or used the same URL, and few others have.
-    /// `same_group`: both are the same activity in different places.
+    /// node that this login came from. `login_target`: the other incident is a login from this
+    /// incident's node. `same_address`: both are logins from the same address. `same_indicator`:
+    /// both ran the same file or used the same URL, and few other incidents did. `same_group`: both
+    /// are the same activity in different locations.
     pub enum Relation {
         LoginSource = "login_source",
         LoginTarget = "login_target",
@@ -242,70 +242,71 @@ string_enum! {
     }
 }
 
-/// The alerts of one finding within an incident.
+/// One finding's alerts within an incident.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TimelineEntry {
-    /// The first alert of the finding within the incident.
+    /// The finding's first alert in the incident.
     pub alert: Alert,
-    /// Whether the finding was silenced. It then shares the incident's origin, but doesn't count
-    /// toward the incident.
+    /// Whether the finding was silenced. A silenced finding shares the incident's origin but
+    /// doesn't count toward the incident.
     pub silenced: bool,
-    /// Number of alerts of the finding within the incident.
+    /// Number of alerts for this finding in the incident.
     pub alerts: u64,
-    /// Time of the event in the latest alert.
+    /// Event time of the latest alert.
     pub last_time: String,
     /// What happened: the command, and the file or address.
     pub activity: String,
-    /// The file or the address of the first alert.
+    /// The file or address in the first alert.
     pub object: Option<String>,
-    /// The user of the process, and also the login user if the two differ.
+    /// The user that the process ran as, plus the login user if different.
     pub user: Option<String>,
-    /// Index of the process of the alert in `tree.processes`.
+    /// Index of the alerting process in `tree.processes`.
     pub process: Option<usize>,
 }
 
-/// The programs, files and addresses of an incident.
+/// The programs, files and addresses involved in an incident.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Artifacts {
-    /// At most 20 artifacts of each kind, in the order of the timeline.
+    /// Up to 20 artifacts of each kind, in timeline order.
     pub artifacts: Vec<Artifact>,
     /// Whether the whole history was searched.
     pub complete: bool,
 }
 
-/// A program, file or address of an incident, and where else it appears in the alerts of the
+/// A program, file or address involved in an incident, and where else it appears in the alert
 /// history.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Artifact {
     /// Whether the artifact is a program, a file or an address.
     pub kind: ArtifactKind,
-    /// The path of the program or file, or the address with its port.
+    /// The program or file path, or the address and port.
     pub value: String,
-    /// Whether the incident has written or removed the file.
+    /// Whether the file was written or removed during the incident.
     pub written: bool,
-    /// A search condition for the alerts that name the artifact.
+    /// A search condition that finds alerts mentioning the artifact.
     pub condition: String,
-    /// Number of alerts that name the artifact.
+    /// Number of alerts that mention the artifact.
     pub alerts: u64,
-    /// When the cluster accepted the first alert that names the artifact.
+    /// When the cluster accepted the first alert that mentions the artifact.
     pub first_seen: String,
-    /// Whether the artifact is new: no alert named it earlier than an hour before the incident.
+    /// Whether the artifact is new, meaning that it was first seen no more than an hour before the
+    /// incident.
     pub new: bool,
-    /// Number of hosts outside of the incident with alerts that name the artifact.
+    /// Number of hosts outside the incident with alerts that mention the artifact.
     pub other_hosts: usize,
-    /// Names of the first three hosts in `other_hosts`.
+    /// Names of the first three hosts counted in `other_hosts`.
     pub other_hostnames: Vec<String>,
-    /// Number of other workloads, on any host, with alerts that name the artifact.
+    /// Number of other workloads, on any host, with alerts that mention the artifact.
     pub other_workloads: usize,
-    /// Names of the first three workloads in `other_workloads`, such as `shop/checkout`.
+    /// Names of the first three workloads counted in `other_workloads`, such as `shop/checkout`.
     pub other_workload_names: Vec<String>,
 }
 
 string_enum! {
-    /// What an artifact is.
+    /// The type of an artifact.
     pub enum ArtifactKind {
         Program = "program",
         File = "file",

@@ -1,4 +1,4 @@
-//! The queue: the incidents that need a decision.
+//! The queue of incidents awaiting a decision.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,69 +6,69 @@ use serde::{Deserialize, Serialize};
 use crate::alerts::{Priority, Sender};
 use crate::incidents::IncidentStatus;
 
-/// The open and the acknowledged incidents, however old they are.
+/// All open and acknowledged incidents, regardless of age.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Queue {
-    /// The open groups, followed by the acknowledged ones. Both are sorted by priority, then by the
-    /// number of tactics, then by their latest alert. If there are too many groups, those of the
-    /// senders with the most are left out first.
+    /// Open groups, followed by acknowledged groups. Each set is sorted by priority, then by number
+    /// of tactics, then by latest alert. If there are too many to list, groups are omitted starting
+    /// with the senders that have the most.
     pub groups: Vec<IncidentGroup>,
-    /// How much is open, including the groups that are left out.
+    /// Totals for open incidents, including omitted groups.
     pub open: QueueCounts,
-    /// How much is acknowledged, including the groups that are left out.
+    /// Totals for acknowledged incidents, including omitted groups.
     pub acknowledged: QueueCounts,
-    /// The five senders with the most groups that are left out.
+    /// The five senders with the most omitted groups.
     pub omitted: Vec<OmittedGroups>,
-    /// Whether the whole history was searched. A search is needed only for a condition, or for a
-    /// user with a scope.
+    /// Whether the entire history was searched. A search is only needed if the request has a
+    /// condition or the caller has a scope.
     pub complete: bool,
 }
 
-/// The size of a part of the queue.
+/// Totals for one section of the queue.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct QueueCounts {
     /// Number of groups.
     pub groups: usize,
-    /// Number of incidents in these groups.
+    /// Total number of incidents in the groups.
     pub incidents: usize,
 }
 
-/// The groups of one sender that a response leaves out.
+/// The number of groups from one sender that were omitted from the response.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OmittedGroups {
-    /// Who has sent the alerts.
+    /// Who sent the alerts.
     pub sender: Sender,
     /// Number of groups.
     pub groups: usize,
 }
 
-/// An incident group: incidents with the same status whose origins differ only in the host, and
-/// that began with the same rule and program.
+/// A set of incidents that have the same status, started with the same rule and program, and have
+/// origins that differ only by host.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct IncidentGroup {
-    /// Key of the group, for the parameter `group` of the list of incidents. An open and an
-    /// acknowledged group can have the same key.
+    /// The group key. Pass it as the `group` parameter when listing incidents. An open group and an
+    /// acknowledged group can share a key.
     pub key: String,
-    /// Status of all incidents of the group: `open` or `acknowledged`.
+    /// The status shared by all incidents in the group: `open` or `acknowledged`.
     pub status: IncidentStatus,
-    /// The origin as text, such as `www-2, service nginx` or `12 hosts, service nginx`.
+    /// The origin's display name, such as `www-2, service nginx` or `12 hosts, service nginx`.
     pub name: String,
     /// Highest priority among the incidents.
     pub priority: Priority,
-    /// MITRE ATT&CK tactics of the incidents, in the order of an attack.
+    /// The incidents' MITRE ATT&CK tactics, in kill chain order.
     pub tactics: Vec<String>,
-    /// The 12 most severe rules, in the order of their first alerts.
+    /// The 12 most severe rules, ordered by first alert.
     pub rules: Vec<QueueRule>,
-    /// Number of rules, including those that `rules` leaves out.
+    /// Total number of rules, including any omitted from `rules`.
     pub rules_total: usize,
-    /// What the first incident of the group began with: the command, and the file or address. It is
-    /// empty if the alert is not in the history.
+    /// The command, and the file or address, that started the group's first incident. Empty if the
+    /// alert is not in the history.
     pub activity: String,
-    /// The first five people who are responsible for incidents of the group.
+    /// The first five users assigned to incidents in the group.
     pub assignees: Vec<String>,
     /// When the cluster accepted the first alert.
     pub first_seen: String,
@@ -78,25 +78,24 @@ pub struct IncidentGroup {
     pub alerts: u64,
     /// Number of findings.
     pub findings: u64,
-    /// Receivers whose notification about the group is pending or has failed.
+    /// Receivers with a pending or failed notification for the group.
     pub undelivered: Vec<String>,
-    /// The incidents, beginning with the most severe ones and those with further rules. All groups
-    /// together list about 600 incidents, so a large group lists only some of its own.
+    /// The incidents, starting with the most severe and those that matched additional rules. A
+    /// response lists about 600 incidents across all groups, so large groups are truncated.
     pub incidents: Vec<QueueIncident>,
-    /// Number of incidents, including those that `incidents` leaves out.
+    /// Total number of incidents, including any omitted from `incidents`.
     pub total: usize,
 }
 
-/// A rule of a group.
+/// A rule that matched in an incident group.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct QueueRule {
     /// Name of the rule.
     pub name: String,
-    /// Highest priority among its alerts.
+    /// Highest priority among the rule's alerts.
     pub priority: Priority,
-    /// Number of incidents with this rule. If it is less than `total` of the group, the other
-    /// incidents lack the rule.
+    /// Number of incidents that matched this rule. May be less than the group's `total`.
     pub incidents: usize,
 }
 
@@ -106,14 +105,14 @@ pub struct QueueRule {
 pub struct QueueIncident {
     /// ID of the incident.
     pub id: String,
-    /// Revision of the incident, for a decision about it.
+    /// The incident's revision, for use in decisions.
     pub revision: u64,
-    /// What tells the incident apart from the others of its group: its host or its workload.
+    /// The host or workload that distinguishes the incident from the rest of its group.
     pub location: String,
-    /// Highest priority among its alerts.
+    /// Highest priority among the incident's alerts.
     pub priority: Priority,
     /// When the cluster accepted the latest alert.
     pub last_seen: String,
-    /// The rules of this incident that other incidents of the group lack: the three rarest.
+    /// The three rarest rules that matched in this incident but not in every incident in the group.
     pub additional_rules: Vec<String>,
 }

@@ -1,8 +1,8 @@
-//! Texts without the parts that change by themselves at every repetition.
+//! Normalizes strings by masking the parts that vary each time an activity repeats.
 //!
-//! Removed are times, process IDs, generated names and numbers without a meaning; names stay as
-//! they are. `web-1` and `web-2` are two hosts, but `/proc/12/environ` and `/proc/977/environ` are
-//! the same.
+//! Timestamps, PIDs, generated names and incidental numbers are masked, while stable names are
+//! kept. `web-1` and `web-2` are different hosts, but `/proc/12/environ` and `/proc/977/environ`
+//! are equivalent.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -10,50 +10,50 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::field_name::{Analysis, Meaning};
+use super::field_name::{Classification, FieldClass};
 use super::resource::without_random_suffix;
 
-/// Replaces a removed part.
-const REMOVED: &str = "*";
-/// Replaces the name of the host. No command can contain this character.
+/// The placeholder for a masked substring.
+const WILDCARD: &str = "*";
+/// The placeholder for the hostname. NUL can't appear in a command.
 const HOSTNAME: &str = "\0";
 
-/// The shortest match of [`TIMES`] has this many digits, as in `10:33:53`.
+/// The number of digits in the shortest [`TIMES`] match, such as `10:33:53`.
 const TIME_DIGITS_MIN: usize = 6;
 
 /// A date with or without a time, or a time with seconds.
 static TIMES: LazyLock<Regex> = LazyLock::new(|| {
-    // A date has two separators or none, so that `CVE-2026-0105` is not taken for one.
+    // Require both separators or neither, so that `CVE-2026-0105` isn't mistaken for a date.
     let month = "(?:0[1-9]|1[0-2])";
     let day = "(?:0[1-9]|[12][0-9]|3[01])";
     let date = format!("(?:19|20)[0-9]{{2}}(?:{month}{day}|[-_./]{month}[-_./]{day})");
     let time = r"(?:[01][0-9]|2[0-3])[-:._]?[0-5][0-9](?:[-:._]?[0-5][0-9](?:[.,][0-9]+)?)?";
     let zone = r"(?:Z|[+-][0-9]{2}:?[0-9]{2})?";
     let clock = r"(?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:[.,][0-9]+)?";
-    // Seconds, milli-, micro- or nanoseconds since 1970, for the years 2017 to 2033.
+    // A Unix timestamp from 2017 to 2033, in seconds, milliseconds, microseconds or nanoseconds.
     let epoch = r"1[5-9][0-9]{8}(?:[0-9]{3}){0,3}";
     Regex::new(&format!(
         "(?:{date}(?:[-_T]?{time}{zone})?|{clock}{zone}|{epoch})"
     ))
-    .expect("the expression is valid")
+    .expect("valid regex")
 });
 
-/// Matches texts that may be generated anew each time: a UUID, the client's port in
-/// `client->server`, Ansible's `BECOME-SUCCESS-...` marker, or a word as long as a hash.
+/// Matches substrings that may be generated on each run: a UUID, the client port in
+/// `client->server`, Ansible's `BECOME-SUCCESS-...` marker, or a word long enough to be a hash.
 static GENERATED: LazyLock<Regex> = LazyLock::new(|| {
     let uuid = r"[0-9a-fA-F]{8}[-_](?:[0-9a-fA-F]{4}[-_]){3}[0-9a-fA-F]{12}";
     Regex::new(&format!(
         "{uuid}|:[0-9]{{1,5}}->|BECOME-SUCCESS-[a-z]{{32}}|[0-9A-Za-z]{{12,}}"
     ))
-    .expect("the expression is valid")
+    .expect("valid regex")
 });
 
-/// Matches five or more digits, also with separators: `4711-913269621787359`. Programs number their
-/// temporary files like this.
+/// Matches five or more digits with optional separators, such as `4711-913269621787359`. These are
+/// common in temporary filenames.
 static LONG_NUMBERS: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new("(?:[0-9*][-._]?){5,}").expect("the expression is valid"));
+    LazyLock::new(|| Regex::new("(?:[0-9*][-._]?){5,}").expect("valid regex"));
 
-/// Splits a text into words, without punctuation.
+/// Splits `text` into words, stripping punctuation.
 pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(is_delimiter)
         .map(|word| word.trim_matches([':', '.', '-', '!', '?']))
@@ -83,7 +83,7 @@ fn is_delimiter(character: char) -> bool {
         )
 }
 
-/// Replaces dates and times with [`REMOVED`].
+/// Replaces dates and times with [`WILDCARD`].
 pub(super) fn without_times(text: &str) -> Cow<'_, str> {
     if text.bytes().filter(u8::is_ascii_digit).count() < TIME_DIGITS_MIN {
         return text.into();
@@ -92,20 +92,20 @@ pub(super) fn without_times(text: &str) -> Cow<'_, str> {
     let continues_number =
         |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_digit() || *byte == b':');
 
-    let times = TIMES.find_iter(text).filter(|found| {
-        // A match next to a digit or a colon is a part of a longer number or of an address. The
-        // exception is a colon after a match that has none itself, as in `2026-11-23: failed`.
-        let before = text.as_bytes()[..found.start()].last();
+    let times = TIMES.find_iter(text).filter(|candidate| {
+        // A match adjacent to a digit or colon is part of a longer number or an address. A trailing
+        // colon is fine if the match itself contains no colon, as in `2026-11-23: failed`.
+        let before = text.as_bytes()[..candidate.start()].last();
         let after = text
             .as_bytes()
-            .get(found.end())
-            .filter(|byte| **byte != b':' || found.as_str().contains(':'));
+            .get(candidate.end())
+            .filter(|byte| **byte != b':' || candidate.as_str().contains(':'));
         !continues_number(before) && !continues_number(after)
     });
-    replace_ranges(text, times.map(|found| found.range()), REMOVED)
+    replace_ranges(text, times.map(|time| time.range()), WILDCARD)
 }
 
-/// Replaces the name of a host wherever it is not a part of a longer word or number.
+/// Masks `hostname` wherever it isn't part of a longer word or number.
 pub(super) fn without_hostname<'a>(text: &'a str, hostname: &str) -> Cow<'a, str> {
     if hostname.is_empty() || !text.contains(hostname) {
         return text.into();
@@ -121,7 +121,7 @@ pub(super) fn without_hostname<'a>(text: &'a str, hostname: &str) -> Cow<'a, str
     replace_ranges(text, names, HOSTNAME)
 }
 
-/// Replaces each range of the text. The ranges are in ascending order, and none is empty.
+/// Replaces each range in `text`. The ranges must be sorted and non-empty.
 fn replace_ranges<'a>(
     text: &'a str,
     ranges: impl Iterator<Item = Range<usize>>,
@@ -143,50 +143,51 @@ fn replace_ranges<'a>(
     }
 }
 
-/// Returns the text without the parts that change at every repetition.
-pub(super) fn normalise(text: &str) -> Cow<'_, str> {
+/// Masks the volatile parts of `text`.
+pub(super) fn normalize(text: &str) -> Cow<'_, str> {
     if is_plain(text) {
         text.into()
     } else {
-        without_changing_parts(text).into()
+        without_volatile_parts(text).into()
     }
 }
 
-fn without_changing_parts(text: &str) -> String {
+fn without_volatile_parts(text: &str) -> String {
     let text = without_generated(text);
     let text = without_times(&text);
 
-    // Paths and numbers are examined word by word. Each piece is a word with its delimiter. A
-    // number stays if the previous word gives it a meaning, as in `chmod 755`, or if it continues
-    // a list such as `105,109,112`, which may be encoded text.
-    let mut normal = String::with_capacity(text.len());
+    // Check paths and numbers word by word. Keep a number if the previous word makes it meaningful,
+    // as in `chmod 755`, or if it continues a list such as `105,109,112`, which may be encoded
+    // text.
+    let mut normalized = String::with_capacity(text.len());
     let mut previous = "";
     for piece in text.split_inclusive(is_delimiter) {
         let word = piece.trim_end_matches(is_delimiter);
         if word.contains('/') {
-            push_path(word, &mut normal);
-        } else if is_quantity(word) && !is_meaningful_after(previous) && !normal.ends_with(',') {
-            normal.push_str(REMOVED);
+            push_path(word, &mut normalized);
+        } else if is_quantity(word) && !is_meaningful_after(previous) && !normalized.ends_with(',')
+        {
+            normalized.push_str(WILDCARD);
         } else {
-            normal.push_str(word);
+            normalized.push_str(word);
         }
-        normal.push_str(&piece[word.len()..]);
+        normalized.push_str(&piece[word.len()..]);
 
         if !word.is_empty() {
             previous = piece.trim_end();
         }
     }
-    normal
+    normalized
 }
 
-/// Whether a text has nothing that [`normalise`] could remove. Most values of fields are like this,
-/// and the test is much faster than the search.
+/// Returns whether `text` contains nothing that [`normalize`] could mask. This is a fast path that
+/// covers most field values.
 fn is_plain(text: &str) -> bool {
-    // Every part that `normalise` removes has a digit, a hyphen before a generated suffix, or the
-    // name of a temporary directory. The exception is a UUID that consists of letters and
-    // underscores, so a text that is long enough for a UUID is not plain either.
+    // Everything that `normalize` masks involves a digit, a hyphen before a generated suffix, or a
+    // temporary directory name. The exception is a UUID made only of letters and underscores, hence
+    // the length check.
     const UUID_BYTES: usize = 36;
-    let has_mark = text
+    let has_digit_or_hyphen = text
         .bytes()
         .any(|byte| byte.is_ascii_digit() || byte == b'-');
     let may_be_temporary = || {
@@ -194,29 +195,32 @@ fn is_plain(text: &str) -> bool {
             .iter()
             .any(|name| text.contains(name))
     };
-    !has_mark && text.len() < UUID_BYTES && !(text.contains('/') && may_be_temporary())
+    !has_digit_or_hyphen && text.len() < UUID_BYTES && !(text.contains('/') && may_be_temporary())
 }
 
-/// Removes UUIDs, hashes and ports of clients, unless the text around them shows that they name
-/// something.
+/// Masks UUIDs, hashes and client ports, unless the context shows that they are stable names.
 fn without_generated(text: &str) -> Cow<'_, str> {
-    let generated = GENERATED
-        .find_iter(text)
-        .filter(|found| !is_name(&text[..found.start()], found.as_str(), &text[found.end()..]));
-    replace_ranges(text, generated.map(|found| found.range()), REMOVED)
+    let generated = GENERATED.find_iter(text).filter(|candidate| {
+        !is_stable_name(
+            &text[..candidate.start()],
+            candidate.as_str(),
+            &text[candidate.end()..],
+        )
+    });
+    replace_ranges(text, generated.map(|candidate| candidate.range()), WILDCARD)
 }
 
-/// Whether a match of [`GENERATED`] is a stable name that must be kept. That is true of a long word
-/// that is not a hash, a label of a domain, and an identifier such as an account ID. `before` and
-/// `after` are the text around the match.
-fn is_name(before: &str, found: &str, after: &str) -> bool {
-    let is_plain_word = found.bytes().all(|byte| byte.is_ascii_alphanumeric()) && !is_hash(found);
+/// Returns whether a [`GENERATED`] match must be kept because it is a long word other than a hash,
+/// a domain label, or an identifier such as an account ID.
+fn is_stable_name(before: &str, candidate: &str, after: &str) -> bool {
+    let is_plain_word =
+        candidate.bytes().all(|byte| byte.is_ascii_alphanumeric()) && !is_hash(candidate);
     is_plain_word
-        || is_label_of_domain(before, after)
-        || (!found.ends_with("->") && names_identifier(before))
+        || is_domain_label(before, after)
+        || (!candidate.ends_with("->") && introduces_identifier(before))
 }
 
-/// Whether a word is a number, also with a fraction and a unit of time: `5`, `0.5`, `10m`.
+/// Returns whether `word` is a number with an optional fraction and time unit: `5`, `0.5`, `10m`.
 fn is_quantity(word: &str) -> bool {
     let number = word.trim_end_matches(['s', 'm', 'h', 'd']);
     let digits = number.bytes().filter(u8::is_ascii_digit).count();
@@ -227,115 +231,112 @@ fn is_quantity(word: &str) -> bool {
             .all(|byte| byte.is_ascii_digit() || byte == b'.')
 }
 
-/// Whether a number after this word says something: the mode of a file, the port of a host, the
-/// value of an option.
+/// Returns whether a number that follows `previous` is significant, such as a file mode, a port or
+/// an option value.
 fn is_meaningful_after(previous: &str) -> bool {
     let is_option = previous.starts_with('-')
         && previous.contains(|character: char| character.is_ascii_alphabetic());
     if is_option || previous.ends_with('=') {
-        return Analysis::of(previous).meaning_of_number != Meaning::Changing;
+        return Classification::for_key(previous).number_class != FieldClass::Volatile;
     }
 
     let program = previous.rsplit('/').next().unwrap_or_default();
-    // The number in `pipe:[4711]` is that of an inode, not the port of a host.
+    // The number in `pipe:[4711]` is an inode, not a port.
     let is_host = !previous.ends_with('[')
         && !previous.contains('/')
         && previous.contains(['.', ':'])
         && !is_quantity(previous);
     is_host
-        || (!previous.contains('/') && names_identifier(previous))
+        || (!previous.contains('/') && introduces_identifier(previous))
         || matches!(
             program,
             "localhost" | "chmod" | "chown" | "chgrp" | "umask" | "su" | "allow" | "deny" | "port"
         )
 }
 
-/// Whether the text before a value ends with the name of an identifier: `/subscriptions/`,
+/// Returns whether `before` ends with a word that introduces an ID, as in `/subscriptions/` or
 /// `customer `.
-fn names_identifier(before: &str) -> bool {
+fn introduces_identifier(before: &str) -> bool {
     let before = before.trim_end_matches(|character: char| !character.is_alphanumeric());
     let name = before
         .rsplit(|character: char| !character.is_alphanumeric())
         .next()
         .unwrap_or_default();
-    Analysis::of(name.strip_suffix('s').unwrap_or(name)).meaning_of_number == Meaning::Identifier
+    Classification::for_key(name.strip_suffix('s').unwrap_or(name)).number_class
+        == FieldClass::Identifier
 }
 
-/// Whether a value is the first label of a domain: `https://` is before it, and `.eu.example.org`
-/// after it.
-fn is_label_of_domain(before: &str, after: &str) -> bool {
+/// Returns whether the context marks a value as the first label of a domain name, for example when
+/// it sits between `https://` and `.eu.example.org`.
+fn is_domain_label(before: &str, after: &str) -> bool {
     if before.ends_with(['/', '-', '_', '.']) && !before.ends_with("//") {
         return false;
     }
 
-    let is_letter = |character: char| character.is_ascii_alphanumeric() || character == '-';
+    let is_label_char = |character: char| character.is_ascii_alphanumeric() || character == '-';
     let next = after
         .strip_prefix('.')
-        .map(|rest| rest.trim_start_matches(is_letter));
+        .map(|rest| rest.trim_start_matches(is_label_char));
     next.is_some_and(|rest| {
         rest.strip_prefix('.')
-            .is_some_and(|rest| rest.starts_with(is_letter))
+            .is_some_and(|rest| rest.starts_with(is_label_char))
     })
 }
 
-/// Appends a path to `normal`, without the parts that change at every repetition: the numbers that
-/// the kernel assigns below `/proc` and `/dev`, and generated names in temporary directories.
-fn push_path(path: &str, normal: &mut String) {
-    // These flags say whether the current name is below `/proc/PID`, below `/dev`, or in a
-    // temporary directory.
-    let mut is_below_process = false;
-    let mut is_below_dev = false;
-    let mut is_temporary = false;
+/// Appends `path` to `normalized`, masking kernel-assigned numbers under `/proc` and `/dev` and
+/// generated names in temporary directories.
+fn push_path(path: &str, normalized: &mut String) {
+    let mut in_proc_pid = false;
+    let mut in_dev = false;
+    let mut in_temp_dir = false;
     let mut parent = "";
 
     for (index, name) in path.split('/').enumerate() {
         if index > 0 {
-            normal.push('/');
+            normalized.push('/');
         }
 
         let is_number = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit());
         let is_pid_or_fd_position =
-            parent == "proc" || (is_below_process && matches!(parent, "task" | "fd" | "fdinfo"));
-        if is_number && (is_pid_or_fd_position || is_below_dev || is_temporary) {
-            normal.push_str(REMOVED);
-        } else if let Some(stem) = stem_of_temporary(name, is_temporary) {
-            normal.push_str(stem);
-            normal.push_str(REMOVED);
-        } else if is_temporary {
-            normal.push_str(&LONG_NUMBERS.replace_all(name, REMOVED));
+            parent == "proc" || (in_proc_pid && matches!(parent, "task" | "fd" | "fdinfo"));
+        if is_number && (is_pid_or_fd_position || in_dev || in_temp_dir) {
+            normalized.push_str(WILDCARD);
+        } else if let Some(stem) = temp_name_stem(name, in_temp_dir) {
+            normalized.push_str(stem);
+            normalized.push_str(WILDCARD);
+        } else if in_temp_dir {
+            normalized.push_str(&LONG_NUMBERS.replace_all(name, WILDCARD));
         } else {
-            normal.push_str(without_random_suffix(name).unwrap_or(name));
+            normalized.push_str(without_random_suffix(name).unwrap_or(name));
         }
 
-        // The flags are updated for the next name. Below `/proc/977/root`, which is the root
-        // directory that the process sees, a new path begins.
-        let is_process_root = is_below_process && name == "root";
-        is_below_process = if parent == "proc" {
-            // `self` and `thread-self` stand for a PID.
+        // Update the flags for the next component. `/proc/977/root` is the process's root
+        // directory, so whatever follows is a new path.
+        let is_process_root = in_proc_pid && name == "root";
+        in_proc_pid = if parent == "proc" {
+            // `self` and `thread-self` are PID aliases.
             is_number || name.ends_with("self")
         } else {
-            is_below_process && !is_process_root
+            in_proc_pid && !is_process_root
         };
-        // Host and port in `/dev/tcp/HOST/PORT`, with which Bash connects, must be kept.
-        is_below_dev = (is_below_dev || (parent.is_empty() && name == "dev"))
-            && !matches!(name, "tcp" | "udp");
+        // Keep the host and port in Bash's `/dev/tcp/HOST/PORT`.
+        in_dev = (in_dev || (parent.is_empty() && name == "dev")) && !matches!(name, "tcp" | "udp");
         parent = if is_process_root { "" } else { name };
-        is_temporary |= name.ends_with("tmp") || name.ends_with("temp") || name == "shm";
+        in_temp_dir |= name.ends_with("tmp") || name.ends_with("temp") || name == "shm";
     }
 }
 
-/// Returns the fixed part of a name that `mktemp` or a similar function has made, such as
-/// `tmp.aB3xY9`, `tmpk3_x9qzw`, `ssh-Zq81pLx` or `agent.977`. `is_temporary` says whether the name
-/// is in a temporary directory.
-fn stem_of_temporary(name: &str, is_temporary: bool) -> Option<&str> {
-    // The names of `mktemp`, with six or more random characters, are recognised in any directory.
+/// Returns the fixed prefix of a name generated by `mktemp` or similar, such as `tmp.aB3xY9`,
+/// `tmpk3_x9qzw`, `ssh-Zq81pLx` or `agent.977`.
+fn temp_name_stem(name: &str, in_temp_dir: bool) -> Option<&str> {
+    // Recognize `mktemp` names, which have six or more random characters, in any directory.
     if name
         .strip_prefix("tmp.")
         .is_some_and(|rest| rest.len() >= 6)
     {
         return Some("tmp.");
     }
-    if !is_temporary {
+    if !in_temp_dir {
         return None;
     }
 
@@ -344,8 +345,8 @@ fn stem_of_temporary(name: &str, is_temporary: bool) -> Option<&str> {
         return Some("tmp");
     }
 
-    // Some names end with a PID, such as `agent.977`. Five or more digits need no case here,
-    // because the caller removes all such numbers in a temporary directory.
+    // Some names end with a PID, such as `agent.977`. In a temporary directory, the caller already
+    // masks numbers with five or more digits.
     let stem = name.trim_end_matches(|character: char| character.is_ascii_digit());
     let digits = name.len() - stem.len();
     if (3..5).contains(&digits)
@@ -355,8 +356,8 @@ fn stem_of_temporary(name: &str, is_temporary: bool) -> Option<&str> {
         return Some(stem);
     }
 
-    // Other names end with random characters after a separator. After a dot, mixed case is enough
-    // to show that, because real extensions do not have it.
+    // Other names end with a separator and random characters. After a dot, mixed case is evidence
+    // enough, because real extensions aren't mixed case.
     let (prefix, suffix) = name
         .rfind(['.', '-', '_'])
         .map(|at| name.split_at(at + 1))?;
@@ -368,18 +369,19 @@ fn stem_of_temporary(name: &str, is_temporary: bool) -> Option<&str> {
         .then_some(prefix)
 }
 
-/// Whether letters and digits alternate as in no word: `aB3xY9`, but not `payload1` or `MyFile`.
+/// Returns whether character classes alternate too often for a real word. True for `aB3xY9`, but
+/// not for `payload1` or `MyFile`.
 fn is_random(text: &str) -> bool {
-    let kind = |byte: u8| (byte.is_ascii_lowercase(), byte.is_ascii_digit());
+    let char_class = |byte: u8| (byte.is_ascii_lowercase(), byte.is_ascii_digit());
     let changes = text.as_bytes().windows(2).filter(|pair| {
-        kind(pair[0]) != kind(pair[1])
+        char_class(pair[0]) != char_class(pair[1])
             && !(pair[0].is_ascii_uppercase() && pair[1].is_ascii_lowercase())
     });
     text.bytes().all(|byte| byte.is_ascii_alphanumeric()) && changes.count() >= 2
 }
 
-/// Whether the text is hexadecimal and as long as a hash, or as the 12 digits of a container ID.
-/// Decimal numbers are not, because they may be accounts, and other lengths may be encoded
+/// Returns whether `text` is a hex string with the length of a hash or a 12-digit container ID.
+/// Excludes decimal numbers, which may be account IDs, and other lengths, which may be encoded
 /// commands.
 fn is_hash(text: &str) -> bool {
     matches!(text.len(), 12 | 16 | 24 | 32 | 40 | 64)
@@ -394,10 +396,10 @@ mod tests {
 
     use super::*;
 
-    /// Each pair is one activity at two different times, so both texts must normalise to the same.
-    /// They differ only in numbers without a meaning, times, ports of clients, or generated names.
+    /// Each pair is two runs of the same activity, differing only in incidental numbers,
+    /// timestamps, client ports or generated names.
     #[test]
-    fn parts_that_change_are_removed() {
+    fn masks_volatile_parts() {
         for (left, right) in [
             ("sleep 5", "sleep 6"),
             ("timeout 10m make", "timeout 0.5h make"),
@@ -470,15 +472,14 @@ mod tests {
                 "vi /tmp/crontab.AFXOdI/crontab",
             ),
         ] {
-            assert_eq!(normalise(left), normalise(right));
+            assert_eq!(normalize(left), normalize(right));
         }
     }
 
-    /// Each pair is two different activities, so the texts must still differ after normalising.
-    /// Here the digits name something: a user, a host, a port of a server, a mode, an object or a
-    /// payload.
+    /// Each pair is two different activities: the digits identify a user, host, server port, mode,
+    /// object or payload.
     #[test]
-    fn names_and_addresses_stay() {
+    fn keeps_names_and_addresses() {
         for (left, right) in [
             ("su alice1", "su alice2"),
             ("ssh web-1", "ssh web-2"),
@@ -540,16 +541,16 @@ mod tests {
                 "/subscriptions/00004b1e-44a2-4b5c-9f0e-0123456789ff/vm/a",
             ),
         ] {
-            assert_ne!(normalise(left), normalise(right));
+            assert_ne!(normalize(left), normalize(right));
         }
     }
 
     proptest! {
         #[test]
-        fn processes_are_equal(left: u32, right: u32, name in "[a-z]{1,8}") {
-            // After `su`, the number is a user.
+        fn masks_pids(left: u32, right: u32, name in "[a-z]{1,8}") {
+            // After `su`, for example, the number is a UID.
             prop_assume!(!is_meaningful_after(&format!("/{name}")));
-            let text = |pid: u32| normalise(&format!("cat /proc/{pid}/{name} {pid}")).into_owned();
+            let text = |pid: u32| normalize(&format!("cat /proc/{pid}/{name} {pid}")).into_owned();
             prop_assert_eq!(text(left), text(right));
         }
 
@@ -557,13 +558,13 @@ mod tests {
         fn different_words_stay_different(left in "[a-z]{1,8}", right in "[a-z]{1,8}", command in "[a-z]{1,8}") {
             prop_assume!(left != right);
             let [left, right] = [left, right].map(|word| format!("{command} {word}"));
-            prop_assert_ne!(normalise(&left), normalise(&right));
+            prop_assert_ne!(normalize(&left), normalize(&right));
         }
 
         #[test]
-        fn plain_text_has_nothing_to_remove(text in "(tmp|temp|shm|proc|dev|self|[/._ :>=]|[a-fA-F]{1,8}){0,8}") {
+        fn plain_text_has_nothing_to_mask(text in "(tmp|temp|shm|proc|dev|self|[/._ :>=]|[a-fA-F]{1,8}){0,8}") {
             if is_plain(&text) {
-                prop_assert_eq!(without_changing_parts(&text), text);
+                prop_assert_eq!(without_volatile_parts(&text), text);
             }
         }
     }
