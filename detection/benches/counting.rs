@@ -8,7 +8,7 @@ thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Returns the number of allocations of this thread.
+/// Returns the number of allocations made by this thread.
 pub(crate) fn allocations() -> u64 {
     ALLOCATIONS.get()
 }
@@ -19,26 +19,27 @@ fn count() {
 
 /// The system allocator with a counter.
 #[derive(Debug)]
-pub(crate) struct Counting;
+pub(crate) struct CountingAllocator;
 
-// SAFETY: every call is forwarded to the system allocator without changes; the counter does not
+// SAFETY: every call is forwarded unchanged to the system allocator, and the counter doesn't
 // allocate.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
-        // SAFETY: the caller fulfils the contract of `GlobalAlloc`, which is also that of `System`.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract, which is all that `System`
+        // requires.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: `pointer` comes from `alloc` or `realloc` above, that is from `System`, with this
-        // layout.
+        // SAFETY: `pointer` was allocated by `System` with this layout, through `alloc` or
+        // `realloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count();
-        // SAFETY: as for `dealloc`.
+        // SAFETY: see `dealloc`.
         unsafe { System.realloc(pointer, layout, size) }
     }
 }

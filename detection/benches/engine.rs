@@ -1,10 +1,10 @@
-//! Measures how many events per second one core evaluates, by number of rules.
+//! Measures single-core event throughput for rule sets of different sizes.
 //!
-//! `cargo bench -p tiercel-detection --bench engine`. The official rules are read from
-//! `TIERCEL_COMPAT_DIR` (or `.compat-data`); without them only generated
-//! rules are measured. `-- all` measures one set.
+//! Run with `cargo bench -p tiercel-detection --bench engine`. Append a name, such as `-- all`, to
+//! measure a single rule set. The official rules are read from `TIERCEL_COMPAT_DIR` (or
+//! `.compat-data`). If they are missing, only generated rules are measured.
 
-#![expect(clippy::print_stdout, reason = "the table is the result")]
+#![expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 mod counting;
 mod workload;
@@ -14,17 +14,15 @@ use std::time::{Duration, Instant};
 use tiercel_detection::{Engine, Event, LoadOptions, RuleFile, RuleSet};
 
 #[global_allocator]
-static ALLOCATOR: counting::Counting = counting::Counting;
+static ALLOCATOR: counting::CountingAllocator = counting::CountingAllocator;
 
 /// Duration of one measurement.
 const MEASUREMENT_TIME: Duration = Duration::from_millis(700);
 
-/// Number of parts of a measurement. The best part counts, to reduce the influence of other
-/// programs.
+/// Rounds per measurement. Only the fastest is reported, to reduce noise from other processes.
 const ROUNDS: u32 = 7;
 
-/// Prints the cost of an event for each rule set and each stream of events. An argument selects one
-/// rule set.
+/// Prints the per-event cost for each rule set and event stream.
 fn main() {
     let streams: [(&str, Vec<Event>); 4] = [
         ("opens", workload::opens()),
@@ -38,12 +36,12 @@ fn main() {
     );
 
     // Flags are skipped, because `cargo bench` adds `--bench` to the arguments.
-    let wanted = std::env::args()
+    let name_filter = std::env::args()
         .skip(1)
         .find(|argument| !argument.starts_with('-'));
     let sets = rule_sets()
         .into_iter()
-        .filter(|(name, _)| wanted.as_ref().is_none_or(|wanted| name == wanted));
+        .filter(|(name, _)| name_filter.as_ref().is_none_or(|filter| name == filter));
 
     for (name, files) in sets {
         let started = Instant::now();
@@ -68,7 +66,7 @@ fn main() {
 }
 
 fn rule_sets() -> Vec<(&'static str, Vec<RuleFile>)> {
-    let with = |count: usize| {
+    let with_generated = |count: usize| {
         let mut files = workload::official(workload::ALL).unwrap_or_default();
         files.push(workload::generated(count));
         files
@@ -82,10 +80,10 @@ fn rule_sets() -> Vec<(&'static str, Vec<RuleFile>)> {
             sets.push(("stable", stable));
             sets.push(("all", all));
         }
-        _ => tiercel_skip::skip("official rules: TIERCEL_COMPAT_DIR does not contain them"),
+        _ => tiercel_skip::skip("official rules not found in TIERCEL_COMPAT_DIR"),
     }
-    sets.push(("site", with(907)));
-    sets.push(("site", with(9907)));
+    sets.push(("site", with_generated(907)));
+    sets.push(("site", with_generated(9907)));
     sets
 }
 
@@ -95,7 +93,7 @@ struct Measurement {
     alerts: usize,
 }
 
-/// Measures the time and the allocations that the engine needs for one event of the stream.
+/// Measures the engine's time and allocations per event.
 fn measure(engine: &mut Engine, events: &[Event]) -> Measurement {
     let mut alerts = Vec::new();
     let pass = |engine: &mut Engine, alerts: &mut Vec<_>| {
@@ -111,22 +109,22 @@ fn measure(engine: &mut Engine, events: &[Event]) -> Measurement {
     pass(engine, &mut alerts);
     let allocations = (counting::allocations() - before) as f64 / events.len() as f64;
 
-    // The fastest round counts. Its time is CPU time if that can be read.
+    // Keep the fastest round, using CPU time if available.
     let mut best = f64::INFINITY;
     for _ in 0..ROUNDS {
         let started = Instant::now();
         let started_cpu = cpu_time();
         let mut passes = 0_u32;
         while started.elapsed() < MEASUREMENT_TIME / ROUNDS {
-            // Passes run in batches, so that reading the clock adds little.
+            // Batch the passes to amortize the cost of reading the clock.
             (0..20).for_each(|_| pass(engine, &mut alerts));
             passes += 20;
         }
-        let took = match (started_cpu, cpu_time()) {
+        let elapsed = match (started_cpu, cpu_time()) {
             (Some(before), Some(after)) => after - before,
             _ => started.elapsed(),
         };
-        best = best.min(took.as_nanos() as f64 / f64::from(passes) / events.len() as f64);
+        best = best.min(elapsed.as_nanos() as f64 / f64::from(passes) / events.len() as f64);
     }
     Measurement {
         ns: best,
@@ -135,7 +133,7 @@ fn measure(engine: &mut Engine, events: &[Event]) -> Measurement {
     }
 }
 
-/// Returns the CPU time of this thread, which does not include the time of other programs.
+/// Returns the CPU time consumed by this thread.
 fn cpu_time() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     text.split(' ')

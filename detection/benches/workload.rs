@@ -1,4 +1,4 @@
-//! Typical events of a busy server, and rule sets of any size.
+//! Generates events typical of a busy server, and rule sets of any size.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tiercel_detection::event::{
 use tiercel_detection::{OutputContext, RuleFile};
 
 /// Files that servers often read.
-const READ: [&str; 12] = [
+const READ_PATHS: [&str; 12] = [
     "/etc/ld.so.cache",
     "/usr/lib/x86_64-linux-gnu/libc.so.6",
     "/usr/lib/x86_64-linux-gnu/libssl.so.3",
@@ -29,7 +29,7 @@ const READ: [&str; 12] = [
     "/usr/lib/python3.11/site-packages/requests/__pycache__/api.cpython-311.pyc",
 ];
 
-const WRITTEN: [&str; 4] = [
+const WRITE_PATHS: [&str; 4] = [
     "/var/log/app/access.log",
     "/tmp/upload-31337.part",
     "/dev/null",
@@ -87,9 +87,8 @@ fn user(id: u32, name: &str) -> Arc<User> {
     })
 }
 
-/// Returns a process of the user `app`, which runs in a container if `contained` is true. The IDs
-/// are arbitrary.
-fn process((name, exe_path, arguments): (&str, &str, &str), contained: bool) -> Arc<Process> {
+/// Returns a process owned by the `app` user. The IDs are arbitrary.
+fn process((name, exe_path, arguments): (&str, &str, &str), in_container: bool) -> Arc<Process> {
     let words: Vec<Text> = arguments.split(' ').map(Text::from).collect();
     let container = Container {
         id: "48c79bbc242d".into(),
@@ -117,17 +116,17 @@ fn process((name, exe_path, arguments): (&str, &str, &str), contained: bool) -> 
         cwd: "/app/".into(),
         user: user(1000, "app"),
         group: user(1000, "app"),
-        container: contained.then(|| Arc::new(container)),
+        container: in_container.then(|| Arc::new(container)),
         ..Process::default()
     })
 }
 
-/// Returns server processes, half of them in containers. As in the agent, events share their
-/// process.
+/// Returns server processes, half of them in containers. As in the agent, processes are shared
+/// between events.
 fn servers() -> Vec<Arc<Process>> {
     [true, false]
         .into_iter()
-        .flat_map(|contained| SERVERS.map(|server| process(server, contained)))
+        .flat_map(|in_container| SERVERS.map(|server| process(server, in_container)))
         .collect()
 }
 
@@ -167,7 +166,7 @@ fn path(text: &Text) -> ParameterValue {
     }
 }
 
-/// Returns a successful `openat` of `file`, for writing or for reading.
+/// Returns a successful `openat` event for `file`.
 fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
     let name: Text = file.into();
     let descriptor = 7;
@@ -177,7 +176,7 @@ fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
     let linux_flags = if write { write_create } else { read_only };
     let (created, upper_layer, lower_layer) = (false, false, false);
     let flags = ppm_open_flags(linux_flags, created, upper_layer, lower_layer);
-    let number = ParameterValue::Fd {
+    let fd_value = ParameterValue::Fd {
         number: descriptor,
         kind: Some(FdKind::File),
         protocol: L4Protocol::Unknown,
@@ -198,7 +197,7 @@ fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
     };
 
     let parameters = [
-        parameter("fd", number),
+        parameter("fd", fd_value),
         parameter("dirfd", cwd),
         parameter("name", path(&name)),
         parameter("flags", ParameterValue::Flags(flags, FILE_FLAGS)),
@@ -215,8 +214,8 @@ fn fd_none() -> FileDescriptor {
     FileDescriptor::default()
 }
 
-fn exec(command: (&str, &str, &str), contained: bool) -> Event {
-    let process = process(command, contained);
+fn exec(command: (&str, &str, &str), in_container: bool) -> Event {
+    let process = process(command, in_container);
     let parameters = [
         parameter("res", ParameterValue::Errno(0)),
         parameter("exe", ParameterValue::Text(process.exe.clone())),
@@ -232,9 +231,9 @@ fn exec(command: (&str, &str, &str), contained: bool) -> Event {
     }
 }
 
-/// Returns a successful `connect` of a TCP client to this address and port.
+/// Returns a successful TCP `connect` event.
 fn connect(process: Arc<Process>, address: [u8; 4], port: u16) -> Event {
-    let end = |address: [u8; 4], port| {
+    let endpoint = |address: [u8; 4], port| {
         Some(Endpoint {
             address: IpAddr::from(address),
             port,
@@ -243,8 +242,8 @@ fn connect(process: Arc<Process>, address: [u8; 4], port: u16) -> Event {
     let socket = Socket {
         protocol: L4Protocol::Tcp,
         role: Role::Client,
-        local: end([10, 0, 0, 7], 40_000),
-        remote: end(address, port),
+        local: endpoint([10, 0, 0, 7], 40_000),
+        remote: endpoint(address, port),
         connected: true,
         remote_name: None,
         server_is_local: Some(false),
@@ -277,64 +276,62 @@ fn rename(process: Arc<Process>) -> Event {
     }
 }
 
-/// Returns reads of files.
+/// Returns events that open files for reading.
 pub(crate) fn opens() -> Vec<Event> {
     let servers = servers();
-    let server = |at: usize| Arc::clone(&servers[at % servers.len()]);
+    let server = |i: usize| Arc::clone(&servers[i % servers.len()]);
     (0..60)
-        .map(|at| open(server(at), READ[at % READ.len()], false))
+        .map(|i| open(server(i), READ_PATHS[i % READ_PATHS.len()], false))
         .collect()
 }
 
-/// Returns program starts.
+/// Returns `execve` events.
 pub(crate) fn execs() -> Vec<Event> {
     (0..30)
-        .map(|at| exec(COMMANDS[at % COMMANDS.len()], at % 2 == 0))
+        .map(|i| exec(COMMANDS[i % COMMANDS.len()], i % 2 == 0))
         .collect()
 }
 
-/// Returns connections to a database and to a cache.
+/// Returns database and cache connection events.
 pub(crate) fn connects() -> Vec<Event> {
     let servers = servers();
-    let server = |at: usize| Arc::clone(&servers[at % servers.len()]);
+    let server = |i: usize| Arc::clone(&servers[i % servers.len()]);
     (0..30)
-        .map(|at| {
+        .map(|i| {
             connect(
-                server(at),
+                server(i),
                 [10, 0, 1, 9],
-                if at % 3 == 0 { 6379 } else { 5432 },
+                if i % 3 == 0 { 6379 } else { 5432 },
             )
         })
         .collect()
 }
 
-/// Returns a mix of all events, including writes and renames, with typical proportions.
+/// Returns a realistic mix of all event types, including writes and renames.
 pub(crate) fn mix() -> Vec<Event> {
     let servers = servers();
-    let server = |at: usize| Arc::clone(&servers[at % servers.len()]);
-    let writes = (0..20).map(|at| open(server(at), WRITTEN[at % WRITTEN.len()], true));
-    let renames = (0..5).map(|at| rename(server(at)));
+    let server = |i: usize| Arc::clone(&servers[i % servers.len()]);
+    let writes = (0..20).map(|i| open(server(i), WRITE_PATHS[i % WRITE_PATHS.len()], true));
+    let renames = (0..5).map(|i| rename(server(i)));
     let mut events: Vec<Event> = opens();
     events.extend(writes);
     events.extend(execs().into_iter().take(15));
     events.extend(connects().into_iter().take(15));
     events.extend(renames);
-    // Interleave the kinds with a stride of 37. It has no common divisor with the number of events,
-    // so each event is taken once.
+    // Interleave the event types. The stride is coprime with the event count, so each event appears
+    // exactly once.
     let count = events.len();
-    (0..count)
-        .map(|at| events[at * 37 % count].clone())
-        .collect()
+    (0..count).map(|i| events[i * 37 % count].clone()).collect()
 }
 
-/// Returns the official rule files of Falco, if the compatibility data contains them.
+/// Returns the official Falco rule files from the compatibility data, if available.
 pub(crate) fn official(names: &[&str]) -> Option<Vec<RuleFile>> {
     let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../.compat-data");
-    let folder = std::env::var_os("TIERCEL_COMPAT_DIR")
+    let dir = std::env::var_os("TIERCEL_COMPAT_DIR")
         .map_or_else(default, PathBuf::from)
         .join("rules");
     let read = |name: &&str| {
-        let text = std::fs::read_to_string(folder.join(name)).ok()?;
+        let text = std::fs::read_to_string(dir.join(name)).ok()?;
         Some(RuleFile {
             name: (*name).to_owned(),
             text,
@@ -343,7 +340,7 @@ pub(crate) fn official(names: &[&str]) -> Option<Vec<RuleFile>> {
     names.iter().map(read).collect()
 }
 
-/// The official files with rules that are enabled by default.
+/// The official files whose rules are enabled by default.
 pub(crate) const STABLE: &[&str] = &["falco_rules.yaml"];
 /// All official files.
 pub(crate) const ALL: &[&str] = &[
@@ -352,7 +349,7 @@ pub(crate) const ALL: &[&str] = &[
     "falco-sandbox_rules.yaml",
 ];
 
-/// Returns rules as users write them. None of the events above matches them.
+/// Generates typical user-written rules. None of them match the events above.
 pub(crate) fn generated(count: usize) -> RuleFile {
     let rules = (0..count).map(|number| {
         let condition = match number % 6 {

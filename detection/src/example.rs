@@ -1,7 +1,7 @@
-//! An event as a map of fields: `{"evt.type": "openat", "proc.name": "cat"}`.
+//! Events written as field maps, such as `{"evt.type": "openat", "proc.name": "cat"}`.
 //!
-//! Used by the examples in rule files, by `rules eval` and by tests. A missing key is a missing
-//! field; no field is derived from others.
+//! Used by rule examples, `rules eval` and tests. Only the listed fields are set; none are derived
+//! from other fields.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -27,13 +27,13 @@ pub enum ExampleError {
     Field(#[from] FieldError),
     #[error("failed to parse fields: unknown event type {0}")]
     Event(String),
-    /// The value does not have the type of the field.
+    /// The value doesn't match the field's type.
     #[error("failed to parse fields: {field} must be {expected}, not {value}")]
     Value {
         field: String,
         /// The expected type.
         expected: &'static str,
-        /// The given value.
+        /// The actual value.
         value: String,
     },
 }
@@ -47,16 +47,16 @@ fn hint(error: &FieldError) -> String {
         .unwrap_or_default()
 }
 
-/// The examples in the definition of a rule.
+/// The examples in a rule definition.
 #[derive(Debug, Clone, Default)]
 pub struct Examples {
-    /// Each of these examples must cause an alert.
+    /// Examples that must trigger an alert.
     pub fires: Vec<Example>,
-    /// None of these examples may cause an alert.
+    /// Examples that must not trigger an alert.
     pub quiet: Vec<Example>,
 }
 
-/// The events of one example, in their order. An example of a plain rule has exactly one event.
+/// A sequence of example events. For a plain rule, there is exactly one event.
 #[derive(Debug, Clone)]
 pub struct Example(pub(crate) Vec<RepeatedEvent>);
 
@@ -64,7 +64,7 @@ pub struct Example(pub(crate) Vec<RepeatedEvent>);
 pub(crate) struct RepeatedEvent {
     /// A JSON object of fields.
     pub(crate) json: String,
-    /// How often the event happens. In each repetition, `$n` is replaced by 1, 2, ...
+    /// The number of repetitions. `$n` is replaced with the 1-based repetition number.
     pub(crate) repeat: Option<u64>,
     /// The time since the previous event.
     pub(crate) after: Duration,
@@ -80,7 +80,7 @@ impl RepeatedEvent {
 }
 
 impl Example {
-    /// Returns the events with their times. Invalid events are skipped: the loader reports them.
+    /// Returns the timestamped events. Skips invalid events, which the loader reports.
     pub(crate) fn events(&self) -> impl Iterator<Item = FieldMap> {
         let events = self.0.iter().flat_map(|repeated| {
             let valid = repeated.events().flatten();
@@ -115,16 +115,20 @@ impl FieldMap {
         }
     }
 
-    /// Converts the fields of a JSON object. A list sets several values for fields that conditions
-    /// test one by one (`fd.ip`, `proc.aname` without an argument); `null` is the same as a missing
-    /// key. `{"hex": "2f70ff"}` sets bytes that are not valid UTF-8. `evt.time` and `evt.rawtime`
-    /// are in nanoseconds. With a field of `k8s_audit`, the event belongs to that source.
+    /// Builds a field map from a JSON object.
+    ///
+    /// - An array sets multiple values for fields that conditions test one value at a time
+    ///   (`fd.ip`, `proc.aname` without an argument).
+    /// - `null` is the same as omitting the key.
+    /// - `{"hex": "2f70ff"}` specifies bytes that aren't valid UTF-8.
+    /// - `evt.time` and `evt.rawtime` are in nanoseconds.
+    /// - Setting any `k8s_audit` field makes the event an audit event.
     pub fn from_json(fields: &serde_json::Map<String, Json>) -> Result<Self, ExampleError> {
         let mut map = Self::default();
         for (name, value) in fields {
             if !value.is_null() {
                 let field = FieldRef::parse(name)?;
-                if !field.id.is_of(EventSource::Syscall) {
+                if !field.id.is_supported_by(EventSource::Syscall) {
                     map.kind = Some(EventSource::audit_kind());
                 }
                 map.set(field, value)?;
@@ -133,8 +137,7 @@ impl FieldMap {
         Ok(map)
     }
 
-    /// Stores the JSON value of one field. The type and the time of the event are also copied to
-    /// `self.kind` and `self.time`.
+    /// Sets one field, keeping `self.kind` and `self.time` in sync.
     fn set(&mut self, field: FieldRef, value: &Json) -> Result<(), ExampleError> {
         if field.id == FieldId::EvtType {
             let name = value.as_str().unwrap_or_default();
@@ -151,7 +154,7 @@ impl FieldMap {
             Some(items) => {
                 let items = items
                     .iter()
-                    .map(|item| typed(&field, item))
+                    .map(|item| to_typed_value(&field, item))
                     .collect::<Result<Vec<_>, _>>()?;
                 if field.is_list() {
                     vec![Value::List(items)]
@@ -159,7 +162,7 @@ impl FieldMap {
                     items
                 }
             }
-            None => vec![typed(&field, value)?],
+            None => vec![to_typed_value(&field, value)?],
         };
         self.values.insert(field, values);
         Ok(())
@@ -186,8 +189,8 @@ impl Fields for FieldMap {
     }
 }
 
-/// Converts a JSON value to the type of a field.
-fn typed(field: &FieldRef, value: &Json) -> Result<Value<'static>, ExampleError> {
+/// Converts a JSON value to the field's type.
+fn to_typed_value(field: &FieldRef, value: &Json) -> Result<Value<'static>, ExampleError> {
     let kind = field.value_type().unwrap_or(FieldType::Text);
     let expected = match kind {
         FieldType::Text | FieldType::Dynamic | FieldType::Bytes => "text",
@@ -200,8 +203,8 @@ fn typed(field: &FieldRef, value: &Json) -> Result<Value<'static>, ExampleError>
         FieldType::Address | FieldType::Network => "an IP address",
     };
 
-    let value_of_text = text(value).and_then(|text| Value::owned(text).convert(kind));
-    let typed = value_of_text.or_else(|| bytes(value).filter(|_| expected == "text"));
+    let from_text = scalar_to_string(value).and_then(|text| Value::owned(text).convert(kind));
+    let typed = from_text.or_else(|| parse_hex(value).filter(|_| expected == "text"));
     typed.ok_or_else(|| ExampleError::Value {
         field: field.to_string(),
         expected,
@@ -209,8 +212,8 @@ fn typed(field: &FieldRef, value: &Json) -> Result<Value<'static>, ExampleError>
     })
 }
 
-/// Parses `{"hex": "2f70ff"}`, for fields with text or bytes.
-fn bytes(value: &Json) -> Option<Value<'static>> {
+/// Parses `{"hex": "2f70ff"}`, which is allowed for string and byte fields.
+fn parse_hex(value: &Json) -> Option<Value<'static>> {
     let digits = value
         .as_object()
         .filter(|object| object.len() == 1)?
@@ -232,7 +235,7 @@ fn bytes(value: &Json) -> Option<Value<'static>> {
         .map(|bytes| Value::Bytes(bytes.into()))
 }
 
-fn text(value: &Json) -> Option<String> {
+fn scalar_to_string(value: &Json) -> Option<String> {
     match value {
         Json::String(text) => Some(text.clone()),
         Json::Number(number) => Some(number.to_string()),

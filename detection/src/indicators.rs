@@ -1,8 +1,8 @@
-//! Lists of indicators of compromise: addresses, networks, domains and hashes.
+//! Indicator of compromise (IoC) lists: addresses, networks, domains and hashes.
 //!
-//! A feed can have a million entries, which is far too many for a list in a rule file. So a list
-//! keeps only a 64-bit key of each entry, in a sorted array. With a million entries, one in 10^13
-//! lookups finds an entry by mistake.
+//! A feed can have a million entries, far too many for a list in a rule file. An indicator list
+//! therefore stores only a sorted array of 64-bit hashes. With a million entries, the false
+//! positive rate is one in 10^13 lookups.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,51 +16,52 @@ use crate::event::{Event, HashedFile, IndicatorMatch, kinds};
 
 const SHA256_DIGITS: usize = 64;
 
-/// The longest name in DNS.
+/// Maximum length of a DNS name.
 const NAME_BYTES_MAX: usize = 253;
 
-/// A line that is no indicator.
+/// An error parsing an indicator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidIndicator {
-    #[error("expected an address, a network, a domain or a SHA-256")]
+    #[error("expected an IP address, network, domain or SHA-256 hash")]
     Unknown,
-    #[error("expected a SHA-256, because the agent computes neither MD5 nor SHA-1")]
-    OtherHash,
-    #[error("expected a smaller network, because this one contains every address")]
-    Everything,
+    #[error("MD5 and SHA-1 hashes are not supported; use SHA-256")]
+    UnsupportedHash,
+    #[error("network matches every address; use a longer prefix")]
+    MatchesEverything,
 }
 
-/// One list, ready for lookups.
+/// An indicator list, indexed for lookups.
 #[derive(Debug, Default)]
 pub struct IndicatorList {
     name: Text,
-    /// The key of each entry, sorted.
+    /// Sorted entry keys.
     keys: Vec<u64>,
-    /// The prefix lengths of the networks and addresses.
+    /// The distinct prefix lengths in the list.
     prefix_lengths: BTreeSet<u8>,
     has_hashes: bool,
 }
 
-/// Collects the entries of a list.
+/// Builds an [`IndicatorList`] line by line.
 #[derive(Debug, Default)]
 pub struct IndicatorListBuilder(IndicatorList);
 
 #[derive(Clone, Copy)]
 enum Indicator<'a> {
-    /// A network without bits after its prefix. An address is a network with the longest prefix.
+    /// A network with its host bits cleared. A single address has a full-length prefix.
     Network(IpNet),
-    /// A domain in lower case, which includes its subdomains.
+    /// A lowercase domain. Also matches its subdomains.
     Domain(&'a str),
-    /// A SHA-256 in lower case.
+    /// A SHA-256 hash in lowercase hex.
     Hash(&'a str),
 }
 
 impl Indicator<'_> {
-    /// Returns the key. Each kind has its own seed, so that no domain passes for a hash.
+    /// Hashes the indicator. Each kind uses a different seed, so a domain can't be mistaken for a
+    /// file hash.
     fn key(self) -> u64 {
         match self {
             Self::Domain(domain) => xxh3_64_with_seed(domain.as_bytes(), 0),
-            Self::Hash(digits) => xxh3_64_with_seed(digits.as_bytes(), 1),
+            Self::Hash(hash) => xxh3_64_with_seed(hash.as_bytes(), 1),
             Self::Network(network) => {
                 let seed = 2 + u64::from(network.prefix_len());
                 match network.addr() {
@@ -73,14 +74,14 @@ impl Indicator<'_> {
 }
 
 impl IndicatorListBuilder {
-    /// Adds the indicator in a line of a file, unless the line is empty or a comment.
+    /// Adds the indicators on one line, ignoring blank lines and comments.
     ///
-    /// The indicator is the first word of the line, so the output of `sha256sum` can be used as a
-    /// list. Many feeds come in the format of `/etc/hosts`. There, the indicators are the words
-    /// after an address such as `0.0.0.0`.
+    /// The indicator is the first word, so `sha256sum` output works as is. Many feeds use the
+    /// `/etc/hosts` format instead, where the indicators follow a placeholder address such as
+    /// `0.0.0.0`.
     ///
     /// # Errors
-    /// If the line has something else.
+    /// Returns an error if the line contains an invalid indicator.
     pub fn add_line(&mut self, line: &str) -> Result<(), InvalidIndicator> {
         let without_comment = line.split(['#', ';']).next().unwrap_or_default();
         let mut words = without_comment
@@ -95,17 +96,19 @@ impl IndicatorListBuilder {
             return self.add(first);
         }
 
-        // A file in the format of `/etc/hosts` begins with the names of the host itself.
-        let is_listed = |name: &&str| {
+        // Skip the local entries at the top of a hosts file.
+        let is_indicator = |name: &&str| {
             name.contains('.')
                 && *name != "localhost.localdomain"
                 && name.parse::<IpAddr>().is_err()
         };
-        names.filter(is_listed).try_for_each(|name| self.add(name))
+        names
+            .filter(is_indicator)
+            .try_for_each(|name| self.add(name))
     }
 
     fn add(&mut self, word: &str) -> Result<(), InvalidIndicator> {
-        // Reports write `example[.]org`, so that nobody opens the address by accident.
+        // Threat reports defang addresses (`example[.]org`) to prevent accidental clicks.
         let word = word.to_ascii_lowercase().replace("[.]", ".");
         let indicator = parse(&word)?;
 
@@ -133,8 +136,8 @@ impl IndicatorListBuilder {
     }
 }
 
-/// Returns whether an address is only a placeholder, such as `0.0.0.0` or `127.0.0.1`. In a line of
-/// `/etc/hosts` with such an address, the indicators are the names and not the address.
+/// Returns whether an address is a hosts file placeholder, such as `0.0.0.0` or `127.0.0.1`, rather
+/// than an indicator.
 fn is_placeholder(address: IpAddr) -> bool {
     let is_special = match address {
         IpAddr::V4(ipv4) => ipv4.is_broadcast(),
@@ -143,14 +146,14 @@ fn is_placeholder(address: IpAddr) -> bool {
     is_special || address.is_loopback() || address.is_unspecified()
 }
 
-/// Parses a word in lower case.
+/// Parses a lowercase indicator.
 fn parse(word: &str) -> Result<Indicator<'_>, InvalidIndicator> {
     if let Ok(address) = word.parse::<IpAddr>() {
         return Ok(Indicator::Network(address.to_canonical().into()));
     }
     if let Ok(network) = word.parse::<IpNet>() {
         if network.prefix_len() == 0 {
-            return Err(InvalidIndicator::Everything);
+            return Err(InvalidIndicator::MatchesEverything);
         }
         return Ok(Indicator::Network(network.trunc()));
     }
@@ -158,7 +161,7 @@ fn parse(word: &str) -> Result<Indicator<'_>, InvalidIndicator> {
     if word.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         match word.len() {
             SHA256_DIGITS => return Ok(Indicator::Hash(word)),
-            32 | 40 => return Err(InvalidIndicator::OtherHash),
+            32 | 40 => return Err(InvalidIndicator::UnsupportedHash),
             _ => {}
         }
     }
@@ -171,19 +174,19 @@ fn parse(word: &str) -> Result<Indicator<'_>, InvalidIndicator> {
     }
 }
 
-/// Returns whether a text is a domain with at least two labels, the last of which begins with a
-/// letter. A single word is more often the heading of a column than a top-level domain, and a text
-/// that ends with a number is probably a mistyped IP address.
+/// Returns whether `text` is a domain with at least two labels and a TLD that starts with a letter.
+/// A single word is more likely a column header than a TLD, and a numeric last label suggests a
+/// mistyped IP address.
 fn is_domain(text: &str) -> bool {
     let is_label = |label: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
         !label.is_empty() && label.bytes().all(is_allowed)
     };
-    let has_named_top = text
+    let has_valid_tld = text
         .rsplit_once('.')
-        .is_some_and(|(_, top)| top.starts_with(|first: char| first.is_ascii_alphabetic()));
+        .is_some_and(|(_, tld)| tld.starts_with(|first: char| first.is_ascii_alphabetic()));
 
-    has_named_top && text.len() <= NAME_BYTES_MAX && text.split('.').all(is_label)
+    has_valid_tld && text.len() <= NAME_BYTES_MAX && text.split('.').all(is_label)
 }
 
 impl IndicatorList {
@@ -191,7 +194,7 @@ impl IndicatorList {
         &self.name
     }
 
-    /// Returns the number of different entries.
+    /// Returns the number of distinct entries.
     pub fn entry_count(&self) -> usize {
         self.keys.len()
     }
@@ -200,7 +203,7 @@ impl IndicatorList {
         self.keys.binary_search(&indicator.key()).is_ok()
     }
 
-    /// Returns the entry that is this name or a domain above it.
+    /// Returns the entry that matches `name` or one of its parent domains.
     fn find_name(&self, name: &str) -> Option<String> {
         let mut domains = std::iter::successors(Some(name), |name| Some(name.split_once('.')?.1));
         let found = domains.find(|domain| self.contains(Indicator::Domain(domain)))?;
@@ -222,27 +225,27 @@ impl IndicatorList {
         }
     }
 
-    fn find_hash(&self, digits: &str) -> Option<String> {
-        self.contains(Indicator::Hash(digits))
-            .then(|| digits.to_owned())
+    fn find_hash(&self, hash: &str) -> Option<String> {
+        self.contains(Indicator::Hash(hash))
+            .then(|| hash.to_owned())
     }
 }
 
-/// All lists of an agent, in the order in which they are searched.
+/// An agent's indicator lists, in search order.
 #[derive(Debug, Default)]
 pub struct Indicators(pub Vec<Arc<IndicatorList>>);
 
 impl Indicators {
-    /// Returns whether a list has hashes, so that programs must be hashed when they start.
+    /// Returns whether any list contains hashes, in which case programs must be hashed on exec.
     pub fn has_hashes(&self) -> bool {
         self.0.iter().any(|list| list.has_hashes)
     }
 
-    /// Returns the first entry that matches what the event is about:
+    /// Returns the first indicator that matches the event. The values checked depend on the event:
     ///
-    /// - for DNS, the name and the addresses in the answer;
-    /// - for a call on a socket, the remote address and its name;
-    /// - for the start of a program, its executable and its script, whose hashes `sha256` returns.
+    /// - DNS: the queried name and the addresses in the answer.
+    /// - Socket syscalls: the remote address and its hostname.
+    /// - Execs: the executable and script hashes, as returned by `sha256`.
     pub fn find(
         &self,
         event: &Event,
@@ -265,7 +268,7 @@ impl Indicators {
 
         if event.kind == kinds::EXECVE && event.result == Some(0) && self.has_hashes() {
             let mut hashes = HashedFile::ALL.into_iter().filter_map(sha256);
-            return hashes.find_map(|digits| self.search(|list| list.find_hash(&digits)));
+            return hashes.find_map(|hash| self.search(|list| list.find_hash(&hash)));
         }
         None
     }
@@ -294,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn domain_includes_its_subdomains_and_nothing_else() {
+    fn domain_matches_only_itself_and_subdomains() {
         let list = list("Evil.test.\n*.wild.test\nfanged[.]test");
         for (name, entry) in [
             ("evil.test", Some("evil.test")),
@@ -310,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn address_finds_its_most_specific_entry() {
+    fn address_matches_longest_prefix() {
         let list = list("192.0.2.7\n192.0.2.99/24 ; SBL1\n2001:db8::/32\n::ffff:198.51.100.1");
         for (address, entry) in [
             ("192.0.2.7", Some("192.0.2.7")),
@@ -320,13 +323,13 @@ mod tests {
             ("192.0.3.7", None),
             ("2001:db9::1", None),
         ] {
-            let found = list.find_address(address.parse().unwrap());
-            assert_eq!(found.as_deref(), entry, "{address}");
+            let actual = list.find_address(address.parse().unwrap());
+            assert_eq!(actual.as_deref(), entry, "{address}");
         }
     }
 
     #[test]
-    fn hosts_file_lists_its_domains_but_not_the_host_itself() {
+    fn skips_local_entries_in_hosts_file() {
         let list = list(
             "# a feed
             127.0.0.1 localhost localhost.localdomain
@@ -346,21 +349,21 @@ mod tests {
     }
 
     #[test]
-    fn output_of_sha256sum_is_a_list() {
-        let digits = "ab".repeat(32);
-        let list = list(&format!("{}  /tmp/miner", digits.to_uppercase()));
-        assert_eq!(list.find_hash(&digits), Some(digits));
+    fn accepts_sha256sum_output() {
+        let hash = "ab".repeat(32);
+        let list = list(&format!("{}  /tmp/miner", hash.to_uppercase()));
+        assert_eq!(list.find_hash(&hash), Some(hash));
     }
 
     #[test]
-    fn other_lines_are_rejected() {
+    fn rejects_invalid_lines() {
         for (line, error) in [
             ("domain", InvalidIndicator::Unknown),
             ("192.0.2.300", InvalidIndicator::Unknown),
             ("192.0.2.1:443", InvalidIndicator::Unknown),
             ("https://evil.test/x", InvalidIndicator::Unknown),
-            ("0.0.0.0/0", InvalidIndicator::Everything),
-            (&"a".repeat(32), InvalidIndicator::OtherHash),
+            ("0.0.0.0/0", InvalidIndicator::MatchesEverything),
+            (&"a".repeat(32), InvalidIndicator::UnsupportedHash),
         ] {
             let result = IndicatorListBuilder::default().add_line(line);
             assert_eq!(result, Err(error), "{line}");

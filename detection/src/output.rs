@@ -1,22 +1,22 @@
-//! Format strings: `file=%fd.name gparent=%proc.aname[2]`.
+//! Output format strings, such as `file=%fd.name gparent=%proc.aname[2]`.
 
 use tiercel_alert::{FieldValue, Text};
 
 use crate::condition::ast::{Argument, Operand, Transformer};
-use crate::condition::{Source, parse_operand, source_of};
+use crate::condition::{Source, compile_operand, parse_operand};
 use crate::field::{FieldFlags, FieldId, FieldRef, Fields, closest, longest_prefix};
 
 /// Maximum width of a token.
 const WIDTH_MAX: usize = 4096;
 
-/// A format string is invalid.
+/// An error parsing a format string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct FormatError {
     /// Byte offset of the error.
     pub offset: usize,
     pub message: String,
-    /// A suggestion.
+    /// A suggested fix.
     pub hint: Option<String>,
 }
 
@@ -24,8 +24,9 @@ pub struct FormatError {
 #[derive(Debug, Clone)]
 pub struct Format {
     tokens: Vec<Token>,
-    /// Whether a missing field is printed as `<NA>`. If not, a missing field suppresses all text.
-    tolerant: bool,
+    /// Whether missing fields are printed as `<NA>`. If false, a missing field suppresses the
+    /// entire output.
+    allow_missing: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -36,79 +37,78 @@ enum Token {
         key: Text,
         source: Source,
         width: Option<usize>,
-        /// The fields in a transformer, which are also included in `output_fields`.
+        /// The transformer's input fields, which are also included in `output_fields`.
         fields: Vec<(Text, FieldRef)>,
     },
-    /// A value that the caller provides because the event does not have it, such as
-    /// `step1.fd.name`.
-    Given(Text),
+    /// A caller-supplied value that isn't an event field, such as `step1.fd.name`.
+    Variable(Text),
 }
 
 /// A rendered format string: the text and the field values in order of appearance.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RenderedOutput {
     pub text: String,
-    /// The key and the value of each field, for `output_fields`.
+    /// Key-value pairs for `output_fields`.
     pub fields: Vec<(Text, FieldValue)>,
 }
 
 impl Format {
-    /// Parses a format string. With a leading `*`, missing fields are printed as `<NA>`; otherwise
-    /// a missing field suppresses the text.
+    /// Parses a format string. With a leading `*`, missing fields are printed as `<NA>`. Without
+    /// it, a missing field suppresses the entire output.
     pub fn parse(text: &str) -> Result<Self, FormatError> {
         Self::parse_with(text, |_| None)
     }
 
-    /// Parses a format string that may use extra names besides fields, such as `step1.fd.name`.
-    /// `given` recognises them: it returns the length of the extra name at the start of a text, if
-    /// any. The caller later passes their values to [`Self::render_with`].
+    /// Parses a format string that can also contain variables, such as `step1.fd.name`.
+    /// `match_variable` returns the length of the variable name at the start of its input, if any.
+    /// Pass the variables' values to [`Self::render_with`].
     pub(crate) fn parse_with(
         text: &str,
-        given: impl Fn(&str) -> Option<usize>,
+        match_variable: impl Fn(&str) -> Option<usize>,
     ) -> Result<Self, FormatError> {
-        // A leading `*` makes the format tolerant: a missing field is then printed as `<NA>`.
         let body = text.strip_prefix('*').unwrap_or(text);
         let start = text.len() - body.len();
 
         let mut tokens = Vec::new();
-        let mut at = 0;
-        while let Some(text_length) = body[at..].find('%') {
+        let mut position = 0;
+        while let Some(text_length) = body[position..].find('%') {
             if text_length > 0 {
-                tokens.push(Token::Text(body[at..at + text_length].to_owned()));
+                tokens.push(Token::Text(
+                    body[position..position + text_length].to_owned(),
+                ));
             }
-            at += text_length;
+            position += text_length;
 
-            let rest = &body[at + 1..];
-            let (token, length) = match given(rest) {
-                Some(length) => (Token::Given(rest[..length].into()), length),
-                None => {
-                    parse_value(rest).map_err(|message| format_error(start + at, rest, message))?
-                }
+            let rest = &body[position + 1..];
+            let (token, length) = match match_variable(rest) {
+                Some(length) => (Token::Variable(rest[..length].into()), length),
+                None => parse_value(rest)
+                    .map_err(|message| format_error(start + position, rest, message))?,
             };
             tokens.push(token);
-            at += 1 + length;
+            position += 1 + length;
         }
-        if at < body.len() {
-            tokens.push(Token::Text(body[at..].to_owned()));
+        if position < body.len() {
+            tokens.push(Token::Text(body[position..].to_owned()));
         }
 
         Ok(Self {
             tokens,
-            tolerant: text.starts_with('*'),
+            allow_missing: text.starts_with('*'),
         })
     }
 
-    /// Renders the values of an event. Returns `None` if a field is missing and the format has no
+    /// Renders the format for an event. Returns `None` if a field is missing and the format has no
     /// leading `*`.
     pub fn render<F: Fields>(&self, fields: &F) -> Option<RenderedOutput> {
         self.render_with(fields, &[])
     }
 
-    /// Renders like [`Self::render`]. `given` has the values for the names that are not fields.
+    /// Like [`Self::render`], but also substitutes variables.
     pub(crate) fn render_with<F: Fields>(
         &self,
         fields: &F,
-        given: &[(Text, FieldValue)],
+        variables: &[(Text, FieldValue)],
     ) -> Option<RenderedOutput> {
         let mut rendered = RenderedOutput {
             text: String::new(),
@@ -118,10 +118,10 @@ impl Format {
         for token in &self.tokens {
             match token {
                 Token::Text(text) => rendered.text.push_str(text),
-                Token::Given(name) => {
-                    let value = given
+                Token::Variable(name) => {
+                    let value = variables
                         .iter()
-                        .find(|(known, _)| known == name)
+                        .find(|(variable, _)| variable == name)
                         .map_or(&FieldValue::Missing, |(_, value)| value);
                     rendered.text.push_str(&value.to_string());
                 }
@@ -132,13 +132,13 @@ impl Format {
                     fields: transformer_fields,
                 } => {
                     let value = source.value(fields);
-                    if value.is_none() && !self.tolerant {
+                    if value.is_none() && !self.allow_missing {
                         return None;
                     }
                     let value = value.map_or(FieldValue::Missing, |value| value.to_field_value());
                     push_padded(&mut rendered.text, &value.to_string(), *width);
 
-                    // The output fields get the value, and for a transformer also the fields in it.
+                    // Record the value and, for a transformer, its input fields.
                     rendered
                         .fields
                         .push((key.clone(), output_value(source, value, fields)));
@@ -154,10 +154,10 @@ impl Format {
         Some(rendered)
     }
 
-    /// Returns the names in the format that are not fields; see [`Self::parse_with`].
-    pub(crate) fn given_names(&self) -> impl Iterator<Item = &Text> {
+    /// Returns the variables used in the format. See [`Self::parse_with`].
+    pub(crate) fn variable_names(&self) -> impl Iterator<Item = &Text> {
         self.tokens.iter().filter_map(|token| {
-            if let Token::Given(name) = token {
+            if let Token::Variable(name) = token {
                 Some(name)
             } else {
                 None
@@ -167,13 +167,13 @@ impl Format {
 
     /// Returns all fields in the format string.
     pub fn fields(&self) -> Vec<FieldRef> {
-        let mut found = Vec::new();
+        let mut fields = Vec::new();
         for token in &self.tokens {
             if let Token::Value { source, .. } = token {
-                source.visit_fields(&mut |field| found.push(field.clone()));
+                source.visit_fields(&mut |field| fields.push(field.clone()));
             }
         }
-        found
+        fields
     }
 }
 
@@ -185,9 +185,10 @@ fn format_error(offset: usize, rest: &str, message: Option<String>) -> FormatErr
         .next()
         .unwrap_or_default();
 
-    let is_of_correlation = name.starts_with("step") || name.starts_with("correlation.");
-    let hint = if is_of_correlation {
-        let hint = "only correlations have %correlation.count, %correlation.duration, and %stepN.FIELD for each step";
+    let is_correlation_variable = name.starts_with("step") || name.starts_with("correlation.");
+    let hint = if is_correlation_variable {
+        let hint = "%correlation.count, %correlation.duration and %stepN.FIELD are only available in \
+             correlations, and N must be an existing step";
         Some(hint.to_owned())
     } else {
         closest(name).map(|name| format!("did you mean '%{name}'?"))
@@ -200,8 +201,8 @@ fn format_error(offset: usize, rest: &str, message: Option<String>) -> FormatErr
     }
 }
 
-/// Returns the value for `output_fields`: times of the event in nanoseconds since the epoch, other
-/// values unchanged.
+/// Returns the value for `output_fields`. Event times are converted to nanoseconds since the epoch;
+/// other values are unchanged.
 fn output_value<F: Fields>(source: &Source, value: FieldValue, fields: &F) -> FieldValue {
     match source {
         Source::Field(field) if is_event_time(field.id) => FieldValue::Unsigned(fields.time().0),
@@ -220,22 +221,22 @@ fn is_event_time(id: FieldId) -> bool {
     )
 }
 
-/// Appends a text, which is cut or padded with spaces to `width` bytes.
+/// Appends `text`, truncated or space-padded to `width` bytes.
 fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
-    // As in Falco, a width of 0 means that the text is neither cut nor padded.
+    // As in Falco, a width of 0 disables truncation and padding.
     let Some(width) = width.filter(|width| *width > 0) else {
         return line.push_str(text);
     };
     let length = (0..=width.min(text.len()))
         .rev()
-        .find(|at| text.is_char_boundary(*at))
+        .find(|index| text.is_char_boundary(*index))
         .unwrap_or(0);
     line.push_str(&text[..length]);
     line.extend(std::iter::repeat_n(' ', width - length));
 }
 
-/// Parses the text after a percent sign: an optional width, and a field or a transformer. Returns
-/// the token and its length. An error without a message means that the syntax is invalid.
+/// Parses the token after a `%`: an optional width followed by a field or transformer. Returns the
+/// token and its length. `Err(None)` indicates a syntax error.
 fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let width = match &text[..digits] {
@@ -246,19 +247,19 @@ fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
         },
     };
 
-    // A field can be followed directly by other text, as in `%proc.nameand`. The parser of
-    // conditions is therefore used only for transformers; `plain` finds the longest field name.
+    // Text can directly follow a field, as in `%proc.nameand`, so the condition parser is only used
+    // for transformers.
     let rest = &text[digits..];
     let (operand, length) = match parse_operand(rest) {
         Some((Operand::Transformer(transformer), length)) => {
             (Operand::Transformer(transformer), length)
         }
         Some((Operand::Field(_), _)) | None => {
-            return plain(rest, width).map(|(token, length)| (token, digits + length));
+            return parse_field(rest, width).map(|(token, length)| (token, digits + length));
         }
     };
 
-    let source = source_of(&operand).map_err(|error| Some(error.message))?;
+    let source = compile_operand(&operand).map_err(|error| Some(error.message))?;
     let mut fields = Vec::new();
     source.visit_fields(&mut |field| fields.push((Text::from(field.to_string()), field.clone())));
     let token = Token::Value {
@@ -270,12 +271,12 @@ fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
     Ok((token, digits + length))
 }
 
-/// Parses the longest name of a field at the start of the text.
-fn plain(text: &str, width: Option<usize>) -> Result<(Token, usize), Option<String>> {
+/// Parses the longest field name at the start of `text`.
+fn parse_field(text: &str, width: Option<usize>) -> Result<(Token, usize), Option<String>> {
     let (field, length) = longest_prefix(text).ok_or(None)?;
     if field.field().flags.has(FieldFlags::FILTER_ONLY) {
         return Err(Some(format!(
-            "field '{field}' is only usable in conditions"
+            "field '{field}' can only be used in conditions"
         )));
     }
     let token = Token::Value {
@@ -287,7 +288,7 @@ fn plain(text: &str, width: Option<usize>) -> Result<(Token, usize), Option<Stri
     Ok((token, length))
 }
 
-/// Returns the key of a transformed value in `output_fields`: the expression without spaces and
+/// Returns the `output_fields` key for a transformed value: the expression without spaces or
 /// quotes.
 fn key(operand: &Operand) -> String {
     match operand {
@@ -336,12 +337,12 @@ mod tests {
         .unwrap();
         let rendered = Format::parse(format).unwrap().render(&fields);
         assert_eq!(
-            rendered.as_ref().map(|it| it.text.as_str()),
-            Some(expected).filter(|it| *it != "(dropped)")
+            rendered.as_ref().map(|output| output.text.as_str()),
+            Some(expected).filter(|text| *text != "(dropped)")
         );
         let names: Vec<_> = rendered
             .iter()
-            .flat_map(|it| &it.fields)
+            .flat_map(|output| &output.fields)
             .map(|(name, _)| name.to_string())
             .collect();
         assert_eq!(names, keys, "{format}");
@@ -349,11 +350,8 @@ mod tests {
 
     #[test]
     fn formats_are_rendered_as_in_falco() {
-        // Each case is a format, its text for a process named `init`, and the keys of its output
-        // fields. A number after `%` is a width, and the width 0 has no effect. The thread has the
-        // ID 1, and the event has the path `/test/dir` as its parameter 1. The ancestor 0 is the
-        // process itself. The name of a field ends where no longer name exists, so text can follow
-        // it directly.
+        // A number after `%` sets the width. The longest field name wins, so text can directly
+        // follow a field.
         check("start %proc.name end", "start init end", &["proc.name"]);
         check("start %2proc.name end", "start in end", &["proc.name"]);
         check(
@@ -367,7 +365,7 @@ mod tests {
             &["proc.name", "thread.tid"],
         );
 
-        // A missing field drops the whole output, unless the format begins with `*`.
+        // A missing field suppresses the entire output unless the format starts with `*`.
         check("%evt.asynctype", "(dropped)", &[]);
         check(
             "*start %proc.name %evt.asynctype end",
@@ -392,7 +390,7 @@ mod tests {
             &["proc.aname[0]", "proc.apid[0]"],
         );
 
-        // The output fields contain both a transformer and the fields in it.
+        // The output fields include both the transformer and its inputs.
         check(
             "%toupper(evt.arg[1])",
             "/TEST/DIR",
@@ -424,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_that_falco_rejects_are_rejected() {
+    fn rejects_same_formats_as_falco() {
         for format in [
             "%some.field",
             "%a",

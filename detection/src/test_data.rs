@@ -1,13 +1,13 @@
-//! Test cases and rule files of other projects: see `docs/reference/compatibility-data.md`.
+//! Third-party test cases and rule files. See `docs/reference/compatibility-data.md`.
 
 use std::path::PathBuf;
 
-/// Returns the subdirectory `part` of the test data, which is in `TIERCEL_COMPAT_DIR` or in the
-/// default location. If it does not exist, prints `SKIPPED` and returns `None`.
-pub(crate) fn directory(part: &str) -> Option<PathBuf> {
-    let named = std::env::var_os("TIERCEL_COMPAT_DIR").map(PathBuf::from);
+/// Returns a test data subdirectory under `TIERCEL_COMPAT_DIR` or the default location. If it
+/// doesn't exist, prints `SKIPPED` and returns `None`.
+pub(crate) fn directory(name: &str) -> Option<PathBuf> {
+    let configured = std::env::var_os("TIERCEL_COMPAT_DIR").map(PathBuf::from);
     let default = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../.compat-data");
-    let directory = named.unwrap_or_else(default).join(part);
+    let directory = configured.unwrap_or_else(default).join(name);
     if directory.is_dir() {
         return Some(directory);
     }

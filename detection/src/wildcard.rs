@@ -1,6 +1,6 @@
-//! Patterns for names.
+//! Wildcard matching for names.
 
-/// Returns whether the text matches a pattern in which `*` stands for any text.
+/// Returns whether `text` matches `pattern`, where `*` matches any sequence of characters.
 pub(crate) fn matches_wildcard(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();

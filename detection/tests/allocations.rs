@@ -1,4 +1,5 @@
-//! Events without alerts cause no allocations, for all kinds of events and any number of rules.
+//! Checks that evaluating an event doesn't allocate unless it raises an alert, regardless of the
+//! event kind or the number of rules.
 
 #[path = "../benches/counting.rs"]
 mod counting;
@@ -8,11 +9,10 @@ mod workload;
 use tiercel_detection::{Engine, Event, LoadOptions, RuleFile, RuleSet};
 
 #[global_allocator]
-static ALLOCATOR: counting::Counting = counting::Counting;
+static ALLOCATOR: counting::CountingAllocator = counting::CountingAllocator;
 
-/// Checks that these rules evaluate events without an allocation, as long as no rule fires.
 #[track_caller]
-fn check(files: &[RuleFile]) {
+fn assert_no_allocations(files: &[RuleFile]) {
     let (rules, report) = RuleSet::load(files, &LoadOptions::default());
     assert!(report.is_ok(), "{report}");
     let mut engine = Engine::new(rules, workload::context());
@@ -31,22 +31,27 @@ fn check(files: &[RuleFile]) {
             .iter()
             .for_each(|event| engine.evaluate(event, &mut alerts))
     };
-    // The first pass allocates the buffers that are reused later.
+    // Warm up the reusable buffers.
     pass();
     let before = counting::allocations();
     pass();
-    let made = counting::allocations() - before;
+    let allocation_count = counting::allocations() - before;
     assert!(alerts.is_empty(), "{} fired", alerts[0].rule);
-    assert_eq!(made, 0, "allocations for {} events", events.len());
+    assert_eq!(
+        allocation_count,
+        0,
+        "allocations for {} events",
+        events.len()
+    );
 }
 
 #[test]
-fn events_without_alerts_cause_no_allocations() {
-    check(&[workload::generated(600)]);
+fn non_matching_events_do_not_allocate() {
+    assert_no_allocations(&[workload::generated(600)]);
     for names in [workload::ALL, workload::STABLE] {
         let Some(files) = workload::official(names) else {
             return tiercel_skip::skip("Falco's rules are missing; run `make compat-data`");
         };
-        check(&files);
+        assert_no_allocations(&files);
     }
 }

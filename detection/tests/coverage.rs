@@ -1,4 +1,4 @@
-//! Generates `docs/reference/coverage.md` from the default rules. Run with `UPDATE_EXPECT=1` after changing
+//! Generates `docs/reference/coverage.md` from the built-in rules. Run with `UPDATE_EXPECT=1` after changing
 //! them.
 
 use std::collections::BTreeMap;
@@ -7,56 +7,56 @@ use std::fs;
 
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-const INTRODUCTION: &str = "# What the default rules detect
+const INTRODUCTION: &str = "# What the built-in rules detect
 
-## Measured with public tests
+## Results on public test suites
 
-`make bench-detection` runs tests of [Atomic Red Team](https://github.com/redcanaryco/atomic-red-team) in throw-away Debian machines. A
-test counts as detected only if an alert is about its point, and not about a side effect. These results are from 30 December 2026, with
-all three sets of rules on our agent:
+`make bench-detection` runs [Atomic Red Team](https://github.com/redcanaryco/atomic-red-team) tests on disposable Debian systems. A test
+counts as detected only if an alert reports the technique itself rather than a side effect. These results are from December 30, 2026,
+with all three rule sets running on the Tiercel agent:
 
-| rules | detected, of 84 tests that deserve an alert | reported, of 18 tests that look like ordinary work |
+| Rule set | Malicious tests detected (out of 84) | Benign-looking tests flagged (out of 18) |
 |---|---|---|
-| the default rules | 74 (88 %) | 0 |
-| Falco's stable rules | 7 (8 %) | 0 |
-| Falco's stable, incubating and sandbox rules | 31 (37 %) | 2 |
+| Default rules | 74 (88%) | 0 |
+| Falco's stable rules | 7 (8%) | 0 |
+| Falco's stable, incubating and sandbox rules | 31 (37%) | 2 |
 
-**The default rules were developed with these tests, and Falco's were not.** So expect a lower rate for other attacks. Some detections are
-notices, which the queue of incidents does not show by themselves. The tests run on a host, while many of Falco's rules are for containers.
-Six tests are variants of others for FreeBSD or Red Hat, and five of these are detected.
+**The built-in rules were developed against these tests and Falco's weren't,** so expect a lower detection rate for other attacks. Some
+detections are notices, which don't appear in the incident queue on their own. The tests run on a host, while many of Falco's rules
+target containers. Six tests are FreeBSD or Red Hat variants of other tests, and five of those are detected.
 
-The default rules miss these tests:
+The built-in rules miss these tests:
 
-| test | what it does | why it is missed |
+| Test | What it does | Why it's missed |
 |---|---|---|
-| T1056.001#5, T1546.005#4, T1546.005#5 | records typed commands, or runs a script, with a trap of the shell | Setting a trap needs no program and no file. |
-| T1685#43, T1690#1, T1690#6, T1690#7, T1690#10 | stops the history of the shell | An option or a variable of the shell changes without a system call. |
-| T1059.004#15 | starts a shell from `cpan` | It looks like any Perl script that runs a command. |
-| T1105#14 | downloads a file with `whois` | The rules know only the usual transfer tools. |
+| T1056.001#5, T1546.005#4, T1546.005#5 | Uses a shell trap to log commands or run a script | Setting a trap doesn't run a program or touch a file. |
+| T1685#43, T1690#1, T1690#6, T1690#7, T1690#10 | Disables shell history | Changing a shell option or variable doesn't make a system call. |
+| T1059.004#15 | Starts a shell from `cpan` | It looks like any other Perl script that runs a command. |
+| T1105#14 | Downloads a file with `whois` | The rules only cover common file transfer tools. |
 
-Another 20 tests that deserve an alert were run once, and `make bench-detection` does not repeat them: 18 of Falco's event-generator
-(commit 09fdcda0) and 2 of Elastic's cortado (352ac27d). The default rules detect 19, Falco's stable rules 11, and all of Falco's rules 18.
-The default rules first missed a search for `.aws/credentials`, and were corrected. They still miss a shell that closes its connection
-before it becomes interactive. Of 4 harmless tests of the event-generator, one raises a notice.
+Another 20 malicious tests were run once and aren't part of `make bench-detection`: 18 from Falco's event-generator (commit 09fdcda0)
+and 2 from Elastic's cortado (352ac27d). The built-in rules detect 19, compared with 11 for Falco's stable rules and 18 for all Falco rules.
+The built-in rules initially missed a search for `.aws/credentials`, which has since been fixed. They still miss a shell that closes its
+connection before it becomes interactive. One of the four benign event-generator tests raises a notice.
 
-`make test-workloads` runs 45 kinds of ordinary work with real tools, such as Ansible, certbot, restic and PostgreSQL. None of them
-raises an error, and none raises a warning once [automation is declared](../tasks/automation.md).
+`make test-workloads` runs 45 routine workloads using real tools such as Ansible, certbot, restic and PostgreSQL. None of them
+raises an error, and none raises a warning once you [declare your automation](../tasks/automation.md).
 
-Other software can still raise false alarms. These were not run, but the conditions of the rules suggest that they do: the state transfer
-of Galera, WAL-G behind `envdir`, kube-proxy with IPVS, `lxc-attach`, vsftpd in a container, EC2 Instance Connect, and SSSD with Kerberos.
-If they do, [add an exception](../tasks/writing-rules.md#disable-or-modify-a-rule).
+Other software can still cause false positives. The following weren't tested, but the rule conditions suggest that they will: Galera state
+transfers, WAL-G run through `envdir`, kube-proxy with IPVS, `lxc-attach`, vsftpd in a container, EC2 Instance Connect, and SSSD with Kerberos.
+If you see a false positive, [add an exception](../tasks/writing-rules.md#disable-or-modify-a-rule).
 
-## Techniques of ATT&CK
+## ATT&CK techniques
 
-The table lists the techniques of [MITRE ATT&CK](https://attack.mitre.org) that the default rules and *correlations* are tagged with. A
-tag means that one way to use the technique is detected, not all of them. The table is generated from the rules.
+The following table is generated from the [MITRE ATT&CK](https://attack.mitre.org) tags on the built-in rules. Correlations are shown in
+*italics*. A tag means that the rule detects one way of using the technique, not every way.
 
-Of the techniques that two of SigmaHQ, Elastic and Falco cover for Linux, these have no default rule. System calls do not show the
-clipboard (T1115), or whether a login from outside is legitimate (T1133). They show what follows an exploit,
-but not the exploit (T1203, T1212). Nothing in them separates the use of a system's API (T1106) or a tool for remote support (T1219) from
-ordinary work. Generated or quickly changing names in DNS (T1568) have no rule either.
+A few Linux techniques that are covered by two of SigmaHQ, Elastic and Falco have no built-in rule. System calls don't reveal clipboard
+access (T1115) or whether a remote login is legitimate (T1133). They show what happens after an exploit, but not the exploit itself
+(T1203, T1212), and they can't distinguish abuse of native APIs (T1106) or remote support tools (T1219) from normal use. There's also
+no rule for generated or fast-changing DNS names (T1568).
 
-| technique | rules |
+| Technique | Rules |
 |---|---|
 ";
 
@@ -77,7 +77,7 @@ fn coverage_page_is_up_to_date() {
     );
     assert!(report.is_ok(), "{report}");
 
-    // Tags that begin with `T1` are techniques of MITRE ATT&CK. Correlations are shown in italics.
+    // Tags that start with `T1` are MITRE ATT&CK techniques. Correlations are shown in italics.
     let mut techniques: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for rule in rules.rules().iter().filter(|rule| rule.enabled) {
         let emphasis = if rule.correlation.is_some() { "*" } else { "" };
@@ -89,7 +89,6 @@ fn coverage_page_is_up_to_date() {
         }
     }
 
-    // The page has one row per technique, with the enabled rules that detect it.
     let mut page = INTRODUCTION.to_owned();
     for (id, names) in techniques {
         writeln!(

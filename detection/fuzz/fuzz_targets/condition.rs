@@ -1,5 +1,5 @@
-//! Fuzzes the condition parser: accepted text must be displayed as text that parses to the same
-//! condition.
+//! Fuzzes the condition parser. Every accepted condition must survive a round trip through
+//! `Display`.
 
 #![no_main]
 
@@ -10,19 +10,20 @@ fuzz_target!(|text: &str| {
     let Ok(expression) = parse(text, DEPTH_MAX) else {
         return;
     };
-    // Errors are allowed, panics are not.
+    // Errors are fine; only check for panics.
     drop(required_kinds(&expression));
     let printed = expression.to_string();
-    // Several negations are parsed as one or none. Falco's canonical form omits quotes around
-    // brackets and commas, and replaces invalid UTF-8 by U+FFFD.
+    // Skip inputs that can't round-trip. The parser collapses repeated negations, and Falco's
+    // canonical form omits quotes around brackets and commas and replaces invalid UTF-8 with
+    // U+FFFD.
     if printed.contains("not not")
         || printed.contains('\u{fffd}')
         || text.contains(['"', '\'', '\\'])
     {
         return;
     }
-    // The displayed text has additional parentheses, so it may exceed the depth limit.
-    if let Ok(again) = parse(&printed, DEPTH_MAX) {
-        assert_eq!(again.to_string(), printed, "{text:?}");
+    // Printing adds parentheses, so the result may exceed the depth limit.
+    if let Ok(reparsed) = parse(&printed, DEPTH_MAX) {
+        assert_eq!(reparsed.to_string(), printed, "{text:?}");
     }
 });

@@ -1,4 +1,4 @@
-//! Parses any bytes as a DNS message in both directions, over UDP and over TCP.
+//! Parses arbitrary bytes as a DNS query and response, over both UDP and TCP.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Fuzzes the format parser: accepted formats must be rendered without panics.
+//! Fuzzes the format parser. Every accepted format must render without panicking.
 
 #![no_main]
 
@@ -12,7 +12,7 @@ fuzz_target!(|text: &str| {
     };
     let event =
         r#"{"evt.type":"openat","evt.rawtime":1795430033419063181,"proc.name":"cat","user.uid":0}"#;
-    let event = FieldMap::parse(event).expect("the event is well formed");
+    let event = FieldMap::parse(event).expect("event should be valid");
     drop(format.render(&event));
     if let Some(rendered) = Format::parse(&format!("*{text}"))
         .ok()
@@ -20,7 +20,7 @@ fuzz_target!(|text: &str| {
     {
         assert!(
             rendered.fields.len() <= text.len(),
-            "a field needs at least one byte of the format"
+            "more fields than bytes in the format string"
         );
     }
 });

@@ -1,5 +1,5 @@
-//! Fuzzes rule files: errors must have a position in the file, and loaded rules must be linted and
-//! evaluated without panics.
+//! Fuzzes the rule loader. Diagnostics must point inside the file, and linting and evaluation must
+//! not panic.
 
 #![no_main]
 
@@ -20,7 +20,7 @@ fuzz_target!(|text: &str| {
             diagnostic
                 .locations
                 .iter()
-                .all(|it| (1..=lines).contains(&it.position.line)),
+                .all(|location| (1..=lines).contains(&location.position.line)),
             "{diagnostic}"
         );
     }
@@ -29,7 +29,7 @@ fuzz_target!(|text: &str| {
         return;
     }
     let event = r#"{"evt.type":"openat","proc.name":"cat","fd.name":"/etc/shadow","fd.ip":["10.0.0.1","::1"]}"#;
-    let event = FieldMap::parse(event).expect("the event is well formed");
+    let event = FieldMap::parse(event).expect("event should be valid");
     let context = OutputContext::new("fuzz".into(), TimeZone::UTC);
     let mut alerts = Vec::new();
     Engine::new(rules, context).evaluate_fields(&event, &mut alerts);

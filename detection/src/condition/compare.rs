@@ -1,4 +1,4 @@
-//! Comparisons of a value with constants.
+//! Compares values with constants.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -13,11 +13,11 @@ use super::patterns::path_prefix::PrefixSet;
 use super::syntax::ast::Operator;
 use crate::field::Value;
 
-/// The items of a list that is longer than this are not copied to indexes and kernel filters,
-/// because the copies would multiply the memory that the list needs.
+/// Lists longer than this aren't copied into indexes or kernel filters, because the copies would
+/// multiply their memory use.
 pub(crate) const COPIED_ITEMS_MAX: usize = 10_000;
 
-/// An order relation.
+/// A relational operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Relation {
     Equal,
@@ -29,10 +29,10 @@ pub(crate) enum Relation {
 }
 
 impl Relation {
-    pub(crate) fn of(operator: Operator) -> Option<Self> {
+    pub(crate) fn from_operator(operator: Operator) -> Option<Self> {
         #[expect(
             clippy::wildcard_enum_match_arm,
-            reason = "the other operators are not order relations"
+            reason = "the other operators are not relational"
         )]
         match operator {
             Operator::Equal => Some(Self::Equal),
@@ -45,8 +45,7 @@ impl Relation {
         }
     }
 
-    /// Returns the negated relation.
-    pub(crate) fn opposite(self) -> Self {
+    pub(crate) fn negate(self) -> Self {
         match self {
             Self::Equal => Self::NotEqual,
             Self::NotEqual => Self::Equal,
@@ -69,7 +68,7 @@ impl Relation {
     }
 }
 
-/// A comparison with constants. It is false for values of another type.
+/// A comparison with constants. Always false if the value has a different type.
 #[derive(Debug, Clone)]
 pub(crate) enum Comparison {
     /// Text or bytes.
@@ -97,7 +96,7 @@ pub(crate) enum Comparison {
     Network(Vec<IpNet>, bool),
 }
 
-/// A comparison of texts or bytes.
+/// A string or byte comparison.
 #[derive(Debug, Clone)]
 pub(crate) enum TextTest {
     Order(Relation, Box<[u8]>),
@@ -111,17 +110,17 @@ pub(crate) enum TextTest {
     PathMatch(PrefixSet),
 }
 
-/// A set of texts. Most tested texts are not in the set, and most of them can be excluded by their
-/// length.
+/// A set of strings, optimized for misses. Most lookups miss, and most misses can be ruled out by
+/// length alone.
 #[derive(Debug, Clone)]
 pub(crate) struct TextSet {
-    texts: FxHashSet<Box<[u8]>>,
-    /// The [`length_bit`] of each text.
+    strings: FxHashSet<Box<[u8]>>,
+    /// The union of each string's [`length_bit`].
     lengths: u64,
 }
 
-/// Returns the bit that stands for a length in a 64-bit set of the lengths of texts. The highest
-/// bit stands for all lengths from 63 on.
+/// Returns the bit for `length` in a 64-bit mask of string lengths. Lengths of 63 or more share the
+/// top bit.
 pub(crate) fn length_bit(length: usize) -> u64 {
     1 << length.min(63)
 }
@@ -129,38 +128,37 @@ pub(crate) fn length_bit(length: usize) -> u64 {
 impl TextSet {
     #[inline]
     pub(crate) fn contains(&self, text: &[u8]) -> bool {
-        self.lengths & length_bit(text.len()) != 0 && self.texts.contains(text)
+        self.lengths & length_bit(text.len()) != 0 && self.strings.contains(text)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.texts.len()
+        self.strings.len()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        self.texts.iter().map(|text| &**text)
+        self.strings.iter().map(|text| &**text)
     }
 }
 
 impl FromIterator<Box<[u8]>> for TextSet {
-    fn from_iter<I: IntoIterator<Item = Box<[u8]>>>(texts: I) -> Self {
-        let texts: FxHashSet<Box<[u8]>> = texts.into_iter().collect();
-        let lengths = texts
+    fn from_iter<I: IntoIterator<Item = Box<[u8]>>>(iter: I) -> Self {
+        let strings: FxHashSet<Box<[u8]>> = iter.into_iter().collect();
+        let lengths = strings
             .iter()
             .fold(0, |bits, text| bits | length_bit(text.len()));
-        Self { texts, lengths }
+        Self { strings, lengths }
     }
 }
 
 impl Comparison {
-    /// Adds patterns such that a value can only pass the comparison if it matches one of them.
-    /// Returns `None` if the comparison has no such patterns. The index of rules uses the patterns
-    /// to skip rules that cannot match. Sets above `COPIED_ITEMS_MAX` are too large to be copied
-    /// into it.
+    /// Appends patterns such that every value that passes the comparison matches at least one. The
+    /// rule index uses them to skip rules. Returns `None` if there are no suitable patterns or more
+    /// than `COPIED_ITEMS_MAX`.
     pub(crate) fn patterns<'a>(&'a self, patterns: &mut Vec<Pattern<'a>>) -> Option<()> {
         let Self::Text(test) = self else { return None };
         #[expect(
             clippy::wildcard_enum_match_arm,
-            reason = "the other tests do not require a certain text"
+            reason = "the other tests don't require a specific substring"
         )]
         match test {
             TextTest::Order(Relation::Equal, text) => patterns.push(Pattern::Exact(text)),
@@ -168,26 +166,26 @@ impl Comparison {
                 patterns.extend(set.iter().map(Pattern::Exact))
             }
             TextTest::StartsWith(text) if !text.is_empty() => patterns.push(Pattern::Prefix(text)),
-            // There is no pattern for the end of a value, but such a value also contains the text.
-            TextTest::EndsWith(text) if !text.is_empty() => patterns.push(Pattern::Within(text)),
+            // There is no suffix pattern, so fall back to a substring.
+            TextTest::EndsWith(text) if !text.is_empty() => patterns.push(Pattern::Substring(text)),
             TextTest::Contains(finder) if !finder.needle().is_empty() => {
-                patterns.push(Pattern::Within(finder.needle()))
+                patterns.push(Pattern::Substring(finder.needle()))
             }
             TextTest::Glob(glob) => patterns.push(glob.pattern()?),
-            // A path at or below `/etc/ssh` contains the last component, `ssh`.
+            // Any path at or under `/etc/ssh` contains its last component, `ssh`.
             TextTest::PathMatch(paths) => {
                 let components = paths.last_components()?;
                 if components.len() > COPIED_ITEMS_MAX {
                     return None;
                 }
-                patterns.extend(components.into_iter().map(Pattern::Within));
+                patterns.extend(components.into_iter().map(Pattern::Substring));
             }
             _ => return None,
         }
         Some(())
     }
 
-    /// Returns whether a value passes the comparison. A value of another type never passes.
+    /// Returns whether `value` passes the comparison.
     #[inline]
     pub(crate) fn holds(&self, value: &Value<'_>) -> bool {
         match (self, value) {
@@ -204,18 +202,16 @@ impl Comparison {
                 .partial_cmp(constant)
                 .is_some_and(|ordering| relation.holds(ordering)),
             (Self::FloatIn(set), Value::Float(value)) => set.contains(value),
-            (Self::Bool(wanted), Value::Bool(value)) => wanted == value,
+            (Self::Bool(expected), Value::Bool(value)) => expected == value,
             (Self::BoolIn(set), Value::Bool(value)) => set.contains(value),
-            // The addresses and networks are sorted. `wanted` is false for `!=`, which holds if the
-            // address is not among them.
-            (Self::Address(list, wanted), Value::Address(address)) => {
-                list.binary_search(address).is_ok() == *wanted
+            (Self::Address(list, should_contain), Value::Address(address)) => {
+                list.binary_search(address).is_ok() == *should_contain
             }
-            (Self::Network(networks, wanted), Value::Address(address)) => {
-                // Only the last network that begins at or before the address can contain it.
+            (Self::Network(networks, should_contain), Value::Address(address)) => {
+                // Only the last network that starts at or before the address can contain it.
                 let end = networks.partition_point(|network| network.addr() <= *address);
                 let nearest = networks[..end].last();
-                nearest.is_some_and(|network| network.contains(address)) == *wanted
+                nearest.is_some_and(|network| network.contains(address)) == *should_contain
             }
             _ => false,
         }
@@ -233,7 +229,7 @@ impl TextTest {
             Self::StartsWith(prefix) => bytes.starts_with(prefix),
             Self::EndsWith(suffix) => bytes.ends_with(suffix),
             Self::Glob(glob) => glob.is_match(bytes),
-            Self::Regex(regex) => regex.is_match(bytes) || matches_replaced(regex, bytes),
+            Self::Regex(regex) => regex.is_match(bytes) || matches_lossy(regex, bytes),
             Self::In(set) => set.contains(bytes),
             Self::PathMatch(paths) => paths.is_match(bytes),
         }
@@ -242,21 +238,21 @@ impl TextTest {
 
 /// Retries a regular expression on invalid UTF-8, with the invalid bytes replaced by U+FFFD as in
 /// Falco. Returns false for valid UTF-8, which the caller has already tried.
-fn matches_replaced(regex: &regex::bytes::Regex, bytes: &[u8]) -> bool {
+fn matches_lossy(regex: &regex::bytes::Regex, bytes: &[u8]) -> bool {
     match String::from_utf8_lossy(bytes) {
         Cow::Borrowed(_) => false,
         Cow::Owned(text) => regex.is_match(text.as_bytes()),
     }
 }
 
-/// Compares two values of an event. The result is false if their types differ.
+/// Compares two values from an event. Returns false if their types differ.
 pub(crate) fn compare_values(operator: Operator, left: &Value<'_>, right: &Value<'_>) -> bool {
     if let (Some(left), Some(right)) = (left.as_bytes(), right.as_bytes()) {
         return compare_bytes(operator, left, right);
     }
 
-    // If one side is a list, the other counts as a list too. `in` needs all left items on the right
-    // side, and `intersects` needs one.
+    // If either side is a list, treat both as lists. `in` tests for a subset, and `intersects`
+    // tests for overlap.
     if matches!((left, right), (Value::List(_), _) | (_, Value::List(_))) {
         let left = items(left);
         let right = items(right);
@@ -275,8 +271,9 @@ pub(crate) fn compare_values(operator: Operator, left: &Value<'_>, right: &Value
         (Value::Address(left), Value::Address(right)) => Some(left.cmp(right)),
         _ => None,
     };
-    // Between two single values, `in` and `intersects` mean equality.
-    let relation = Relation::of(operator).or(operator.takes_list().then_some(Relation::Equal));
+    // For scalars, `in` and `intersects` mean equality.
+    let relation =
+        Relation::from_operator(operator).or(operator.takes_list().then_some(Relation::Equal));
     relation
         .zip(ordering)
         .is_some_and(|(relation, ordering)| relation.holds(ordering))
@@ -309,9 +306,8 @@ fn compare_bytes(operator: Operator, left: &[u8], right: &[u8]) -> bool {
         Operator::Glob => glob(false),
         Operator::IgnoreCaseGlob => glob(true),
         // The compiler rejects these operators between fields.
-        Operator::Regex
-        | Operator::RegexAcrossLines
-        | Operator::RegexContains
-        | Operator::PathMatch => false,
+        Operator::Regex | Operator::RegexDotAll | Operator::RegexContains | Operator::PathMatch => {
+            false
+        }
     }
 }

@@ -1,7 +1,7 @@
-//! Compiles a syntax tree to a plan: finds fields, checks types and parses constants.
+//! Compiles a syntax tree to a plan: resolves fields, checks types and parses constants.
 
 use super::CompileError;
-use super::constant::constants;
+use super::constant::parse_constants;
 use super::plan::{NodeId, Plan};
 use super::predicate::{Check, Predicate, Quantified};
 use super::syntax::ast::{
@@ -11,7 +11,7 @@ use super::transform::{Source, Transform};
 use crate::event::EventKind;
 use crate::field::{FieldError, FieldFlags, FieldId, FieldRef, FieldType, Value, closest};
 
-/// Type of a value. For lists, `kind` is the type of the items.
+/// A value's type. For lists, `kind` is the item type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Type {
     kind: FieldType,
@@ -29,8 +29,8 @@ impl Type {
     };
 }
 
-/// Adds a condition to the plan, which is the graph of the conditions of all rules, and returns its
-/// node. Macros must already be expanded, so a remaining name of a macro is an error.
+/// Adds a condition to the plan and returns its node. Macros must already be expanded, so any
+/// remaining macro reference is an error.
 pub(crate) fn compile(expression: &Expression, plan: &mut Plan) -> Result<NodeId, CompileError> {
     Ok(match expression {
         Expression::And(parts) => {
@@ -52,13 +52,12 @@ pub(crate) fn compile(expression: &Expression, plan: &mut Plan) -> Result<NodeId
             ));
         }
         Expression::Expanded(name, body) => {
-            compile(body, plan).map_err(|error| error.inside(name))?
+            compile(body, plan).map_err(|error| error.in_macro(name))?
         }
         Expression::Check(check) => {
             let predicate = predicate(check)?;
 
-            // Tests with the same identity, which is their text, are shared between rules.
-            plan.add_test(identity(check), predicate)
+            plan.add_test(dedup_key(check), predicate)
         }
     })
 }
@@ -67,9 +66,9 @@ fn compile_each(parts: &[Expression], plan: &mut Plan) -> Result<Vec<NodeId>, Co
     parts.iter().map(|part| compile(part, plan)).collect()
 }
 
-/// Returns a text that identifies the test, so that equal tests are evaluated once. Tests with
-/// invalid UTF-8 have no identity, because all such bytes are printed as U+FFFD.
-fn identity(check: &ast::Check) -> Option<String> {
+/// Returns the key used to share identical tests between rules. Tests with invalid UTF-8 have no
+/// key, because all invalid bytes print as U+FFFD.
+fn dedup_key(check: &ast::Check) -> Option<String> {
     let side = match &check.test {
         Test::Exists => "exists",
         Test::Compare {
@@ -85,34 +84,34 @@ fn identity(check: &ast::Check) -> Option<String> {
     Some(format!("{side}: {check}")).filter(|text| !text.contains('\u{fffd}'))
 }
 
-/// Finds a field; the error contains a suggestion.
-fn field(name: &ast::FieldName) -> Result<FieldRef, CompileError> {
+/// Looks up a field, suggesting a similar name on failure.
+fn resolve_field(name: &ast::FieldName) -> Result<FieldRef, CompileError> {
     FieldRef::find(&name.name, name.argument.as_deref())
         .map_err(|error| unknown_field(&error, name.offset))
 }
 
 pub(crate) fn unknown_field(error: &FieldError, offset: usize) -> CompileError {
-    let unknown = if let FieldError::Unknown(name) = error {
+    let suggestion = if let FieldError::Unknown(name) = error {
         closest(name)
     } else {
         None
     };
-    let hint = unknown.map(|name| format!("did you mean '{name}'?"));
+    let hint = suggestion.map(|name| format!("did you mean '{name}'?"));
     CompileError {
         hint,
         ..CompileError::new(offset, error.to_string())
     }
 }
 
-/// Compiles a field or transformer of an output.
-pub(crate) fn source_of(operand: &Operand) -> Result<Source, CompileError> {
+/// Compiles a field or transformer used in an output.
+pub(crate) fn compile_operand(operand: &Operand) -> Result<Source, CompileError> {
     source(operand).map(|(source, _)| source)
 }
 
 fn source(operand: &Operand) -> Result<(Source, Type), CompileError> {
     match operand {
         Operand::Field(name) => {
-            let field = field(name)?;
+            let field = resolve_field(name)?;
             let kind = field.value_type().ok_or_else(|| {
                 CompileError::new(
                     name.offset,
@@ -126,11 +125,11 @@ fn source(operand: &Operand) -> Result<(Source, Type), CompileError> {
     }
 }
 
-/// Compiles a call of a transformer, and returns it with the type of its result.
+/// Compiles a transformer call and returns it with its result type.
 fn transform(transformer: &ast::Transformer) -> Result<(Source, Type), CompileError> {
     let function = transformer.function;
-    let wrong = |what: &str| {
-        let message = format!("filter error: transformer '{}' {what}", function.name());
+    let invalid = |reason: &str| {
+        let message = format!("filter error: transformer '{}' {reason}", function.name());
         CompileError::new(transformer.offset, message)
     };
 
@@ -142,13 +141,13 @@ fn transform(transformer: &ast::Transformer) -> Result<(Source, Type), CompileEr
         types.push(kind);
     }
     let mut result =
-        result_type(function, &types).ok_or_else(|| wrong("does not support these arguments"))?;
+        result_type(function, &types).ok_or_else(|| invalid("does not support these arguments"))?;
 
     // A selector, as in `getopt(...)[c]`, picks one item from the resulting list.
     let mut selector = None;
     if let Some(text) = &transformer.selector {
         let letter = text.parse::<char>();
-        selector = Some(letter.map_err(|_| wrong("needs one option letter in brackets"))?);
+        selector = Some(letter.map_err(|_| invalid("expects a single option letter in brackets"))?);
         result.list = false;
     }
 
@@ -160,17 +159,17 @@ fn transform(transformer: &ast::Transformer) -> Result<(Source, Type), CompileEr
     Ok((source, result))
 }
 
-/// Compiles one argument of a call of `function`, and returns it with its type.
+/// Compiles one argument to `function` and returns it with its type.
 fn argument(item: &ast::Argument, function: Function) -> Result<(Source, Type), CompileError> {
     match item {
         ast::Argument::Field(name) => {
             let (source, kind) = source(&Operand::Field(name.clone()))?;
             if has_flag(&source, FieldFlags::NO_TRANSFORM) {
-                let text = format!(
+                let message = format!(
                     "filter error: field '{name}' does not support transformer '{}'",
                     function.name()
                 );
-                return Err(CompileError::new(name.offset, text));
+                return Err(CompileError::new(name.offset, message));
             }
             Ok((source, kind))
         }
@@ -189,7 +188,7 @@ fn argument(item: &ast::Argument, function: Function) -> Result<(Source, Type), 
     }
 }
 
-/// Returns whether the source is a plain field that has this flag.
+/// Returns whether `source` is a plain field with `flag` set.
 fn has_flag(source: &Source, flag: FieldFlags) -> bool {
     matches!(source, Source::Field(field) if field.field().flags.has(flag))
 }
@@ -199,7 +198,7 @@ fn is_field(source: &Source, id: FieldId) -> bool {
     matches!(source, Source::Field(field) if field.id == id)
 }
 
-/// Returns the type of a function's result, or `None` if the function rejects these arguments.
+/// Returns the function's result type, or `None` if the argument types are invalid.
 fn result_type(function: Function, arguments: &[Type]) -> Option<Type> {
     let is_bytes = |argument: &Type| matches!(argument.kind, FieldType::Text | FieldType::Bytes);
     match (function, arguments) {
@@ -232,7 +231,7 @@ pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
     {
         return Err(CompileError::new(
             check.offset,
-            format!("filter error: field '{field}' is only usable in outputs"),
+            format!("filter error: field '{field}' can only be used in outputs"),
         ));
     }
 
@@ -249,7 +248,7 @@ pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
                     "filter error: evt.around supports only '='",
                 ));
             }
-            supported(*operator, kind)
+            check_operator(*operator, kind)
                 .map_err(|message| CompileError::new(check.offset, message))?;
             comparison(&source, kind, *operator, *modifier, right)?
         }
@@ -257,7 +256,7 @@ pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
     Ok(Predicate { source, check })
 }
 
-/// Compiles the operator and the right side of a test whose left side is `source`.
+/// Compiles the operator and right-hand side of a test on `source`.
 fn comparison(
     source: &Source,
     kind: Type,
@@ -281,30 +280,29 @@ fn comparison(
     if is_field(source, FieldId::EvtType) || is_field(source, FieldId::SyscallType) {
         check_event_names(operator, literals)?;
     }
-    // The value of `evt.around` is a distance in time, and `=` means "at most this far".
+    // `evt.around` evaluates to a time difference, so `=` means "within".
     let operator = if is_field(source, FieldId::EvtAround) {
         Operator::LessEqual
     } else {
         operator
     };
 
-    // For a field with several values, `!=` must hold for every value. For the other operators one
-    // value is enough.
+    // For multivalued fields, `!=` must hold for every value. Other operators need only one match.
     let every = operator == Operator::NotEqual
-        && matches!(source, Source::Field(field) if has_several_values(field));
+        && matches!(source, Source::Field(field) if is_multivalued(field));
     let quantified = |literals: &[Literal]| {
-        constants(source, kind.kind, operator, literals)
+        parse_constants(source, kind.kind, operator, literals)
             .map(|comparison| Quantified { every, comparison })
     };
     match modifier {
-        // With `anyof`, `oneof` or `allof`, each constant is compared on its own.
+        // With `anyof`, `oneof` or `allof`, each constant is compared separately.
         Some(modifier) => {
             let each = literals
                 .iter()
                 .map(|literal| quantified(std::slice::from_ref(literal)));
             Ok(Check::Each(modifier, each.collect::<Result<_, _>>()?))
         }
-        // A value that is itself a list is compared as a whole with the list of constants.
+        // List values are compared with the constants as a whole.
         None if kind.list => {
             let items = literals
                 .iter()
@@ -319,7 +317,7 @@ fn comparison(
     }
 }
 
-/// Compiles a comparison whose right side is a field or a transformer instead of constants.
+/// Compiles a comparison whose right-hand side is a field or transformer.
 fn comparison_with_operand(
     source: &Source,
     kind: Type,
@@ -330,19 +328,16 @@ fn comparison_with_operand(
     let reject = |message: String| Err(CompileError::new(offset, message));
     let (right, right_kind) = self::source(right)?;
 
-    // `NO_RIGHT` marks a field that can be compared only with constants, on whichever side it is.
+    // `NO_RIGHT` fields can only be compared with constants, regardless of which side they are on.
     if has_flag(source, FieldFlags::NO_RIGHT) || has_flag(&right, FieldFlags::NO_RIGHT) {
         return reject("filter error: this field cannot be compared with another field".to_owned());
     }
     if matches!(
         operator,
-        Operator::Regex
-            | Operator::RegexAcrossLines
-            | Operator::RegexContains
-            | Operator::PathMatch
+        Operator::Regex | Operator::RegexDotAll | Operator::RegexContains | Operator::PathMatch
     ) {
         return reject(format!(
-            "filter error: '{}' does not compare with another field",
+            "filter error: '{}' cannot be used to compare two fields",
             operator.text()
         ));
     }
@@ -353,17 +348,17 @@ fn comparison_with_operand(
     Ok(Check::Values(operator, right))
 }
 
-/// Returns whether the field has several values and `!=` must be true for each of them. Such values
-/// are both ends of a connection, all names of an address or, in searches, the tags of an alert.
-pub(crate) fn has_several_values(field: &FieldRef) -> bool {
-    let ends = matches!(
+/// Returns whether the field has multiple values that must all satisfy `!=`. This applies to both
+/// endpoints of a connection, an address's hostnames and, in searches, an alert's tags.
+pub(crate) fn is_multivalued(field: &FieldRef) -> bool {
+    let has_both_endpoints = matches!(
         field.id,
         FieldId::FdIp | FieldId::FdNet | FieldId::FdPort | FieldId::FdProto
     );
-    ends || field.id.is_host_name() || field.id == FieldId::AlertText
+    has_both_endpoints || field.id.is_hostname() || field.id == FieldId::AlertText
 }
 
-/// Fails if the event type is compared for equality with a name that is not an event type.
+/// Rejects unknown event type names in equality tests.
 fn check_event_names(operator: Operator, literals: &[Literal]) -> Result<(), CompileError> {
     if !matches!(
         operator,
@@ -381,12 +376,12 @@ fn check_event_names(operator: Operator, literals: &[Literal]) -> Result<(), Com
     let text = unknown.text();
     let message = format!("filter error: unknown event type {text}");
     Err(CompileError {
-        hint: nearest_event(&text).map(|name| format!("did you mean '{name}'?")),
+        hint: closest_event_name(&text).map(|name| format!("did you mean '{name}'?")),
         ..CompileError::new(unknown.offset, message)
     })
 }
 
-fn nearest_event(text: &str) -> Option<&'static str> {
+fn closest_event_name(text: &str) -> Option<&'static str> {
     /// Minimum similarity of a suggested name.
     const SIMILARITY_MIN: f64 = 0.8;
     let similar =
@@ -397,41 +392,40 @@ fn nearest_event(text: &str) -> Option<&'static str> {
         .map(|(_, name)| name)
 }
 
-/// Returns an error if the operator cannot be used for the type.
-fn supported(operator: Operator, kind: Type) -> Result<(), String> {
+/// Fails if the type doesn't support the operator.
+fn check_operator(operator: Operator, kind: Type) -> Result<(), String> {
     use Operator::{
         BytesContain, BytesStartWith, Contains, EndsWith, Equal, In, Intersects, NotEqual,
         StartsWith,
     };
 
-    let equality = matches!(operator, Equal | NotEqual | In | Intersects);
+    let is_equality = matches!(operator, Equal | NotEqual | In | Intersects);
 
-    // `family` is only the word for the type in the error message.
-    let (allowed, family) = match kind.kind {
+    let (allowed, type_name) = match kind.kind {
         _ if kind.list => (matches!(operator, In | Intersects), "list"),
         FieldType::Text | FieldType::Dynamic => {
             (!matches!(operator, BytesContain | BytesStartWith), "string")
         }
         FieldType::Bytes => {
-            let bytes = matches!(
+            let is_byte_operator = matches!(
                 operator,
                 Contains | StartsWith | EndsWith | BytesContain | BytesStartWith
             );
-            (equality || bytes, "buffer")
+            (is_equality || is_byte_operator, "buffer")
         }
-        FieldType::Address | FieldType::Network => (equality, "ip address and network"),
-        FieldType::Bool => (equality, "numeric"),
+        FieldType::Address | FieldType::Network => (is_equality, "ip address and network"),
+        FieldType::Bool => (is_equality, "numeric"),
         FieldType::Signed
         | FieldType::Unsigned
         | FieldType::AbsoluteTime
         | FieldType::RelativeTime
         | FieldType::Double
-        | FieldType::Port => (equality || operator.orders(), "numeric"),
+        | FieldType::Port => (is_equality || operator.is_ordering(), "numeric"),
     };
 
     if !allowed {
         return Err(format!(
-            "filter error: '{}' operator not supported for {family} filters",
+            "filter error: '{}' operator not supported for {type_name} filters",
             operator.text()
         ));
     }

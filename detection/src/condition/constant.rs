@@ -1,4 +1,4 @@
-//! Parses the constants of a condition according to the type of the field.
+//! Parses a condition's constants according to the field type.
 
 use std::net::IpAddr;
 
@@ -14,18 +14,17 @@ use super::transform::Source;
 use super::{CompileError, label};
 use crate::field::{FieldId, FieldType, port_names};
 
-/// Limit for the compiled size of a regular expression, so that a rule file cannot exhaust memory.
+/// Maximum compiled regex size, so that a rule file can't exhaust memory.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 
-/// Parses the constants of a test as the type `kind` of its left side `source`, and returns the
-/// comparison with them.
-pub(crate) fn constants(
+/// Parses `literals` as `kind`, the type of `source`, and builds a comparison against them.
+pub(crate) fn parse_constants(
     source: &Source,
     kind: FieldType,
     operator: Operator,
     literals: &[Literal],
 ) -> Result<Comparison, CompileError> {
-    // The labels of a matcher follow the rules of Alertmanager instead of those of Falco.
+    // Matcher labels follow Alertmanager's semantics instead of Falco's.
     if let Source::Field(field) = source
         && matches!(field.id, FieldId::AlertLabel | FieldId::AlertLabelNumber)
         && let Some(literal) = literals.first()
@@ -33,13 +32,12 @@ pub(crate) fn constants(
         return label::comparison(operator, literal);
     }
 
-    // An operator such as `=` or `<` has exactly one constant and a relation. For an operator that
-    // takes a list, such as `in`, both variables are `None`, and the constants become a set.
+    // Both are `None` for list operators such as `in`, whose constants become a set.
     let single = literals.first().filter(|_| !operator.takes_list());
-    let single_with_relation = single.zip(Relation::of(operator));
+    let single_with_relation = single.zip(Relation::from_operator(operator));
 
     // Addresses and networks always become a list. With `!=`, the value must not be in it.
-    let must_be_listed = operator != Operator::NotEqual;
+    let should_contain = operator != Operator::NotEqual;
 
     Ok(match kind {
         FieldType::Text | FieldType::Dynamic | FieldType::Bytes => {
@@ -51,7 +49,7 @@ pub(crate) fn constants(
             None => Comparison::SignedIn(parse_each(literals, number)?),
         },
         FieldType::Unsigned | FieldType::AbsoluteTime | FieldType::RelativeTime => {
-            let parse = |literal: &Literal| unsigned(literal, bits(source));
+            let parse = |literal: &Literal| unsigned(literal, bit_width(source));
             match single_with_relation {
                 Some((literal, relation)) => Comparison::Unsigned(relation, parse(literal)?),
                 None => Comparison::UnsignedIn(parse_each(literals, parse)?),
@@ -66,18 +64,18 @@ pub(crate) fn constants(
             None => Comparison::FloatIn(parse_each(literals, float)?),
         },
         FieldType::Bool => match single {
-            Some(literal) if operator == Operator::Equal => Comparison::Bool(truth(literal)?),
+            Some(literal) if operator == Operator::Equal => Comparison::Bool(boolean(literal)?),
             // The operator is `!=`.
-            Some(literal) => Comparison::Bool(!truth(literal)?),
-            None => Comparison::BoolIn(parse_each(literals, truth)?),
+            Some(literal) => Comparison::Bool(!boolean(literal)?),
+            None => Comparison::BoolIn(parse_each(literals, boolean)?),
         },
         FieldType::Address => {
             let mut addresses: Vec<IpAddr> = parse_each(literals, address)?;
             addresses.sort_unstable();
-            Comparison::Address(addresses, must_be_listed)
+            Comparison::Address(addresses, should_contain)
         }
         FieldType::Network => {
-            Comparison::Network(disjoint_networks(source, literals)?, must_be_listed)
+            Comparison::Network(disjoint_networks(source, literals)?, should_contain)
         }
     })
 }
@@ -89,10 +87,10 @@ fn parse_each<T, C: FromIterator<T>>(
     literals.iter().map(parse).collect()
 }
 
-/// Parses networks, sorts them, and removes each network that is part of another one.
+/// Parses and sorts networks, dropping any that are contained in another.
 fn disjoint_networks(source: &Source, literals: &[Literal]) -> Result<Vec<IpNet>, CompileError> {
     let mut networks: Vec<IpNet> = parse_each(literals, network)?;
-    // As in Falco, `fd.net` uses only the first network of a list.
+    // As in Falco, `fd.net` only uses the first network in a list.
     if matches!(source, Source::Field(field) if field.id == FieldId::FdNet) {
         networks.truncate(1);
     }
@@ -105,7 +103,7 @@ fn disjoint_networks(source: &Source, literals: &[Literal]) -> Result<Vec<IpNet>
     Ok(networks)
 }
 
-/// Returns the test of a text, or of bytes if `is_text` is false.
+/// Builds a string test, or a byte test if `is_text` is false.
 fn text_test(
     operator: Operator,
     literals: &[Literal],
@@ -123,16 +121,16 @@ fn text_test(
         return Ok(TextTest::PathMatch(PrefixSet::new(paths)));
     }
     if operator.takes_list() {
-        let texts = literals.iter().map(|literal| literal.bytes[..].into());
-        return Ok(TextTest::In(texts.collect()));
+        let strings = literals.iter().map(|literal| literal.bytes[..].into());
+        return Ok(TextTest::In(strings.collect()));
     }
 
     let Some(literal) = literals.first() else {
-        return Err(CompileError::new(0, "filter error: a value is missing"));
+        return Err(CompileError::new(0, "filter error: missing value"));
     };
     let bytes = || literal.bytes.clone().into_boxed_slice();
     let finder = |bytes: &[u8]| Box::new(memchr::memmem::Finder::new(bytes).into_owned());
-    if let Some(relation) = Relation::of(operator) {
+    if let Some(relation) = Relation::from_operator(operator) {
         return Ok(TextTest::Order(relation, bytes()));
     }
 
@@ -143,10 +141,10 @@ fn text_test(
     Ok(match operator {
         Operator::Contains => TextTest::Contains(finder(&literal.bytes)),
         Operator::IgnoreCaseContains => {
-            TextTest::IgnoreCaseContains(Box::new(ignoring_case(literal)?))
+            TextTest::IgnoreCaseContains(Box::new(case_insensitive_finder(literal)?))
         }
-        Operator::BytesContain => TextTest::Contains(finder(&hexadecimal(literal)?)),
-        Operator::BytesStartWith => TextTest::StartsWith(hexadecimal(literal)?.into()),
+        Operator::BytesContain => TextTest::Contains(finder(&decode_hex(literal)?)),
+        Operator::BytesStartWith => TextTest::StartsWith(decode_hex(literal)?.into()),
         Operator::StartsWith => TextTest::StartsWith(bytes()),
         Operator::EndsWith => TextTest::EndsWith(bytes()),
         Operator::Glob | Operator::IgnoreCaseGlob => {
@@ -154,28 +152,28 @@ fn text_test(
             TextTest::Glob(Glob::new(&literal.bytes, fold_case))
         }
         Operator::RegexContains => TextTest::Regex(perl_regex(literal)?),
-        // Only `Regex` and `RegexAcrossLines` remain.
-        _ => TextTest::Regex(regex(literal, operator == Operator::RegexAcrossLines)?),
+        // Only `Regex` and `RegexDotAll` remain.
+        _ => TextTest::Regex(regex(literal, operator == Operator::RegexDotAll)?),
     })
 }
 
-fn ignoring_case(literal: &Literal) -> Result<AhoCorasick, CompileError> {
-    let built = AhoCorasick::builder()
+fn case_insensitive_finder(literal: &Literal) -> Result<AhoCorasick, CompileError> {
+    let result = AhoCorasick::builder()
         .ascii_case_insensitive(true)
         .build([&literal.bytes]);
-    built.map_err(|error| CompileError::new(literal.offset, format!("filter error: {error}")))
+    result.map_err(|error| CompileError::new(literal.offset, format!("filter error: {error}")))
 }
 
-/// Compiles the pattern of `rcontains`, which has the syntax of Perl and can match anywhere.
+/// Compiles an `rcontains` pattern, which uses Perl syntax and is unanchored.
 fn perl_regex(literal: &Literal) -> Result<regex::bytes::Regex, CompileError> {
     let mut builder = regex::bytes::RegexBuilder::new(&literal.text());
     builder.size_limit(REGEX_BYTES_MAX);
 
     // In Unicode mode, a pattern such as `\w{30}` exceeds the size limit. Fall back to ASCII mode.
-    let built = builder
+    let result = builder
         .build()
         .or_else(|error| builder.unicode(false).build().map_err(|_| error));
-    built.map_err(|error| {
+    result.map_err(|error| {
         CompileError::new(
             literal.offset,
             format!("filter error: invalid regex: {error}"),
@@ -183,9 +181,12 @@ fn perl_regex(literal: &Literal) -> Result<regex::bytes::Regex, CompileError> {
     })
 }
 
-/// Compiles the pattern of `regex`, which has the syntax of POSIX. As in Falco, the whole text must
-/// match, and `^` and `$` also match at line breaks.
-fn regex(literal: &Literal, is_across_lines: bool) -> Result<regex::bytes::Regex, CompileError> {
+/// Compiles a `regex` pattern, which uses POSIX syntax. As in Falco, the entire string must match,
+/// and `^` and `$` also match at line breaks.
+fn regex(
+    literal: &Literal,
+    dot_matches_newline: bool,
+) -> Result<regex::bytes::Regex, CompileError> {
     let invalid = |message: &str| {
         CompileError::new(
             literal.offset,
@@ -201,14 +202,14 @@ fn regex(literal: &Literal, is_across_lines: bool) -> Result<regex::bytes::Regex
     let mut builder = regex::bytes::RegexBuilder::new(&anchored);
     builder
         .multi_line(true)
-        .dot_matches_new_line(is_across_lines);
+        .dot_matches_new_line(dot_matches_newline);
     builder
         .size_limit(REGEX_BYTES_MAX)
         .build()
         .map_err(|error| invalid(&error.to_string()))
 }
 
-fn hexadecimal(literal: &Literal) -> Result<Vec<u8>, CompileError> {
+fn decode_hex(literal: &Literal) -> Result<Vec<u8>, CompileError> {
     let digit = |byte: u8| {
         char::from(byte)
             .to_digit(16)
@@ -239,15 +240,15 @@ fn number(literal: &Literal) -> Result<i64, CompileError> {
         .map_err(|_| invalid(literal, "a decimal number"))
 }
 
-/// Returns the number of bits that an unsigned field has in Falco.
-fn bits(source: &Source) -> u32 {
+/// Returns the bit width of an unsigned field in Falco.
+fn bit_width(source: &Source) -> u32 {
     match source {
         Source::Field(field) if field.field().type_name == "UINT32" => u32::BITS,
         Source::Field(_) | Source::Constant(_) | Source::List(_) | Source::Apply(_) => u64::BITS,
     }
 }
 
-/// Parses an unsigned number of `bits` bits. As with `scanf`, a negative number wraps around.
+/// Parses an unsigned integer. As with `scanf`, negative numbers wrap around at `bits` bits.
 fn unsigned(literal: &Literal, bits: u32) -> Result<u64, CompileError> {
     let text = literal.text();
     let parsed = match text.strip_prefix('-') {
@@ -266,7 +267,7 @@ fn float(literal: &Literal) -> Result<f64, CompileError> {
         .map_err(|_| invalid(literal, "a decimal number"))
 }
 
-fn truth(literal: &Literal) -> Result<bool, CompileError> {
+fn boolean(literal: &Literal) -> Result<bool, CompileError> {
     literal
         .text()
         .parse()
@@ -282,7 +283,7 @@ fn port(literal: &Literal) -> Result<u64, CompileError> {
         number().or_else(|| port_names::port(&text))
     };
     port.map(u64::from)
-        .ok_or_else(|| invalid(literal, "a port number or the name of a well-known service"))
+        .ok_or_else(|| invalid(literal, "a port number or well-known service name"))
 }
 
 fn address(literal: &Literal) -> Result<IpAddr, CompileError> {
@@ -296,5 +297,5 @@ fn network(literal: &Literal) -> Result<IpNet, CompileError> {
     literal
         .text()
         .parse()
-        .map_err(|_| invalid(literal, "a network: an IP address, '/' and a prefix length"))
+        .map_err(|_| invalid(literal, "a network in CIDR notation"))
 }

@@ -1,5 +1,5 @@
-//! Estimates the cost of tests and how often they match. The estimates determine only the order of
-//! tests, not their result.
+//! Estimates the cost and selectivity of tests. Estimates only affect evaluation order, never
+//! results.
 
 use super::compare::{Comparison, Relation, TextTest};
 use super::predicate::{Check, Predicate};
@@ -7,14 +7,14 @@ use super::syntax::ast::Modifier;
 use super::transform::Source;
 use crate::field::{FieldId, FieldRef};
 
-/// How much less likely a test of a Sigma rule is to match than another test of the same form.
-/// Sigma rules list many alternatives, each of which is rare.
+/// How much less likely a Sigma test is to match than other tests of the same form. Sigma rules
+/// list many alternatives, each of which is rare.
 const SIGMA_RARITY: f64 = 8.0;
 
 /// The estimated cost of a condition.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Cost {
-    /// The time that one evaluation takes.
+    /// Time per evaluation.
     pub(crate) nanoseconds: f64,
     /// The probability that the condition matches.
     pub(crate) probability: f64,
@@ -22,22 +22,23 @@ pub(crate) struct Cost {
 
 impl Cost {
     /// Estimates the cost of a test.
-    pub(crate) fn of(predicate: &Predicate) -> Self {
-        // The numbers are estimates: costs in nanoseconds, and probabilities that the test is true.
-        // A coarse value is one of only a few possible values, so tests of it are true more often.
-        let (value_cost, is_coarse) = match &predicate.source {
-            Source::Field(field) => (field_cost(field), is_coarse(field)),
+    pub(crate) fn estimate(predicate: &Predicate) -> Self {
+        // Costs are in nanoseconds.
+        let (value_cost, low_cardinality) = match &predicate.source {
+            Source::Field(field) => (field_cost(field), is_low_cardinality(field)),
             Source::Constant(_) => (1.0, true),
             Source::List(_) | Source::Apply(_) => (60.0, false),
         };
 
         let (comparison_cost, mut probability) = match &predicate.check {
             Check::Exists => (0.0, 0.9),
-            Check::Single(quantified) => comparison(&quantified.comparison, is_coarse),
+            Check::Single(quantified) => {
+                comparison_estimate(&quantified.comparison, low_cardinality)
+            }
             Check::Each(modifier, list) => {
                 let (costs, probabilities): (Vec<f64>, Vec<f64>) = list
                     .iter()
-                    .map(|quantified| comparison(&quantified.comparison, is_coarse))
+                    .map(|quantified| comparison_estimate(&quantified.comparison, low_cardinality))
                     .unzip();
                 let probability = match modifier {
                     Modifier::AnyOf | Modifier::OneOf => probabilities.iter().sum::<f64>().min(0.9),
@@ -51,9 +52,8 @@ impl Cost {
             Check::Values(_, _) => (40.0, 0.1),
         };
 
-        // A test of `tolower(...)` usually comes from a Sigma rule, whose tests rarely match.
-        // `patterns` is `Some` for tests that look for certain texts, unlike `!=` or `exists`.
-        if predicate.source.is_lower_case() && predicate.patterns().is_some() {
+        // Searching for specific strings in `tolower(...)` usually indicates a Sigma rule.
+        if predicate.source.is_tolower() && predicate.patterns().is_some() {
             probability /= SIGMA_RARITY;
         }
 
@@ -81,28 +81,28 @@ impl Cost {
     }
 }
 
-/// Estimates a conjunction whose parts are evaluated in this order.
+/// Estimates the cost of a conjunction evaluated in the given order.
 pub(crate) fn conjunction(parts: impl Iterator<Item = Cost>) -> Cost {
     let mut all = Cost {
         nanoseconds: 1.0,
         probability: 1.0,
     };
     for part in parts {
-        // A part is evaluated only if all parts before it have matched.
+        // A part is only evaluated if all earlier parts matched.
         all.nanoseconds += all.probability * part.nanoseconds;
         all.probability *= part.probability;
     }
     all
 }
 
-/// Estimates a disjunction of tests of one field.
+/// Estimates the cost of a disjunction of tests on one field.
 pub(crate) fn alternatives(tests: impl Iterator<Item = Cost>) -> Cost {
     let mut any = Cost {
         nanoseconds: 1.0,
         probability: 0.0,
     };
     for test in tests {
-        // About half of the cost of a test is the extraction of the value, which happens once.
+        // About half of a test's cost is extracting the value, which only happens once.
         any.nanoseconds += test.nanoseconds / 2.0;
         any.probability += test.probability;
     }
@@ -110,10 +110,10 @@ pub(crate) fn alternatives(tests: impl Iterator<Item = Cost>) -> Cost {
     any
 }
 
-/// Estimates the nanoseconds that it takes to read the value of a field from an event.
+/// Estimates the time to extract a field from an event, in nanoseconds.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the values of the other fields are stored in the event"
+    reason = "the other fields are stored directly in the event"
 )]
 fn field_cost(field: &FieldRef) -> f64 {
     match field.id {
@@ -136,8 +136,8 @@ fn field_cost(field: &FieldRef) -> f64 {
     }
 }
 
-/// Returns whether the field has few different values, so that tests of it are not selective.
-fn is_coarse(field: &FieldRef) -> bool {
+/// Returns whether the field has few distinct values, which makes tests on it less selective.
+fn is_low_cardinality(field: &FieldRef) -> bool {
     matches!(
         field.id,
         FieldId::EvtType
@@ -160,33 +160,33 @@ fn is_coarse(field: &FieldRef) -> bool {
     )
 }
 
-/// Estimates the nanoseconds of a comparison and the probability that it holds.
-fn comparison(comparison: &Comparison, is_coarse: bool) -> (f64, f64) {
+/// Estimates a comparison's cost in nanoseconds and its match probability.
+fn comparison_estimate(comparison: &Comparison, low_cardinality: bool) -> (f64, f64) {
     match comparison {
-        Comparison::Text(test) => text(test, is_coarse),
+        Comparison::Text(test) => text_estimate(test, low_cardinality),
         Comparison::Signed(relation, _)
         | Comparison::Unsigned(relation, _)
         | Comparison::Float(relation, _) => (1.0, relation_probability(*relation, 0.15)),
         Comparison::SignedIn(_) | Comparison::UnsignedIn(_) | Comparison::FloatIn(_) => (3.0, 0.2),
         Comparison::Bool(_) => (1.0, 0.3),
         Comparison::BoolIn(_) => (2.0, 0.5),
-        Comparison::Address(_, wanted) | Comparison::Network(_, wanted) => {
-            (8.0, if *wanted { 0.1 } else { 0.9 })
+        Comparison::Address(_, should_contain) | Comparison::Network(_, should_contain) => {
+            (8.0, if *should_contain { 0.1 } else { 0.9 })
         }
     }
 }
 
-/// Estimates the nanoseconds of a test of a text and the probability that it holds.
-fn text(test: &TextTest, is_coarse: bool) -> (f64, f64) {
-    let one = if is_coarse { 0.4 } else { 0.01 };
+/// Estimates a string test's cost in nanoseconds and its match probability.
+fn text_estimate(test: &TextTest, low_cardinality: bool) -> (f64, f64) {
+    let equal_probability = if low_cardinality { 0.4 } else { 0.01 };
     match test {
-        TextTest::Order(relation, _) => (2.0, relation_probability(*relation, one)),
+        TextTest::Order(relation, _) => (2.0, relation_probability(*relation, equal_probability)),
         TextTest::In(set) => (
             4.0,
-            (one * set.len() as f64).min(if is_coarse { 0.7 } else { 0.25 }),
+            (equal_probability * set.len() as f64).min(if low_cardinality { 0.7 } else { 0.25 }),
         ),
         TextTest::StartsWith(_) | TextTest::EndsWith(_) => {
-            (2.0, if is_coarse { 0.3 } else { 0.05 })
+            (2.0, if low_cardinality { 0.3 } else { 0.05 })
         }
         TextTest::Contains(_) => (15.0, 0.05),
         TextTest::IgnoreCaseContains(_) => (60.0, 0.05),
@@ -196,10 +196,10 @@ fn text(test: &TextTest, is_coarse: bool) -> (f64, f64) {
     }
 }
 
-fn relation_probability(relation: Relation, equal: f64) -> f64 {
+fn relation_probability(relation: Relation, equal_probability: f64) -> f64 {
     match relation {
-        Relation::Equal => equal,
-        Relation::NotEqual => 1.0 - equal,
+        Relation::Equal => equal_probability,
+        Relation::NotEqual => 1.0 - equal_probability,
         Relation::Less | Relation::LessEqual | Relation::Greater | Relation::GreaterEqual => 0.5,
     }
 }

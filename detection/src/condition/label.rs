@@ -1,7 +1,7 @@
-//! Conditions on one label of an alert, to which matchers are compiled.
+//! Tests on a single alert label. Matchers compile to these.
 //!
-//! Labels follow Alertmanager, not Falco: a missing label is the empty text, and regular
-//! expressions have the syntax of Perl.
+//! Labels follow Alertmanager's semantics, not Falco's: a missing label is the empty string, and
+//! regexes use Perl syntax.
 
 use std::borrow::Cow;
 
@@ -12,10 +12,10 @@ use super::compare::{Comparison, Relation, TextTest};
 use super::syntax::ast::{self, Expression, FieldName, Literal, Operand, Operator, Right, Test};
 use crate::field::{FieldId, Value};
 
-/// Limit for the compiled size of a pattern, so that a configuration cannot exhaust memory.
+/// Maximum compiled pattern size, so that a configuration can't exhaust memory.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
-/// `label operator value`, which holds if one of the values of the label passes.
+/// A `label operator value` test, which holds if any of the label's values match.
 #[derive(Debug, Clone)]
 pub(crate) struct LabelTest {
     check: ast::Check,
@@ -23,12 +23,12 @@ pub(crate) struct LabelTest {
 }
 
 impl LabelTest {
-    /// Compiles the test of a matcher on one label of an alert. `operator` is `=`, `regex`, or one
-    /// of `<`, `<=`, `>` and `>=`, which compare numbers.
+    /// Compiles a label test. `operator` is `=`, `regex`, or a numeric comparison (`<`, `<=`, `>`
+    /// or `>=`).
     pub(crate) fn new(label: &str, operator: Operator, value: &str) -> Result<Self, CompileError> {
-        // The test is also kept as syntax, as if a rule compared an internal field that has the
-        // label as its argument. There is no source text, so all offsets are 0.
-        let id = if operator.orders() {
+        // Also build an AST node, using an internal field that takes the label as its argument.
+        // There is no source text, so all offsets are 0.
+        let id = if operator.is_ordering() {
             FieldId::AlertLabelNumber
         } else {
             FieldId::AlertLabel
@@ -74,7 +74,7 @@ impl LabelTest {
     }
 }
 
-/// Compiles the comparison of a label with a constant.
+/// Compiles a comparison between a label and a constant.
 pub(crate) fn comparison(
     operator: Operator,
     literal: &Literal,
@@ -82,24 +82,24 @@ pub(crate) fn comparison(
     let text = literal.text();
     let invalid = |message: String| CompileError::new(literal.offset, message);
 
-    Ok(match Relation::of(operator) {
+    Ok(match Relation::from_operator(operator) {
         Some(Relation::Equal) => {
             Comparison::Text(TextTest::Order(Relation::Equal, text.as_bytes().into()))
         }
         Some(relation) => {
             let number = text.parse().map_err(|_| {
                 invalid(format!(
-                    "'{text}' is not a number, and {} compares numbers",
+                    "invalid number '{text}'; {} requires a numeric value",
                     operator.text()
                 ))
             })?;
             Comparison::Float(relation, number)
         }
         None => {
-            // The operator is `regex`, and the pattern must match the whole label.
+            // The operator is `regex`, which must match the entire label.
             //
-            // The pattern must also be valid without the anchors. Otherwise a pattern such as
-            // `a)|(b` could close our group, and its parts would escape from the anchors.
+            // Validate the pattern on its own first, so that input like `a)|(b` can't close our
+            // group and escape the anchors.
             regex(&text).map_err(invalid)?;
             let anchored = regex(&format!("^(?:{text})$")).map_err(invalid)?;
             Comparison::Text(TextTest::Regex(anchored))
@@ -115,9 +115,9 @@ fn regex(pattern: &str) -> Result<Regex, String> {
         .map_err(|error| format!("invalid regular expression: {error}"))
 }
 
-/// Converts a value of an alert to text, or to a number if `is_number` is set. A list becomes a
-/// flat list of them. As in Alertmanager, a missing value counts as the empty text, and so does an
-/// empty list. Returns `None` if a number is wanted and the text is not one.
+/// Converts an alert value to a string, or to a number if `is_number` is set. Lists are flattened
+/// and converted item by item. As in Alertmanager, missing values are treated as the empty string,
+/// and so are empty lists. Returns `None` if a number fails to parse.
 pub(crate) fn label_value(value: Option<Value<'_>>, is_number: bool) -> Option<Value<'_>> {
     let text = match value {
         Some(Value::List(items)) if !items.is_empty() => {

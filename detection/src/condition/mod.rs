@@ -1,12 +1,12 @@
-//! Conditions: parser, syntax tree, type check, optimisation and evaluation.
+//! Parsing, type checking, optimization and evaluation of conditions.
 //!
-//! A condition passes through three forms:
+//! A condition goes through three stages:
 //!
-//! 1. `syntax` parses the text into a tree, [`ast::Expression`].
-//! 2. `compile` checks fields and types, and adds the tree to a `Plan`. The plan is a graph of the
-//!    conditions of all rules, in which equal parts are the same node.
-//! 3. `specialise` simplifies the plan for each kind of event and orders its tests by cost. The
-//!    result is a `Program`, which is what runs for each event.
+//! 1. `syntax` parses the source into an [`ast::Expression`].
+//! 2. `compile` checks fields and types, and adds the expression to a `Plan`. The plan is a single
+//!    graph for all rules, in which common subexpressions share a node.
+//! 3. `specialize` simplifies the plan for each event kind and orders its tests by cost. The
+//!    resulting `Program` is what runs for each event.
 
 mod analysis;
 mod compare;
@@ -19,37 +19,38 @@ mod plan;
 mod predicate;
 mod program;
 mod recursion_limit;
-mod specialise;
+mod specialize;
 mod standalone;
 pub(crate) mod syntax;
 mod transform;
 
 use std::sync::Arc;
 
-pub(crate) use analysis::contradiction::{contradiction, requirements};
-pub(crate) use analysis::dependencies::{DependencyTarget, dependencies, host_names};
+pub(crate) use analysis::contradiction::{find_contradiction, requirements};
+pub(crate) use analysis::dependencies::{DependencyTarget, dependencies, hostnames};
 pub use analysis::event_kinds::required_kinds;
 pub(crate) use analysis::kernel_prefilter::kernel_prefilter;
 pub(crate) use analysis::lint::{LintWarningKind, impossible_event_types, lint_warnings};
 pub(crate) use analysis::necessary_tests::{NecessaryTests, NecessaryTestsCache};
 pub(crate) use analysis::unavailable_fields::{reject_unavailable_fields, unavailable_field_hint};
 pub(crate) use compare::{COPIED_ITEMS_MAX, length_bit};
-pub(crate) use compile::{compile, source_of};
+pub(crate) use compile::{compile, compile_operand};
 pub(crate) use label::LabelTest;
 pub(crate) use patterns::Pattern;
 pub(crate) use plan::{NodeId, Plan};
 pub(crate) use program::{Link, Memo, Program};
 pub(crate) use recursion_limit::with_deep_stack;
-pub(crate) use specialise::{Case, Compiler};
+pub(crate) use specialize::{Case, Compiler};
 pub use standalone::Condition;
 pub use syntax::ast;
 pub use syntax::parser::{is_identifier, parse, parse_operand, parse_operator};
 pub(crate) use transform::Source;
 
-/// Maximum nesting depth of a condition, with and without its macros. Same limit as in Falco.
+/// Maximum nesting depth of a condition, both before and after macro expansion. Matches Falco's
+/// limit.
 pub const DEPTH_MAX: usize = 1000;
 
-/// A condition has a syntax error.
+/// A syntax error in a condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ParseError {
@@ -58,15 +59,15 @@ pub struct ParseError {
     pub message: String,
 }
 
-/// A condition is not valid.
+/// An error from compiling a condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CompileError {
-    /// Byte offset of the error, in the text of the macro if there is one.
+    /// Byte offset of the error. Relative to the macro's source if `macro_name` is set.
     pub offset: ast::Offset,
     pub macro_name: Option<Arc<str>>,
     pub message: String,
-    /// A suggestion.
+    /// A suggested fix.
     pub hint: Option<String>,
 }
 
@@ -87,7 +88,7 @@ impl CompileError {
     }
 
     /// Records the macro that contains the error, unless an inner macro is already recorded.
-    fn inside(mut self, name: &Arc<str>) -> Self {
+    fn in_macro(mut self, name: &Arc<str>) -> Self {
         self.macro_name.get_or_insert_with(|| name.clone());
         self
     }

@@ -1,5 +1,5 @@
-//! The conditions of all rules as a graph in which equal parts are the same node. A
-//! [`super::Program`] is compiled from it for evaluation.
+//! A graph of all rule conditions in which common subexpressions share a node. It is compiled to a
+//! [`super::Program`] for evaluation.
 
 use rustc_hash::FxHashMap;
 
@@ -40,16 +40,15 @@ pub(crate) enum Node {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plan {
     nodes: Vec<Node>,
-    /// Whether several nodes or rules refer to the node.
+    /// Whether each node is referenced more than once.
     shared: Vec<bool>,
     tests: Vec<Predicate>,
-    known_nodes: FxHashMap<Node, NodeId>,
-    known_tests: FxHashMap<String, TestId>,
+    node_ids: FxHashMap<Node, NodeId>,
+    test_ids: FxHashMap<String, TestId>,
 }
 
 impl Plan {
-    /// Returns whether the condition matches, evaluated without optimisations. Tests compare the
-    /// program with it.
+    /// Evaluates a condition without optimizations. Used as a reference implementation in tests.
     #[cfg(test)]
     pub(crate) fn holds<F: Fields>(&self, id: NodeId, fields: &F) -> bool {
         match self.node(id) {
@@ -106,17 +105,17 @@ impl Plan {
         self.add(Node::Not(part))
     }
 
-    /// Adds a test. Tests with the same canonical text are the same; a test without text is unique.
+    /// Adds a test, deduplicating by its canonical `text` if there is one.
     pub(crate) fn add_test(&mut self, text: Option<String>, predicate: Predicate) -> NodeId {
-        let known = text
+        let existing = text
             .as_ref()
-            .and_then(|text| self.known_tests.get(text))
+            .and_then(|text| self.test_ids.get(text))
             .copied();
-        let id = known.unwrap_or_else(|| {
+        let id = existing.unwrap_or_else(|| {
             let id = TestId(index(self.tests.len()));
             self.tests.push(predicate);
             if let Some(text) = text {
-                self.known_tests.insert(text, id);
+                self.test_ids.insert(text, id);
             }
             id
         });
@@ -124,18 +123,18 @@ impl Plan {
     }
 
     fn add(&mut self, node: Node) -> NodeId {
-        if let Some(id) = self.known_nodes.get(&node) {
+        if let Some(id) = self.node_ids.get(&node) {
             self.shared[id.index()] = true;
             return *id;
         }
         let id = NodeId(index(self.nodes.len()));
         self.nodes.push(node.clone());
         self.shared.push(false);
-        self.known_nodes.insert(node, id);
+        self.node_ids.insert(node, id);
         id
     }
 }
 
 pub(crate) fn index(length: usize) -> u32 {
-    u32::try_from(length).expect("rule files are far smaller than four billion tests")
+    u32::try_from(length).expect("index should fit in a u32")
 }

@@ -1,4 +1,4 @@
-//! Compiled tests of a value.
+//! Compiled predicates.
 
 use super::compare::{Comparison, compare_values};
 use super::patterns::Pattern;
@@ -6,14 +6,14 @@ use super::syntax::ast::{Modifier, Operator};
 use super::transform::Source;
 use crate::field::{FieldRef, Fields, Value};
 
-/// A compiled test of a value.
+/// A compiled test, such as `proc.name = sh`.
 #[derive(Debug, Clone)]
 pub(crate) struct Predicate {
     pub(crate) source: Source,
     pub(crate) check: Check,
 }
 
-/// The type of a test.
+/// The check that a predicate applies to its value.
 #[derive(Debug, Clone)]
 pub(crate) enum Check {
     Exists,
@@ -21,12 +21,12 @@ pub(crate) enum Check {
     Single(Quantified),
     /// The value is compared with each of several constants.
     Each(Modifier, Vec<Quantified>),
-    /// The value is compared with another value of the event.
+    /// The value is compared with another value from the event.
     Values(Operator, Source),
 }
 
-/// A comparison. If `every` is set, all values of a field with several values must match, otherwise
-/// one is enough.
+/// A comparison on a possibly multivalued field. If `every` is set, all values must match;
+/// otherwise, one is enough.
 #[derive(Debug, Clone)]
 pub(crate) struct Quantified {
     pub(crate) every: bool,
@@ -34,15 +34,13 @@ pub(crate) struct Quantified {
 }
 
 impl Predicate {
-    /// Returns whether the event passes this test. `self.source` is the left side of the test: a
-    /// field, or a transformer such as `tolower(proc.name)`, which is `Source::Apply`.
+    /// Returns whether the event passes this test.
     #[inline]
     pub(crate) fn holds<F: Fields>(&self, fields: &F) -> bool {
         match &self.check {
             Check::Exists => self.source.any_value(fields, |_| true),
             Check::Single(quantified) => self.satisfies(fields, quantified),
-            // `Each` has one comparison for each constant. This arm is a shortcut for the next one:
-            // it applies the transformer only once for all constants.
+            // Fast path: apply the transformer once instead of once per constant.
             Check::Each(Modifier::AnyOf, list) if matches!(self.source, Source::Apply(_)) => {
                 self.source.any_value(fields, |value| {
                     list.iter()
@@ -50,13 +48,13 @@ impl Predicate {
                 })
             }
             Check::Each(modifier, list) => {
-                let mut holding = list
+                let mut matching = list
                     .iter()
                     .filter(|quantified| self.satisfies(fields, quantified));
                 match modifier {
-                    Modifier::AnyOf => holding.next().is_some(),
-                    Modifier::AllOf => !list.is_empty() && holding.count() == list.len(),
-                    Modifier::OneOf => holding.count() == 1,
+                    Modifier::AnyOf => matching.next().is_some(),
+                    Modifier::AllOf => !list.is_empty() && matching.count() == list.len(),
+                    Modifier::OneOf => matching.count() == 1,
                 }
             }
             Check::Values(operator, right) => {
@@ -68,8 +66,8 @@ impl Predicate {
         }
     }
 
-    /// Returns the field of a plain test, which compares a field with constants and matches as soon
-    /// as one value of the field does. Returns `None` for any other test.
+    /// Returns the field if this test simply checks whether any of its values matches the
+    /// constants.
     pub(crate) fn single_field(&self) -> Option<&FieldRef> {
         match (&self.source, &self.check) {
             (Source::Field(field), Check::Single(Quantified { every: false, .. })) => Some(field),
@@ -77,7 +75,7 @@ impl Predicate {
         }
     }
 
-    /// Returns whether the value matches a test that consists of one comparison with constants.
+    /// Tests `value` directly. Always false unless the check is [`Check::Single`].
     pub(crate) fn holds_for(&self, value: &Value<'_>) -> bool {
         matches!(&self.check, Check::Single(quantified) if quantified.comparison.holds(value))
     }
@@ -90,11 +88,11 @@ impl Predicate {
         }
     }
 
-    /// Returns the tested field and patterns for the index of rules: the test can match only if a
-    /// value of the field matches one of the patterns. The field may be wrapped in `tolower()`.
+    /// Returns the field and patterns to add to the rule index. The test can only match if the
+    /// field matches one of the patterns. The field may be wrapped in `tolower()`.
     pub(crate) fn patterns(&self) -> Option<(&Source, Vec<Pattern<'_>>)> {
         let field = &self.source;
-        if !matches!(field, Source::Field(_)) && !field.is_lower_case() {
+        if !matches!(field, Source::Field(_)) && !field.is_tolower() {
             return None;
         }
         let list = match &self.check {

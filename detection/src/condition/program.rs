@@ -1,5 +1,5 @@
-//! The compiled conditions of all rules, simplified for each kind of event. Each part that several
-//! rules share is evaluated at most once per event.
+//! The compiled conditions of all rules, specialized for each event kind. Shared subexpressions are
+//! evaluated at most once per event.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use super::plan::{Plan, TestId};
 use super::transform::Source;
 use crate::field::Fields;
 
-/// A reference to a condition of a program, or to its negation. The lowest bit is the negation, and
-/// the other bits are the index of a step.
+/// A possibly negated reference to a program step. The lowest bit is the negation flag, and the
+/// remaining bits are the step index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Link(u32);
 
@@ -20,7 +20,7 @@ impl Link {
     /// Matches no event.
     pub(crate) const NEVER: Self = Self(1);
 
-    pub(crate) fn to(index: u32) -> Self {
+    pub(crate) fn new(index: u32) -> Self {
         Self(index << 1)
     }
 
@@ -42,10 +42,11 @@ impl Link {
     }
 }
 
-/// An operation. A disjunction is the negation of a conjunction of negations.
+/// A program step. Disjunctions are encoded using De Morgan's law: `a or b` is
+/// `not (not a and not b)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operation {
-    /// Always true; only the first operation of a program.
+    /// Always true. Only used as a program's first step.
     Always,
     /// A conjunction of the conditions in this range of [`Program::parts`].
     All(u32, u32),
@@ -68,37 +69,37 @@ pub(crate) struct Program {
     pub(crate) costs: Vec<Cost>,
 }
 
-/// Statistics are collected for one in this many events, which is rare enough to cost nothing. Unit
-/// tests collect them for every event, so that a few events change the order of tests.
-const SAMPLED_ROUNDS: u64 = if cfg!(test) { 1 } else { 64 };
+/// Statistics are sampled once per this many events, which keeps the overhead negligible. Unit
+/// tests sample every event, so that a few events are enough to change the order.
+const SAMPLE_INTERVAL: u64 = if cfg!(test) { 1 } else { 64 };
 
 /// Number of samples at which the measured probability has the same weight as the estimate.
-const PRIOR_RESULTS: f64 = 16.0;
+const PRIOR_WEIGHT: f64 = 16.0;
 
-/// Statistics of a step.
+/// Per-step statistics.
 #[derive(Debug, Clone, Copy, Default)]
 struct Counts {
     evaluated: u32,
-    held: u32,
+    matched: u32,
 }
 
-/// Cached results for the current event. An entry is valid only if it contains the number of the
-/// current round, so that starting a new event costs nothing.
+/// Cached results for the current event. Entries are tagged with a round number, so the cache
+/// doesn't need to be cleared between events.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memo {
     round: u64,
     /// The cached result of each step, as `round << 1 | result`.
     results: Vec<u64>,
     /// Whether statistics are collected in this round.
-    is_counted: bool,
+    is_sampled: bool,
     counts: Vec<Counts>,
 }
 
 impl Memo {
-    /// Invalidates all results. Called for each event, and for each name of its file.
+    /// Invalidates all results. Called for each event and each of its path aliases.
     pub(crate) fn begin(&mut self, program: &Program) {
         self.round += 1;
-        self.is_counted = self.round.is_multiple_of(SAMPLED_ROUNDS);
+        self.is_sampled = self.round.is_multiple_of(SAMPLE_INTERVAL);
         if self.results.len() != program.steps.len() {
             self.results.resize(program.steps.len(), 0);
             self.counts.resize(program.steps.len(), Counts::default());
@@ -108,7 +109,7 @@ impl Memo {
     fn count(&mut self, index: usize, holds: bool) {
         let counts = &mut self.counts[index];
         counts.evaluated = counts.evaluated.saturating_add(1);
-        counts.held = counts.held.saturating_add(u32::from(holds));
+        counts.matched = counts.matched.saturating_add(u32::from(holds));
     }
 
     fn get(&self, index: usize) -> Option<bool> {
@@ -145,15 +146,14 @@ impl Program {
         };
 
         memo.set(index, holds);
-        if memo.is_counted {
+        if memo.is_sampled {
             memo.count(index, holds);
         }
         holds
     }
 
-    /// Sorts the parts of each conjunction by the collected statistics, and resets the statistics.
-    /// The result of a condition does not change, because tests have no side effects. `memo.counts`
-    /// has the statistics: how often each step was evaluated, and how often it was true.
+    /// Reorders each conjunction using the statistics in `memo`, then resets the statistics.
+    /// Reordering can't change any results, because tests have no side effects.
     pub(crate) fn reorder(&mut self, memo: &mut Memo) {
         // Steps come after their parts, so the estimates for the parts are already updated.
         for (index, step) in self.steps.iter().enumerate() {
@@ -169,7 +169,7 @@ impl Program {
                 let cost_of = |link: &Link| costs[link.index()].negated_if(link.is_negated());
                 let parts = &mut self.parts[first as usize..end as usize];
 
-                // The lowest rank comes first: the part that is cheap and most likely to fail.
+                // Evaluate cheap parts that are likely to fail first.
                 parts.sort_unstable_by(|left, right| {
                     cost_of(left).rank().total_cmp(&cost_of(right).rank())
                 });
@@ -177,15 +177,15 @@ impl Program {
             }
 
             // Blend the measured probability with the estimate, which counts as a few samples.
-            let held = f64::from(counts.held);
+            let matched = f64::from(counts.matched);
             let evaluated = f64::from(counts.evaluated);
             cost.probability =
-                (held + PRIOR_RESULTS * cost.probability) / (evaluated + PRIOR_RESULTS);
+                (matched + PRIOR_WEIGHT * cost.probability) / (evaluated + PRIOR_WEIGHT);
             self.costs[index] = cost;
         }
     }
 
-    /// Returns whether any of several tests of one field matches. The field is read only once.
+    /// Returns whether any of `tests` matches, extracting their common field only once.
     fn any<F: Fields>(&self, tests: &[TestId], fields: &F) -> bool {
         let field = tests
             .first()
@@ -199,8 +199,7 @@ impl Program {
         })
     }
 
-    /// Returns the conditions that must all match for this one to match: the condition itself if it
-    /// is not a conjunction.
+    /// Returns the parts of a conjunction, or `link` itself if it isn't a conjunction.
     pub(crate) fn conjuncts<'a>(&'a self, link: &'a Link) -> &'a [Link] {
         match self.operation(*link) {
             Operation::All(first, end) if !link.is_negated() => {
@@ -214,7 +213,7 @@ impl Program {
     }
 
     /// Returns the negated alternatives of a disjunction; empty for other conditions.
-    pub(crate) fn opposites_of_alternatives(&self, link: Link) -> &[Link] {
+    pub(crate) fn negated_alternatives(&self, link: Link) -> &[Link] {
         match self.operation(link) {
             Operation::All(first, end) if link.is_negated() => {
                 &self.parts[first as usize..end as usize]
@@ -225,33 +224,32 @@ impl Program {
 
     /// Returns whether the conditions in `given` together imply `link`, judging only by their
     /// `and`/`or` structure.
-    pub(crate) fn follows(&self, link: Link, given: &[Link]) -> bool {
+    pub(crate) fn is_implied(&self, link: Link, given: &[Link]) -> bool {
         if given.contains(&link) {
             return true;
         }
 
-        // A disjunction follows if one of its alternatives does.
-        let opposites = self.opposites_of_alternatives(link);
-        if opposites
+        // A disjunction is implied if any of its alternatives is.
+        let negations = self.negated_alternatives(link);
+        if negations
             .iter()
-            .any(|opposite| self.follows(opposite.not(), given))
+            .any(|negation| self.is_implied(negation.not(), given))
         {
             return true;
         }
 
-        // A conjunction follows if all of its parts do.
+        // A conjunction is implied if all of its parts are.
         let parts = self.conjuncts(&link);
         let is_conjunction = link != Link::ALWAYS && parts != [link];
-        is_conjunction && parts.iter().all(|part| self.follows(*part, given))
+        is_conjunction && parts.iter().all(|part| self.is_implied(*part, given))
     }
 
-    /// Returns a field and patterns: the test can match only if a value of the field matches one of
-    /// the patterns.
+    /// Returns the field and patterns under which `test` is indexed.
     pub(crate) fn patterns(&self, test: NecessaryTest) -> Option<(&Source, Vec<Pattern<'_>>)> {
         self.plan.test(test.0).patterns()
     }
 
-    /// Returns the conditions as written.
+    /// Returns the unoptimized conditions.
     #[cfg(test)]
     pub(crate) fn plan(&self) -> &Plan {
         &self.plan
@@ -262,6 +260,6 @@ impl Program {
     }
 }
 
-/// One of a set of tests, of which at least one must match for a condition to match.
+/// One of a set of tests, at least one of which must match for a condition to match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct NecessaryTest(pub(crate) TestId);

@@ -1,10 +1,10 @@
 //! Stack space for functions that recurse over conditions.
 
-/// Stack size for the deepest condition. Without optimisation, one function needs about 4 KiB for
-/// each of the [`super::DEPTH_MAX`] levels. Unused pages cost nothing.
+/// Enough stack for the deepest allowed condition. In debug builds, a function needs about 4 KiB
+/// for each of the [`super::DEPTH_MAX`] levels. Untouched pages cost nothing.
 const STACK_BYTES: usize = 32 << 20;
 
-/// Runs a function with this stack size, because the stack of the current thread may be too small.
-pub(crate) fn with_deep_stack<T>(act: impl FnOnce() -> T) -> T {
-    stacker::grow(STACK_BYTES, act)
+/// Runs `f` on a new stack of [`STACK_BYTES`], since the current thread's stack may be too small.
+pub(crate) fn with_deep_stack<T>(f: impl FnOnce() -> T) -> T {
+    stacker::grow(STACK_BYTES, f)
 }

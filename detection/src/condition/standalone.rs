@@ -1,4 +1,4 @@
-//! Conditions without a rule file.
+//! Conditions that are compiled outside a rule file.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::{
 use crate::event::KindSet;
 use crate::field::{FieldRef, Fields};
 
-/// A condition without a rule, lists and macros. Conditions of rules are compiled by
-/// [`crate::RuleSet`], where they share common parts.
+/// A standalone condition, without lists or macros. Rule conditions are instead compiled by
+/// [`crate::RuleSet`], which shares their common subexpressions.
 #[derive(Debug, Clone)]
 pub struct Condition {
     pub(crate) program: Program,
@@ -22,14 +22,14 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Compiles a condition. `depth_max` is the maximum nesting depth of groups: in Falco
+    /// Compiles a condition, allowing groups to nest up to `depth_max` levels. Falco uses
     /// [`super::DEPTH_MAX`] for rules and 100 for other conditions.
     pub fn compile(text: &str, depth_max: usize) -> Result<Self, CompileError> {
-        with_deep_stack(|| Self::of(&parse(text, depth_max)?))
+        with_deep_stack(|| Self::from_expression(&parse(text, depth_max)?))
     }
 
     /// Compiles a syntax tree.
-    pub(crate) fn of(expression: &Expression) -> Result<Self, CompileError> {
+    pub(crate) fn from_expression(expression: &Expression) -> Result<Self, CompileError> {
         let warnings = lint_warnings(expression)
             .into_iter()
             .map(|warning| warning.message)
@@ -57,7 +57,7 @@ impl Condition {
         self.program.holds(self.root, fields, &mut self.memo)
     }
 
-    /// Returns all fields in the condition, each once.
+    /// Returns the distinct fields used in the condition.
     pub fn fields(&self) -> Vec<FieldRef> {
         let mut fields = Vec::new();
         for (_, test) in self.program.plan.tests() {
@@ -70,7 +70,7 @@ impl Condition {
         fields
     }
 
-    /// Returns the kinds of events that can match.
+    /// Returns the event kinds that can match.
     pub fn kinds(&self) -> KindSet {
         self.kinds
     }

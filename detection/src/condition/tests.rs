@@ -1,4 +1,4 @@
-//! Tests of the condition language.
+//! Condition language tests.
 
 use proptest::prelude::*;
 
@@ -6,11 +6,11 @@ use super::syntax::ast::Expression;
 use super::*;
 use crate::example::FieldMap;
 
-/// Falco's default limit, which is used in its parser tests.
+/// Falco's default nesting limit, which its parser tests use.
 const FALCO_DEPTH_MAX: usize = 100;
 
 #[track_caller]
-fn prints(text: &str, canonical: &str) {
+fn assert_canonical(text: &str, canonical: &str) {
     assert_eq!(parse(text, DEPTH_MAX).unwrap().to_string(), canonical);
 }
 
@@ -24,37 +24,36 @@ fn holds(text: &str, fields: &FieldMap) -> bool {
 
 #[test]
 fn conditions_are_displayed_in_canonical_form() {
-    // Each case is a condition, and how it is displayed after parsing.
-    prints(
+    assert_canonical(
         "proc.name=nginx and fd.name=/etc/passwd",
         "(proc.name = nginx and fd.name = /etc/passwd)",
     );
-    prints("not proc.name=nginx", "not proc.name = nginx");
-    prints(
+    assert_canonical("not proc.name=nginx", "not proc.name = nginx");
+    assert_canonical(
         "proc.name in ('some proc', apache)",
         "proc.name in (\"some proc\", apache)",
     );
-    prints(
+    assert_canonical(
         "proc.aname[\"some proc\"] != nginx",
         "proc.aname[\"some proc\"] != nginx",
     );
-    prints("proc.name=\"some 'proc'\"", "proc.name = \"some 'proc'\"");
-    prints("a.b = \"--ends-with=\"", "a.b = \"--ends-with=\"");
-    prints(
+    assert_canonical("proc.name=\"some 'proc'\"", "proc.name = \"some 'proc'\"");
+    assert_canonical("a.b = \"--ends-with=\"", "a.b = \"--ends-with=\"");
+    assert_canonical(
         "a.b exists and a.c in (a, b) or d.e=cat",
         "((a.b exists and a.c in (a, b)) or d.e = cat)",
     );
 
     // Consecutive negations cancel in pairs, but not across parentheses. `not_macro` is a name.
-    prints(
+    assert_canonical(
         "not not not not not(not not(not not_macro))",
         "not not not_macro",
     );
-    prints(
+    assert_canonical(
         "proc.name startswith oneof (a, b)",
         "proc.name startswith oneof (a, b)",
     );
-    prints(
+    assert_canonical(
         "join(\"->\",(a.b, c.d)) = x",
         "join(\"->\", (a.b, c.d)) = x",
     );
@@ -122,7 +121,7 @@ fn conditions_of_maximum_depth_are_evaluated() {
 }
 
 #[test]
-fn unknown_names_have_a_suggestion() {
+fn suggests_similar_names() {
     let error = |text| compile(&parse(text, DEPTH_MAX).unwrap(), &mut Plan::default()).unwrap_err();
     assert_eq!(
         error("proc.nmae = cat").hint.as_deref(),
@@ -137,7 +136,7 @@ fn unknown_names_have_a_suggestion() {
 
 #[test]
 fn comparisons_with_missing_fields_are_false() {
-    let nothing = FieldMap::default();
+    let empty = FieldMap::default();
     for test in [
         "= x",
         "!= x",
@@ -148,16 +147,16 @@ fn comparisons_with_missing_fields_are_false() {
         "!= anyof (x)",
         "= val(proc.pname)",
     ] {
-        assert!(!holds(&format!("proc.name {test}"), &nothing), "{test}");
+        assert!(!holds(&format!("proc.name {test}"), &empty), "{test}");
         assert!(
-            holds(&format!("not proc.name {test}"), &nothing),
+            holds(&format!("not proc.name {test}"), &empty),
             "not {test}"
         );
     }
 }
 
 #[test]
-fn constant_that_looks_like_a_field_is_a_different_test() {
+fn field_like_constant_is_not_confused_with_field() {
     let mut plan = Plan::default();
     let texts = [
         "proc.name = val(proc.pname)",
@@ -168,8 +167,7 @@ fn constant_that_looks_like_a_field_is_a_different_test() {
     assert_eq!(roots.map(|root| plan.holds(root, &fields)), [true, false]);
 }
 
-/// Evaluates the syntax tree directly, as a reference for the compiled condition. `fields` is the
-/// event: the name of each field, and its value unless it is missing.
+/// A reference implementation that evaluates the syntax tree directly.
 fn naive(expression: &Expression, fields: &[(&str, Option<&str>)]) -> bool {
     match expression {
         Expression::And(parts) => parts.iter().all(|part| naive(part, fields)),
@@ -184,7 +182,7 @@ fn naive(expression: &Expression, fields: &[(&str, Option<&str>)]) -> bool {
                 .find(|(name, _)| *name == left)
                 .and_then(|(_, value)| *value);
 
-            // Every test of a missing field is false, even `!=`.
+            // Every test on a missing field is false, even `!=`.
             let Some(value) = value else { return false };
             match &check.test {
                 ast::Test::Exists => true,
@@ -194,7 +192,7 @@ fn naive(expression: &Expression, fields: &[(&str, Option<&str>)]) -> bool {
                     let constant = right.to_string();
                     #[expect(
                         clippy::wildcard_enum_match_arm,
-                        reason = "the others are not generated"
+                        reason = "other operators are not generated"
                     )]
                     match operator {
                         ast::Operator::Equal => value == constant,
@@ -240,7 +238,7 @@ fn conditions() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn plan_and_program_match_the_same_events_as_the_syntax_tree(
+    fn compiled_forms_agree_with_syntax_tree(
         texts in prop::collection::vec(conditions(), 1..4),
         values in prop::collection::vec(prop::option::of("[ab]{0,3}"), 4),
     ) {
@@ -267,9 +265,9 @@ proptest! {
     }
 
     #[test]
-    fn displayed_condition_parses_to_the_same_condition(text in conditions()) {
+    fn display_round_trips(text in conditions()) {
         let printed = parse(&text, DEPTH_MAX).unwrap().to_string();
-        // The parser reduces several negations to one or none.
+        // The parser collapses repeated negations.
         prop_assume!(!printed.contains("not not"));
         prop_assert_eq!(parse(&printed, DEPTH_MAX).unwrap().to_string(), printed);
     }

@@ -1,4 +1,4 @@
-//! Evaluation of transformers.
+//! Transformer evaluation.
 
 use std::borrow::Cow;
 
@@ -48,7 +48,7 @@ impl Source {
         }
     }
 
-    /// Calls `test` with each value, until it returns true. Returns whether it did.
+    /// Returns whether `test` is true for any value.
     #[inline]
     pub(crate) fn any_value<F: Fields>(
         &self,
@@ -63,8 +63,8 @@ impl Source {
         }
     }
 
-    /// Returns whether the source is `tolower(...)`, as in most tests of Sigma rules.
-    pub(crate) fn is_lower_case(&self) -> bool {
+    /// Returns whether this is a `tolower(...)` call, as in most Sigma rule tests.
+    pub(crate) fn is_tolower(&self) -> bool {
         matches!(self, Self::Apply(transform) if transform.function == Function::ToLower)
     }
 
@@ -83,14 +83,14 @@ impl Source {
 }
 
 impl Transform {
-    /// Returns the result of the transformer for an event, or `None` if an argument is missing or
-    /// has the wrong type.
+    /// Applies the transformer to an event. Returns `None` if an argument is missing or has the
+    /// wrong type.
     fn apply<'a, F: Fields>(&'a self, fields: &'a F) -> Option<Value<'a>> {
         let argument = |index: usize| self.arguments.get(index)?.value(fields);
         match self.function {
             Function::ToLower => match argument(0)? {
-                // A text that is already in lower case is not copied.
-                Value::Text(text) if !has_upper_case(&text) => Some(Value::Text(text)),
+                // Avoid copying strings that are already lowercase.
+                Value::Text(text) if !has_uppercase(&text) => Some(Value::Text(text)),
                 value @ (Value::Text(_) | Value::Bytes(_) | Value::List(_)) => {
                     map(&value, <[u8]>::to_ascii_lowercase)
                 }
@@ -105,39 +105,39 @@ impl Transform {
                 let start = memchr::memrchr(b'/', path).map_or(0, |slash| slash + 1);
                 path[start..].to_owned()
             }),
-            Function::Base64 => decode(&argument(0)?),
+            Function::Base64 => decode_base64(&argument(0)?),
             Function::Length => length(&argument(0)?),
             Function::Join => join(&argument(0)?, &argument(1)?),
             Function::Concatenate => self.concatenate(fields),
-            Function::GetOption => self.options(&argument(0)?, &argument(1)?),
+            Function::GetOption => self.getopt(&argument(0)?, &argument(1)?),
         }
     }
 
     fn concatenate<'a, F: Fields>(&'a self, fields: &'a F) -> Option<Value<'a>> {
-        let texts = self
+        let parts = self
             .arguments
             .iter()
-            .map(|argument| bytes_of(&argument.value(fields)?));
-        texts
+            .map(|argument| to_bytes(&argument.value(fields)?));
+        parts
             .collect::<Option<Vec<_>>>()
-            .map(|texts| of_bytes(texts.concat()))
+            .map(|texts| from_bytes(texts.concat()))
     }
 
-    /// Evaluates `getopt(words, known)`, where `known` lists the option letters, as in `ab:`. With
-    /// a selector, as in `getopt(...)[b]`, returns the value of the last `-b`, or the letter itself
-    /// if the option takes no value. Without a selector, returns all letters and values.
-    fn options<'a>(&self, words: &Value<'a>, known: &Value<'a>) -> Option<Value<'a>> {
+    /// Evaluates `getopt(words, optstring)`. With a selector, as in `getopt(...)[b]`, returns the
+    /// value of the last `-b`, or the letter itself if the option takes no value. Without a
+    /// selector, returns all letters and values.
+    fn getopt<'a>(&self, words: &Value<'a>, optstring: &Value<'a>) -> Option<Value<'a>> {
         let Value::List(words) = words else {
             return None;
         };
-        let words: Vec<String> = words.iter().map(text_of).collect::<Option<_>>()?;
-        let options = parse_options(&words, &text_of(known)?);
+        let words: Vec<String> = words.iter().map(to_text).collect::<Option<_>>()?;
+        let options = parse_options(&words, &to_text(optstring)?);
 
         match self.selector {
             None => Some(Value::List(
                 options
                     .into_iter()
-                    .flat_map(Found::into_values)
+                    .flat_map(ParsedOption::into_values)
                     .map(Value::owned)
                     .collect(),
             )),
@@ -155,14 +155,14 @@ impl Transform {
 }
 
 #[inline]
-fn has_upper_case(text: &str) -> bool {
-    // The compiler vectorises this loop, but not `any`, which stops early.
+fn has_uppercase(text: &str) -> bool {
+    // The compiler can vectorize `fold`, but not the short-circuiting `any`.
     text.bytes()
         .fold(false, |any, byte| any | byte.is_ascii_uppercase())
 }
 
-/// An option of a command line.
-struct Found {
+/// A command-line option.
+struct ParsedOption {
     letter: char,
     /// The value, if the option takes one.
     value: Option<String>,
@@ -170,7 +170,7 @@ struct Found {
     incomplete: bool,
 }
 
-impl Found {
+impl ParsedOption {
     fn without_value(letter: char) -> Self {
         Self {
             letter,
@@ -179,19 +179,19 @@ impl Found {
         }
     }
 
-    /// Returns the letter of the option, followed by its value if it has one. If a required value
-    /// is missing, returns only an empty text.
+    /// Yields the option letter, followed by its value if any. If a required value is missing,
+    /// yields only an empty string.
     fn into_values(self) -> impl Iterator<Item = String> {
         let letter = (!self.incomplete).then(|| self.letter.to_string());
         letter.into_iter().chain(self.value)
     }
 }
 
-/// Parses short options as `getopt` does, and skips long options. Parsing stops at `-`, at `--` and
-/// at the first word that is not an option. `known` lists the option letters, each with a `:` after
-/// it if it takes a value.
-fn parse_options(words: &[String], known: &str) -> Vec<Found> {
-    let mut found = Vec::new();
+/// Parses short options like `getopt`, and skips long options. Stops at `-`, `--` or the first
+/// non-option argument. `optstring` lists the option letters, each followed by `:` if it takes a
+/// value.
+fn parse_options(words: &[String], optstring: &str) -> Vec<ParsedOption> {
+    let mut options = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let Some(letters) = word
@@ -204,14 +204,14 @@ fn parse_options(words: &[String], known: &str) -> Vec<Found> {
             continue;
         }
 
-        // One word can have several letters. The first one that takes a value gets the rest of the
-        // word, or else the next word.
+        // Options can be combined in one word. The first that takes a value consumes the rest of
+        // the word, or else the next word.
         let mut rest = letters.chars();
         while let Some(letter) = rest.next() {
-            match takes_value(letter, known) {
+            match takes_value(letter, optstring) {
                 // As in `getopt`, an unknown option is reported as `?`.
-                None => found.push(Found::without_value('?')),
-                Some(false) => found.push(Found::without_value(letter)),
+                None => options.push(ParsedOption::without_value('?')),
+                Some(false) => options.push(ParsedOption::without_value(letter)),
                 Some(true) => {
                     let attached = rest.as_str();
                     let value = if attached.is_empty() {
@@ -219,7 +219,7 @@ fn parse_options(words: &[String], known: &str) -> Vec<Found> {
                     } else {
                         Some(attached.to_owned())
                     };
-                    found.push(Found {
+                    options.push(ParsedOption {
                         letter,
                         incomplete: value.is_none(),
                         value: Some(value.unwrap_or_default()),
@@ -229,16 +229,16 @@ fn parse_options(words: &[String], known: &str) -> Vec<Found> {
             }
         }
     }
-    found
+    options
 }
 
 /// Returns whether a known option takes a value; `None` for unknown options.
-fn takes_value(letter: char, known: &str) -> Option<bool> {
-    let at = known.find(letter).filter(|_| letter != ':')?;
-    Some(known[at + letter.len_utf8()..].starts_with(':'))
+fn takes_value(letter: char, optstring: &str) -> Option<bool> {
+    let at = optstring.find(letter).filter(|_| letter != ':')?;
+    Some(optstring[at + letter.len_utf8()..].starts_with(':'))
 }
 
-/// Applies a function to a text, or to each item of a list.
+/// Applies `function` to a string or to each item in a list.
 fn map<'a>(value: &Value<'a>, function: impl Fn(&[u8]) -> Vec<u8> + Copy) -> Option<Value<'a>> {
     match value {
         Value::List(items) => items
@@ -246,7 +246,9 @@ fn map<'a>(value: &Value<'a>, function: impl Fn(&[u8]) -> Vec<u8> + Copy) -> Opt
             .map(|item| map(item, function))
             .collect::<Option<_>>()
             .map(Value::List),
-        Value::Text(_) | Value::Bytes(_) => value.as_bytes().map(|bytes| of_bytes(function(bytes))),
+        Value::Text(_) | Value::Bytes(_) => {
+            value.as_bytes().map(|bytes| from_bytes(function(bytes)))
+        }
         Value::Signed(_)
         | Value::Unsigned(_)
         | Value::Float(_)
@@ -255,25 +257,25 @@ fn map<'a>(value: &Value<'a>, function: impl Fn(&[u8]) -> Vec<u8> + Copy) -> Opt
     }
 }
 
-/// Returns text if the bytes are valid UTF-8.
-fn of_bytes(bytes: Vec<u8>) -> Value<'static> {
+/// Returns a text value if `bytes` is valid UTF-8, or a bytes value otherwise.
+fn from_bytes(bytes: Vec<u8>) -> Value<'static> {
     String::from_utf8(bytes).map_or_else(
         |error| Value::Bytes(error.into_bytes().into()),
         Value::owned,
     )
 }
 
-fn decode<'a>(value: &Value<'a>) -> Option<Value<'a>> {
+fn decode_base64<'a>(value: &Value<'a>) -> Option<Value<'a>> {
     if let Value::List(items) = value {
         return items
             .iter()
-            .map(decode)
+            .map(decode_base64)
             .collect::<Option<Vec<_>>>()
             .map(Value::List);
     }
     let bytes = BASE64.decode(value.as_bytes()?).ok()?;
     Some(if let Value::Text(_) = value {
-        of_bytes(bytes)
+        from_bytes(bytes)
     } else {
         Value::Bytes(Cow::Owned(bytes))
     })
@@ -292,15 +294,15 @@ fn join<'a>(separator: &Value<'a>, items: &Value<'a>) -> Option<Value<'a>> {
     let Value::List(items) = items else {
         return None;
     };
-    let texts: Vec<Vec<u8>> = items.iter().map(bytes_of).collect::<Option<_>>()?;
-    Some(of_bytes(texts.join(&*bytes_of(separator)?)))
+    let parts: Vec<Vec<u8>> = items.iter().map(to_bytes).collect::<Option<_>>()?;
+    Some(from_bytes(parts.join(&*to_bytes(separator)?)))
 }
 
-fn text_of(value: &Value<'_>) -> Option<String> {
-    bytes_of(value).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+fn to_text(value: &Value<'_>) -> Option<String> {
+    to_bytes(value).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn bytes_of(value: &Value<'_>) -> Option<Vec<u8>> {
+fn to_bytes(value: &Value<'_>) -> Option<Vec<u8>> {
     match value {
         Value::Text(_) | Value::Bytes(_) => value.as_bytes().map(<[u8]>::to_vec),
         Value::List(_) => None,

@@ -1,4 +1,4 @@
-//! Turns the hits of steps into matches.
+//! Turns step hits into correlation matches.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,65 +7,64 @@ use smallvec::SmallVec;
 use tiercel_alert::{FieldValue, Text};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::memory::{Content, Entry, Memory, Slot, StepEvent, victims};
+use super::memory::{Content, Slot, SlotEntry, SlotStore, StepEvent, select_victims};
 use super::{Correlation, Hit, Step};
 use crate::event::EventSource;
 use crate::field::{FieldId, FieldRef, Fields, Value};
 
-/// Limit for a text that is stored for an alert.
+/// Maximum length of a string stored for an alert.
 const STORED_BYTES_MAX: usize = 512;
 
-/// Shortest time between two reports of evictions from one correlation.
+/// Minimum interval between eviction reports for one correlation.
 const EVICTION_REPORT_NS: u64 = 60_000_000_000;
 
-/// Shortest time between two searches for expired entries.
+/// Minimum interval between scans for expired entries.
 const EXPIRY_NS_MIN: u64 = 1_000_000_000;
 
-/// The statistics of one correlation.
+/// Per-correlation statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CorrelationCounters {
-    /// Events that have matched a step, once for each step.
+    /// Step matches. An event counts once for each step it matches.
     pub hits: u64,
     pub alerts: u64,
     /// Entries that were older than `within`.
     pub expired: u64,
-    /// Entries that were removed before they expired, because the memory was full.
+    /// Unexpired entries that were removed to stay within the memory limit.
     pub evicted: u64,
-    /// Hits that were ignored, because the event lacks a field of `by` or `distinct`.
+    /// Hits that were ignored because a `by` or `distinct` field was missing.
     pub missing_key: u64,
     /// The current size of the correlation's entries.
     pub bytes: usize,
 }
 
-/// All steps of a correlation have happened.
+/// A completed correlation.
 #[derive(Debug)]
 pub(crate) struct Match {
-    /// The hit that has completed the match.
+    /// The hit that completed the match.
     pub(crate) hit: Hit,
-    /// The event of each step, in the order of the definition. For a step with `count`, this is
-    /// its latest event.
+    /// Each step's event, in definition order. For a step with `count`, this is the latest event.
     pub(crate) steps: Vec<StepEvent>,
-    /// The total number of events that the steps require. A step with `distinct` counts its
-    /// different values instead.
+    /// The total number of events the steps require. Steps with `distinct` count unique values
+    /// instead.
     pub(crate) count: usize,
     pub(crate) duration_ns: u64,
 }
 
-/// Entries of a correlation were removed before they expired, because the memory was full.
+/// A report that unexpired entries were removed to stay within the memory limit.
 #[derive(Debug)]
 pub(crate) struct Eviction {
     pub(crate) correlation: Text,
     pub(crate) owner: Box<str>,
 }
 
-/// Keeps the partial matches of all correlations. The correlator reads no clock: time advances
-/// only with the times of events.
+/// Tracks partial matches for all correlations. Time is driven by event timestamps, never the
+/// system clock.
 #[derive(Debug)]
 pub(crate) struct Correlator {
     /// The state of each correlation, sorted by its index in the rule set.
     states: Vec<State>,
     bytes_max: usize,
-    /// The latest time of each source, in nanoseconds.
+    /// The latest timestamp seen from each source, in nanoseconds.
     clocks: [u64; EventSource::ALL.len()],
 }
 
@@ -76,16 +75,15 @@ struct State {
     rule: usize,
     correlation: Arc<Correlation>,
     within_ns: u64,
-    memory: Memory,
+    store: SlotStore,
     counters: CorrelationCounters,
-    /// The time of the next search for expired entries.
+    /// When to next scan for expired entries.
     expire_at: u64,
     eviction_reported_at: Option<u64>,
 }
 
 impl Correlator {
-    /// Creates a correlator without partial matches. Each correlation comes with its index in the
-    /// rule set, and the indexes must ascend.
+    /// Creates an empty correlator. `correlations` must be sorted by rule index.
     pub(crate) fn new(
         correlations: impl Iterator<Item = (usize, Arc<Correlation>)>,
         bytes_max: usize,
@@ -99,17 +97,17 @@ impl Correlator {
         }
     }
 
-    /// Takes over the state of the correlations that have not changed.
+    /// Carries over the state of unchanged correlations.
     pub(crate) fn continue_from(&mut self, previous: &mut Self) {
         self.clocks = previous.clocks;
         for state in &mut self.states {
-            if let Some(same) = previous
+            if let Some(unchanged) = previous
                 .states
                 .iter_mut()
                 .find(|old| old.correlation == state.correlation)
             {
-                state.memory = std::mem::take(&mut same.memory);
-                state.eviction_reported_at = same.eviction_reported_at;
+                state.store = std::mem::take(&mut unchanged.store);
+                state.eviction_reported_at = unchanged.eviction_reported_at;
             }
         }
     }
@@ -119,25 +117,24 @@ impl Correlator {
         self.states.iter_mut().map(|state| {
             state.expire_if_due(self.clocks[state.correlation.source as usize]);
             let mut counters = std::mem::take(&mut state.counters);
-            counters.bytes = state.memory.bytes();
+            counters.bytes = state.store.bytes();
             (&state.correlation.name, counters)
         })
     }
 
-    /// Advances the clock of a source. The clock never goes back: an earlier time is ignored.
+    /// Advances a source's clock. The clock is monotonic, so earlier times are ignored.
     pub(crate) fn advance(&mut self, source: EventSource, time_ns: u64) {
         let clock = &mut self.clocks[source as usize];
         *clock = time_ns.max(*clock);
     }
 
-    /// Processes the hits of one event, and returns the completed matches and the evictions to
-    /// report. A hit says that the event matches one step of a correlation; the hits must be sorted
-    /// by rule and step. A file can have several names, such as a link and its target. `names` has
-    /// one view of the event per name, and [`Hit::name`] is the index of the view that matched.
+    /// Processes one event's hits, which must be sorted by rule and step. Returns the completed
+    /// matches and any evictions to report. `views` has one view of the event per file path,
+    /// indexed by [`Hit::path_index`].
     pub(crate) fn correlate<F: Fields>(
         &mut self,
         hits: &[Hit],
-        names: &[F],
+        views: &[F],
     ) -> (Vec<Match>, Vec<Eviction>) {
         let mut matches = Vec::new();
         for hits in hits.chunk_by(|left, right| left.rule == right.rule) {
@@ -154,15 +151,15 @@ impl Correlator {
             state.counters.hits += hits.len() as u64;
 
             if state.correlation.is_ordered {
-                // The last step is processed first. Otherwise one event could start a partial match
-                // and then continue that same match.
+                // Process the steps in reverse, so that one event can't both start and continue a
+                // partial match.
                 matches.extend(
                     hits.iter()
                         .rev()
-                        .filter_map(|hit| state.add_ordered_hit(*hit, &names[hit.name], now)),
+                        .filter_map(|hit| state.add_ordered_hit(*hit, &views[hit.path_index], now)),
                 );
             } else {
-                matches.extend(state.add_unordered_hits(hits, names, now));
+                matches.extend(state.add_unordered_hits(hits, views, now));
             }
         }
 
@@ -175,11 +172,11 @@ impl Correlator {
     }
 
     fn bytes(&self) -> usize {
-        self.states.iter().map(|state| state.memory.bytes()).sum()
+        self.states.iter().map(|state| state.store.bytes()).sum()
     }
 
-    /// Evicts entries until an eighth of the memory is free, and returns the evictions to report.
-    /// Freeing that much at once keeps evictions rare: each one has to scan all entries.
+    /// Evicts entries until usage is down to 7/8 of the memory limit, and returns the evictions to
+    /// report. Evicting in bulk amortizes the cost of scanning all entries.
     fn make_room(&mut self) -> Vec<Eviction> {
         for state in &mut self.states {
             state.expire(self.clocks[state.correlation.source as usize]);
@@ -188,10 +185,7 @@ impl Correlator {
 
         let mut evictions = Vec::new();
 
-        // `victims` picks entries of `excess` bytes in total, each as the index of its correlation
-        // and its place in the memory of that correlation. The evictions of one correlation are
-        // reported at most once in `EVICTION_REPORT_NS`.
-        for (index, slot) in victims(self.states.iter().map(|state| &state.memory), excess) {
+        for (index, slot) in select_victims(self.states.iter().map(|state| &state.store), excess) {
             let state = &mut self.states[index];
             let now = self.clocks[state.correlation.source as usize];
             state.counters.evicted += 1;
@@ -199,7 +193,7 @@ impl Correlator {
             let is_report_due = state
                 .eviction_reported_at
                 .is_none_or(|at| now - at >= EVICTION_REPORT_NS);
-            if let Some(Entry { owner, .. }) = state.memory.take(slot)
+            if let Some(SlotEntry { owner, .. }) = state.store.take(slot)
                 && is_report_due
             {
                 state.eviction_reported_at = Some(now);
@@ -219,37 +213,32 @@ impl State {
             rule,
             within_ns: u64::try_from(correlation.within.as_nanos()).unwrap_or(u64::MAX),
             correlation,
-            memory: Memory::default(),
+            store: SlotStore::default(),
             counters: CorrelationCounters::default(),
             expire_at: 0,
             eviction_reported_at: None,
         }
     }
 
-    /// Processes a hit of an ordered correlation, and returns the match if the hit completes one. A
-    /// partial match is stored in the slot of the step that it waits for. A slot is an address in
-    /// the memory, made of the step and of the key, which is a hash of the `by` fields that related
-    /// events share.
+    /// Processes a hit for an ordered correlation, and returns the match if it is now complete. A
+    /// partial match is stored in the slot of the step it is waiting for.
     fn add_ordered_hit<F: Fields>(&mut self, hit: Hit, fields: &F, now: u64) -> Option<Match> {
-        // The first step starts a partial match. A later step continues the one that waits for it.
         let is_first = hit.step == 0;
 
-        // With `proc.akey`, the event has one key for each ancestor. The closure selects the
-        // nearest ancestor for which a partial match is waiting.
+        // With `proc.akey`, pick the nearest ancestor that has a pending partial match.
         let key = self.key(hit.step, fields, |state, key| {
-            is_first || state.time_of(slot(key, hit.step), now).is_some()
+            is_first || state.entry_time(slot(key, hit.step), now).is_some()
         })?;
 
-        // `count_first_step` returns `None` as long as a first step with `count` has too few
-        // events.
+        // The first step starts a partial match, and later steps continue one.
         let (started_at, mut steps) = if is_first {
             (self.count_first_step(key, fields, now)?, Vec::new())
         } else {
-            let waiting = self.take(slot(key, hit.step), now)?;
-            let Content::Steps(steps) = waiting.content else {
+            let pending = self.take(slot(key, hit.step), now)?;
+            let Content::Steps(steps) = pending.content else {
                 return None;
             };
-            (waiting.at, steps)
+            (pending.time_ns, steps)
         };
 
         steps.reserve_exact(1);
@@ -258,17 +247,17 @@ impl State {
             return Some(self.complete(hit, steps, now - started_at));
         }
 
-        let entry = Entry {
-            at: started_at,
+        let entry = SlotEntry {
+            time_ns: started_at,
             owner: owner(fields),
             content: Content::Steps(steps),
         };
-        self.memory.put(slot(key, hit.step + 1), entry);
+        self.store.put(slot(key, hit.step + 1), entry);
         None
     }
 
-    /// Counts an event of the first step. If the step now has enough events, returns the time of
-    /// the oldest of them. A step without `count` needs only this event.
+    /// Counts an event toward the first step. Once there are enough events, returns the time of the
+    /// oldest. A step without `count` needs only one.
     fn count_first_step<F: Fields>(&mut self, key: u128, fields: &F, now: u64) -> Option<u64> {
         let Step {
             count, distinct, ..
@@ -277,9 +266,7 @@ impl State {
             return Some(now);
         };
 
-        // `distinct` lists fields whose values must differ between the counted events, and `value`
-        // is the hash of these values. `ancestor` is only for `proc.akey`, which a first step
-        // cannot use.
+        // The first step can't use `proc.akey`, so there is no ancestor.
         let is_distinct = !distinct.is_empty();
         let ancestor = None;
         let Some(value) = hash(distinct, fields, ancestor) else {
@@ -287,16 +274,13 @@ impl State {
             return None;
         };
 
-        // Take the entry with the earlier events of this key out of the memory, or start one. It is
-        // put back at the end. An entry that is `Quiet` counts no events.
-        let mut entry = self.take(slot(key, 0), now).unwrap_or_else(|| Entry {
-            at: now,
+        let mut entry = self.take(slot(key, 0), now).unwrap_or_else(|| SlotEntry {
+            time_ns: now,
             owner: owner(fields),
             content: Content::Window(VecDeque::new()),
         });
 
-        // The window keeps the recent events. With `distinct`, it keeps only the latest event of
-        // each value.
+        // Slide the window. With `distinct`, keep only the latest event for each value.
         let mut started_at = None;
         if let Content::Window(events) = &mut entry.content {
             events.retain(|(at, earlier_value)| {
@@ -304,64 +288,61 @@ impl State {
                 now - at <= self.within_ns && !is_repeated
             });
             events.push_back((now, value));
-            entry.at = now;
+            entry.time_ns = now;
             if events.len() >= count {
                 started_at = events.pop_front().map(|(at, _)| at);
             }
         }
 
-        // A threshold is a correlation with only this step. After its alert it goes quiet, so that
-        // further events with the same key raise no more alerts until the entry expires.
+        // Once a threshold (a single-step correlation) fires, suppress alerts for this key until
+        // the entry expires.
         if started_at.is_some() && self.correlation.steps.len() == 1 {
-            entry.content = Content::Quiet;
+            entry.content = Content::Suppressed;
         }
-        self.memory.put(slot(key, 0), entry);
+        self.store.put(slot(key, 0), entry);
         started_at
     }
 
-    /// Processes the hits of one event for a correlation without an order, and returns the match
-    /// if all steps now have an event. The slot of each step keeps the latest event of that step.
+    /// Processes one event's hits for an unordered correlation, and returns the match if every step
+    /// now has an event. Each step's slot holds its latest event.
     fn add_unordered_hits<F: Fields>(
         &mut self,
         hits: &[Hit],
-        names: &[F],
+        views: &[F],
         now: u64,
     ) -> Option<Match> {
-        // A key is a hash of the `by` fields that related events share, and a slot is the address
-        // in the memory for a key and a step. The closure chooses among ancestors, which only
-        // ordered correlations use.
+        // Unordered correlations can't use `proc.akey`, so accept any key.
         let mut keyed_hits: SmallVec<[_; 2]> = SmallVec::new();
         for hit in hits {
-            if let Some(key) = self.key(hit.step, &names[hit.name], |_, _| true) {
+            if let Some(key) = self.key(hit.step, &views[hit.path_index], |_, _| true) {
                 keyed_hits.push((*hit, key));
             }
         }
 
-        // An event that matches several steps counts for only one: a step that has no event yet,
-        // or else the step with the oldest event.
+        // An event counts toward only one step. Prefer an unmatched step, then the step with the
+        // oldest event.
         let (hit, key) = keyed_hits
             .into_iter()
-            .min_by_key(|(hit, key)| self.time_of(slot(*key, hit.step), now))?;
-        let fields = &names[hit.name];
+            .min_by_key(|(hit, key)| self.entry_time(slot(*key, hit.step), now))?;
+        let fields = &views[hit.path_index];
         let content = Content::Steps(vec![step_event(&self.correlation, hit.step, fields)]);
-        let entry = Entry {
-            at: now,
+        let entry = SlotEntry {
+            time_ns: now,
             owner: owner(fields),
             content,
         };
-        self.memory.put(slot(key, hit.step), entry);
+        self.store.put(slot(key, hit.step), entry);
 
-        // The match is complete only if every step has an event. A step without an event has the
-        // time `None`, which is less than any other time.
+        // `None` sorts first, so this returns early unless every step has an event.
         let slots = (0..self.correlation.steps.len()).map(|step| slot(key, step));
-        let oldest = slots.clone().map(|slot| self.time_of(slot, now)).min()?;
+        let oldest = slots.clone().map(|slot| self.entry_time(slot, now)).min()?;
         let started_at = oldest?;
 
         let steps = slots
-            .filter_map(|slot| self.memory.take(slot))
+            .filter_map(|slot| self.store.take(slot))
             .flat_map(|entry| match entry.content {
                 Content::Steps(steps) => steps,
-                Content::Window(_) | Content::Quiet => Vec::new(),
+                Content::Window(_) | Content::Suppressed => Vec::new(),
             })
             .collect();
         Some(self.complete(hit, steps, now - started_at))
@@ -383,10 +364,10 @@ impl State {
         }
     }
 
-    /// Returns the key of an event for a step: the hash of the values of the step's `by` fields.
+    /// Returns the event's key for `step`, which is a hash of the step's `by` fields.
     ///
-    /// With `proc.akey`, the event has one key for each ancestor. The result is then the key of the
-    /// nearest ancestor that `is_usable` accepts, or the last key that was tried.
+    /// With `proc.akey`, there is one key per ancestor. Returns the nearest that `is_usable`
+    /// accepts, or else the last one tried.
     fn key<F: Fields>(
         &mut self,
         step: usize,
@@ -398,11 +379,10 @@ impl State {
         match by.iter().find(|field| field.id == FieldId::ProcAkey) {
             None => key = hash(by, fields, None),
             Some(ancestors) => {
-                // Returning true from the closure ends the search. It also ends at once if the
-                // correlation has no entries, because no ancestor can be usable then.
+                // Stop immediately if there are no entries, since no ancestor can be usable.
                 fields.any_value(ancestors, |ancestor| {
                     key = hash(by, fields, Some(ancestor));
-                    key.is_none_or(|key| self.memory.bytes() == 0 || is_usable(self, key))
+                    key.is_none_or(|key| self.store.bytes() == 0 || is_usable(self, key))
                 });
             }
         }
@@ -413,18 +393,18 @@ impl State {
         key
     }
 
-    /// Returns the time of an entry that has not expired.
-    fn time_of(&self, slot: Slot, now: u64) -> Option<u64> {
-        self.memory
+    /// Returns the timestamp of the entry in `slot`, unless it has expired.
+    fn entry_time(&self, slot: Slot, now: u64) -> Option<u64> {
+        self.store
             .get(slot)
-            .map(|entry| entry.at)
+            .map(|entry| entry.time_ns)
             .filter(|at| now - at <= self.within_ns)
     }
 
     /// Removes an entry, and returns it if it has not expired.
-    fn take(&mut self, slot: Slot, now: u64) -> Option<Entry> {
-        let entry = self.memory.take(slot)?;
-        if now - entry.at > self.within_ns {
+    fn take(&mut self, slot: Slot, now: u64) -> Option<SlotEntry> {
+        let entry = self.store.take(slot)?;
+        if now - entry.time_ns > self.within_ns {
             self.counters.expired += 1;
             return None;
         }
@@ -438,7 +418,7 @@ impl State {
     }
 
     fn expire(&mut self, now: u64) {
-        self.counters.expired += self.memory.expire(now.saturating_sub(self.within_ns));
+        self.counters.expired += self.store.expire(now.saturating_sub(self.within_ns));
         self.expire_at = now.saturating_add((self.within_ns / 4).max(EXPIRY_NS_MIN));
     }
 }
@@ -447,9 +427,8 @@ fn slot(key: u128, step: usize) -> Slot {
     key.wrapping_add(step as u128)
 }
 
-/// Hashes the values that an event has for `key_fields`, with `ancestor` as the value of
-/// `proc.akey`. Values are hashed as text, so that fields of different types can be equal. Returns
-/// `None` if the event lacks a value.
+/// Hashes the event's `key_fields`, using `ancestor` for `proc.akey`. Values are hashed as strings
+/// so that fields of different types can match. Returns `None` if a field is missing.
 fn hash<F: Fields>(
     key_fields: &[FieldRef],
     fields: &F,
@@ -479,8 +458,7 @@ fn text(value: &Value<'_>) -> String {
     }
 }
 
-/// Returns the owner to which the memory of an event's entry is charged: the event's container,
-/// or else its user.
+/// Returns the owner to charge for an entry's memory: the event's container, or else its user.
 fn owner<F: Fields>(fields: &F) -> Box<str> {
     let value = |id| fields.value(&FieldRef::plain(id));
 
@@ -490,12 +468,12 @@ fn owner<F: Fields>(fields: &F) -> Box<str> {
     }
 
     match value(FieldId::UserUid).or_else(|| value(FieldId::KaUserName)) {
-        Some(user) => format!("user {}", cut(&text(&user))).into(),
+        Some(user) => format!("user {}", truncate(&text(&user))).into(),
         None => "the node".into(),
     }
 }
 
-/// Copies the data that the alert of the correlation needs from the event of a step.
+/// Copies the event data needed for the correlation's alert.
 fn step_event<F: Fields>(correlation: &Correlation, step: usize, fields: &F) -> StepEvent {
     let values = correlation.steps[step]
         .stored
@@ -509,8 +487,8 @@ fn step_event<F: Fields>(correlation: &Correlation, step: usize, fields: &F) -> 
     }
 }
 
-/// Returns the value of a field for storing. To limit its size, a list or a long text is converted
-/// to a truncated text.
+/// Returns the value to store for `field`. Lists and long strings are stored as truncated strings
+/// to bound their size.
 fn stored_value<F: Fields>(fields: &F, field: &FieldRef) -> FieldValue {
     let value = fields
         .value(field)
@@ -518,7 +496,7 @@ fn stored_value<F: Fields>(fields: &F, field: &FieldRef) -> FieldValue {
 
     let is_long = matches!(&value, FieldValue::Text(text) if text.len() > STORED_BYTES_MAX);
     if is_long || matches!(value, FieldValue::List(_)) {
-        FieldValue::Text(cut(&value.to_string()).into())
+        FieldValue::Text(truncate(&value.to_string()).into())
     } else {
         value
     }
@@ -533,7 +511,7 @@ fn summary<F: Fields>(source: EventSource, fields: &F) -> Box<str> {
     };
 
     let value = |id| fields.value(&FieldRef::plain(id));
-    // The four parts are the action, up to two words for its object, and the actor.
+    // The four parts are the action, the object (one or two words) and the actor.
     let parts = match source {
         EventSource::Syscall => {
             let object = [FsPathWritten, FsPathRemoved, FdName]
@@ -551,13 +529,13 @@ fn summary<F: Fields>(source: EventSource, fields: &F) -> Box<str> {
         if let Some(Value::Text(text)) = part {
             summary.push_str(separator);
 
-            // Each part is cut, because the summary is stored with the partial match.
+            // Truncate each part, since the summary is stored with the partial match.
             summary.push_str(&text[..text.floor_char_boundary(STORED_BYTES_MAX / 2)]);
         }
     }
     summary.trim_start().into()
 }
 
-fn cut(text: &str) -> &str {
+fn truncate(text: &str) -> &str {
     &text[..text.floor_char_boundary(STORED_BYTES_MAX)]
 }

@@ -1,7 +1,7 @@
-//! Correlations: sequences and thresholds over several events.
+//! Correlations: sequences and thresholds that span multiple events.
 //!
-//! The engine tests the conditions of the steps together with the rules. A [`Correlator`] gets the
-//! hits in the order of their events, and keeps the partial matches.
+//! The engine evaluates step conditions along with the rules. A [`Correlator`] receives the
+//! resulting hits in event order and tracks partial matches.
 
 mod correlator;
 mod memory;
@@ -16,54 +16,53 @@ use tiercel_alert::Text;
 use crate::event::EventSource;
 use crate::field::FieldRef;
 
-/// Default limit for the state of all correlations: about 20,000 partial matches.
+/// Default memory limit across all correlations, enough for about 20,000 partial matches.
 pub const MEMORY_BYTES: usize = 8 << 20;
 
-/// The names of the fields that every alert of a correlation has.
+/// Fields included in every correlation alert.
 pub(crate) const COUNT: &str = "correlation.count";
 pub(crate) const DURATION: &str = "correlation.duration";
 pub(crate) const STEPS: &str = "correlation.steps";
 
-/// The definition of a correlation: its steps, and how their events belong together. The partial
-/// matches of a correlation survive a reload of the rules if this definition stays equal.
+/// A correlation's steps and how their events are related. Partial matches survive a rule reload if
+/// this definition is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Correlation {
     pub(crate) name: Text,
     pub(crate) source: EventSource,
-    /// The longest time from the first event to the last one, inclusive.
+    /// The maximum time between the first and last event, inclusive.
     pub(crate) within: Duration,
     pub(crate) is_ordered: bool,
     pub(crate) steps: Vec<Step>,
 }
 
-/// One step of a correlation: the events that it matches, and what is kept of them.
+/// A correlation step: which events it matches and what it stores about them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Step {
     /// The condition in canonical form, including exceptions, lists and macros.
     pub(crate) condition: String,
-    /// The fields whose values are the key of an event. Events with equal keys belong together.
+    /// The fields that make up an event's key. Events with the same key are correlated.
     pub(crate) by: Vec<FieldRef>,
-    /// How many events the step needs. With `distinct`, how many different values it needs.
+    /// The number of events required, or the number of unique values if `distinct` is set.
     pub(crate) count: Option<usize>,
     pub(crate) distinct: Vec<FieldRef>,
-    /// The fields that the alert takes from the event of this step, each with its name in the
-    /// output (`step1.fd.name`).
+    /// The fields to save for the alert, each with its output name (`step1.fd.name`).
     pub(crate) stored: Vec<(Text, FieldRef)>,
 }
 
-/// An event has matched the condition of a step.
+/// A match of one step's condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hit {
     /// The index of the correlation in the rule set.
     pub(crate) rule: usize,
     pub(crate) step: usize,
-    /// Which name of the event's file matched. 0 is the path that the program passed. Higher
-    /// numbers are other names of the same file, such as the target of a link.
-    pub(crate) name: usize,
+    /// Which of the file's paths matched: 0 for the path passed by the program, or higher for an
+    /// alias such as a link target.
+    pub(crate) path_index: usize,
 }
 
 impl Correlation {
-    /// Describes the steps for people. `conditions` has the text to show for each step.
+    /// Returns a human-readable description, given the condition text for each step.
     pub(crate) fn describe<'a>(&self, conditions: impl Iterator<Item = &'a str>) -> String {
         let order = if self.is_ordered {
             ""
@@ -84,7 +83,7 @@ impl Correlation {
                 "\nstep {number} by [{}]{count}:\n  {condition}",
                 join_fields(&step.by)
             )
-            .expect("writing to a string does not fail");
+            .expect("writing to a String cannot fail");
         }
         text
     }

@@ -1,5 +1,4 @@
-//! Rule files and events in, alerts out. In a script, `a5` is an event with the letter `a` at
-//! second 5.
+//! End-to-end correlation tests. In a script, `a5` is an event with the letter `a` at second 5.
 
 use expect_test::{Expect, expect};
 use serde_json::{Value, json};
@@ -34,11 +33,13 @@ fn engine(text: &str) -> Engine {
     engine_with(text, LoadOptions::default())
 }
 
-/// A correlation with these further keys. The macros `a`, `b` and `c` match the events with their
-/// letter.
+/// Returns a rule file with one correlation, extended with `keys`. The macros `a` through `d` match
+/// events with that letter.
 fn correlation(keys: &str) -> String {
-    let macros = ["a", "b", "c", "d"].map(|it| {
-        format!("- {{macro: {it}, condition: evt.type = execve and proc.args contains {it}}}\n")
+    let macros = ["a", "b", "c", "d"].map(|letter| {
+        format!(
+            "- {{macro: {letter}, condition: evt.type = execve and proc.args contains {letter}}}\n"
+        )
     });
     let output = if keys.contains("output:") {
         ""
@@ -63,7 +64,7 @@ fn evaluate(engine: &mut Engine, event: &Value) -> Vec<Alert> {
 }
 
 fn event(word: &str) -> Value {
-    let (letters, second) = word.split_at(word.find(|it: char| it.is_ascii_digit()).unwrap());
+    let (letters, second) = word.split_at(word.find(|c: char| c.is_ascii_digit()).unwrap());
     let time = second.parse::<u64>().unwrap() * SECOND;
     json!({"evt.type": "execve", "proc.args": letters, "proc.cmdline": word, "evt.rawtime": time, "proc.pid": 1})
 }
@@ -72,14 +73,14 @@ fn number(alert: &Alert, name: &str) -> u64 {
     alert.field(name).unwrap().to_string().parse().unwrap()
 }
 
-/// Evaluates the events of a script. Describes each alert as `(EVENTS from SECOND)`: the event of
-/// each step, and the second at which the match started.
+/// Runs a script and formats each alert as `(EVENTS from SECOND)`, showing each step's event and
+/// when the match started.
 fn run(engine: &mut Engine, script: &str) -> String {
     let alerts = script
         .split(' ')
         .flat_map(|word| evaluate(engine, &event(word)));
     let describe = |alert: Alert| {
-        let steps = alert.field("correlation.steps").unwrap().texts();
+        let steps = alert.field("correlation.steps").unwrap().to_strings();
         let steps: Vec<_> = steps
             .iter()
             .map(|step| step.rsplit(' ').next().unwrap())
@@ -105,7 +106,7 @@ fn check(keys: &str, script: &str, expected: &str) {
 }
 
 #[test]
-fn sequence_needs_its_order_and_its_time() {
+fn sequence_must_be_in_order_and_within_window() {
     check(A_B, "a0 b10", "(a0 b10 from 0)");
     ["a0 b11", "b0 a1", "ab0"]
         .into_iter()
@@ -113,30 +114,30 @@ fn sequence_needs_its_order_and_its_time() {
     check(A_B, "a0 a5 b12", "(a5 b12 from 5)");
     check(A_B, "a0 b1 b2", "(a0 b1 from 0)");
     check(A_B, "ab0 ab1 ab2", "(ab0 ab1 from 0) (ab1 ab2 from 1)");
-    let three = "by: [], steps: [{condition: a}, {condition: b}, {condition: c}]";
-    check(three, "a0 b6 c12", "");
-    check(three, "a0 b1 a2 c3", "(a0 b1 c3 from 0)");
+    let three_steps = "by: [], steps: [{condition: a}, {condition: b}, {condition: c}]";
+    check(three_steps, "a0 b6 c12", "");
+    check(three_steps, "a0 b1 a2 c3", "(a0 b1 c3 from 0)");
 }
 
 #[test]
-fn window_of_a_threshold_slides_and_is_quiet_after_its_alert() {
-    let alone = "by: [], steps: [{condition: a, count: 3}]";
-    check(alone, "a0 a6 a11 a12", "(a12 from 6)");
+fn threshold_window_slides_and_suppresses_repeats() {
+    let threshold = "by: [], steps: [{condition: a, count: 3}]";
+    check(threshold, "a0 a6 a11 a12", "(a12 from 6)");
     check(
-        alone,
+        threshold,
         "a0 a1 a2 a12 a13 a14 a15",
         "(a2 from 0) (a15 from 13)",
     );
-    let first = "by: [], steps: [{condition: a, count: 3}, {condition: b}]";
-    check(first, "a0 a1 a2 b11", "");
-    check(first, "a0 a1 a2 a3 b11", "(a3 b11 from 1)");
+    let threshold_then_step = "by: [], steps: [{condition: a, count: 3}, {condition: b}]";
+    check(threshold_then_step, "a0 a1 a2 b11", "");
+    check(threshold_then_step, "a0 a1 a2 a3 b11", "(a3 b11 from 1)");
     let distinct = "by: [], steps: [{condition: a, count: 3, distinct: [proc.args]}]";
     check(distinct, "a0 ab1 a2 ab3", "");
     check(distinct, "a0 ab5 a8 ac12", "(ac12 from 5)");
 }
 
 #[test]
-fn steps_without_an_order_use_each_event_once() {
+fn unordered_steps_use_each_event_once() {
     let keys = &format!("ordered: false, {A_B}");
     check(keys, "b0 a1 b2", "(a1 b0 from 0)");
     check(keys, "ab0", "");
@@ -145,13 +146,13 @@ fn steps_without_an_order_use_each_event_once() {
 }
 
 #[test]
-fn earlier_time_counts_as_the_latest() {
+fn clock_never_goes_backward() {
     check(A_B, "a0 c20 b5", "");
     assert_eq!(evaluate(&mut engine(&correlation(A_B)), &event("b0")), []);
 }
 
 #[test]
-fn ancestors_are_tried_from_the_nearest() {
+fn nearest_ancestor_wins() {
     let steps = "steps: [{condition: a, by: [proc.key]}, {condition: b, by: [proc.akey]}, {condition: c, by: [proc.pkey]}]";
     let mut engine = engine(&correlation(&format!("output: '%step1.proc.key', {steps}")));
     let mut send = |letter: &str, field: &str, value: Value| {
@@ -174,7 +175,7 @@ fn ancestors_are_tried_from_the_nearest() {
 }
 
 #[test]
-fn hits_without_their_key_are_counted() {
+fn counts_hits_with_missing_key() {
     let mut engine = engine(&correlation(
         "by: [fd.name], steps: [{condition: a}, {condition: b}]",
     ));
@@ -187,7 +188,7 @@ fn hits_without_their_key_are_counted() {
 }
 
 #[test]
-fn alert_has_the_fields_of_its_steps() {
+fn alert_includes_step_fields() {
     let output = "output: 'first=%step1.proc.cmdline, gone=%step1.fd.name n=%correlation.count last=%proc.cmdline'";
     let mut engine = engine(&correlation(&format!("{output}, {A_B}")));
     let long = json!({"evt.type": "execve", "proc.args": "a", "proc.cmdline": "é".repeat(300), "proc.pid": 1});
@@ -201,7 +202,7 @@ fn alert_has_the_fields_of_its_steps() {
 }
 
 #[test]
-fn steps_neither_hide_rules_nor_are_hidden() {
+fn steps_and_rules_do_not_shadow_each_other() {
     let rule = |name| {
         format!(
             "- {{rule: {name}, desc: d, condition: evt.type = execve, output: o, priority: INFO}}\n"
@@ -223,7 +224,7 @@ fn steps_neither_hide_rules_nor_are_hidden() {
 }
 
 #[test]
-fn exceptions_apply_to_the_last_step_or_without_an_order_to_all() {
+fn exceptions_apply_to_last_step_or_all_if_unordered() {
     let exceptions = "exceptions: [{name: e, fields: proc.args, values: [ac, bc]}]";
     check(
         &format!("{exceptions}, {A_B}"),
@@ -238,8 +239,8 @@ fn exceptions_apply_to_the_last_step_or_without_an_order_to_all() {
 }
 
 #[test]
-fn reload_keeps_the_state_unless_the_meaning_has_changed() {
-    let after = |change: &str| {
+fn reload_keeps_state_unless_definition_changes() {
+    let keeps_state = |change: &str| {
         let mut before = engine(&correlation(A_B));
         run(&mut before, "a0");
         let first = "- {rule: r, desc: d, condition: evt.type = open, output: o, priority: INFO}\n";
@@ -247,47 +248,45 @@ fn reload_keeps_the_state_unless_the_meaning_has_changed() {
         after.continue_from(&mut before);
         !run(&mut after, "b1").is_empty()
     };
-    assert!(after(""));
-    assert!(after(
+    assert!(keeps_state(""));
+    assert!(keeps_state(
         "- {rule: c, priority: ERROR, output: '%proc.pid', override: {priority: replace, output: append}}"
     ));
-    assert!(!after(
+    assert!(!keeps_state(
         "- {correlation: c, within: 9s, override: {within: replace}}"
     ));
-    assert!(!after(
+    assert!(!keeps_state(
         "- {correlation: c, output: '%step1.proc.pid', override: {output: append}}"
     ));
-    assert!(!after(
+    assert!(!keeps_state(
         "- {macro: a, condition: and proc.pid = 1, override: {condition: append}}"
     ));
 }
 
 #[test]
-fn flood_evicts_only_its_own_entries_and_says_so_once_a_minute() {
-    // The correlation waits for an event `b` from each process that has had an event `a`. Its
-    // memory of 64 KiB holds only a few hundred waiting processes.
+fn flood_evicts_own_entries_and_alerts_once_per_minute() {
+    // 64 KiB holds only a few hundred partial matches.
     let options = LoadOptions {
         correlation_memory: 64 << 10,
         ..LoadOptions::default()
     };
     let mut engine = engine_with(&correlation(&format!("within: 1h, {A_B}")), options);
 
-    // `send` evaluates one event and returns its alerts. The letter selects the step that matches.
     let mut send = |letter: &str, container: &str, pid: u64, second: u64| {
         let event = json!({"evt.type": "execve", "proc.args": letter, "container.id": container, "proc.pid": pid,
             "evt.rawtime": second * SECOND});
         evaluate(&mut engine, &event)
     };
 
-    // One process of a quiet container starts to wait. Then another container starts 100 processes
-    // a second for 90 seconds, which is long enough for two reports. These are alerts about the
-    // evictions: one when the memory is full after two seconds, and one a minute later.
+    // A quiet container starts one partial match, and a noisy one starts 100 per second for 90
+    // seconds. Expect one eviction alert when memory fills up after two seconds, and another a
+    // minute later.
     send("a", "quiet", 1, 0);
     let reports: Vec<_> = (2..9_000)
         .flat_map(|pid| send("a", "noisy", pid, pid / 100))
         .collect();
     assert_eq!(reports.len(), 2);
-    expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Error Correlation state full: 'c' forgets the oldest events of container noisy, and may miss a match. Find the cause of the flood, or raise rules.correlation_memory.","output_fields":{"correlation":"c","owner":"container noisy"},"priority":"Error","rule":"Correlation state full","source":"internal","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&reports[0].to_falco_json());
+    expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Error Correlation state full: 'c' is evicting the oldest events from container noisy and may miss matches. Investigate the event flood or increase rules.correlation_memory.","output_fields":{"correlation":"c","owner":"container noisy"},"priority":"Error","rule":"Correlation state full","source":"internal","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&reports[0].to_falco_json());
 
     // The quiet process and the newest noisy process still raise an alert. The oldest noisy process
     // was evicted.
@@ -334,12 +333,15 @@ fn examples_are_lists_of_events() {
                  [{repeat: 3, after: 5s, evt.type: execve, proc.args: a$n}]]}";
     let keys =
         format!("by: [], steps: [{{condition: a, count: 3, distinct: [proc.args]}}], {examples}");
-    let (run, failures) = engine(&correlation(&keys)).check_examples();
+    let (example_count, failures) = engine(&correlation(&keys)).check_examples();
     let failures: Vec<_> = failures
         .iter()
         .map(|failure| (failure.list, failure.number))
         .collect();
-    assert_eq!((run, failures), (5, vec![("fires", 2), ("quiet", 3)]));
+    assert_eq!(
+        (example_count, failures),
+        (5, vec![("fires", 2), ("quiet", 3)])
+    );
 }
 
 #[track_caller]
@@ -351,13 +353,13 @@ fn check_errors(texts: &[String], expected: &Expect) {
             .chain(&lints)
             .next()
             .unwrap_or_else(|| panic!("{text}"));
-        let at: String = text[error.locations.last().unwrap().position.offset..]
+        let snippet: String = text[error.locations.last().unwrap().position.offset..]
             .chars()
             .take(16)
             .collect();
         format!(
             "{} | {} | {}\n",
-            at.trim_end().replace('\n', " "),
+            snippet.trim_end().replace('\n', " "),
             error.message,
             error.hint.as_deref().unwrap_or("-")
         )
@@ -366,10 +368,8 @@ fn check_errors(texts: &[String], expected: &Expect) {
 }
 
 #[test]
-fn mistakes_have_a_position_and_a_hint() {
-    // Each of these texts is the keys of a correlation with one mistake. `correlation` makes a rule
-    // file of them, with the correlation `c` and with macros `a` and `b` that match an `execve`.
-    // `A_B` is a valid `by` with the two steps `a` and `b`.
+fn errors_have_position_and_hint() {
+    // Correlations with one error each.
     let keys = [
         "by: [], steps: []",
         "by: [], steps: [{condition: a}]",
@@ -397,7 +397,7 @@ fn mistakes_have_a_position_and_a_hint() {
         &format!("examples: {{fires: [{{evt.type: execve}}]}}, {A_B}"),
     ];
 
-    // Each of these items is wrong, and follows the valid correlation `c`.
+    // Invalid items that follow a valid correlation.
     let changes = [
         "- {rule: c, condition: and a, override: {condition: append}}",
         "- {correlation: c, steps: [{condition: a}], override: {steps: append}}",
@@ -410,50 +410,49 @@ fn mistakes_have_a_position_and_a_hint() {
         .into_iter()
         .chain(changes.map(|change| correlation(A_B) + change));
 
-    // The snapshot has one line for each case, in the same order. Its three columns are the first
-    // 16 characters at the reported position, the message, and the hint (`-` for none).
+    // Columns: source at the reported position, message, hint.
     check_errors(
         &texts.collect::<Vec<_>>(),
         &expect![[r#"
-        {correlation: c, | a correlation has 1 to 8 steps, not 0 | each step is an item with a 'condition'
-        {condition: a}]} | step 1 needs 'count', because it is the only one | for a single event, write a rule
-        {condition: b}]} | step 2 has no 'by' | name the fields that related events share, such as [proc.tree]; [] is the whole node
-        {condition: b, b | step 2 has another number of fields in 'by' than step 1 | keys are compared field by field
-        {condition: b, c | step 2 cannot have 'count' | only the first step of an ordered correlation counts events
-        {condition: a, c | step 1 cannot have 'count' | only the first step of an ordered correlation counts events
-        1001}]} | 'count' must be 2 to 1000 | leave it out for one event
+        {correlation: c, | a correlation must have 1 to 8 steps, but this one has 0 | each step is a list item with a 'condition'
+        {condition: a}]} | step 1 needs 'count' because it is the only step | to match a single event, use a rule instead
+        {condition: b}]} | step 2 is missing 'by' | list the fields that related events share, such as [proc.tree], or use [] to correlate across the whole node
+        {condition: b, b | step 2 must have the same number of 'by' fields as step 1 | keys are compared field by field
+        {condition: b, c | step 2 cannot have 'count' | only the first step of an ordered correlation can count events
+        {condition: a, c | step 1 cannot have 'count' | only the first step of an ordered correlation can count events
+        1001}]} | 'count' must be between 2 and 1000 | omit 'count' to match a single event
         cuont: 2}]} | Unknown key 'cuont'. | did you mean 'count'?
-        {condition: a, d | step 1 has 'distinct' without 'count' | 'count' is the number of different values
-        {condition: a}, | step 1 cannot use proc.akey here | it is allowed once in 'by', after the first step of an ordered correlation
-        proc.aname], ste | proc.aname does not have exactly one value | use a field like fd.sip or proc.aname[2]
-        fd.ip], steps: [ | fd.ip does not have exactly one value | use a field like fd.sip or proc.aname[2]
+        {condition: a, d | step 1 has 'distinct' without 'count' | set 'count' to the required number of distinct values
+        {condition: a}, | step 1 cannot use proc.akey here | proc.akey can appear once in 'by', and only after the first step of an ordered correlation
+        proc.aname], ste | proc.aname is not a single-valued field | use a field like fd.sip or proc.aname[2]
+        fd.ip], steps: [ | fd.ip is not a single-valued field | use a field like fd.sip or proc.aname[2]
         proc.tre], steps | filter_check called with nonexistent field proc.tre | did you mean 'proc.tree'?
-        ka.user.name], s | events of syscall have no field ka.user.name | all steps have one source
-        proc.pid, steps: | expected a list of at most 4 fields | write [proc.tree, fd.sip]
+        ka.user.name], s | syscall events have no ka.user.name field | all steps must use the same source
+        proc.pid, steps: | expected a list of at most 4 fields | for example, [proc.tree, fd.sip]
         proc.nme = x}]} | filter_check called with nonexistent field proc.nme | did you mean 'proc.name'?
-        a}, {condition: | proc.akey is only usable in 'by' | use proc.key or proc.pkey
-        evt.type = open} | the rule never matches: 'evt.type = execve' and 'evt.type = open' exclude each other | -
-        c, desc: d, prio | every open for reading is passed to the agent, which slows down all programs | the kernel cannot test names of processes; add a test of fd.name or fd.directory
-        25h, by: [proc.p | the time must be 10ms to 24h | it is the time from the first event to the last
+        a}, {condition: | proc.akey can only be used in 'by' | use proc.key or proc.pkey
+        evt.type = open} | the rule never matches: 'evt.type = execve' and 'evt.type = open' are mutually exclusive | -
+        c, desc: d, prio | every file opened for reading is reported to the agent, which slows down all programs | the kernel cannot filter by process name; add a condition on fd.name or fd.directory
+        25h, by: [proc.p | the time window must be between 10ms and 24h | the window is the maximum time between the first and last events
         soon, by: [proc. | expected a duration such as 250ms, 5m or 30d, found `soon` | -
         condition: a, by | Unknown key 'condition'. | expected one of desc, output, priority, source, enabled, tags, warn_evttypes, skip-if-unknown-filter, exceptions, override, examples, correlation, within, steps, by, ordered
-        %step3.proc.name | invalid formatting token step3.proc.name | only correlations have %correlation.count, %correlation.duration, and %stepN.FIELD for each step
-        {evt.type: execv | an example of a correlation must be a list of events | write [{evt.type: openat, ...}, {after: 2s, evt.type: execve, ...}]
-        and a, override: | 'c' has no 'condition' | it is a correlation: add 'exceptions', or replace its 'steps'
+        %step3.proc.name | invalid formatting token step3.proc.name | %correlation.count, %correlation.duration and %stepN.FIELD are only available in correlations, and N must be an existing step
+        {evt.type: execv | a correlation example must be a list of events | for example, [{evt.type: openat, ...}, {after: 2s, evt.type: execve, ...}]
+        and a, override: | 'c' has no 'condition' | this is a correlation; add 'exceptions' or replace its 'steps' instead
         append}} | Key 'steps' cannot be appended to, use 'replace' instead | -
-        {condition: a}], | step 1 needs 'count', because it is the only one | for a single event, write a rule
+        {condition: a}], | step 1 needs 'count' because it is the only step | to match a single event, use a rule instead
         {correlation: c, | Item has no mapping for key 'steps' | to change an existing rule, add 'override: {within: replace}'
-        %correlation.cou | invalid formatting token correlation.count | only correlations have %correlation.count, %correlation.duration, and %stepN.FIELD for each step
+        %correlation.cou | invalid formatting token correlation.count | %correlation.count, %correlation.duration and %stepN.FIELD are only available in correlations, and N must be an existing step
     "#]],
     );
 }
 
-/// Compares our alerts for random sequences with the recorded results of the `eql` package. In a
-/// case, a step is `[letter, key]` with the key `x` or `y`, an event is `[second, letters, x, y]`,
-/// and an alert is the indexes of its first and its last event.
+/// Compares our alerts for random sequences with recorded results from the `eql` package. In the
+/// fixture, a step is `[letter, key]` where the key is `x` or `y`, an event is
+/// `[second, letters, x, y]`, and an alert is `[first event index, last event index]`.
 #[test]
 #[ignore = "needs private data"]
-fn sequences_have_the_alerts_of_eql() {
+fn sequences_match_eql() {
     let Some(directory) = directory("correlation") else {
         return;
     };
@@ -462,16 +461,15 @@ fn sequences_have_the_alerts_of_eql() {
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
 
-        // Write the case as a correlation. `x` becomes `proc.pid`, and `y` becomes `proc.ppid`. A
-        // count of 1 means that the first step does not count events. The condition of a step is
-        // the macro named by its letter, which matches events that have this letter in `proc.args`.
+        // Translate the case to a correlation. A count of 1 means that the first step has no
+        // `count`.
         let steps = case["steps"].as_array().unwrap().iter().enumerate().map(|(index, step)| {
-            let mut written =
+            let mut definition =
                 json!({"condition": step[0], "by": [if step[1] == "x" { "proc.pid" } else { "proc.ppid" }]});
             if index == 0 && case["count"] != 1 {
-                written["count"] = case["count"].clone();
+                definition["count"] = case["count"].clone();
             }
-            written
+            definition
         });
         let keys = format!(
             "within: {}s, output: '%step1.evt.num', steps: {}",
@@ -487,18 +485,17 @@ fn sequences_have_the_alerts_of_eql() {
                 .unwrap()
         };
 
-        // Each alert is recorded as `[first event, last event]`, by their indexes. If the first
-        // step counts events, our alert lacks the index of the first event, so both sides use the
-        // second of that event instead.
-        let is_counted = case["count"] != 1;
-        let mut found = Vec::new();
+        // If the first step has a `count`, our alert doesn't include the first event's index, so
+        // compare its time instead.
+        let has_count = case["count"] != 1;
+        let mut actual = Vec::new();
         for (index, event) in events.iter().enumerate() {
             let event = json!({"evt.type": "execve", "evt.num": index, "evt.rawtime": event[0].as_u64().unwrap() * SECOND,
                 "proc.args": event[1], "proc.pid": event[2], "proc.ppid": event[3]});
             for alert in evaluate(&mut engine, &event) {
                 let started = (alert.time.0 - number(&alert, "correlation.duration")) / SECOND;
-                found.push(json!([
-                    if is_counted {
+                actual.push(json!([
+                    if has_count {
                         started
                     } else {
                         number(&alert, "step1.evt.num")
@@ -510,16 +507,16 @@ fn sequences_have_the_alerts_of_eql() {
 
         let expected = case["alerts"].as_array().unwrap().iter();
         let expected = expected.map(|indexes| {
-            if is_counted {
+            if has_count {
                 json!([second(&indexes[0]), indexes[1]])
             } else {
                 indexes.clone()
             }
         });
-        assert_eq!(found, expected.collect::<Vec<_>>(), "{line}");
-        alert_count += found.len();
+        assert_eq!(actual, expected.collect::<Vec<_>>(), "{line}");
+        alert_count += actual.len();
     }
 
-    // The totals show that the whole file was checked.
+    // Make sure that the whole file was checked.
     assert_eq!((cases.lines().count(), alert_count), (600, 1_828));
 }

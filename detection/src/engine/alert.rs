@@ -1,4 +1,4 @@
-//! Builds the alert for an event that has matched a rule.
+//! Builds alerts for matching events.
 
 use tiercel_alert::{Alert, FieldValue, Text};
 
@@ -15,16 +15,16 @@ const ORIGIN_FIELDS: [FieldId; 5] = [
     FieldId::OriginUser,
 ];
 
-/// Statistics of a rule.
+/// Per-rule statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RuleCounter {
     /// Number of alerts.
     pub matches: u64,
 }
 
-/// Returns the alert of a rule for an event. `values` are additional fields that do not come from
-/// the event, such as those of a correlation.
-pub(super) fn alert<F: Fields>(
+/// Builds the alert for a rule match. `values` holds additional fields that don't come from the
+/// event, such as correlation fields.
+pub(super) fn build_alert<F: Fields>(
     rule: &Rule,
     fields: &F,
     mut values: Vec<(Text, FieldValue)>,
@@ -32,17 +32,17 @@ pub(super) fn alert<F: Fields>(
 ) -> Alert {
     let time = fields.time();
 
-    // The constants are fields with the same value in all alerts, such as the ID of a Sigma rule.
+    // Constant fields, such as a Sigma rule's ID.
     values.extend_from_slice(&rule.constants);
     let rendered = rule
         .format()
         .render_with(fields, &values)
-        .expect("formats of rules accept missing fields");
+        .expect("rule formats should tolerate missing fields");
 
-    // The alert also gets the fields of the output, those that the configuration adds to the rule,
-    // and the time. If a field is added twice, the first value wins, because the sort is stable.
+    // Add the output fields, any configured extra fields and the time. The sort is stable, so the
+    // first value wins if a field is added twice.
     values.extend(rendered.fields);
-    values.extend(rule.added_values(fields));
+    values.extend(rule.render_extra_fields(fields));
     values.push((
         Text::from(context.time_format.field()),
         FieldValue::Unsigned(time.0),
@@ -58,7 +58,7 @@ pub(super) fn alert<F: Fields>(
         hostname: context.hostname.clone(),
         output: format!(
             "{}: {} {}",
-            context.stamp(time),
+            context.format_timestamp(time),
             rule.priority.name(),
             rendered.text
         )
@@ -69,12 +69,13 @@ pub(super) fn alert<F: Fields>(
     }
 }
 
-/// Adds the processes and the fields that an alert has even if its rule's output omits them.
+/// Adds the process lineage and the context fields that are included regardless of the rule's
+/// output.
 pub(super) fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
-    alert.processes = event.process.summarise(&event.lineage);
+    alert.processes = event.process.summarize(&event.lineage);
     alert.processes[0].tree = Some(event.tree().to_string().into());
 
-    if context.adds_origin {
+    if context.include_origin {
         let open_logins = event.context.open_logins.as_deref();
         for id in ORIGIN_FIELDS {
             if let Some(value) = origin_value(&event.process, open_logins, id) {

@@ -1,4 +1,4 @@
-//! Tests of the engine with Kubernetes audit events.
+//! Engine tests for Kubernetes audit events.
 
 use serde_json::json;
 use tiercel_alert::{FieldValue, Timestamp};
@@ -8,10 +8,10 @@ use super::*;
 use crate::rule::{LoadOptions, RuleFile};
 
 const RULES: &str = "
-- rule: Everything of processes
+- rule: Any syscall
   desc: d
   condition: evt.num > 0
-  output: never about documents
+  output: must not match audit events
   priority: INFO
 - rule: Privileged pod
   desc: d
@@ -57,7 +57,7 @@ fn pod() -> AuditEvent {
 }
 
 #[test]
-fn audit_events_are_evaluated_only_against_rules_of_their_source() {
+fn audit_events_only_match_audit_rules() {
     let mut alerts = Vec::new();
     engine(Matching::First).evaluate_audit_event(&pod(), pod().time, &mut alerts);
     let [alert] = alerts.as_slice() else {
@@ -79,7 +79,7 @@ fn audit_events_are_evaluated_only_against_rules_of_their_source() {
 }
 
 #[test]
-fn all_matching_rules_of_the_source_cause_alerts() {
+fn all_matching_audit_rules_fire() {
     let mut alerts = Vec::new();
     engine(Matching::All).evaluate_audit_event(&pod(), pod().time, &mut alerts);
     let rules: Vec<_> = alerts.iter().map(|alert| &*alert.rule).collect();
@@ -96,7 +96,7 @@ fn field_map_with_audit_fields_is_an_audit_event() {
 }
 
 #[test]
-fn event_from_the_future_does_not_stop_the_clock_of_correlations() {
+fn future_timestamp_does_not_freeze_correlation_clock() {
     const SECOND: u64 = 1_000_000_000;
     // The correlation raises an alert for two events within 10 seconds.
     let text = "- {correlation: c, desc: d, output: o, priority: INFO, source: k8s_audit, within: 10s, by: [],

@@ -1,8 +1,8 @@
-//! Creates the correlator of an engine, and turns its matches and evictions into alerts.
+//! Creates the engine's correlator and turns its matches and evictions into alerts.
 
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 
-use super::alert::{RuleCounter, alert};
+use super::alert::{RuleCounter, build_alert};
 use crate::correlation::{COUNT, Correlator, DURATION, Eviction, Hit, Match, STEPS};
 use crate::field::Fields;
 use crate::output_context::OutputContext;
@@ -10,36 +10,42 @@ use crate::rule::RuleSet;
 
 const STATE_FULL: &str = "Correlation state full";
 
-/// Creates a correlator for the enabled correlations. `is_wanted` selects among them by their index
-/// in the rule set.
-pub(super) fn correlator(rules: &RuleSet, is_wanted: impl Fn(usize) -> bool) -> Correlator {
-    let wanted = rules
+/// Creates a correlator for the enabled correlations whose rule index passes `include`.
+pub(super) fn correlator(rules: &RuleSet, include: impl Fn(usize) -> bool) -> Correlator {
+    let selected_rules = rules
         .rules()
         .iter()
         .enumerate()
-        .filter(|(index, rule)| rule.enabled && is_wanted(*index));
+        .filter(|(index, rule)| rule.enabled && include(*index));
     Correlator::new(
-        wanted.filter_map(|(index, rule)| Some((index, rule.correlation.clone()?))),
+        selected_rules.filter_map(|(index, rule)| Some((index, rule.correlation.clone()?))),
         rules.correlation_memory,
     )
 }
 
-/// Returns the alerts for the matches, except those that the filter of the context excludes.
+/// Builds an alert for each match and updates the rule counters.
 pub(super) fn alerts<F: Fields>(
     matches: Vec<Match>,
-    names: &[F],
+    views: &[F],
     rules: &RuleSet,
     context: &OutputContext,
     counters: &mut [RuleCounter],
 ) -> impl Iterator<Item = Alert> {
-    matches.into_iter().map(move |found| {
-        let Hit { rule, name, .. } = found.hit;
+    matches.into_iter().map(move |completed_match| {
+        let Hit {
+            rule, path_index, ..
+        } = completed_match.hit;
         counters[rule].matches += 1;
-        alert(&rules.rules()[rule], &names[name], values(found), context)
+        build_alert(
+            &rules.rules()[rule],
+            &views[path_index],
+            match_fields(completed_match),
+            context,
+        )
     })
 }
 
-/// Returns the alerts about partial matches that were evicted to make room for this event.
+/// Returns alerts for the evictions that made room for `event`.
 pub(super) fn eviction_alerts(
     evictions: Vec<Eviction>,
     event: &impl Fields,
@@ -47,18 +53,18 @@ pub(super) fn eviction_alerts(
 ) -> impl Iterator<Item = Alert> {
     evictions
         .into_iter()
-        .map(|eviction| state_full(eviction, event.time(), context))
+        .map(|eviction| eviction_alert(eviction, event.time(), context))
 }
 
-/// Returns the fields that a match adds to its alert: `correlation.*` and the stored fields of
-/// the steps.
-fn values(found: Match) -> Vec<(Text, FieldValue)> {
+/// Returns the fields that a match adds to its alert: `correlation.*` and each step's stored
+/// fields.
+fn match_fields(completed_match: Match) -> Vec<(Text, FieldValue)> {
     let Match {
         steps,
         count,
         duration_ns,
         ..
-    } = found;
+    } = completed_match;
     let summaries = steps.iter().map(|step| {
         let time = jiff::Timestamp::from_nanosecond(step.time.0.into()).unwrap_or_default();
         FieldValue::Text(format!("{time:.3} {}", step.summary).into())
@@ -73,15 +79,14 @@ fn values(found: Match) -> Vec<(Text, FieldValue)> {
     values
 }
 
-/// Returns the alert that reports an eviction from the memory of a correlation.
-fn state_full(
+fn eviction_alert(
     Eviction { correlation, owner }: Eviction,
     time: Timestamp,
     context: &OutputContext,
 ) -> Alert {
     let message = format!(
-        "{STATE_FULL}: '{correlation}' forgets the oldest events of {owner}, and may miss a match. Find the cause of the \
-         flood, or raise rules.correlation_memory."
+        "{STATE_FULL}: '{correlation}' is evicting the oldest events from {owner} and may miss \
+         matches. Investigate the event flood or increase rules.correlation_memory."
     );
     Alert {
         time,
@@ -91,7 +96,7 @@ fn state_full(
         hostname: context.hostname.clone(),
         output: format!(
             "{}: {} {message}",
-            context.stamp(time),
+            context.format_timestamp(time),
             Priority::Error.name()
         )
         .into(),

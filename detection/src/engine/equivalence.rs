@@ -1,8 +1,8 @@
-//! Property test: the optimised engine matches the same rules as a direct evaluation of their
+//! Property test: the optimized engine matches the same rules as direct evaluation of their
 //! conditions.
 //!
-//! `PROPTEST_CASES=4000 cargo nextest run -p tiercel-detection equivalence` evaluates millions of
-//! pairs.
+//! Run `PROPTEST_CASES=4000 cargo nextest run -p tiercel-detection equivalence` to check millions
+//! of rule-event pairs.
 
 use std::fmt::Write as _;
 
@@ -15,7 +15,7 @@ use crate::rule::{LoadOptions, RuleFile};
 const KINDS: [&str; 4] = ["openat", "open", "execve", "connect"];
 
 /// Fields with a few values each, so that rules and events often match.
-const TEXTS: [(&str, [&str; 6]); 5] = [
+const STRING_FIELDS: [(&str, [&str; 6]); 5] = [
     ("proc.name", ["cat", "bash", "sh", "nginx", "ba", "c"]),
     ("proc.pname", ["cat", "bash", "sh", "nginx", "ba", "c"]),
     (
@@ -29,23 +29,26 @@ const TEXTS: [(&str, [&str; 6]); 5] = [
     ("proc.aname", ["cat", "bash", "sh", "nginx", "init", "c"]),
 ];
 
-fn constant() -> impl Strategy<Value = (String, Vec<String>)> {
-    (0..TEXTS.len(), prop::collection::vec(0..6_usize, 1..5)).prop_map(|(field, picks)| {
-        let (name, values) = TEXTS[field];
-        (
-            name.to_owned(),
-            picks
-                .into_iter()
-                .map(|pick| values[pick].to_owned())
-                .collect(),
-        )
-    })
+fn field_and_values() -> impl Strategy<Value = (String, Vec<String>)> {
+    (
+        0..STRING_FIELDS.len(),
+        prop::collection::vec(0..6_usize, 1..5),
+    )
+        .prop_map(|(field, picks)| {
+            let (name, values) = STRING_FIELDS[field];
+            (
+                name.to_owned(),
+                picks
+                    .into_iter()
+                    .map(|pick| values[pick].to_owned())
+                    .collect(),
+            )
+        })
 }
 
-/// Generates the text of one random test, such as `proc.name = "cat"`. The numbers before `=>` are
-/// weights.
+/// Generates a random test, such as `proc.name = "cat"`.
 fn check() -> impl Strategy<Value = String> {
-    let single = prop::sample::select(vec![
+    let scalar_operator = prop::sample::select(vec![
         "=",
         "!=",
         "startswith",
@@ -54,7 +57,7 @@ fn check() -> impl Strategy<Value = String> {
         "icontains",
         "glob",
     ]);
-    let several = prop::sample::select(vec![
+    let list_operator = prop::sample::select(vec![
         "in",
         "pmatch",
         "startswith anyof",
@@ -62,15 +65,13 @@ fn check() -> impl Strategy<Value = String> {
         "= allof",
     ]);
 
-    // `constant` generates the name of a text field, and one to four values that events can have
-    // for it. `single` are the operators for one value, and `several` those for a list.
     prop_oneof![
-        6 => (constant(), single).prop_map(|((name, values), operator)| format!("{name} {operator} \"{}\"", values[0])),
-        4 => (constant(), several).prop_map(|((name, values), operator)| {
+        6 => (field_and_values(), scalar_operator).prop_map(|((name, values), operator)| format!("{name} {operator} \"{}\"", values[0])),
+        4 => (field_and_values(), list_operator).prop_map(|((name, values), operator)| {
             let quoted: Vec<String> = values.iter().map(|value| format!("\"{value}\"")).collect();
             format!("{name} {operator} ({})", quoted.join(", "))
         }),
-        1 => constant().prop_map(|(name, _)| format!("{name} exists")),
+        1 => field_and_values().prop_map(|(name, _)| format!("{name} exists")),
         1 => Just("proc.name = val(proc.pname)".to_owned()),
         1 => prop::sample::select(vec![">= 0", "= -1", "!= -1", "in (-1, 1)"]).prop_map(|test| format!("fd.num {test}")),
         1 => any::<bool>().prop_map(|writes| format!("evt.is_open_write = {writes}")),
@@ -92,27 +93,25 @@ fn condition() -> impl Strategy<Value = String> {
     })
 }
 
-/// A conjunction, like most rules; only conjunctions are indexed.
+/// Generates a conjunction, which is the form that most rules take and the only form that is
+/// indexed.
 fn rule() -> impl Strategy<Value = String> {
     prop::collection::vec(condition(), 1..5).prop_map(|parts| parts.join(" and "))
 }
 
-/// Generates a random event from the values that the conditions use. Most fields are sometimes
-/// missing. `TEXTS` has each text field with its six possible values, and `KINDS` the event types.
-/// The weights are the probabilities that a field is present.
+/// Generates a random event from the values used in conditions. Most fields may be missing.
 fn event() -> impl Strategy<Value = FieldMap> {
     let text = |values: [&'static str; 6]| {
         prop::option::weighted(0.85, prop::sample::select(values.to_vec()))
     };
-    let texts = TEXTS.map(|(_, values)| text(values));
+    let texts = STRING_FIELDS.map(|(_, values)| text(values));
     let kind = prop::option::weighted(0.9, prop::sample::select(KINDS.to_vec()));
     (kind, texts, prop::option::of(-1..2_i64), any::<bool>()).prop_map(
         |(kind, texts, number, writes)| {
             let mut map = serde_json::Map::new();
-            for ((name, values), text) in TEXTS.iter().zip(texts) {
+            for ((name, values), text) in STRING_FIELDS.iter().zip(texts) {
                 let Some(text) = text else { continue };
-                // `proc.aname` gets two values, a fixed and a random one, because conditions must
-                // test each ancestor.
+                // Give `proc.aname` two values, to check that conditions test every ancestor.
                 let value = if *name == "proc.aname" {
                     serde_json::json!([values[4], text])
                 } else {
@@ -123,7 +122,7 @@ fn event() -> impl Strategy<Value = FieldMap> {
             map.extend(kind.map(|kind| ("evt.type".to_owned(), kind.into())));
             map.extend(number.map(|number| ("fd.num".to_owned(), number.into())));
             map.insert("evt.is_open_write".to_owned(), writes.into());
-            FieldMap::from_json(&map).expect("every field is known")
+            FieldMap::from_json(&map).expect("all fields should be known")
         },
     )
 }
@@ -135,7 +134,7 @@ fn load(conditions: &[String], matching: Matching) -> RuleSet {
             text,
             "- {{rule: r{number}, desc: x, priority: INFO, output: x, condition: '{condition}'}}"
         )
-        .expect("writing to a string does not fail");
+        .expect("writing to a String cannot fail");
     }
     let options = LoadOptions {
         matching,
@@ -158,7 +157,7 @@ fn fired(rules: &RuleSet, events: &[FieldMap]) -> Vec<Vec<String>> {
     let evaluate = |event: &FieldMap| {
         let mut alerts = Vec::new();
         engine.evaluate_fields(event, &mut alerts);
-        // Each event is evaluated with a different order of tests.
+        // Vary the test order between events.
         engine.reorder();
         alerts.iter().map(|alert| alert.rule.to_string()).collect()
     };

@@ -1,4 +1,4 @@
-//! The engine: events in, alerts out.
+//! The rule engine, which evaluates events and produces alerts.
 
 mod alert;
 mod correlate;
@@ -9,22 +9,22 @@ use smallvec::SmallVec;
 use tiercel_alert::{Alert, Text, Timestamp};
 
 pub use self::alert::RuleCounter;
-use self::alert::{add_context, alert};
+use self::alert::{add_context, build_alert};
 use crate::condition::{Memo, Program, with_deep_stack};
 use crate::correlation::{CorrelationCounters, Correlator, Hit};
 use crate::event::{AuditEvent, Event, EventSource};
 use crate::example::{Example, FieldMap};
 use crate::field::{AuditEventView, EventView, Fields};
 use crate::output_context::OutputContext;
-use crate::rule::index::Place;
+use crate::rule::index::Slot;
 use crate::rule::rules_by_event::{Group, RulesByEvent};
 use crate::rule::{ExampleFailure, Matching, Rule, RuleSet};
 
-/// Number of events after which tests are reordered for the first time. The limit then doubles up
-/// to REORDER_EVENTS_MAX.
+/// Number of events before tests are first reordered. The interval then doubles, up to
+/// [`REORDER_EVENTS_MAX`].
 const REORDER_EVENTS_MIN: u64 = 8_192;
 
-/// Maximum number of events between two reorderings.
+/// Maximum number of events between reorderings.
 const REORDER_EVENTS_MAX: u64 = 1 << 20;
 
 /// Evaluates events against rules.
@@ -37,19 +37,19 @@ pub struct Engine {
     correlator: Correlator,
     scratch: Scratch,
     evaluated: u64,
-    /// Number of evaluated events at which the tests are reordered.
+    /// The event count at which to next reorder the tests.
     reorder_at: u64,
 }
 
-/// Buffers that are reused for every event, so that events without alerts cause no allocations.
+/// Reusable buffers, so that events without alerts don't allocate.
 #[derive(Debug, Default)]
 struct Scratch {
     memo: Memo,
     /// Rules that can match the current event.
-    candidates: Vec<Place>,
-    /// Rules that have matched the current event.
+    candidates: Vec<Slot>,
+    /// Rules that matched the current event.
     fired: Vec<usize>,
-    /// Steps that have matched the current event.
+    /// Correlation steps that matched the current event.
     hits: Vec<Hit>,
 }
 
@@ -77,9 +77,9 @@ impl Engine {
         }
     }
 
-    /// Creates an engine with the same rules and new counters, for another thread. The engines
-    /// share the rules. [`Self::evaluate_rules`] does not depend on earlier events, so it returns
-    /// the same result on every engine.
+    /// Creates an engine for another thread, with shared rules and fresh counters.
+    /// [`Self::evaluate_rules`] doesn't depend on earlier events, so it returns the same result on
+    /// every fork.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
@@ -94,7 +94,7 @@ impl Engine {
         }
     }
 
-    /// Evaluates the next event and appends the alerts of rules and correlations.
+    /// Evaluates the next event and appends any rule and correlation alerts.
     pub fn evaluate(&mut self, event: &Event, alerts: &mut Vec<Alert>) {
         if !self.evaluate_rules(event, alerts).is_empty() {
             let hits = std::mem::take(&mut self.scratch.hits);
@@ -103,17 +103,15 @@ impl Engine {
         }
     }
 
-    /// Appends the alerts of plain rules. Returns the hits for [`Self::correlate`], which are the
-    /// steps of correlations that the event matches. Events may come in any order.
+    /// Appends alerts for plain rules, and returns the correlation hits to pass to
+    /// [`Self::correlate`]. Events may arrive in any order.
     ///
-    /// The event is evaluated with the path that the program passed, and then with each other name
-    /// of the file. A rule causes at most one alert, which contains the name that matched. With
-    /// [`Matching::First`] there is at most one alert per name, so that a harmless name cannot hide
-    /// a match of another one.
+    /// The event is evaluated with the path passed by the program, and then with each alias. A rule
+    /// raises at most one alert, which shows the path that matched. [`Matching::First`] applies per
+    /// path, so a harmless path can't mask a match on another.
     pub fn evaluate_rules(&mut self, event: &Event, alerts: &mut Vec<Alert>) -> &[Hit] {
         self.evaluated += 1;
 
-        // From time to time, the tests are sorted again by how often they have matched.
         if self.evaluated >= self.reorder_at {
             self.reorder();
         }
@@ -127,7 +125,6 @@ impl Engine {
             ..
         } = self;
 
-        // A round is the evaluation of one event. Its group has the rules for this kind of event.
         let view = EventView::new(event, context);
         let mut round = Round::new(rules, context, rules_by_event, counters, scratch, &view);
         let no_rule_applies = round.group.entries.is_empty();
@@ -135,11 +132,10 @@ impl Engine {
             return &[];
         }
 
-        // The names of the file are numbered: 0 is the path that the program passed.
         let first_new_alert = alerts.len();
         round.evaluate(&view, 0, alerts);
-        for (name, alias) in (1..).zip(view.aliases()) {
-            round.evaluate(&alias, name, alerts);
+        for (path_index, alias) in (1..).zip(view.aliases()) {
+            round.evaluate(&alias, path_index, alerts);
         }
         for alert in &mut alerts[first_new_alert..] {
             add_context(alert, event, context);
@@ -151,8 +147,8 @@ impl Engine {
         &scratch.hits
     }
 
-    /// Advances the correlations with the hits of an event, and appends their alerts. One engine
-    /// must get the hits of all events, in the order of the events.
+    /// Feeds an event's hits to the correlations and appends any alerts. All hits must go to a
+    /// single engine, in event order.
     pub fn correlate(&mut self, event: &Event, hits: &[Hit], alerts: &mut Vec<Alert>) {
         let Self {
             rules,
@@ -162,37 +158,37 @@ impl Engine {
             ..
         } = self;
         let view = EventView::new(event, context);
-        let names: SmallVec<[_; 4]> = std::iter::once(view).chain(view.aliases()).collect();
+        let views: SmallVec<[_; 4]> = std::iter::once(view).chain(view.aliases()).collect();
 
         let since_boot_ns = event.time.0.saturating_sub(event.context.boot_offset_ns);
         correlator.advance(EventSource::Syscall, since_boot_ns);
-        let (matches, evictions) = correlator.correlate(hits, &names);
+        let (matches, evictions) = correlator.correlate(hits, &views);
 
-        // The alert for a completed match gets the context of this event. An alert about evictions
-        // does not, because it is not about the event's process.
-        for mut alert in correlate::alerts(matches, &names, rules, context, counters) {
+        // Only correlation alerts get the event's context. Eviction alerts are unrelated to its
+        // process.
+        for mut alert in correlate::alerts(matches, &views, rules, context, counters) {
             add_context(&mut alert, event, context);
             alerts.push(alert);
         }
-        alerts.extend(correlate::eviction_alerts(evictions, &names[0], context));
+        alerts.extend(correlate::eviction_alerts(evictions, &views[0], context));
     }
 
-    /// Takes over the partial matches of the previous engine, for the correlations whose time,
-    /// order, steps and stored fields have not changed.
+    /// Carries over partial matches from `previous` for correlations whose window, ordering, steps
+    /// and stored fields are unchanged.
     pub fn continue_from(&mut self, previous: &mut Self) {
         self.correlator.continue_from(&mut previous.correlator);
     }
 
-    /// Returns the counters of each enabled correlation since the last call.
+    /// Returns each enabled correlation's counters since the last call.
     pub fn take_correlation_counters(
         &mut self,
     ) -> impl Iterator<Item = (&Text, CorrelationCounters)> {
         self.correlator.take_counters()
     }
 
-    /// Evaluates the next Kubernetes audit event and appends the alerts. For correlations, the time
-    /// of the event is capped at `now`. Otherwise one event from the future would move their clock
-    /// ahead and freeze it there.
+    /// Evaluates the next Kubernetes audit event and appends any alerts. The event time is capped
+    /// at `now` for correlations, so that a future timestamp can't push their clock ahead and
+    /// freeze it.
     pub fn evaluate_audit_event(
         &mut self,
         event: &AuditEvent,
@@ -231,21 +227,21 @@ impl Engine {
         Round::new(rules, context, rules_by_event, counters, scratch, fields)
             .evaluate(fields, 0, alerts);
 
-        let names = std::slice::from_ref(fields);
-        let (matches, evictions) = correlator.correlate(&scratch.hits, names);
-        alerts.extend(correlate::alerts(matches, names, rules, context, counters));
+        let views = std::slice::from_ref(fields);
+        let (matches, evictions) = correlator.correlate(&scratch.hits, views);
+        alerts.extend(correlate::alerts(matches, views, rules, context, counters));
         alerts.extend(correlate::eviction_alerts(evictions, fields, context));
     }
 
-    /// Reorders tests by cost and selectivity, measured with the events so far.
+    /// Reorders tests by cost and observed selectivity.
     fn reorder(&mut self) {
         self.rules_by_event.program.reorder(&mut self.scratch.memo);
         self.reorder_at =
             self.evaluated + self.evaluated.clamp(REORDER_EVENTS_MIN, REORDER_EVENTS_MAX);
     }
 
-    /// Returns whether the event matches the rule at this index of [`RuleSet::rules`], or a step of
-    /// it. Does not change the counters; used to measure the cost of single rules.
+    /// Returns whether the event matches `rule` (an index into [`RuleSet::rules`]) or one of its
+    /// steps. Doesn't update the counters. Used to profile individual rules.
     pub fn would_fire(&mut self, rule: usize, event: &Event) -> bool {
         let entries = &self.rules_by_event.group(Some(event.kind)).entries;
         let first = entries.partition_point(|entry| entry.rule < rule);
@@ -265,8 +261,8 @@ impl Engine {
         })
     }
 
-    /// Runs the examples of all enabled rules. An example is tested only against the rule that
-    /// defines it. Returns the number of examples and the failures.
+    /// Runs each enabled rule against its own examples. Returns the number of examples and the
+    /// failures.
     pub fn check_examples(&mut self) -> (usize, Vec<ExampleFailure>) {
         let mut example_count = 0;
         let mut failures = Vec::new();
@@ -296,7 +292,7 @@ impl Engine {
         (example_count, failures)
     }
 
-    /// Returns whether the events of an example raise an alert of the rule with this index.
+    /// Returns whether the example's events trigger `rule`.
     fn example_fires(&mut self, rule: usize, example: &Example) -> bool {
         let program = &self.rules_by_event.program;
         let Scratch {
@@ -304,9 +300,6 @@ impl Engine {
         } = &mut self.scratch;
         let mut correlator = correlate::correlator(&self.rules, |index| index == rule);
 
-        // `memo` caches the results of tests within one event. The entries of a group are the
-        // conditions for one kind of event, and its candidates are those that the index cannot rule
-        // out. A hit is a step of a correlation that the event matches.
         for event in example.events() {
             memo.begin(program);
             let mut hits = Vec::new();
@@ -315,20 +308,19 @@ impl Engine {
                 if entry.rule != rule || !program.holds(entry.condition, &event, memo) {
                     continue;
                 }
-                // An entry without a step is the condition of a plain rule, which fires at once.
+                // Plain rules have no steps and fire immediately.
                 let Some(step) = entry.step else {
                     return true;
                 };
 
-                // The file of an example has only one name, which has the number 0.
+                // Examples have no path aliases.
                 hits.push(Hit {
                     rule,
                     step,
-                    name: 0,
+                    path_index: 0,
                 });
             }
 
-            // The rule is a correlation if it has hits. It fires when they complete a match.
             for source in EventSource::ALL {
                 correlator.advance(source, event.time().0);
             }
@@ -350,7 +342,7 @@ impl Engine {
     }
 }
 
-/// The evaluation of one event.
+/// The state for evaluating one event.
 struct Round<'a> {
     rules: &'a RuleSet,
     context: &'a OutputContext,
@@ -381,10 +373,9 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Evaluates the event with one name of its file. `name` is 0 for the path that the program
-    /// passed. For an alias, only the conditions that read the name are tested again. A matching
-    /// rule adds an alert, and a matching step of a correlation adds a hit to `self.scratch`.
-    fn evaluate<F: Fields>(&mut self, fields: &F, name: usize, alerts: &mut Vec<Alert>) {
+    /// Evaluates the event for one file path, recording alerts for rules and hits for correlation
+    /// steps. For aliases (`path_index > 0`), only conditions that read the path are reevaluated.
+    fn evaluate<F: Fields>(&mut self, fields: &F, path_index: usize, alerts: &mut Vec<Alert>) {
         let Scratch {
             memo,
             candidates,
@@ -392,37 +383,41 @@ impl<'a> Round<'a> {
             hits,
         } = &mut *self.scratch;
 
-        // Forget the cached results of tests, which belong to another event or name.
         memo.begin(self.program);
 
-        // With `Matching::First`, the first matching rule hides all later ones. Independent entries
-        // (correlations and Sigma rules) neither hide others nor are hidden.
-        let mut decided_by: Option<&Rule> = None;
+        // With `Matching::First`, the first matching rule shadows later ones. Independent entries
+        // (correlations and Sigma rules) don't take part in shadowing.
+        let mut shadowing_rule: Option<&Rule> = None;
         for entry in self.group.candidates(fields, candidates) {
-            let is_already_tested = name > 0 && !entry.reads_name;
-            let is_hidden = decided_by.is_some_and(|earlier| {
+            let is_already_tested = path_index > 0 && !entry.reads_name;
+            let is_shadowed = shadowing_rule.is_some_and(|earlier| {
                 !entry.is_independent && earlier.hides(&self.rules.rules()[entry.rule])
             });
-            let is_skipped = is_already_tested || is_hidden;
+            let is_skipped = is_already_tested || is_shadowed;
             if is_skipped || !self.program.holds(entry.condition, fields, memo) {
                 continue;
             }
 
-            // A step or a rule counts once, even if it matches with several names of the file.
+            // Record each step or rule only once, even if several paths match.
             let rule = entry.rule;
             if let Some(step) = entry.step {
                 if !hits.iter().any(|hit| hit.rule == rule && hit.step == step) {
-                    hits.push(Hit { rule, step, name });
+                    hits.push(Hit {
+                        rule,
+                        step,
+                        path_index,
+                    });
                 }
             } else if !fired.contains(&rule) {
-                let raised = alert(&self.rules.rules()[rule], fields, Vec::new(), self.context);
+                let new_alert =
+                    build_alert(&self.rules.rules()[rule], fields, Vec::new(), self.context);
                 fired.push(rule);
                 self.counters[rule].matches += 1;
-                alerts.push(raised);
+                alerts.push(new_alert);
             }
 
             if !entry.is_independent && self.rules.matching() == Matching::First {
-                decided_by = Some(&self.rules.rules()[rule]);
+                shadowing_rule = Some(&self.rules.rules()[rule]);
             }
         }
     }

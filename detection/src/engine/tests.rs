@@ -1,4 +1,4 @@
-//! Tests of the engine: rules and events in, alerts out.
+//! End-to-end engine tests.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ fn engine(yaml: &str, options: &LoadOptions) -> Engine {
     Engine::new(rules, context())
 }
 
-/// Evaluates events, one JSON object per line, and checks the output lines of the alerts.
+/// Evaluates `events`, one JSON object per line, and checks the alert output.
 #[track_caller]
 fn check_rule(yaml: &str, events: &str, expected: Expect) {
     let options = LoadOptions {
@@ -49,9 +49,9 @@ fn lines(alerts: &[Alert]) -> String {
         .collect()
 }
 
-/// Returns an engine with the enabled official rules of Falco.
-fn official(matching: Matching) -> Option<Engine> {
-    let folder = directory("rules")?;
+/// Returns an engine with the official Falco rules, or `None` if they aren't available.
+fn falco_rules_engine(matching: Matching) -> Option<Engine> {
+    let dir = directory("rules")?;
     let files = [
         "falco_rules.yaml",
         "falco-incubating_rules.yaml",
@@ -59,7 +59,7 @@ fn official(matching: Matching) -> Option<Engine> {
     ]
     .map(|name| RuleFile {
         name: name.to_owned(),
-        text: std::fs::read_to_string(folder.join(name)).unwrap(),
+        text: std::fs::read_to_string(dir.join(name)).unwrap(),
     });
     let (rules, report) = RuleSet::load(
         &files,
@@ -140,8 +140,7 @@ pub(crate) fn event(kind: EventKind, process: Process, parents: &[&str]) -> Even
     }
 }
 
-/// Returns an `openat` that opens `path` for reading as descriptor 3. `parents` are the names of
-/// the ancestors of the process, and `aliases` are other names of the file.
+/// Returns an `openat` event that opens `path` read-only as file descriptor 3.
 fn open(process: Process, parents: &[&str], path: &str, aliases: &[&str]) -> Event {
     let path: Text = path.into();
     let fd = FileDescriptor {
@@ -197,7 +196,7 @@ const SHELL_RULE: &str = "
 ";
 
 #[test]
-fn rule_matches_only_events_of_its_condition() {
+fn rule_fires_only_when_condition_matches() {
     check_rule(
         SHELL_RULE,
         r#"
@@ -226,7 +225,7 @@ const ORDERED: &str = "
 ";
 
 #[test]
-fn only_the_first_matching_rule_causes_an_alert() {
+fn only_first_matching_rule_fires() {
     let event = r#"{"evt.type":"openat","fd.name":"/etc/shadow"}"#;
     check_rule(
         ORDERED,
@@ -238,15 +237,13 @@ fn only_the_first_matching_rule_causes_an_alert() {
 }
 
 #[test]
-fn all_rules_cause_alerts_with_matching_all() {
+fn matching_all_fires_every_rule() {
     let options = LoadOptions {
         matching: Matching::All,
         append_output: false,
         ..LoadOptions::default()
     };
 
-    // `ORDERED` has the rule `first` for opens below `/etc`, and `second` for `/etc/shadow`. Both
-    // match the event, so each raises an alert and counts one match.
     let mut engine = engine(ORDERED, &options);
     let mut alerts = Vec::new();
     engine.evaluate_fields(
@@ -269,8 +266,8 @@ fn all_rules_cause_alerts_with_matching_all() {
 }
 
 #[test]
-fn output_for_a_file_read_is_identical_to_falco() {
-    let Some(mut engine) = official(Matching::First) else {
+fn file_read_output_matches_falco() {
+    let Some(mut engine) = falco_rules_engine(Matching::First) else {
         return;
     };
     let cat = process("cat", "/usr/bin/cat", &["/etc/shadow"]);
@@ -292,8 +289,8 @@ fn output_for_a_file_read_is_identical_to_falco() {
 }
 
 #[test]
-fn other_names_of_a_file_match_too() {
-    let Some(mut engine) = official(Matching::First) else {
+fn matches_path_aliases() {
+    let Some(mut engine) = falco_rules_engine(Matching::First) else {
         return;
     };
     let cat = || process("cat", "/usr/bin/cat", &["/tmp/link"]);
@@ -308,16 +305,16 @@ fn other_names_of_a_file_match_too() {
         &open(cat(), &["bash"], "/etc/shadow", &["/etc/shadow-hardlink"]),
         &mut alerts,
     );
-    let found: Vec<_> = alerts
+    let actual: Vec<_> = alerts
         .iter()
         .map(|alert| (&*alert.rule, alert.field("fd.name").unwrap().to_string()))
         .collect();
     let shadow = ("Read sensitive file untrusted", "/etc/shadow".to_owned());
-    assert_eq!(found, [shadow.clone(), shadow]);
+    assert_eq!(actual, [shadow.clone(), shadow]);
 }
 
 #[test]
-fn match_of_a_harmless_name_does_not_hide_other_names() {
+fn harmless_path_does_not_mask_alias() {
     let yaml = "
 - rule: temporary
   desc: a test
@@ -343,13 +340,12 @@ fn match_of_a_harmless_name_does_not_hide_other_names() {
         },
     );
 
-    // The program opens `/tmp/x`, which is another name of `/etc/shadow`. The first matching rule
-    // raises an alert for each of the two names, so `any open` raises none.
+    // The first matching rule fires for each of the two paths, so `any open` never does.
     let cat = process("cat", "/bin/cat", &[]);
     let ancestors = [];
-    let other_names = ["/etc/shadow"];
+    let aliases = ["/etc/shadow"];
     let mut alerts = Vec::new();
-    engine.evaluate(&open(cat, &ancestors, "/tmp/x", &other_names), &mut alerts);
+    engine.evaluate(&open(cat, &ancestors, "/tmp/x", &aliases), &mut alerts);
     expect![[r#"
         10:33:53.419063181: Debug temporary /tmp/x
         10:33:53.419063181: Critical shadow /etc/shadow arg=/etc/shadow
@@ -358,8 +354,8 @@ fn match_of_a_harmless_name_does_not_hide_other_names() {
 }
 
 #[test]
-fn execve_output_contains_the_flags_of_the_executable() {
-    let Some(mut engine) = official(Matching::First) else {
+fn execve_output_includes_exe_flags() {
+    let Some(mut engine) = falco_rules_engine(Matching::First) else {
         return;
     };
     let find = process("find", "/usr/bin/find", &["/tmp/x-fb", "-name", "id_rsa"]);
@@ -376,11 +372,10 @@ fn execve_output_contains_the_flags_of_the_executable() {
 }
 
 #[test]
-fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
-    // The engine has the official rules of Falco; the test is skipped without their files. One of
-    // them reports packet sockets in containers, and the snapshot is the line that Falco prints.
-    // The container has only an ID, so its other fields are `<NA>`.
-    let Some(mut engine) = official(Matching::First) else {
+fn packet_socket_output_matches_falco() {
+    // The snapshot is Falco's actual output. The container only has an ID, so its other fields are
+    // `<NA>`.
+    let Some(mut engine) = falco_rules_engine(Matching::First) else {
         return;
     };
     let container = Container {
@@ -392,8 +387,7 @@ fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
         ..process("pkt", "/x/pkt", &[])
     };
 
-    // The event is `socket(AF_PACKET, SOCK_RAW, htons(ETH_P_ALL))`, which returns descriptor 3.
-    // These three arguments are the numbers 17, 3 and 768. `actions.sh` is the parent process.
+    // `socket(AF_PACKET, SOCK_RAW, htons(ETH_P_ALL)) = 3`
     let mut event = event(kinds::SOCKET, process, &["actions.sh"]);
     let fd = FileDescriptor {
         number: 3,
@@ -427,7 +421,7 @@ fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
     "#]]
     .assert_eq(&lines(&alerts));
 
-    // In JSON, Falco writes the missing values of this socket in three different ways.
+    // Falco's JSON represents this socket's missing values in three different ways.
     let json = alerts[0].to_falco_json();
     for part in [
         r#""fd.type":"<NA>""#,
@@ -440,7 +434,7 @@ fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
 }
 
 #[test]
-fn missing_descriptors_are_printed_as_in_falco() {
+fn missing_fd_output_matches_falco() {
     let yaml = "
 - rule: deleted
   desc: a test
@@ -456,9 +450,8 @@ fn missing_descriptors_are_printed_as_in_falco() {
         },
     );
 
-    // Neither event has a descriptor. Falco prints `<NA>` for `rmdir` (first line), but the values
-    // of an unnamed descriptor for `unlinkat` (second line). The reason is that Falco counts
-    // `unlinkat` among the calls that normally have a descriptor.
+    // Neither event has a file descriptor. Falco prints `<NA>` for `rmdir`, but expects `unlinkat`
+    // to have a descriptor and prints an unnamed one.
     let mut alerts = Vec::new();
     for kind in [kinds::RMDIR, kinds::UNLINKAT] {
         let mut event = event(kind, process("rm", "/bin/rm", &[]), &[]);
@@ -482,9 +475,9 @@ fn missing_descriptors_are_printed_as_in_falco() {
 }
 
 #[test]
-fn addresses_and_ports_of_both_ends_are_compared() {
-    // `fd.ip`, `fd.net` and `fd.port` look at both ends: `=` needs one end to match, and `!=` needs
-    // both ends to differ. The alert in the snapshot shows that the whole condition is true.
+fn compares_both_endpoints() {
+    // `fd.ip`, `fd.net` and `fd.port` check both endpoints: `=` requires either to match, and `!=`
+    // requires both to differ.
     let yaml = "
 - rule: outbound
   desc: a test
@@ -502,7 +495,7 @@ fn addresses_and_ports_of_both_ends_are_compared() {
         },
     );
 
-    let end = |address: [u8; 4], port| {
+    let endpoint = |address: [u8; 4], port| {
         Some(Endpoint {
             address: IpAddr::from(address),
             port,
@@ -511,8 +504,8 @@ fn addresses_and_ports_of_both_ends_are_compared() {
     let socket = Socket {
         protocol: L4Protocol::Tcp,
         role: Role::Client,
-        local: end([10, 0, 0, 1], 4000),
-        remote: end([1, 1, 1, 1], 443),
+        local: endpoint([10, 0, 0, 1], 4000),
+        remote: endpoint([1, 1, 1, 1], 443),
         connected: true,
         remote_name: None,
         server_is_local: None,
@@ -535,7 +528,7 @@ fn addresses_and_ports_of_both_ends_are_compared() {
 }
 
 #[test]
-fn ancestor_fields_without_index_test_all_ancestors_but_not_the_process() {
+fn unindexed_ancestor_fields_test_all_ancestors_but_not_self() {
     let yaml = "
 - rule: under sshd
   desc: a test
@@ -554,15 +547,14 @@ fn ancestor_fields_without_index_test_all_ancestors_but_not_the_process() {
     let mut alerts = Vec::new();
     let cat = || process("cat", "/bin/cat", &[]);
 
-    // The last argument of `event` names the ancestors, beginning with the parent. This event
-    // matches: `sshd` is an ancestor, and the name of the process itself does not count. All these
-    // processes share a session, so the oldest ancestor is its leader.
+    // This matches because `sshd` is an ancestor and the process's own name is ignored. All
+    // processes share a session, so the oldest ancestor is the session leader.
     engine.evaluate(
         &event(kinds::EXECVE, cat(), &["bash", "sshd", "systemd"]),
         &mut alerts,
     );
 
-    // These events do not match: one has an ancestor `cat`, and the other has no ancestors.
+    // These don't match: one has a `cat` ancestor, and the other has no ancestors.
     engine.evaluate(
         &event(kinds::EXECVE, cat(), &["bash", "cat", "sshd"]),
         &mut alerts,

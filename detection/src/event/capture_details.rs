@@ -1,4 +1,4 @@
-//! Data that only Falco captures contain.
+//! Event data that is only available in Falco captures.
 
 use std::sync::Arc;
 
@@ -7,50 +7,49 @@ use tiercel_alert::Text;
 use super::fd::{Endpoint, FdKind};
 use super::process::Process;
 
-/// Further data of an event from a Falco capture. Live events do not have this data, because the
-/// agent keeps no table of descriptors.
+/// Additional event data from a Falco capture. Live events don't have it because the agent doesn't
+/// maintain a file descriptor table.
 #[derive(Debug, Clone, Default)]
 pub struct CaptureDetails {
-    /// The thread of the event is unknown, so the process fields are missing.
-    pub without_process: bool,
-    /// Falco recorded only the number of the system call.
+    /// Whether the event's thread is unknown, in which case the process fields are missing.
+    pub unknown_thread: bool,
+    /// Whether Falco recorded only the syscall number.
     pub generic: bool,
-    /// Three leader processes, in this order: the session leader, the process group leader in the
-    /// PID namespace, and the process group leader on the host.
+    /// The session leader, the process group leader in the PID namespace, and the process group
+    /// leader on the host, in that order.
     pub leaders: [Option<Arc<Process>>; 3],
-    /// Type of an event that describes the capture or the host instead of a system call
+    /// The type of an async event, which describes the capture or the host rather than a syscall
     /// (`evt.asynctype`).
-    pub notice: Option<Text>,
+    pub async_type: Option<Text>,
     /// Nanoseconds since the first event (`evt.reltime`).
     pub since_first_ns: u64,
     /// Nanoseconds since the previous event (`evt.deltatime`).
     pub since_previous_ns: u64,
     /// Number of threads (`proc.nthreads`).
     pub threads: u64,
-    /// Maximum number of descriptors (`proc.fdlimit`).
+    /// File descriptor limit (`proc.fdlimit`).
     pub fd_limit: i64,
     /// Number of open descriptors (`proc.fdopencount`).
     pub fd_count: u64,
-    /// Kinds of the open descriptors without duplicates (`fd.types`); empty if there is no
-    /// descriptor table.
+    /// Distinct types of open descriptors (`fd.types`). Empty if there is no descriptor table.
     pub fd_kinds: Vec<FdKind>,
     /// Kind and name of descriptors 0, 1 and 2 (`proc.stdin.name`, ...).
-    pub standard: [Option<(FdKind, Text)>; 3],
-    /// Memory of the process in KiB: size, resident, swapped (`proc.vmsize`, ...).
+    pub stdio: [Option<(FdKind, Text)>; 3],
+    /// Virtual, resident and swapped memory (`proc.vmsize`, ...).
     pub memory_kib: [u64; 3],
-    /// Page faults of the thread: major, minor (`thread.pfmajor`, ...).
+    /// The thread's major and minor page faults (`thread.pfmajor`, ...).
     pub page_faults: [u64; 2],
     /// Descriptors in a `poll` call (`fdlist.*`).
-    pub polled: Vec<Polled>,
+    pub polled: Vec<PolledFd>,
 }
 
 /// A descriptor in a `poll` call.
 #[derive(Debug, Clone, Default)]
-pub struct Polled {
+pub struct PolledFd {
     /// Descriptor number.
     pub number: i64,
     /// Name, if known.
     pub name: Option<Text>,
-    /// Both ends of the connection, client first.
-    pub ends: Option<(Endpoint, Endpoint)>,
+    /// The client and server endpoints, in that order.
+    pub endpoints: Option<(Endpoint, Endpoint)>,
 }

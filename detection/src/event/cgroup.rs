@@ -1,58 +1,59 @@
-//! Determines the container of a cgroup by its path.
+//! Maps cgroup paths to containers.
 //!
-//! The paths follow the naming schemes of the container runtimes. A path that ends with a plain
-//! name may also have been created by a service manager, so it is only a candidate until a runtime
-//! confirms it.
+//! Each container runtime has its own cgroup naming scheme. A cgroup with a plain name could also
+//! have been created by a service manager, so it is only a candidate until a runtime confirms it.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
-/// Length of the IDs of OCI containers.
+/// Length of an OCI container ID.
 pub const ID_LENGTH: usize = 64;
 
-/// Length of the short form of an ID, as in the output of the runtimes.
+/// Length of the abbreviated IDs that runtimes display.
 const SHORT_ID_LENGTH: usize = 12;
 
-/// Meaning of a cgroup path.
+/// Whether a cgroup belongs to the host or to a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Membership {
     /// Not a container.
     Host,
     Container {
-        /// Falco's name of the engine.
+        /// The engine name that Falco uses.
         engine: &'static str,
         /// Full ID.
         id: String,
     },
-    /// The cgroup may be a container, which only a runtime can confirm.
     Candidate(ContainerCandidate),
 }
 
-/// A cgroup whose name may be that of a container; only a container runtime can confirm it.
+/// A cgroup whose name could be a container name. Only a container runtime can confirm this.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ContainerCandidate {
-    /// Path of the cgroup.
+    /// The cgroup path.
     pub cgroup: Text,
     pub name: Text,
     /// containerd's namespace, if the path has the form `/NAMESPACE/NAME`.
     pub namespace: Option<Text>,
 }
 
-/// Interprets a cgroup path.
+/// Classifies a cgroup path.
 pub fn membership(cgroup: &str) -> Membership {
-    let elements: Vec<&str> = cgroup
+    let components: Vec<&str> = cgroup
         .split('/')
-        .filter(|element| !element.is_empty())
+        .filter(|component| !component.is_empty())
         .collect();
-    let by_id = by_id(&elements).map(|(engine, id)| (engine, id.to_owned()));
-    if let Some((engine, id)) = by_id.or_else(|| by_name(&elements)) {
+    let by_id = find_by_id(&components).map(|(engine, id)| (engine, id.to_owned()));
+    if let Some((engine, id)) = by_id.or_else(|| find_by_name(&components)) {
         return Membership::Container { engine, id };
     }
 
-    let Some(name) = elements.last().and_then(|element| candidate_name(element)) else {
+    let Some(name) = components
+        .last()
+        .and_then(|component| candidate_name(component))
+    else {
         return Membership::Host;
     };
-    let parent = elements.iter().rev().nth(1);
+    let parent = components.iter().rev().nth(1);
     Membership::Candidate(ContainerCandidate {
         cgroup: cgroup.into(),
         name: name.into(),
@@ -60,8 +61,8 @@ pub fn membership(cgroup: &str) -> Membership {
     })
 }
 
-/// Returns the short ID of the container in a cgroup path. Returns `None` unless the path certainly
-/// belongs to a container.
+/// Extracts the short container ID from a cgroup path. Returns `None` for host cgroups and
+/// unconfirmed candidates.
 pub fn container_id_in_path(cgroup: &str) -> Option<String> {
     match membership(cgroup) {
         Membership::Container { id, .. } => Some(short_id(&id).to_owned()),
@@ -69,63 +70,63 @@ pub fn container_id_in_path(cgroup: &str) -> Option<String> {
     }
 }
 
-/// Returns whether this is the cgroup that the runtime created for the container, not one below it.
+/// Returns whether `cgroup` is the container's top-level cgroup rather than a descendant.
 pub fn is_container_root(cgroup: &str, id: &str) -> bool {
     let parent = cgroup.rsplit_once('/').map_or("", |(parent, _)| parent);
-    !matches!(membership(parent), Membership::Container { id: above, .. } if above == id)
+    !matches!(membership(parent), Membership::Container { id: parent_id, .. } if parent_id == id)
 }
 
-/// Returns the outermost unit of systemd in the path of a cgroup. The names further down in the
-/// path cannot be trusted, because the unit can choose them itself.
+/// Returns the outermost systemd unit in a cgroup path. Deeper components can't be trusted because
+/// the unit controls their names.
 pub fn outermost_unit(cgroup: &str) -> Option<&str> {
     cgroup
         .split('/')
         .find(|name| !name.is_empty() && !name.ends_with(".slice"))
 }
 
-/// Returns whether a cgroup belongs to the service manager of a user. That user can create any
-/// cgroup there, also one with the name of another container.
+/// Returns whether a cgroup belongs to a per-user service manager. The user can create arbitrary
+/// cgroups there, including one that impersonates a container.
 pub fn is_managed_by_user(cgroup: &str) -> bool {
     outermost_unit(cgroup).is_some_and(|unit| unit.starts_with("user@"))
 }
 
-/// Finds an ID of 64 hexadecimal digits, and returns the engine with the ID. The innermost ID
-/// applies, because containers can be nested.
-fn by_id<'a>(elements: &[&'a str]) -> Option<(&'static str, &'a str)> {
-    (0..elements.len())
+/// Looks for a 64-digit hex ID and returns the engine and the ID. Containers can be nested, so the
+/// innermost ID wins.
+fn find_by_id<'a>(components: &[&'a str]) -> Option<(&'static str, &'a str)> {
+    (0..components.len())
         .rev()
-        .find_map(|depth| id_in(elements[depth], &elements[..depth]))
+        .find_map(|depth| parse_id(components[depth], &components[..depth]))
 }
 
-/// Returns the engine and the ID if one element of a path names a container. `above` are the
-/// elements before it.
-fn id_in<'a>(element: &'a str, above: &[&str]) -> Option<(&'static str, &'a str)> {
-    let bare = element.strip_suffix(".scope").unwrap_or(element);
+/// Returns the engine and ID if the path component names a container.
+fn parse_id<'a>(component: &'a str, ancestors: &[&str]) -> Option<(&'static str, &'a str)> {
+    let bare = component.strip_suffix(".scope").unwrap_or(component);
     let (prefix, id) = bare.rsplit_once(['-', ':']).unwrap_or(("", bare));
     if !is_id(id) {
         return None;
     }
 
-    // Without systemd, a runtime uses systemd's notation `SLICE:PREFIX:ID` as the name of one
-    // directory.
+    // Without systemd, runtimes use the `SLICE:PREFIX:ID` notation verbatim as a directory name.
     let prefix = prefix.rsplit(':').next().unwrap_or(prefix);
     if let Some((_, engine)) = ID_PREFIXES.iter().find(|(known, _)| *known == prefix) {
         return Some((*engine, id));
     }
 
-    // A directory directly below `libpod_parent` is a pod of podman, not a container.
-    if !prefix.is_empty() || above.last() == Some(&"libpod_parent") {
+    // A bare ID directly under `libpod_parent` is a Podman pod, not a container.
+    if !prefix.is_empty() || ancestors.last() == Some(&"libpod_parent") {
         return None;
     }
-    let is_in_pod = above.iter().any(|element| element.contains("kubepods"));
-    if is_in_pod || above.last() == Some(&"k8s.io") {
+    let is_in_pod = ancestors
+        .iter()
+        .any(|ancestor| ancestor.contains("kubepods"));
+    if is_in_pod || ancestors.last() == Some(&"k8s.io") {
         Some(("containerd", id))
     } else {
         Some(("docker", id))
     }
 }
 
-/// Prefixes of an ID, with the engine that uses them.
+/// Maps ID prefixes to engines.
 const ID_PREFIXES: [(&str, &str); 7] = [
     ("libpod-payload", "podman"),
     ("libpod", "podman"),
@@ -136,20 +137,23 @@ const ID_PREFIXES: [(&str, &str); 7] = [
     ("cri-dockerd", "docker"),
 ];
 
-/// Finds the name of a container for engines that do not use IDs. Returns the engine and the name.
-fn by_name(elements: &[&str]) -> Option<(&'static str, String)> {
-    let (engine, name) = if let [.., "libvirt", "lxc", name] = elements {
+/// Returns the engine and container name, for engines that don't use IDs.
+fn find_by_name(components: &[&str]) -> Option<(&'static str, String)> {
+    let (engine, name) = if let [.., "libvirt", "lxc", name] = components {
         ("libvirt_lxc", (*name).to_owned())
-    } else if let Some(name) = ecs_name(elements) {
+    } else if let Some(name) = ecs_name(components) {
         ("containerd", name.to_owned())
-    } else if let Some(name) = lxc_name(elements) {
+    } else if let Some(name) = lxc_name(components) {
         ("lxc", name.to_owned())
-    } else if let Some(name) = elements.iter().find_map(|element| libvirt_name(element)) {
+    } else if let Some(name) = components
+        .iter()
+        .find_map(|component| libvirt_name(component))
+    {
         ("libvirt_lxc", name.to_owned())
-    } else if let Some(name) = nspawn(elements) {
+    } else if let Some(name) = find_nspawn_container(components) {
         ("systemd-nspawn", name)
     } else {
-        let name = elements.last()?.strip_prefix("bpm-")?;
+        let name = components.last()?.strip_prefix("bpm-")?;
         (
             "bpm",
             name.strip_suffix(".scope").unwrap_or(name).to_owned(),
@@ -159,47 +163,47 @@ fn by_name(elements: &[&str]) -> Option<(&'static str, String)> {
 }
 
 /// Finds the name of a container that Amazon ECS runs without Docker: `/ecs/TASK/TASK-NUMBER`.
-fn ecs_name<'a>(elements: &[&'a str]) -> Option<&'a str> {
-    let ["ecs", task, name, ..] = elements else {
+fn ecs_name<'a>(components: &[&'a str]) -> Option<&'a str> {
+    let ["ecs", task, name, ..] = components else {
         return None;
     };
     let number = name.strip_prefix(task)?.strip_prefix('-')?;
     number.parse::<u64>().is_ok().then_some(*name)
 }
 
-fn lxc_name<'a>(elements: &[&'a str]) -> Option<&'a str> {
-    let below_lxc = elements.windows(2).find_map(|pair| match pair {
+fn lxc_name<'a>(components: &[&'a str]) -> Option<&'a str> {
+    let under_lxc = components.windows(2).find_map(|pair| match pair {
         ["lxc" | "lxc.payload", name] => Some(*name),
         _ => None,
     });
-    below_lxc.or_else(|| {
-        elements
+    under_lxc.or_else(|| {
+        components
             .iter()
-            .find_map(|element| element.strip_prefix("lxc.payload."))
+            .find_map(|component| component.strip_prefix("lxc.payload."))
     })
 }
 
-fn libvirt_name(element: &str) -> Option<&str> {
-    element.strip_suffix(".libvirt-lxc").or_else(|| {
+fn libvirt_name(component: &str) -> Option<&str> {
+    component.strip_suffix(".libvirt-lxc").or_else(|| {
         // With systemd, libvirt names the cgroup `machine-lxc\x2dNAME.scope`.
-        let (_, name) = element.strip_suffix(".scope")?.split_once("-lxc\\x2d")?;
+        let (_, name) = component.strip_suffix(".scope")?.split_once("-lxc\\x2d")?;
         Some(name)
     })
 }
 
-/// Finds the name of a systemd-nspawn container. Its `supervisor` cgroup does not count, because
-/// that contains systemd-nspawn itself and not the processes of the container.
-fn nspawn(elements: &[&str]) -> Option<String> {
-    let (depth, name) = elements
+/// Finds the name of a systemd-nspawn container. Ignores the `supervisor` cgroup, which holds
+/// systemd-nspawn itself rather than the container's processes.
+fn find_nspawn_container(components: &[&str]) -> Option<String> {
+    let (depth, name) = components
         .iter()
         .enumerate()
         .find_map(|(depth, unit)| Some((depth, nspawn_name(unit)?)))?;
-    let is_payload = elements.get(depth + 1) != Some(&"supervisor");
+    let is_payload = components.get(depth + 1) != Some(&"supervisor");
     is_payload.then(|| unescape(name))
 }
 
-/// Returns the name of the container in the name of a systemd unit. systemd registers virtual
-/// machines in the same way, but their names start with the hypervisor.
+/// Extracts the container name from a systemd unit name. systemd registers VMs the same way, but
+/// their names have a hypervisor prefix.
 fn nspawn_name(unit: &str) -> Option<&str> {
     let name = match unit.strip_prefix("systemd-nspawn@") {
         Some(rest) => rest.strip_suffix(".service")?,
@@ -208,7 +212,7 @@ fn nspawn_name(unit: &str) -> Option<&str> {
     (!name.starts_with("qemu\\x2d")).then_some(name)
 }
 
-/// Decodes the name of a systemd unit, in which `\xNN` represents a byte.
+/// Decodes the `\xNN` escapes in a systemd unit name.
 fn unescape(name: &str) -> String {
     let mut parts = name.split("\\x");
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
@@ -227,18 +231,18 @@ fn unescape(name: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Returns whether this is the full ID of an OCI container.
+/// Returns whether `text` is a full OCI container ID.
 pub fn is_id(text: &str) -> bool {
     text.len() == ID_LENGTH && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns the name under which runc or containerd may list a cgroup: `NAME`, `runc-NAME.scope` with
-/// systemd, or `SLICE:PREFIX:NAME`, as for the steps of `docker build`.
-fn candidate_name(element: &str) -> Option<&str> {
-    let name = match element.strip_suffix(".scope") {
+/// Extracts a possible runc or containerd container name from `NAME`, `runc-NAME.scope` (systemd)
+/// or `SLICE:PREFIX:NAME` (`docker build` steps, for example).
+fn candidate_name(component: &str) -> Option<&str> {
+    let name = match component.strip_suffix(".scope") {
         Some(unit) => unit.strip_prefix("runc-")?,
-        None if element.contains(".slice:") => element.splitn(3, ':').nth(2)?,
-        None => element,
+        None if component.contains(".slice:") => component.splitn(3, ':').nth(2)?,
+        None => component,
     };
     let is_unit = [".service", ".slice", ".mount", ".socket"]
         .iter()
@@ -249,7 +253,7 @@ fn candidate_name(element: &str) -> Option<&str> {
     (!is_unit && is_name && !name.is_empty()).then_some(name)
 }
 
-/// Returns the first 12 digits of a full ID; other names are not shortened.
+/// Truncates a full ID to 12 digits. Other names are returned unchanged.
 pub fn short_id(id: &str) -> &str {
     if is_id(id) {
         &id[..SHORT_ID_LENGTH]
@@ -265,11 +269,11 @@ mod tests {
     const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
     const OTHER: &str = "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5";
 
-    /// `%` represents an ID, `&` another one.
+    /// `%` and `&` are placeholders for `ID` and `OTHER`.
     #[track_caller]
     fn check(cgroup: &str, expected: &str) {
         let cgroup = cgroup.replace('%', ID).replace('&', OTHER);
-        let found = match membership(&cgroup) {
+        let actual = match membership(&cgroup) {
             Membership::Host => "host".to_owned(),
             Membership::Container { engine, id } => format!("{engine} {id}"),
             Membership::Candidate(candidate) => {
@@ -281,7 +285,7 @@ mod tests {
             }
         };
         assert_eq!(
-            found.replace(ID, "%").replace(OTHER, "&"),
+            actual.replace(ID, "%").replace(OTHER, "&"),
             expected,
             "{cgroup}"
         );
@@ -289,22 +293,20 @@ mod tests {
 
     const POD: &str = "63b3ebfc_2890_11e9_8154_16bf8ef8d9dc";
 
-    /// Naming schemes with cgroupfs, with systemd, and in nested containers.
+    /// Covers cgroupfs, systemd and nested containers.
     #[test]
-    fn engines_are_recognised_by_their_paths() {
+    fn detects_engine_from_path() {
         let kubepods =
             format!("/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod{POD}.slice");
         let best_effort =
             format!("/kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-pod{POD}.slice");
 
-        // kind runs a node of Kubernetes inside a container, so its pods are nested containers.
+        // kind runs each Kubernetes node in a container, so its pods are nested containers.
         let in_kind =
             format!("/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-pod{POD}.slice");
         let user = "/user.slice/user-1000.slice/user@1000.service";
 
-        // Each case is a cgroup, and the expected engine and container ID. `%` and `&` stand for
-        // two different IDs of 64 digits. With nested containers, the inner one counts. An ID
-        // without a prefix belongs to containerd below `kubepods`, and to Docker elsewhere.
+        // An unprefixed ID is attributed to containerd under `kubepods` and to Docker elsewhere.
         for (cgroup, expected) in [
             ("/docker/%", "docker %"),
             ("/system.slice/docker-%.scope", "docker %"),
@@ -389,10 +391,10 @@ mod tests {
     }
 
     #[test]
-    fn layouts_of_distributions_and_orchestrators_are_recognised() {
+    fn recognizes_distro_and_orchestrator_layouts() {
         let user = "/user.slice/user-1000.slice/user@1000.service";
         for (cgroup, expected) in [
-            // k3s in a container of k3d, and the node itself.
+            // k3d: a pod, then the node container itself.
             ("/docker/&/kubepods/besteffort/pod1/%", "containerd %"),
             ("/system.slice/docker-%.scope/k3s", "docker %"),
             // Rootless k3s.
@@ -400,7 +402,7 @@ mod tests {
                 &format!("{user}/app.slice/k3s-rootless.service/kubepods/pod1/%"),
                 "containerd %",
             ),
-            // A container of CRI whose pod has no parent cgroup.
+            // A CRI container whose pod has no parent cgroup.
             ("/k8s.io/%", "containerd %"),
             // Amazon ECS, with and without Docker.
             (
@@ -412,7 +414,7 @@ mod tests {
             // Nomad.
             ("/nomad.slice/docker-%.scope", "docker %"),
             ("/nomad.slice/libpod-%.scope/container", "podman %"),
-            // A service of Talos.
+            // A Talos service.
             ("/podruntime/kubelet", "candidate kubelet in podruntime"),
             // A path as seen from another cgroup namespace.
             ("/../cri-containerd-%.scope", "containerd %"),
@@ -422,9 +424,8 @@ mod tests {
     }
 
     #[test]
-    fn engines_without_ids_are_recognised() {
-        // Each case is a cgroup, and the expected engine and name of the container. systemd writes
-        // a `-` in a name as `\x2d`. This is decoded for systemd-nspawn, but kept in the names of
+    fn recognizes_engines_without_ids() {
+        // systemd escapes `-` as `\x2d`. The escape is decoded for systemd-nspawn but not for
         // libvirt.
         for (cgroup, expected) in [
             ("/lxc/debian13", "lxc debian13"),
@@ -461,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn container_root_is_distinguished_from_cgroups_below_it() {
+    fn distinguishes_container_root_from_descendants() {
         for (cgroup, id, expected) in [
             ("/docker/%", ID, true),
             ("/docker/%/init.scope", ID, false),

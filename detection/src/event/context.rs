@@ -1,5 +1,4 @@
-//! The position of an event in its stream, and data that is read from the host only when a rule
-//! needs it.
+//! An event's position in the stream, and host data that is read on demand.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,31 +7,31 @@ use tiercel_alert::{Text, Timestamp};
 
 use super::{Event, FdKind};
 
-/// The entry of a list of indicators that an event matches.
+/// A threat indicator that matches an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndicatorMatch {
-    /// The name of the list.
+    /// The name of the indicator list.
     pub list: Text,
-    /// The entry: an address, a network, a domain or a hash.
+    /// The matching address, network, domain or hash.
     pub value: String,
 }
 
-/// The position of an event in its stream, and access to the host.
+/// An event's position in the stream, and a handle for host lookups.
 #[derive(Debug, Clone, Default)]
 pub struct EventContext {
     /// Whether a lookup for the event timed out (`evt.is_incomplete`).
     pub is_incomplete: bool,
     /// Time of the first event in the stream (`evt.reltime`).
     pub first: Timestamp,
-    /// Time of the previous event (`evt.deltatime`); for the first event its own time.
+    /// Time of the previous event (`evt.deltatime`). The first event uses its own timestamp.
     pub previous: Timestamp,
-    /// The difference between the time of the event and its time since boot; 0 if unknown. Unlike
-    /// the wall clock, the time since boot does not jump.
+    /// Offset between the event's wall-clock time and its time since boot, or 0 if unknown. Unlike
+    /// the wall clock, time since boot never jumps.
     pub boot_offset_ns: u64,
-    /// Reads data that the event does not contain. This is `None` if no rule needs such data, or if
-    /// the event was not captured live.
+    /// Looks up data that isn't in the event. `None` if no rule needs host lookups or the event
+    /// wasn't captured live.
     pub host: Option<Arc<dyn HostState>>,
-    /// The addresses of the open logins of the user, if the process is below tmux or a similar
+    /// Source addresses of the user's active logins, if the process runs under tmux or a similar
     /// program (`origin.address`).
     pub open_logins: Option<Text>,
 }
@@ -42,19 +41,18 @@ pub struct EventContext {
 pub struct Resources {
     /// Number of threads (`proc.nthreads`).
     pub threads: u64,
-    /// Memory in KiB: size, resident, swapped (`proc.vmsize`, ...); `None` for a process without
-    /// memory.
+    /// Virtual, resident and swapped memory (`proc.vmsize`, ...). `None` if the process has no
+    /// address space.
     pub memory_kib: Option<[u64; 3]>,
-    /// Page faults of the thread: major, minor (`thread.pfmajor`, ...).
+    /// The thread's major and minor page faults (`thread.pfmajor`, ...).
     pub page_faults: [u64; 2],
-    /// CPU time in user space and in the kernel, in percent of the lifetime of the thread
-    /// (`thread.cpu.user`, ...).
+    /// User and system CPU time as a percentage of the thread's lifetime (`thread.cpu.user`, ...).
     pub cpu_percent: [f64; 2],
-    /// Maximum number of descriptors (`proc.fdlimit`).
+    /// File descriptor limit (`proc.fdlimit`).
     pub fd_limit: i64,
 }
 
-/// A file of a process that can be hashed.
+/// Selects which of a process's files to hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum HashedFile {
     Executable,
@@ -66,33 +64,31 @@ impl HashedFile {
     pub const ALL: [Self; 2] = [Self::Executable, Self::Script];
 }
 
-/// Current state of the host, read while an event is evaluated; it can be newer than the event. All
-/// methods return `None` if the process has exited, even if its PID was reused.
+/// Live host state. It is read during rule evaluation, so it can be newer than the event. Process
+/// lookups return `None` if the process has exited, even if its PID was reused.
 pub trait HostState: std::fmt::Debug + Send + Sync {
-    /// Returns the resource usage of the process.
+    /// Returns the process's resource usage.
     fn resources(&self, event: &Event) -> Option<Resources>;
 
     /// Returns the number of open descriptors (`proc.fdopencount`).
     fn fd_count(&self, event: &Event) -> Option<u64>;
 
-    /// Returns the kinds of the open descriptors without duplicates (`fd.types`).
+    /// Returns the distinct types of open descriptors (`fd.types`).
     fn fd_kinds(&self, event: &Event) -> Option<Vec<FdKind>>;
 
-    /// Returns kind and name of a descriptor (`proc.stdin.name`, ...).
+    /// Returns a descriptor's type and name (`proc.stdin.name`, ...).
     fn descriptor(&self, event: &Event, number: u32) -> Option<(FdKind, Text)>;
 
-    /// Returns the SHA-256 of a file of the process in hexadecimal digits, if it is known by now.
-    /// Never blocks.
+    /// Returns the file's hex-encoded SHA-256 hash, if it is already available. Never blocks.
     fn sha256(&self, event: &Event, file: HashedFile) -> Option<Text>;
 
-    /// Returns the entry in the lists of indicators that the event matches (`indicator.*`).
+    /// Returns the threat indicator that matches the event (`indicator.*`).
     fn indicator(&self, event: &Event) -> Option<IndicatorMatch>;
 
-    /// Returns the host names in rules that resolve to the address (`fd.sip.name`, ...), if the
-    /// agent resolves these names itself. Never blocks.
-    fn names_of(&self, address: IpAddr) -> Option<Arc<[Text]>>;
+    /// Returns the hostnames used in rules that resolve to `address` (`fd.sip.name`, ...), if the
+    /// agent resolves them itself. Never blocks.
+    fn hostnames_for(&self, address: IpAddr) -> Option<Arc<[Text]>>;
 
-    /// Returns whether a call of another method of this trait has timed out for the event, on the
-    /// current thread.
+    /// Returns whether any lookup for this event timed out on the current thread.
     fn has_timed_out(&self, event: &Event) -> bool;
 }

@@ -1,7 +1,8 @@
-//! DNS messages (RFC 1035): the `dns.*` fields.
+//! DNS message parsing (RFC 1035) for the `dns.*` fields.
 //!
-//! An intruder controls both ends of a DNS tunnel, and could hide it from a strict parser by any
-//! oddity. So a message is first reduced to the parts that rules read, and only then parsed.
+//! An attacker controls both ends of a DNS tunnel and could evade a strict parser with malformed
+//! messages. To prevent this, each message is stripped down to the parts that rules use before it
+//! is parsed.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -11,61 +12,61 @@ use tiercel_alert::Text;
 
 const HEADER_BYTES: usize = 12;
 
-/// Over TCP, each message begins with its length.
+/// Over TCP, each message has a length prefix.
 const TCP_PREFIX_BYTES: usize = 2;
 
-/// Further records of an answer are ignored.
+/// Answer records beyond this limit are ignored.
 const RECORDS_MAX: u16 = 64;
 
-/// The names of the response codes, by their numbers (IANA, "DNS RCODEs").
+/// Response code names, indexed by number (IANA, "DNS RCODEs").
 #[rustfmt::skip]
 const RCODES: [&str; 16] = [
     "NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED", "YXDOMAIN", "YXRRSET",
     "NXRRSET", "NOTAUTH", "NOTZONE", "DSOTYPENI", "RCODE12", "RCODE13", "RCODE14", "RCODE15",
 ];
 
-/// Labels below which many countries register domains, as in `example.co.uk`.
-const SECOND_LEVELS: [&str; 8] = ["ac", "co", "com", "edu", "gov", "ne", "net", "org"];
+/// Second-level labels that many country code TLDs register domains under, as in `example.co.uk`.
+const SECOND_LEVEL_LABELS: [&str; 8] = ["ac", "co", "com", "edu", "gov", "ne", "net", "org"];
 
-/// The data of a packet between a process and port 53.
+/// The payload of a packet sent to or received from port 53.
 #[derive(Debug, Clone, Copy)]
 pub struct DnsPacket<'a> {
     pub data: &'a [u8],
     pub server: IpAddr,
-    /// Whether the process has received the packet. Otherwise it has sent it.
+    /// Whether the process received the packet rather than sent it.
     pub is_answer: bool,
     pub is_over_tcp: bool,
 }
 
-/// A query that a process has sent, or an answer that it has received.
+/// A query sent or an answer received by a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DnsMessage {
-    /// The name in the question, in lower case and without the final dot. A dot within a label, a
-    /// backslash, and each byte that is not printable is written as `\` and three decimal digits.
+    /// The queried name, in lowercase and without the trailing dot. Dots within labels, backslashes
+    /// and unprintable bytes are escaped as `\DDD` (decimal).
     pub name: Text,
-    /// The type in the question, such as `AAAA`.
+    /// The query type, such as `AAAA`.
     pub record_type: Text,
     /// The response code, such as `NXDOMAIN`; `None` for a query.
     pub rcode: Option<&'static str>,
     /// The addresses in the answer.
     pub addresses: Vec<IpAddr>,
     pub server: IpAddr,
-    /// Whether the server is one of the configured resolvers. Parsing leaves it false.
+    /// Whether the server is a configured resolver. Not set by the parser.
     pub is_server_configured: bool,
-    /// Whether another process has just asked for the same name. Parsing leaves it false.
+    /// Whether another process recently queried the same name. Not set by the parser.
     pub is_repeated: bool,
 }
 
 impl DnsPacket<'_> {
-    /// Returns the message; `None` unless it is a standard query with one question, or the answer to
-    /// such a query. An answer that is cut has the addresses of its complete records.
+    /// Parses a standard single-question query or its answer, and returns `None` for anything else.
+    /// A truncated answer yields the addresses from its complete records.
     pub fn parse(&self) -> Option<DnsMessage> {
         if self.is_over_tcp
             && let Some(message) = self.parse_message(self.data.get(TCP_PREFIX_BYTES..)?)
         {
             return Some(message);
         }
-        // Some programs send the length of a message in a TCP segment of its own.
+        // Some programs send the length prefix in a separate TCP segment.
         self.parse_message(self.data)
     }
 
@@ -79,20 +80,20 @@ impl DnsPacket<'_> {
         }
 
         let type_offset = end_of_name(message, HEADER_BYTES)?;
-        let record_type = number_at(message, type_offset)?;
+        let record_type = read_u16(message, type_offset)?;
         let question_end = type_offset + 4;
 
-        // The library rejects reserved flags, and questions with an unknown type or class. So the
-        // copy has no flags and no records, and asks for an IPv4 address.
-        let mut reduced = message.get(..question_end)?.to_vec();
-        reduced[2..4].fill(0);
-        reduced[6..HEADER_BYTES].fill(0);
-        reduced[type_offset..].copy_from_slice(&[0, 1, 0, 1]);
-        let packet = Packet::parse(&reduced).ok()?;
+        // The library rejects reserved flags and unknown query types or classes, so give it a copy
+        // rewritten as an `A` query with no flags or records.
+        let mut sanitized = message.get(..question_end)?.to_vec();
+        sanitized[2..4].fill(0);
+        sanitized[6..HEADER_BYTES].fill(0);
+        sanitized[type_offset..].copy_from_slice(&[0, 1, 0, 1]);
+        let packet = Packet::parse(&sanitized).ok()?;
 
-        let answer_count = if is_answer { number_at(header, 6)? } else { 0 };
+        let answer_count = if is_answer { read_u16(header, 6)? } else { 0 };
         Some(DnsMessage {
-            name: name_text(&packet.questions.first()?.qname).into(),
+            name: format_name(&packet.questions.first()?.qname).into(),
             record_type: type_name(record_type).into(),
             rcode: is_answer.then(|| RCODES[usize::from(header[3] & 0xf)]),
             addresses: addresses(&message[question_end..], answer_count),
@@ -104,14 +105,14 @@ impl DnsPacket<'_> {
 }
 
 impl DnsMessage {
-    /// Returns the domain that somebody has registered for this name. This is an estimate, because
-    /// only the Public Suffix List knows all registries.
+    /// Returns the registered domain. This is a heuristic; an exact result would require the Public
+    /// Suffix List.
     pub fn domain(&self) -> &str {
         let mut labels = self.name.rsplit('.');
-        let is_country = labels.next().is_some_and(|top| top.len() == 2);
+        let is_country = labels.next().is_some_and(|tld| tld.len() == 2);
         let is_registry = labels
             .next()
-            .is_some_and(|second| is_country && SECOND_LEVELS.contains(&second));
+            .is_some_and(|second| is_country && SECOND_LEVEL_LABELS.contains(&second));
 
         let kept_dots = if is_registry { 2 } else { 1 };
         match self.name.rmatch_indices('.').nth(kept_dots) {
@@ -121,13 +122,12 @@ impl DnsMessage {
     }
 }
 
-/// Returns the number in the two bytes at a position.
-fn number_at(data: &[u8], position: usize) -> Option<u16> {
+fn read_u16(data: &[u8], position: usize) -> Option<u16> {
     Some(u16::from_be_bytes(*data.get(position..)?.first_chunk()?))
 }
 
-/// Returns the position after the name that begins at a position. A name is a series of labels with
-/// their lengths, which ends with an empty label or with a pointer of two bytes.
+/// Returns the offset just past the name at `position`. A name is a sequence of length-prefixed
+/// labels, terminated by an empty label or a two-byte compression pointer.
 fn end_of_name(message: &[u8], mut position: usize) -> Option<usize> {
     loop {
         match *message.get(position)? {
@@ -138,7 +138,7 @@ fn end_of_name(message: &[u8], mut position: usize) -> Option<usize> {
     }
 }
 
-fn name_text(name: &Name<'_>) -> String {
+fn format_name(name: &Name<'_>) -> String {
     let mut text = String::new();
     for label in name.as_bytes() {
         if !text.is_empty() {
@@ -148,14 +148,14 @@ fn name_text(name: &Name<'_>) -> String {
             if byte.is_ascii_graphic() && !matches!(byte, b'.' | b'\\') {
                 text.push(byte.to_ascii_lowercase().into());
             } else {
-                write!(text, "\\{byte:03}").expect("writing to a string does not fail");
+                write!(text, "\\{byte:03}").expect("writing to a String cannot fail");
             }
         }
     }
     text
 }
 
-/// Returns the name of a type as `dig` prints it.
+/// Returns the record type name as `dig` prints it.
 fn type_name(number: u16) -> String {
     match (number, TYPE::from(number)) {
         (251, _) => "IXFR".to_owned(),
@@ -166,10 +166,10 @@ fn type_name(number: u16) -> String {
     }
 }
 
-/// Returns the addresses in the first records, up to a record that is cut.
+/// Collects addresses from the answer records, stopping at the first truncated record.
 ///
-/// The library is not used for records, because it follows the pointers in their names. With a long
-/// chain of pointers, one answer would take a millisecond.
+/// Records are parsed by hand because the library follows compression pointers in their names. With
+/// a long pointer chain, parsing a single message would take a millisecond.
 fn addresses(mut records: &[u8], count: u16) -> Vec<IpAddr> {
     let mut addresses = Vec::new();
     for _ in 0..count.min(RECORDS_MAX) {
@@ -187,13 +187,13 @@ fn addresses(mut records: &[u8], count: u16) -> Vec<IpAddr> {
     addresses
 }
 
-/// Returns the type and the data of the first record, and the records after it. After its name, a
-/// record has a type (2 bytes), a class (2), a TTL (4), and the length of its data (2).
+/// Returns the first record's type and data, and the remaining bytes. A record's name is followed
+/// by its type (2 bytes), class (2), TTL (4) and data length (2).
 fn split_record(records: &[u8]) -> Option<(TYPE, &[u8], &[u8])> {
     let fields = records.get(end_of_name(records, 0)?..)?;
-    let length = usize::from(number_at(fields, 8)?);
+    let length = usize::from(read_u16(fields, 8)?);
     let (data, rest) = fields.get(10..)?.split_at_checked(length)?;
-    Some((TYPE::from(number_at(fields, 0)?), data, rest))
+    Some((TYPE::from(read_u16(fields, 0)?), data, rest))
 }
 
 #[cfg(test)]
@@ -202,8 +202,8 @@ mod tests {
 
     use super::*;
 
-    /// An answer for `WWW.Example.test`: a CNAME to `cdn.example.test`, which has 192.0.2.7 and
-    /// 192.0.2.8.
+    /// An answer for `WWW.Example.test`: a CNAME to `cdn.example.test`, which resolves to 192.0.2.7
+    /// and 192.0.2.8.
     const ANSWER: &[u8] = b"\x12\x34\x81\x80\0\x01\0\x03\0\0\0\0\
         \x03WWW\x07Example\x04test\0\0\x01\0\x01\
         \xc0\x0c\0\x05\0\x01\0\0\0\x3c\0\x06\x03cdn\xc0\x10\
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn answer_keeps_the_asked_name_through_a_cname() {
+    fn cname_answer_keeps_queried_name() {
         let answer = parse(ANSWER, true, false).unwrap();
         assert_eq!(&*answer.name, "www.example.test");
         assert_eq!(&*answer.record_type, "A");
@@ -239,14 +239,14 @@ mod tests {
     }
 
     #[test]
-    fn message_over_tcp_is_read_with_and_without_its_length() {
+    fn tcp_length_prefix_is_optional() {
         let expected = parse(ANSWER, true, false);
         assert_eq!(parse(&[b"\0\x54", ANSWER].concat(), true, true), expected);
         assert_eq!(parse(ANSWER, true, true), expected);
     }
 
     #[test]
-    fn cut_answer_still_has_its_name() {
+    fn parses_truncated_answer() {
         let answer = parse(&ANSWER[..40], true, false).unwrap();
         assert_eq!(&*answer.name, "www.example.test");
         assert!(answer.addresses.is_empty());
@@ -256,30 +256,30 @@ mod tests {
     }
 
     #[test]
-    fn answer_that_a_process_sends_is_no_message() {
+    fn ignores_outgoing_answer() {
         assert_eq!(parse(ANSWER, false, false), None);
     }
 
     #[test]
-    fn oddities_do_not_hide_a_query() {
-        // This query has the reserved flag, an unknown type and class, and announces records that
-        // it does not have.
-        let odd = b"\x12\x34\x01\x40\0\x01\0\x09\0\x09\0\x09\x04evil\x04test\0\xfe\x01\x12\x34";
-        let query = parse(odd, false, false).unwrap();
+    fn parses_malformed_query() {
+        // Sets the reserved flag and has an unknown type, an unknown class and bogus record counts.
+        let malformed =
+            b"\x12\x34\x01\x40\0\x01\0\x09\0\x09\0\x09\x04evil\x04test\0\xfe\x01\x12\x34";
+        let query = parse(malformed, false, false).unwrap();
         assert_eq!(&*query.name, "evil.test");
         assert_eq!(&*query.record_type, "TYPE65025");
         assert_eq!(query.rcode, None);
     }
 
     #[test]
-    fn label_cannot_pass_for_another_domain_or_break_a_line() {
+    fn escapes_dots_and_unprintable_bytes_in_labels() {
         let query = query(b"\x0ba.good.test\x02\n\xff\0\0\x10\0\x01");
         assert_eq!(&*query.name, r"a\046good\046test.\010\255");
         assert_eq!(&*query.record_type, "TXT");
     }
 
     #[test]
-    fn domain_is_the_registered_part_of_a_name() {
+    fn extracts_registered_domain() {
         for (name, domain) in [
             ("a.b.example.org", "example.org"),
             ("www.example.co.uk", "example.co.uk"),
@@ -298,14 +298,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn damaged_answer_has_a_printable_name(
+        fn corrupt_answer_has_printable_name(
             changes in prop::collection::vec((0..ANSWER.len(), any::<u8>()), 1..6),
         ) {
-            let mut damaged = ANSWER.to_vec();
+            let mut corrupt = ANSWER.to_vec();
             for (position, byte) in changes {
-                damaged[position] = byte;
+                corrupt[position] = byte;
             }
-            if let Some(answer) = parse(&damaged, true, false) {
+            if let Some(answer) = parse(&corrupt, true, false) {
                 prop_assert!(answer.name.bytes().all(|byte| byte.is_ascii_graphic()));
             }
         }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use smallvec::SmallVec;
 use tiercel_alert::Text;
 
-/// What a descriptor refers to (`fd.type`, `fd.typechar`).
+/// A file descriptor's type (`fd.type`, `fd.typechar`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub enum FdKind {
     /// A regular file, a device or another object with a path.
@@ -15,11 +15,11 @@ pub enum FdKind {
     Ipv4,
     /// An IPv6 socket.
     Ipv6,
-    /// A unix domain socket.
+    /// A Unix domain socket.
     Unix,
     /// A netlink socket.
     Netlink,
-    /// A pipe or fifo.
+    /// A pipe or FIFO.
     Pipe,
     /// An eventfd.
     Event,
@@ -38,14 +38,14 @@ pub enum FdKind {
     /// Anonymous memory created by memfd_create.
     Memfd,
     Pidfd,
-    /// Another type (packet socket, perf event, ...).
+    /// Anything else, such as a packet socket or perf event.
     #[default]
     Unknown,
 }
 
 impl FdKind {
-    /// Returns Falco's character for the type (`fd.typechar`).
-    pub fn character(self) -> &'static str {
+    /// Returns Falco's one-character type code (`fd.typechar`).
+    pub fn type_char(self) -> &'static str {
         match self {
             Self::File => "f",
             Self::Directory => "d",
@@ -68,7 +68,7 @@ impl FdKind {
         }
     }
 
-    /// Returns Falco's name of the type (`fd.type`).
+    /// Returns Falco's name for the type (`fd.type`).
     pub fn name(self) -> &'static str {
         match self {
             Self::File => "file",
@@ -108,7 +108,7 @@ pub enum L4Protocol {
 }
 
 impl L4Protocol {
-    /// Returns Falco's name of the protocol.
+    /// Returns Falco's name for the protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
@@ -120,12 +120,12 @@ impl L4Protocol {
     }
 }
 
-/// Whether the process is the client or the server of a connection (`fd.is_server`).
+/// Which side of a connection the process is on (`fd.is_server`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Role {
-    /// The process has connected.
+    /// The process initiated the connection.
     Client,
-    /// The process has accepted the connection, or listens.
+    /// The process accepted the connection or is listening.
     Server,
     #[default]
     Unknown,
@@ -147,28 +147,29 @@ impl std::fmt::Display for Endpoint {
     }
 }
 
-/// The socket of a descriptor. As in Falco, the client is the end that connected.
+/// Socket details for a file descriptor. As in Falco, the client is the side that initiated the
+/// connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Socket {
     /// Transport protocol.
     pub protocol: L4Protocol,
     /// Whether the process is the client or the server.
     pub role: Role,
-    /// The local end, as the kernel has it.
+    /// The local endpoint, as reported by the kernel.
     pub local: Option<Endpoint>,
-    /// The remote end, as the kernel has it; `None` for bound and listening sockets.
+    /// The remote endpoint, as reported by the kernel. `None` for bound and listening sockets.
     pub remote: Option<Endpoint>,
-    /// The name for which DNS has returned the remote address (`fd.rip.name`).
+    /// The DNS name that resolved to the remote address (`fd.rip.name`).
     pub remote_name: Option<Text>,
-    /// Whether the server's address belongs to this host (`fd.is_server`). This is `None` if the
-    /// addresses of the host are unknown, and the field is then derived from the role.
+    /// Whether the server address belongs to this host (`fd.is_server`). `None` if the host's
+    /// addresses are unknown, in which case the field falls back to the role.
     pub server_is_local: Option<bool>,
     /// Whether connect returned 0 or EINPROGRESS, or the connection was accepted (`fd.connected`).
     pub connected: bool,
 }
 
 impl Socket {
-    /// Returns the end that connected (`fd.cip`, `fd.cport`); `None` if the role is unknown or
+    /// Returns the client endpoint (`fd.cip`, `fd.cport`), or `None` if the role is unknown or
     /// there is no peer.
     pub fn client(&self) -> Option<Endpoint> {
         match self.role {
@@ -178,7 +179,7 @@ impl Socket {
         }
     }
 
-    /// Returns the end that listens (`fd.sip`, `fd.sport`); `None` if the role is unknown.
+    /// Returns the server endpoint (`fd.sip`, `fd.sport`), or `None` if the role is unknown.
     pub fn server(&self) -> Option<Endpoint> {
         match self.role {
             Role::Client => self.remote,
@@ -187,10 +188,10 @@ impl Socket {
         }
     }
 
-    /// Returns `end` only if the socket has a peer and a known role. Otherwise the fields for the
-    /// local and the remote end (`fd.lip`, `fd.rip`, ...) are missing.
-    pub(crate) fn if_ends_are_known(&self, end: Option<Endpoint>) -> Option<Endpoint> {
-        end.filter(|_| self.remote.is_some() && self.role != Role::Unknown)
+    /// Returns `endpoint` only if the socket has a peer and a known role. The local and remote
+    /// fields (`fd.lip`, `fd.rip`, ...) require both.
+    pub(crate) fn if_endpoints_known(&self, endpoint: Option<Endpoint>) -> Option<Endpoint> {
+        endpoint.filter(|_| self.remote.is_some() && self.role != Role::Unknown)
     }
 }
 
@@ -198,37 +199,37 @@ impl Socket {
 pub struct FileDescriptor {
     /// Descriptor number (`fd.num`); negative if the call that should have created it failed.
     pub number: i64,
-    /// Type of the descriptor; `None` if unknown, for example after a failed call.
+    /// `None` if unknown, for example after a failed syscall.
     pub kind: Option<FdKind>,
-    /// The given path, made absolute and normalised as text (as in Falco), or the addresses of a
-    /// socket (`fd.name`).
+    /// The path, made absolute and lexically normalized as in Falco, or the socket addresses
+    /// (`fd.name`).
     pub name: Text,
     /// The path exactly as the program passed it (`fd.nameraw`); empty if the descriptor was not
     /// opened by path.
     pub raw_name: Text,
-    /// Other names of the same file: the path that the kernel resolved, and the canonical path of
-    /// its device and inode. Rules are evaluated for each name and match if one of them matches.
+    /// Other names for the same file: the kernel-resolved path, and the canonical path for its
+    /// device and inode. A rule matches if it matches any of the names.
     pub aliases: SmallVec<[Text; 2]>,
-    /// Device number of the file system, encoded as in `stat` (`fd.dev`); 0 if unknown.
+    /// The filesystem's device number, encoded as in `stat` (`fd.dev`); 0 if unknown.
     pub device: u64,
     /// Inode number (`fd.ino`); 0 if unknown.
     pub inode: u64,
-    /// The generation of the inode, which distinguishes an opened file from deleted files with the
-    /// same inode number (`fs.key`); 0 if unknown.
+    /// Inode generation, which distinguishes the file from deleted files that had the same inode
+    /// number (`fs.key`); 0 if unknown.
     pub generation: u32,
     /// Whether the file is in the upper layer of an overlay (`fd.is_upper_layer`).
     pub upper_layer: bool,
     /// Whether the file is in a lower layer of an overlay (`fd.is_lower_layer`).
     pub lower_layer: bool,
-    /// Whether the event changed the name of the descriptor (`fd.name_changed`): an unconnected UDP
-    /// socket used a new peer.
+    /// Whether the event changed the descriptor's name, which happens when an unconnected UDP
+    /// socket switches peers (`fd.name_changed`).
     pub name_changed: bool,
     /// Addresses and protocol of an IP socket.
     pub socket: Option<Socket>,
 }
 
 impl FileDescriptor {
-    /// Creates a descriptor of which only number and names are known.
+    /// Creates a descriptor with only its number and names set.
     #[inline]
     pub fn named(number: i64, name: Text, raw_name: Text) -> Self {
         Self {

@@ -1,10 +1,10 @@
 //! Event kinds: the values of `evt.type`.
 //!
-//! The table contains every event of Falco's schema 4.5, every system call of x86-64, and the
-//! events of DNS. A rule with another event type is invalid, while a rule with an event type that
-//! is not captured only causes a warning.
+//! The table covers every event in Falco's schema 4.5, every x86-64 syscall, and the DNS events.
+//! Using any other event type in a rule is an error. Using a known type that isn't captured is only
+//! a warning.
 
-/// The kind of an event: an index into the table of names.
+/// An event kind, represented as an index into the name table.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct EventKind(u16);
 
@@ -16,39 +16,39 @@ impl EventKind {
         NAMES
             .binary_search(&name)
             .ok()
-            .map(|index| Self(u16::try_from(index).expect("the table has fewer than 65536 rows")))
+            .map(|index| Self(u16::try_from(index).expect("kind index should fit in a u16")))
     }
 
-    /// Returns Falco's name of the event.
+    /// Returns Falco's name for the event.
     pub fn name(self) -> &'static str {
         NAMES[usize::from(self.0)]
     }
 
-    /// Returns the index, which is below [`EventKind::COUNT`].
+    /// Returns the index, which is less than [`EventKind::COUNT`].
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
 
-    /// Returns whether the kind at this index has this name. Usable at compile time.
-    pub(super) const fn is_name_of(index: usize, name: &str) -> bool {
+    /// Equivalent to `NAMES[index] == name`, but usable in const contexts.
+    pub(super) const fn name_matches(index: usize, name: &str) -> bool {
         let left = NAMES[index].as_bytes();
         let right = name.as_bytes();
         if left.len() != right.len() {
             return false;
         }
-        let mut at = 0;
-        while at < left.len() {
-            if left[at] != right[at] {
+        let mut i = 0;
+        while i < left.len() {
+            if left[i] != right[i] {
                 return false;
             }
-            at += 1;
+            i += 1;
         }
         true
     }
 
     /// Returns all kinds, sorted by name.
     pub fn all() -> impl Iterator<Item = Self> {
-        (0..u16::try_from(NAMES.len()).expect("the table has fewer than 65536 rows")).map(Self)
+        (0..u16::try_from(NAMES.len()).expect("kind count should fit in a u16")).map(Self)
     }
 }
 
@@ -67,7 +67,7 @@ macro_rules! kinds {
         pub mod kinds {
             use super::EventKind;
 
-            #[expect(non_camel_case_types, clippy::upper_case_acronyms, reason = "named like the constants")]
+            #[expect(non_camel_case_types, clippy::upper_case_acronyms, reason = "variants are named after the constants")]
             enum Index {
                 $($constant,)*
             }
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_sorted_and_constants_point_at_their_names() {
+    fn names_are_sorted_and_match_constants() {
         assert!(NAMES.windows(2).all(|pair| pair[0] < pair[1]));
         assert_eq!(kinds::OPENAT.name(), "openat");
         assert_eq!(EventKind::from_name("execve"), Some(kinds::EXECVE));

@@ -47,7 +47,7 @@ impl KindSet {
     /// Returns the kinds that are not in the set.
     #[must_use]
     pub fn complement(self) -> Self {
-        Self::all().zip(self, |all, own| all & !own)
+        Self::all().zip(self, |all, bits| all & !bits)
     }
 
     /// Returns the kinds, sorted by name.

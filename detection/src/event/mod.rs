@@ -1,8 +1,8 @@
-//! Events as plain data: one operation of a process or one request to an API server, with all data
-//! that rules can use.
+//! Plain data types for events. An event describes one process operation or API server request,
+//! with everything that rules can match on.
 //!
-//! Events are created by the `enrich` module of the agent and read by the engine. All text is
-//! UTF-8; other bytes are replaced by U+FFFD when the event is created, as in Falco 0.44.
+//! The agent's `enrich` module creates events, and the engine reads them. All strings are UTF-8:
+//! invalid bytes are replaced with U+FFFD when the event is created, as in Falco 0.44.
 
 mod audit_event;
 mod capture_details;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use tiercel_alert::{Text, Timestamp};
 
 pub use audit_event::AuditEvent;
-pub use capture_details::{CaptureDetails, Polled};
+pub use capture_details::{CaptureDetails, PolledFd};
 pub use context::{EventContext, HashedFile, HostState, IndicatorMatch, Resources};
 pub use dns::{DnsMessage, DnsPacket};
 pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
@@ -41,7 +41,7 @@ pub use process::{
 };
 pub use schema::{ParameterType, Schema};
 pub use source::EventSource;
-pub use syscall_numbers::kind_of;
+pub use syscall_numbers::kind_for_syscall;
 
 /// The kernel interface that the process used (`evt.via`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -55,17 +55,17 @@ pub enum SyscallInterface {
     Compat,
 }
 
-/// Whether user space could have changed values of the event during the call (`evt.trust`).
+/// Whether user space could have tampered with the event's values during the syscall (`evt.trust`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Trust {
     /// Every path and address that rules test was read from kernel objects.
     #[default]
     Kernel,
-    /// At least one of them was read from user memory.
+    /// At least one path or address was read from user memory.
     User,
 }
 
-/// Another form of the paths of a call: normalised, or with symbolic links resolved.
+/// An alternate form of a syscall's paths, either normalized or with symlinks resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathAlias {
     /// The path that the call removes or links to.
@@ -74,61 +74,62 @@ pub struct PathAlias {
     pub new: Option<Text>,
 }
 
-/// One operation of a process.
+/// A single operation performed by a process.
 #[derive(Debug, Clone)]
 pub struct Event {
-    /// Sequence number of the event in this agent, starting at 1 (`evt.num`).
+    /// Per-agent sequence number, starting at 1 (`evt.num`).
     pub number: u64,
-    /// Kernel time of the event (`evt.time`).
+    /// Kernel timestamp (`evt.time`).
     pub time: Timestamp,
-    /// The CPU of the event (`evt.cpu`).
+    /// The CPU that the event occurred on (`evt.cpu`).
     pub cpu: u16,
     /// The event type (`evt.type`).
     pub kind: EventKind,
     /// The kernel interface that was used.
     pub via: SyscallInterface,
-    /// Whether user space could have changed values of the event.
+    /// Whether user space could have tampered with the event's values.
     pub trust: Trust,
     /// Thread ID on the host (`thread.tid`).
     pub thread_id: i64,
     /// Thread ID in its PID namespace (`thread.vtid`).
     pub virtual_thread_id: i64,
-    /// The process, in its state after the event.
+    /// The process state after the event.
     pub process: Arc<Process>,
-    /// The ancestors, parent first (`proc.aname[1]` is `lineage[0]`), up to the init of the host.
+    /// Ancestors from the parent up to the host's init. `proc.aname[1]` is `lineage[0]`.
     pub lineage: Arc<[Arc<Process>]>,
-    /// Result of the call (`evt.rawres`); `None` for events without a result.
+    /// The syscall's return value, if any (`evt.rawres`).
     pub result: Option<i64>,
     /// Parameters with Falco's names and order (`evt.arg.*`, `evt.args`).
     pub parameters: Parameters,
     /// The descriptor that the event created or used (`fd.*`).
     pub fd: Option<FileDescriptor>,
-    /// The message of an event of the type `dns` or `dns_query` (`dns.*`).
+    /// The parsed message, for `dns` and `dns_query` events (`dns.*`).
     pub dns: Option<Box<DnsMessage>>,
-    /// Other forms of the paths of a call that changes files by name. Rules are evaluated for each.
+    /// Alternate paths for a syscall that modifies files by name. Rules are evaluated against each
+    /// alias.
     pub path_aliases: Vec<PathAlias>,
-    /// Position in the event stream, and access to the host.
+    /// The event's position in the stream, and a handle for host lookups.
     pub context: EventContext,
-    /// Further data, only from Falco captures.
+    /// Additional data that is only available in Falco captures.
     pub details: Option<Box<CaptureDetails>>,
 }
 
 impl Event {
-    /// Returns the first process of the tree that the event's process belongs to. Falco's captures
-    /// do not record the tree, so for them it is derived from the current ancestors.
+    /// Returns the root of the event's process tree. Falco captures don't record the tree, so in
+    /// that case it is derived from the current ancestors.
     pub fn tree(&self) -> ProcessKey {
         if self.details.is_none() {
             return self.process.tree();
         }
 
-        let mut first = &self.process;
+        let mut root = &self.process;
         for (index, parent) in self.lineage.iter().enumerate() {
             let grandparent = self.lineage.get(index + 1).map(|process| process.key);
-            if !first.continues_tree_of(parent, grandparent) {
+            if !root.inherits_tree_from(parent, grandparent) {
                 break;
             }
-            first = parent;
+            root = parent;
         }
-        first.key
+        root.key
     }
 }

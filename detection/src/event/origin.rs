@@ -1,6 +1,6 @@
-//! The origin of a process: the login, scheduled job or service that is behind it.
+//! Process origins: the login, scheduled job or service behind a process.
 //!
-//! These types are only data. The agent decides where a new origin begins, in `enrich/origin`.
+//! These are plain data types. The agent assigns origins in `enrich/origin`.
 
 use std::sync::Arc;
 
@@ -8,47 +8,48 @@ use tiercel_alert::Text;
 
 use super::{ProcessKey, User};
 
-/// Who or what is behind a process (`origin.*`). A process inherits the origin of the process that
-/// has forked it, and keeps that origin when its parents exit.
+/// Who or what is behind a process (`origin.*`). The origin is inherited on fork and is kept when
+/// the process's ancestors exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// A login over SSH.
+    /// An SSH login.
     RemoteLogin {
         user: Arc<User>,
         connection: Arc<SshConnection>,
     },
-    /// A login without a known address. The name tells it apart from other logins of the user.
+    /// A login with no known address. The name distinguishes it from the user's other logins.
     LocalLogin { user: Arc<User>, name: Text },
-    /// A program such as tmux, which runs commands for every login of its user.
+    /// A program such as tmux, which is shared by all of a user's logins.
     SharedSession { user: Arc<User>, program: Text },
     /// A scheduled job. The name is its command or its timer unit.
     Job { user: Arc<User>, name: Text },
     Service {
-        /// The unit. Without systemd, this is the name of the process that init has started.
+        /// The unit name or, without systemd, the name of the process that init started.
         name: Text,
-        /// What the service has started for this process, such as `CGI program lookup`.
+        /// The entry point through which the service launched this process, such as
+        /// `CGI program lookup`.
         entry: Option<Text>,
     },
 }
 
-/// A connection that an SSH server has accepted.
+/// An incoming SSH connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SshConnection {
-    /// The IP address of the client.
+    /// The client's IP address.
     pub address: Text,
-    /// The process of the server that runs for as long as the connection is open.
+    /// The server process that lives as long as the connection.
     pub server: ProcessKey,
 }
 
-/// Marks a process that starts services, jobs or logins, each of which gets an origin of its own.
-/// Only processes of root become launchers.
+/// Marks a process that starts services, jobs or logins, each with its own origin. Only root
+/// processes can be launchers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Launcher {
-    /// A child of init that has not yet executed the program of its service.
+    /// A child of init that hasn't executed its service binary yet.
     Init,
     /// A daemon such as cron, which starts jobs.
     Scheduler,
-    /// An SSH server, which starts the login of this connection.
+    /// An SSH server, which starts the login session for this connection.
     SshServer(Arc<SshConnection>),
 }
 
@@ -69,7 +70,7 @@ impl Origin {
         !matches!(self, Self::Job { .. } | Self::Service { .. })
     }
 
-    /// Returns the user of a login or of a job.
+    /// Returns the user who owns the login or job.
     pub fn user(&self) -> Option<&Arc<User>> {
         match self {
             Self::RemoteLogin { user, .. }

@@ -1,4 +1,4 @@
-//! The parameters of an event, with Falco's names, order and rendering (`evt.arg.*`, `evt.args`).
+//! Event parameters, named, ordered and formatted as in Falco (`evt.arg.*`, `evt.args`).
 
 use std::sync::Arc;
 
@@ -6,48 +6,44 @@ use tiercel_alert::Text;
 
 use super::fd::{FdKind, L4Protocol};
 
-/// Names of flags or enumeration values, in the order in which Falco prints them.
+/// Maps flags or enum values to their names.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FlagTable {
     pub name: &'static str,
-    /// The values with their names, in the order of printing.
+    /// `(value, name)` pairs, in Falco's print order.
     pub rows: &'static [(u64, &'static str)],
 }
 
 #[derive(Debug, Clone)]
 pub struct Parameter {
-    /// Falco's name of the parameter.
+    /// Falco's name for the parameter.
     pub name: &'static str,
     pub value: ParameterValue,
 }
 
-/// The parameters of an event in Falco's order. They are on the heap, because one allocation costs
-/// less than moving them around with the event.
+/// An event's parameters, in Falco's order. Stored on the heap because one allocation is cheaper
+/// than copying them whenever the event moves.
 pub type Parameters = Vec<Parameter>;
 
-/// The value of a parameter, with the data for its raw and its resolved text.
+/// A parameter value, with enough data to format both its raw and resolved forms.
 #[derive(Debug, Clone)]
 pub enum ParameterValue {
     /// Not captured or empty; printed as `<NA>`.
     Empty,
-    /// A signed number.
     Signed(i64),
-    /// An unsigned number.
     Unsigned(u64),
-    /// An unsigned number, printed in upper-case hexadecimal digits without a prefix.
+    /// Printed as uppercase hex with no prefix.
     Hex(u64),
-    /// An unsigned number, printed in octal digits after a zero.
+    /// Printed as octal with a leading zero.
     Octal(u64),
     /// A return value; negative values are printed as errno names.
     Errno(i64),
     /// A descriptor; negative values are printed as errno names, -100 as `AT_FDCWD`.
     Fd {
         number: i64,
-        /// Type of the descriptor, if known.
         kind: Option<FdKind>,
-        /// Protocol of a socket.
+        /// The protocol, if the descriptor is a socket.
         protocol: L4Protocol,
-        /// Name of the descriptor.
         name: Text,
     },
     Pid {
@@ -58,15 +54,15 @@ pub enum ParameterValue {
     },
     /// A user ID with its account name.
     Uid {
-        /// The ID, `u32::MAX` for none.
+        /// `u32::MAX` if unset.
         id: u32,
-        /// The account name; `None` if there is none. A live event has `None` only for the ID
-        /// `u32::MAX`, and a placeholder for an unknown account.
+        /// The account name, if any. In live events, this is `None` only when the ID is `u32::MAX`;
+        /// unknown accounts get a placeholder.
         name: Option<Text>,
     },
     /// A group ID with its name.
     Gid {
-        /// The ID, `u32::MAX` for none.
+        /// `u32::MAX` if unset.
         id: u32,
         /// The group name; `None` in the same cases as for [`Self::Uid`].
         name: Option<Text>,
@@ -80,11 +76,11 @@ pub enum ParameterValue {
     Path {
         /// The path as the program passed it.
         given: Text,
-        /// Absolute and normalised; `None` if it equals `given`.
+        /// The absolute, normalized path, or `None` if it is the same as `given`.
         resolved: Option<Text>,
     },
-    /// A value whose raw and resolved texts were already rendered by the source of the event.
-    Shown {
+    /// A value that the event source has already formatted.
+    Preformatted {
         raw: Text,
         resolved: Text,
     },

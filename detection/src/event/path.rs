@@ -1,12 +1,12 @@
-//! File paths in Falco's form: absolute, with `.` and `..` resolved without access to the file
-//! system.
+//! Falco-style path normalization. Paths are made absolute, and `.` and `..` are resolved
+//! lexically, without touching the filesystem.
 
 use std::borrow::Cow;
 
 /// Falco's name for an unknown directory.
 const UNKNOWN_DIRECTORY: &str = "<UNKNOWN>";
 
-/// Returns an absolute, normalised path; `directory` is empty if it is unknown.
+/// Returns an absolute, normalized path. Pass an empty `directory` if it is unknown.
 pub fn absolute(directory: &str, path: &str) -> String {
     if path.starts_with('/') {
         return clean(path);
@@ -21,7 +21,8 @@ pub fn absolute(directory: &str, path: &str) -> String {
     }
 }
 
-/// Returns whether a path is absolute and already normalised, as most paths are.
+/// Returns whether a path is already absolute and normalized, which is the common case. The check
+/// is conservative: it returns false if any component starts with a dot.
 pub fn is_clean(path: &str) -> bool {
     path.starts_with('/')
         && (path.len() == 1 || !path.ends_with('/'))
@@ -29,8 +30,8 @@ pub fn is_clean(path: &str) -> bool {
         && !path.contains("/.")
 }
 
-/// Normalises an absolute path: resolves `.`, `..` and empty components. A relative path is taken
-/// as relative to `/`.
+/// Normalizes an absolute path by resolving `.`, `..` and empty components. Relative paths are
+/// resolved against `/`.
 pub fn clean(path: &str) -> String {
     let mut cleaned = String::with_capacity(path.len());
     for component in path.split('/') {
@@ -49,26 +50,26 @@ pub fn clean(path: &str) -> String {
     cleaned
 }
 
-/// Removes repeated slashes, but keeps `.` and `..` (`fd.nameraw`).
-pub fn without_repeated_slashes(path: &str) -> Cow<'_, str> {
+/// Collapses repeated slashes but keeps `.` and `..` (`fd.nameraw`).
+pub fn collapse_slashes(path: &str) -> Cow<'_, str> {
     if !path.contains("//") {
         return Cow::Borrowed(path);
     }
-    let mut single = String::with_capacity(path.len());
+    let mut collapsed = String::with_capacity(path.len());
     for character in path.chars() {
-        if character != '/' || !single.ends_with('/') {
-            single.push(character);
+        if character != '/' || !collapsed.ends_with('/') {
+            collapsed.push(character);
         }
     }
-    Cow::Owned(single)
+    Cow::Owned(collapsed)
 }
 
-/// Appends a slash, as Falco does in `proc.cwd`; an empty path stays empty.
+/// Ensures a trailing slash, as Falco does for `proc.cwd`. An empty path is returned unchanged.
 pub fn with_trailing_slash(directory: &str) -> String {
     match directory {
         "" => String::new(),
-        ended if ended.ends_with('/') => ended.to_owned(),
-        open => format!("{open}/"),
+        path if path.ends_with('/') => path.to_owned(),
+        path => format!("{path}/"),
     }
 }
 
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_made_absolute_and_normalised() {
+    fn paths_are_made_absolute_and_normalized() {
         for (directory, given, expected) in [
             ("/root", "/etc/shadow", "/etc/shadow"),
             ("/root", "/tmp/../etc/shadow", "/etc/shadow"),
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn normalised_paths_are_recognised() {
+    fn recognizes_normalized_paths() {
         for (path, clean) in [
             ("/", true),
             ("/etc/shadow", true),
@@ -122,7 +123,7 @@ mod tests {
             ("//", "/"),
             ("", ""),
         ] {
-            assert_eq!(without_repeated_slashes(given), expected);
+            assert_eq!(collapse_slashes(given), expected);
         }
     }
 

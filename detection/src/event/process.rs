@@ -11,23 +11,23 @@ use super::origin::{Launcher, Origin};
 /// Length of a clock tick in `/proc`.
 pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
 
-/// Limit for [`Process::forebears`], so that a long chain of processes cannot exhaust memory.
-const FOREBEARS_MAX: usize = 128;
+/// Caps [`Process::fork_chain`] so that a long chain of forks can't exhaust memory.
+const FORK_CHAIN_MAX: usize = 128;
 
-/// The ID of the process that starts all services.
+/// The PID of init.
 pub const INIT_PID: u32 = 1;
 
-/// Identity of a process until the host reboots: PIDs are reused, but not with the same start time.
+/// Uniquely identifies a process within one boot. The start time guards against PID reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct ProcessKey {
     /// PID on the host.
     pub pid: u32,
-    /// Start of the thread group leader, nanoseconds since boot; 0 if unknown.
+    /// The thread group leader's start time, in nanoseconds since boot; 0 if unknown.
     pub started_boot_ns: u64,
 }
 
-/// Formats the key as `4711:123456`, the PID and the start time. The time is in clock ticks, as in
-/// `/proc`, so that a restart of the agent does not change the text.
+/// Formats the key as `PID:START_TIME`, such as `4711:123456`. The time is in clock ticks, as in
+/// `/proc`, so the string is stable across agent restarts.
 impl std::fmt::Display for ProcessKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
@@ -39,12 +39,12 @@ impl std::fmt::Display for ProcessKey {
     }
 }
 
-/// A user or group with its name in the account database that the process sees.
+/// A user or group, resolved against the account database that the process sees.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
     /// Numeric ID; `u32::MAX` if unknown or unset.
     pub id: u32,
-    /// Account name. An ID without an account is named `<NA>`, except that 0 is named `root`.
+    /// Account name. If the ID has no account, this is `root` for ID 0 and `<NA>` otherwise.
     pub name: Text,
     /// Home directory; empty if unknown.
     pub home: Text,
@@ -74,18 +74,18 @@ pub struct Capabilities {
     pub inheritable: u64,
 }
 
-/// The descriptors of a process at one moment.
+/// A snapshot of a process's file descriptors.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Descriptors {
-    /// Type and name of descriptors 0, 1 and 2 (`proc.stdin.name`, ...); `None` for a closed one.
-    pub standard: [Option<(FdKind, Text)>; 3],
-    /// Number and type of the descriptors 3 to 63 at an exec. Later changes are not captured.
+    /// Type and name of descriptors 0, 1 and 2 (`proc.stdin.name`, ...); `None` if closed.
+    pub stdio: [Option<(FdKind, Text)>; 3],
+    /// Number and type of descriptors 3 through 63 at exec time. Later changes aren't captured.
     pub inherited: Box<[(u16, FdKind)]>,
     /// Number of open descriptors.
     pub count: u32,
 }
 
-/// A mount of a container, as reported by its runtime.
+/// A container mount, as reported by the runtime.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Mount {
     /// Path on the host.
@@ -102,18 +102,17 @@ pub struct Mount {
 /// A pod, its namespace, or one of its owners (`k8smeta.*`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KubernetesObject {
-    /// The kind as in the Kubernetes API, such as `ReplicaSet`.
+    /// The Kubernetes API kind, such as `ReplicaSet`.
     pub kind: Text,
     pub name: Text,
     pub uid: Text,
-    /// The labels, sorted by key; empty if only the reference to the object is known.
+    /// Labels, sorted by key. Empty if only a reference to the object is known.
     pub labels: Vec<(Text, Text)>,
-    /// Whether the object is the topmost owner of the pod, or a pod without an owner.
+    /// Whether this is the pod's top-level owner, or a pod with no owner.
     pub is_workload: bool,
 }
 
-/// The container of a process. Optional fields are `None` until the runtime has returned the
-/// metadata.
+/// Container metadata. Optional fields are `None` until the runtime responds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Container {
     /// First 12 characters of the ID (`container.id`).
@@ -125,12 +124,12 @@ pub struct Container {
     pub engine: Text,
     /// Container name (`container.name`).
     pub name: Option<Text>,
-    /// Image reference as passed to the runtime (`container.image`); `None` if it consists of
-    /// repository and tag.
+    /// Image reference as passed to the runtime (`container.image`); `None` if it is just
+    /// `repository:tag`.
     pub image: Option<Text>,
     /// Image ID (`container.image.id`).
     pub image_id: Option<Text>,
-    /// Image reference without tag and digest (`container.image.repository`).
+    /// Image reference without the tag or digest (`container.image.repository`).
     pub image_repository: Option<Text>,
     /// Image tag (`container.image.tag`).
     pub image_tag: Option<Text>,
@@ -138,11 +137,11 @@ pub struct Container {
     pub image_digest: Option<Text>,
     /// Whether the container is privileged (`container.privileged`).
     pub privileged: Option<bool>,
-    /// Whether the container uses the network namespace of the host (`container.host_network`).
+    /// Whether the container shares the host's network namespace (`container.host_network`).
     pub host_network: Option<bool>,
-    /// Whether the container uses the PID namespace of the host (`container.host_pid`).
+    /// Whether the container shares the host's PID namespace (`container.host_pid`).
     pub host_pid: Option<bool>,
-    /// Whether the container uses the IPC namespace of the host (`container.host_ipc`).
+    /// Whether the container shares the host's IPC namespace (`container.host_ipc`).
     pub host_ipc: Option<bool>,
     /// Mounts (`container.mounts`).
     pub mounts: Option<Arc<[Mount]>>,
@@ -150,26 +149,27 @@ pub struct Container {
     pub labels: Option<Arc<[(Text, Text)]>>,
     /// Primary IPv4 address (`container.ip`).
     pub ip: Option<Text>,
-    /// Pod name, from the label `io.kubernetes.pod.name`.
+    /// From the `io.kubernetes.pod.name` label.
     pub pod_name: Option<Text>,
-    /// Pod namespace, from the label `io.kubernetes.pod.namespace`.
+    /// From the `io.kubernetes.pod.namespace` label.
     pub pod_namespace: Option<Text>,
-    /// Pod UID, from the label `io.kubernetes.pod.uid`.
+    /// From the `io.kubernetes.pod.uid` label.
     pub pod_uid: Option<Text>,
-    /// Pod labels (`k8s.pod.label`, `k8s.pod.labels`), sorted by key; `None` if only the labels of
-    /// the container are known.
+    /// Pod labels (`k8s.pod.label`, `k8s.pod.labels`), sorted by key; `None` if only the container
+    /// labels are known.
     pub pod_labels: Option<Arc<[(Text, Text)]>>,
     /// Pod IPv4 address (`k8s.pod.ip`).
     pub pod_ip: Option<Text>,
     /// Full ID of the pod sandbox (`k8s.pod.full_sandbox_id`).
     pub sandbox_id: Option<Text>,
-    /// The pod, its namespace and its owners, as far as the API server has returned them.
+    /// The pod, its namespace and its owners. Includes only the objects received from the API
+    /// server so far.
     pub pod_objects: Arc<[KubernetesObject]>,
 }
 
-/// Number of ancestors in an alert. An attack that starts in a container or a login session is
-/// rarely deeper.
-const SUMMARISED_ANCESTORS_MAX: usize = 8;
+/// Maximum number of ancestors in an alert. Attacks that start in a container or login session
+/// rarely nest deeper.
+const SUMMARY_ANCESTORS_MAX: usize = 8;
 
 impl From<&Process> for ProcessSummary {
     fn from(process: &Process) -> Self {
@@ -184,15 +184,14 @@ impl From<&Process> for ProcessSummary {
     }
 }
 
-/// State of a process at a point in time. Immutable: the process table creates a new value for
-/// every change.
+/// An immutable snapshot of a process. The process table creates a new one on every change.
 #[derive(Debug, Clone, Default)]
 pub struct Process {
     /// PID and start time.
     pub key: ProcessKey,
     /// PID on the host (`proc.pid`); -1 for an unknown process.
     pub pid: i64,
-    /// PID of the parent on the host (`proc.ppid`); -1 if unknown.
+    /// Parent PID on the host (`proc.ppid`); -1 if unknown.
     pub parent_pid: i64,
     /// PID in its PID namespace (`proc.vpid`).
     pub virtual_pid: i64,
@@ -206,14 +205,13 @@ pub struct Process {
     pub tty: u32,
     /// Command name, at most 15 bytes (`proc.name`).
     pub name: Text,
-    /// First argument (`proc.exe`).
+    /// `argv[0]` (`proc.exe`).
     pub exe: Text,
-    /// Path of the executable as the kernel has it, without the suffix ` (deleted)`
-    /// (`proc.exepath`).
+    /// Executable path as reported by the kernel, without the ` (deleted)` suffix (`proc.exepath`).
     pub exe_path: Text,
-    /// Arguments without the first.
+    /// Arguments, excluding `argv[0]`.
     pub arguments: Arc<[Text]>,
-    /// Arguments without the first, separated by spaces (`proc.args`).
+    /// `arguments` joined with spaces (`proc.args`).
     pub arguments_text: Text,
     /// Name and arguments (`proc.cmdline`).
     pub command_line: Text,
@@ -221,7 +219,7 @@ pub struct Process {
     pub script: Option<Text>,
     /// The number of captured execs since the process was forked (`proc.exec_count`).
     pub exec_count: u32,
-    /// Environment as `KEY=value` (`proc.env`), cut after 4096 bytes.
+    /// Environment as `KEY=value` pairs (`proc.env`), truncated to 4096 bytes.
     pub environment: Arc<[Text]>,
     /// Current directory with a trailing slash (`proc.cwd`).
     pub cwd: Text,
@@ -238,9 +236,9 @@ pub struct Process {
     /// Device and inode generation of the executable (`fs.key`); 0 unless the exec was captured.
     pub exe_device: u64,
     pub exe_generation: u32,
-    /// Change time of the executable.
+    /// The executable's ctime.
     pub exe_changed_at: Timestamp,
-    /// Modification time of the executable.
+    /// The executable's mtime.
     pub exe_modified_at: Timestamp,
     /// Whether the user could write to the executable at execve (`EXE_WRITABLE`).
     pub exe_writable: bool,
@@ -250,16 +248,16 @@ pub struct Process {
     pub exe_lower_layer: bool,
     /// Whether the executable was anonymous memory created by memfd_create.
     pub exe_from_memfd: bool,
-    /// Whether the executable had no name in a file system at execve.
+    /// Whether the executable was unlinked at exec time.
     pub exe_deleted: bool,
-    /// The descriptors after the last exec or duplication of a standard stream; `None` if neither
-    /// was captured.
+    /// File descriptors as of the last exec or `dup` of a standard stream; `None` if neither was
+    /// captured.
     pub descriptors: Option<Arc<Descriptors>>,
-    /// Whether the process has capabilities that no executable or system call can have granted.
+    /// Whether the process has capabilities that no executable or syscall could have granted.
     pub unexplained_privileges: bool,
     /// Time of the clone (`proc.pid.ts`); zero if unknown.
     pub started_at: Timestamp,
-    /// Start time of the init of the process's PID namespace (`proc.pidns_init_start_ts`); zero if
+    /// Start time of the PID namespace's init process (`proc.pidns_init_start_ts`); zero if
     /// unknown.
     pub pid_namespace_started_at: Timestamp,
     /// Inode number of the PID namespace.
@@ -268,21 +266,21 @@ pub struct Process {
     pub mount_namespace: u32,
     /// Inode number of the network namespace.
     pub net_namespace: u32,
-    /// Path of the cgroup.
+    /// The cgroup path.
     pub cgroup: Text,
-    /// The container of the process; `None` for processes of the host.
+    /// `None` for host processes.
     pub container: Option<Arc<Container>>,
-    /// The original parent and its ancestors, parent first, if that parent has exited. The kernel
-    /// gives an orphan another parent, so a daemon would otherwise hide what started it.
+    /// The original parent followed by its ancestors, if that parent has exited. The kernel
+    /// reparents orphans, so daemonizing would otherwise hide what started a process.
     pub exited_ancestors: Arc<[ProcessSummary]>,
-    /// The chain of processes that have forked this one, nearest first, whether they still run or
-    /// not.
-    pub forebears: Arc<[ProcessKey]>,
-    /// The first process of the tree; `None` if this process is the first one itself.
+    /// The process that forked this one, followed by its own fork chain. Includes processes that
+    /// have exited.
+    pub fork_chain: Arc<[ProcessKey]>,
+    /// The root of the process tree, or `None` if this process is the root.
     pub inherited_tree: Option<ProcessKey>,
     /// The login, job or service behind the process; `None` if it is unknown, as in Falco captures.
     pub origin: Option<Arc<Origin>>,
-    /// Set if the process starts services, jobs or logins, each of which gets an origin of its own.
+    /// Set if the process starts services, jobs or logins, each with its own origin.
     pub launcher: Option<Launcher>,
 }
 
@@ -308,39 +306,38 @@ impl Process {
         }
     }
 
-    /// Returns the first process of the tree that this process belongs to (`proc.tree`).
+    /// Returns the root of this process's tree (`proc.tree`).
     pub fn tree(&self) -> ProcessKey {
         self.inherited_tree.unwrap_or(self.key)
     }
 
-    /// Sets the forebears and the tree of a new process. The container and the login user
-    /// of the new process must already be set.
+    /// Initializes a new process's fork chain and tree. Its container and login user must already
+    /// be set.
     pub fn descend_from(&mut self, creator: &Self) {
-        self.forebears = std::iter::once(&creator.key)
-            .chain(&*creator.forebears)
-            .take(FOREBEARS_MAX)
+        self.fork_chain = std::iter::once(&creator.key)
+            .chain(&*creator.fork_chain)
+            .take(FORK_CHAIN_MAX)
             .copied()
             .collect();
-        let continues = self.continues_tree_of(creator, creator.forebears.first().copied());
-        self.inherited_tree = continues.then(|| creator.tree());
+        let inherits = self.inherits_tree_from(creator, creator.fork_chain.first().copied());
+        self.inherited_tree = inherits.then(|| creator.tree());
     }
 
-    /// Returns whether this process belongs to the tree of its creator. A new tree starts with
-    /// init, with a service, with a child of a service, and when the container or the login user
-    /// changes.
-    pub(super) fn continues_tree_of(
+    /// Returns whether this process belongs to its creator's tree. Init, services and their direct
+    /// children each start a new tree, as does a change of container or login user.
+    pub(super) fn inherits_tree_from(
         &self,
         creator: &Self,
-        its_creator: Option<ProcessKey>,
+        grandparent: Option<ProcessKey>,
     ) -> bool {
         creator.key.pid != INIT_PID
-            && its_creator.is_none_or(|key| key.pid != INIT_PID)
-            && self.place() == creator.place()
+            && grandparent.is_none_or(|key| key.pid != INIT_PID)
+            && self.tree_scope() == creator.tree_scope()
     }
 
-    /// Returns the ID of the container and the login user. A process starts a new tree if either
-    /// differs from that of its creator.
-    pub fn place(&self) -> (Option<Text>, u32) {
+    /// Returns the container ID and login UID. A process starts a new tree if either differs from
+    /// its creator's.
+    pub fn tree_scope(&self) -> (Option<Text>, u32) {
         (
             self.container
                 .as_ref()
@@ -349,19 +346,19 @@ impl Process {
         )
     }
 
-    /// Returns summaries of the process and of the processes that started it, nearest first.
-    /// `lineage` are the current ancestors of the process.
-    pub fn summarise(&self, lineage: &[Arc<Self>]) -> Vec<ProcessSummary> {
-        let mut summaries = Vec::with_capacity(1 + SUMMARISED_ANCESTORS_MAX);
+    /// Summarizes this process and the processes that started it, nearest first. `lineage` holds
+    /// its current ancestors.
+    pub fn summarize(&self, lineage: &[Arc<Self>]) -> Vec<ProcessSummary> {
+        let mut summaries = Vec::with_capacity(1 + SUMMARY_ANCESTORS_MAX);
         for process in std::iter::once(self).chain(lineage.iter().map(AsRef::as_ref)) {
             summaries.push(process.into());
             summaries.extend_from_slice(&process.exited_ancestors);
-            // Stop at an orphan: its current ancestors have only adopted it, and did not start it.
-            if !process.exited_ancestors.is_empty() || summaries.len() > SUMMARISED_ANCESTORS_MAX {
+            // Stop at an orphan, because its current ancestors merely adopted it.
+            if !process.exited_ancestors.is_empty() || summaries.len() > SUMMARY_ANCESTORS_MAX {
                 break;
             }
         }
-        summaries.truncate(1 + SUMMARISED_ANCESTORS_MAX);
+        summaries.truncate(1 + SUMMARY_ANCESTORS_MAX);
         summaries
     }
 }

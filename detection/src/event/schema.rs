@@ -1,8 +1,9 @@
-//! Falco's event schema: category, use of descriptors and parameters of each event. Sorted by name.
+//! Falco's event schema: each event's category, file descriptor usage and parameters, sorted by
+//! name.
 
 use super::EventKind;
 
-/// Type of a parameter, for comparisons of `evt.rawarg`.
+/// A parameter's type, used for `evt.rawarg` comparisons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParameterType {
     /// A signed number.
@@ -13,17 +14,17 @@ pub enum ParameterType {
     AbsoluteTime,
     /// A duration.
     RelativeTime,
-    /// Text or a path.
+    /// A string or path.
     Text,
     /// Raw bytes.
     Bytes,
     /// A user or group ID.
     Account,
-    /// A type without comparisons.
+    /// A type that can't be compared.
     Opaque,
 }
 
-/// A row of the schema.
+/// The schema for one event kind.
 #[derive(Debug)]
 pub struct Schema {
     pub name: &'static str,
@@ -31,13 +32,13 @@ pub struct Schema {
     pub category: &'static str,
     /// Whether the event is a system call.
     pub syscall: bool,
-    /// Whether the event creates, uses or closes a descriptor, so that the `fd.*` fields exist.
+    /// Whether the event creates, uses or closes a descriptor, and therefore has `fd.*` fields.
     pub has_fd: bool,
     /// Whether the event reads from a descriptor (`evt.is_io_read`).
     pub reads: bool,
     /// Whether the event writes to a descriptor (`evt.is_io_write`).
     pub writes: bool,
-    /// Whether the call waits (`evt.is_wait`).
+    /// Whether the syscall blocks waiting for an event or a timer (`evt.is_wait`).
     pub waits: bool,
     /// Parameters in Falco's order.
     pub parameters: &'static [(&'static str, ParameterType)],
@@ -58,12 +59,12 @@ const GENERIC: Schema = Schema {
 };
 
 impl Schema {
-    /// Returns the row for system calls without a row of their own.
+    /// Returns the fallback schema for syscalls that aren't in the table.
     pub fn generic() -> &'static Self {
         &GENERIC
     }
 
-    /// Returns whether this is the row for system calls without a row of their own.
+    /// Returns whether this is the fallback schema.
     pub fn is_generic(&self) -> bool {
         self.name == GENERIC.name
     }
@@ -78,7 +79,7 @@ impl EventKind {
     }
 }
 
-/// The row of each kind, computed at compile time.
+/// Maps each kind to its row. Computed at compile time.
 const INDEX: [u16; EventKind::COUNT] = index();
 
 const NO_ROW: u16 = u16::MAX;
@@ -93,7 +94,7 @@ const fn index() -> [u16; EventKind::COUNT] {
     let mut row = 0;
     // Both tables are sorted by name.
     while row < ROWS.len() {
-        if EventKind::is_name_of(kind, ROWS[row].name) {
+        if EventKind::name_matches(kind, ROWS[row].name) {
             index[kind] = row as u16;
             row += 1;
         }

@@ -1,19 +1,19 @@
-//! Finds the script in the command line of a shell or an interpreter.
+//! Extracts the script path from a shell or interpreter command line.
 
 use tiercel_alert::Text;
 
 use super::{FdKind, Process, path};
 
-/// The options of a family of interpreters that decide which argument is the script.
+/// Just enough of an interpreter's option syntax to find the script argument.
 struct Interpreter {
-    /// The names of the programs, without a version at the end.
+    /// Program names, without version suffixes.
     names: &'static [&'static str],
-    /// Letters of the options that take inline code or a module name, such as `c` in `sh -c`.
+    /// Short options that take inline code or a module name, such as `c` in `sh -c`.
     inline: &'static str,
-    /// Letters of the options whose value is either attached (`-Xvalue`) or the next argument.
+    /// Short options whose value is either attached (`-Xvalue`) or the next argument.
     with_value: &'static str,
-    /// Letters of the options whose value must be attached (`-Xvalue`).
-    with_rest: &'static str,
+    /// Short options whose value must be attached (`-Xvalue`).
+    with_attached_value: &'static str,
 }
 
 const SHELLS: &[&str] = &[
@@ -25,53 +25,53 @@ const INTERPRETERS: [Interpreter; 8] = [
         names: SHELLS,
         inline: "c",
         with_value: "oO",
-        with_rest: "",
+        with_attached_value: "",
     },
     Interpreter {
         names: &["python", "pypy", "platform-python"],
         inline: "cmV",
         with_value: "WX",
-        with_rest: "",
+        with_attached_value: "",
     },
     Interpreter {
         names: &["perl"],
         inline: "eE",
         with_value: "I",
-        with_rest: "CDFMVdimx",
+        with_attached_value: "CDFMVdimx",
     },
     Interpreter {
         names: &["ruby"],
         inline: "e",
         with_value: "CEIr",
-        with_rest: "FWix",
+        with_attached_value: "FWix",
     },
     Interpreter {
         names: &["node", "nodejs"],
         inline: "ep",
         with_value: "Cr",
-        with_rest: "",
+        with_attached_value: "",
     },
     Interpreter {
         names: &["php", "php-cgi"],
         inline: "r",
         with_value: "cdz",
-        with_rest: "",
+        with_attached_value: "",
     },
     Interpreter {
         names: &["lua", "luajit", "Rscript"],
         inline: "e",
         with_value: "l",
-        with_rest: "",
+        with_attached_value: "",
     },
     Interpreter {
         names: &["tclsh", "expect"],
         inline: "c",
         with_value: "",
-        with_rest: "",
+        with_attached_value: "",
     },
 ];
 
-/// The long options with which an interpreter runs no script file.
+/// Long options that keep the interpreter from running a script file.
 const LONG_INLINE: [&str; 6] = ["check", "command", "eval", "help", "print", "version"];
 const LONG_WITH_VALUE: [&str; 7] = [
     "check-hash-based-pycs",
@@ -82,23 +82,24 @@ const LONG_WITH_VALUE: [&str; 7] = [
     "require",
     "title",
 ];
-const STANDARD_INPUT: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
+const STDIN_PATHS: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
 
-/// The directories in which only root installs interpreters.
+/// Directories where only root can install interpreters.
 const SYSTEM_DIRECTORIES: [&str; 5] = ["/usr/", "/bin/", "/sbin/", "/opt/", "/nix/store/"];
 
 impl Process {
-    /// Returns the path of what the process runs: its script, or else its executable.
+    /// Returns the script path if the process is running a script, or the executable path
+    /// otherwise.
     ///
-    /// The script is found in the arguments, which any program can imitate. So it counts only if the
-    /// executable is an installed interpreter.
+    /// The script path comes from the arguments, which any program can spoof, so it is only trusted
+    /// if the executable is a system-installed interpreter.
     pub fn program(&self) -> &str {
         let is_interpreted = || {
             let is_installed = SYSTEM_DIRECTORIES
                 .iter()
                 .any(|directory| self.exe_path.starts_with(directory));
             let name = file_name(&self.exe_path);
-            is_installed && (name == "busybox" || Interpreter::named(name).is_some())
+            is_installed && (name == "busybox" || Interpreter::from_name(name).is_some())
         };
         self.script
             .as_deref()
@@ -106,28 +107,28 @@ impl Process {
             .unwrap_or(&self.exe_path)
     }
 
-    /// Returns the absolute path of the script, right after an exec. `executed` is the path that
-    /// was passed to that call, or empty if it is unknown.
-    pub fn find_script(&self, executed: &str) -> Option<Text> {
-        // For a script with `#!`, the kernel puts the interpreter and at most one option before the
-        // path. If the interpreter is `env`, the script is found at the next exec instead.
+    /// Returns the absolute script path. Call this right after an exec. `exec_path` is the path
+    /// passed to exec, or empty if unknown.
+    pub fn find_script(&self, exec_path: &str) -> Option<Text> {
+        // For a shebang script, the kernel inserts the interpreter and at most one option before
+        // the path. If the interpreter is `env`, the script is detected on the next exec instead.
         let has_shebang = self
             .arguments
             .iter()
             .take(2)
-            .any(|argument| **argument == *executed)
-            && !["", "env", file_name(executed)].contains(&file_name(&self.exe));
-        let given = if has_shebang && !executed.is_empty() {
-            executed
+            .any(|argument| **argument == *exec_path)
+            && !["", "env", file_name(exec_path)].contains(&file_name(&self.exe));
+        let script = if has_shebang && !exec_path.is_empty() {
+            exec_path
         } else {
             self.script_argument()?
         };
-        if !STANDARD_INPUT.contains(&given) {
-            return Some(path::absolute(&self.cwd, given).into());
+        if !STDIN_PATHS.contains(&script) {
+            return Some(path::absolute(&self.cwd, script).into());
         }
 
         // A script on standard input has a path only if it is redirected from a file.
-        let (kind, name) = self.descriptors.as_ref()?.standard[0].as_ref()?;
+        let (kind, name) = self.descriptors.as_ref()?.stdio[0].as_ref()?;
         let is_device = name.starts_with("/dev/")
             && !name.starts_with("/dev/shm/")
             && !name.starts_with("/dev/mqueue/");
@@ -141,24 +142,23 @@ impl Process {
             "busybox" | "toybox" => arguments.next()?,
             name => name,
         };
-        let interpreter =
-            Interpreter::named(file_name(&self.exe_path)).or_else(|| Interpreter::named(name))?;
+        let interpreter = Interpreter::from_name(file_name(&self.exe_path))
+            .or_else(|| Interpreter::from_name(name))?;
         interpreter.script(arguments)
     }
 }
 
 impl Interpreter {
-    fn named(program: &str) -> Option<&'static Self> {
-        let name =
-            program.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+    fn from_name(program: &str) -> Option<&'static Self> {
+        let name = program
+            .trim_end_matches(|character: char| character.is_ascii_digit() || character == '.');
         INTERPRETERS
             .iter()
             .find(|interpreter| interpreter.names.contains(&name))
     }
 
-    /// Skips the options of this interpreter and returns the argument that names the script, or `-`
-    /// for standard input. Returns `None` if the interpreter runs no script file, because an option
-    /// such as `sh -c` or `--eval` has the program inline.
+    /// Skips the interpreter's options and returns the script argument, or `-` for stdin. Returns
+    /// `None` if there is no script file, as with `sh -c` or `--eval`.
     fn script<'a>(&self, mut arguments: impl Iterator<Item = &'a str>) -> Option<&'a str> {
         let is_shell = self.names == SHELLS;
         while let Some(argument) = arguments.next() {
@@ -167,14 +167,12 @@ impl Interpreter {
                 .or_else(|| argument.strip_prefix('+').filter(|_| is_shell));
             let long_option = argument.strip_prefix("--");
 
-            // `letters` is `None` if the argument is not an option. `takes_next` says whether the
-            // next argument is the value of this option, and so must be skipped too.
-            let takes_next = match (long_option, letters) {
+            let consumes_next_argument = match (long_option, letters) {
                 // `--` ends the options.
                 (Some(""), _) => return arguments.next().or(Some("-")),
-                // A shell skips a single `-` or `+`.
+                // Shells ignore a lone `-` or `+`.
                 (_, Some("")) if is_shell => false,
-                // The first argument that is not an option is the script.
+                // The first positional argument is the script.
                 (_, None | Some("")) => return Some(argument),
                 (Some(long), _) if LONG_INLINE.contains(&long.split('=').next()?) => return None,
                 (Some(long), _) => LONG_WITH_VALUE.contains(&long),
@@ -185,26 +183,24 @@ impl Interpreter {
                     break;
                 }
                 (None, Some(letters)) => {
-                    // Skip the letters that are plain flags. The next letter may introduce an
-                    // inline program, or take the next argument as its value.
-                    let rest = letters.trim_start_matches(|letter| !self.takes_text(letter));
+                    // Skip boolean flags. The next option, if any, takes inline code or a value.
+                    let rest = letters.trim_start_matches(|letter| !self.takes_value(letter));
                     if rest.starts_with(|letter| self.inline.contains(letter)) {
                         return None;
                     }
                     rest.len() == 1 && self.with_value.contains(rest)
                 }
             };
-            if takes_next {
+            if consumes_next_argument {
                 arguments.next();
             }
         }
         Some("-")
     }
 
-    /// Returns whether an option letter is followed by a program or a value, not by further
-    /// letters.
-    fn takes_text(&self, letter: char) -> bool {
-        [self.inline, self.with_value, self.with_rest]
+    /// Returns whether a short option takes inline code or a value.
+    fn takes_value(&self, letter: char) -> bool {
+        [self.inline, self.with_value, self.with_attached_value]
             .iter()
             .any(|letters| letters.contains(letter))
     }
@@ -221,8 +217,8 @@ mod tests {
     use super::*;
     use crate::event::Descriptors;
 
-    /// Each is the executable, the path passed to exec, the command line, the standard input, and
-    /// the script.
+    /// Columns: executable, path passed to exec, command line, stdin (`-` for none) and expected
+    /// script.
     const CASES: &str = "
         dash        ./s.sh      /bin/sh ./s.sh               -             /dev/shm/d/s.sh
         gawk        ./a         /usr/bin/awk -f ./a          -             /dev/shm/d/a
@@ -250,7 +246,7 @@ mod tests {
         php8.2      /bin/php    php -d a=b -f s              -             /dev/shm/d/s";
 
     #[test]
-    fn script_is_the_program_only_if_an_installed_interpreter_runs_it() {
+    fn script_is_trusted_only_for_system_interpreters() {
         for (executable, expected) in [
             ("/usr/bin/python3.11", "/usr/bin/certbot"),
             ("/bin/busybox", "/usr/bin/certbot"),
@@ -267,33 +263,29 @@ mod tests {
     }
 
     #[test]
-    fn script_is_found_in_each_form() {
-        // `CASES` is a table, after an empty first line. A line has these words: the executable,
-        // the path passed to exec, the command line, the file on standard input (`-` for none), and
-        // the expected script (or `none`). An example is `bash /bin/bash bash - s - /dev/shm/d/s`:
-        // the script `s` is resolved against the working directory of the process.
+    fn finds_script_for_each_invocation_style() {
         for case in CASES.lines().skip(1) {
             let words: Vec<&str> = case.split_whitespace().collect();
-            let [program, executed, first, arguments @ .., input, expected] = &words[..] else {
+            let [program, exec_path, argv0, arguments @ .., input, expected] = &words[..] else {
                 panic!("{case}")
             };
             let input = (*input != "-").then(|| (FdKind::File, Text::from(*input)));
             let process = Process {
                 exe_path: format!("/usr/bin/{program}").into(),
-                exe: (*first).into(),
+                exe: (*argv0).into(),
                 arguments: arguments
                     .iter()
                     .map(|argument| Text::from(*argument))
                     .collect(),
                 cwd: "/dev/shm/d/".into(),
                 descriptors: Some(Arc::new(Descriptors {
-                    standard: [input, None, None],
+                    stdio: [input, None, None],
                     ..Descriptors::default()
                 })),
                 ..Process::default()
             };
             assert_eq!(
-                process.find_script(executed).as_deref().unwrap_or("none"),
+                process.find_script(exec_path).as_deref().unwrap_or("none"),
                 *expected,
                 "{case}"
             );

@@ -2,7 +2,7 @@
 
 use super::{EventKind, KindSet, kinds};
 
-/// A source of events. A rule belongs to one source and may use only the fields of its events.
+/// An event source. Each rule belongs to one source and can only use that source's fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum EventSource {
     /// System calls and other kernel events.
@@ -14,7 +14,7 @@ pub enum EventSource {
 impl EventSource {
     pub const ALL: [Self; 2] = [Self::Syscall, Self::KubernetesAudit];
 
-    /// Returns the name in rules and alerts.
+    /// Returns the name used in rules and alerts.
     pub fn name(self) -> &'static str {
         match self {
             Self::Syscall => "syscall",
@@ -26,8 +26,8 @@ impl EventSource {
         Self::ALL.into_iter().find(|source| source.name() == name)
     }
 
-    /// Returns the kinds of the source's events. The sources have no kind in common, so that a rule
-    /// never receives events of another source.
+    /// Returns the event kinds that this source produces. The sets are disjoint, so a rule never
+    /// sees events from another source.
     pub fn kinds(self) -> KindSet {
         let audit: KindSet = [Self::audit_kind()].into_iter().collect();
         match self {
@@ -36,7 +36,7 @@ impl EventSource {
         }
     }
 
-    /// Returns the kind of audit events: in Falco they are events of a plugin.
+    /// Returns the kind used for audit events, which Falco treats as plugin events.
     pub(crate) fn audit_kind() -> EventKind {
         kinds::PLUGINEVENT
     }
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_event_belongs_to_one_source() {
+    fn every_event_kind_belongs_to_one_source() {
         let sizes = EventSource::ALL.map(|source| source.kinds().len());
         assert_eq!(sizes.iter().sum::<usize>(), EventKind::COUNT);
         let [first, second] = EventSource::ALL.map(EventSource::kinds);

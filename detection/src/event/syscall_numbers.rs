@@ -1,17 +1,17 @@
-//! Event types by system call number.
+//! Maps syscall numbers to event types.
 
 use super::{EventKind, kinds};
 
-/// Returns the event type of an x86-64 system call; `None` if the number is unknown.
-pub fn kind_of(syscall: u32) -> Option<EventKind> {
+/// Returns the event type for an x86-64 syscall number, or `None` if it is unknown.
+pub fn kind_for_syscall(syscall: u32) -> Option<EventKind> {
     BY_NUMBER.get(syscall as usize).copied().flatten()
 }
 
-const NUMBERS: usize = KINDS[KINDS.len() - 1].0 as usize + 1;
+const TABLE_LEN: usize = KINDS[KINDS.len() - 1].0 as usize + 1;
 
-/// [`KINDS`] indexed by number, for a lookup in constant time.
-static BY_NUMBER: [Option<EventKind>; NUMBERS] = {
-    let mut kinds = [None; NUMBERS];
+/// [`KINDS`] indexed by syscall number, for constant-time lookup.
+static BY_NUMBER: [Option<EventKind>; TABLE_LEN] = {
+    let mut kinds = [None; TABLE_LEN];
     let mut row = 0;
     while row < KINDS.len() {
         kinds[KINDS[row].0 as usize] = Some(KINDS[row].1);
@@ -130,8 +130,8 @@ mod tests {
             (313, "finit_module"),
             (435, "clone3"),
         ] {
-            assert_eq!(kind_of(number).map(EventKind::name), Some(name));
+            assert_eq!(kind_for_syscall(number).map(EventKind::name), Some(name));
         }
-        assert_eq!(kind_of(u32::MAX), None);
+        assert_eq!(kind_for_syscall(u32::MAX), None);
     }
 }

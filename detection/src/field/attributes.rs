@@ -1,6 +1,6 @@
-//! The attributes that the catalogue records for each field.
+//! Field attributes used in the catalog.
 
-/// The class of a field. `rules list --fields` is sorted in this order.
+/// A field class. `rules list --fields` prints classes in declaration order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
     Event,
@@ -16,9 +16,9 @@ pub enum Class {
     Descriptor,
     /// DNS queries and answers.
     Dns,
-    /// Matches in lists of indicators.
+    /// Threat indicator matches.
     Indicator,
-    /// Path arguments of system calls.
+    /// Syscall path arguments.
     Path,
     /// Descriptors in a `poll` call.
     Poll,
@@ -27,9 +27,9 @@ pub enum Class {
     /// Kubernetes objects.
     Kubernetes,
     KubernetesAudit,
-    /// Values of JSON events.
+    /// JSON event values.
     Json,
-    /// Internal fields of Falco.
+    /// Internal fields.
     Internal,
 }
 
@@ -40,25 +40,25 @@ impl Class {
             Self::Process => "processes and their ancestors",
             Self::User => "users",
             Self::Group => "groups",
-            Self::Origin => "origins of processes outside containers",
+            Self::Origin => "host process origins",
             Self::Descriptor => "file descriptors and sockets",
             Self::Dns => "DNS queries and answers",
-            Self::Indicator => "lists of indicators",
-            Self::Path => "paths of system calls",
-            Self::Poll => "descriptors in a poll call",
+            Self::Indicator => "threat indicators",
+            Self::Path => "syscall paths",
+            Self::Poll => "polled file descriptors",
             Self::Container => "containers and pods",
             Self::Kubernetes => "Kubernetes objects",
             Self::KubernetesAudit => "Kubernetes audit events",
-            Self::Json => "values of JSON events",
+            Self::Json => "JSON event values",
             Self::Internal => "internal",
         }
     }
 }
 
-/// The type of a value, as far as comparisons distinguish types.
+/// A field's type, for comparison purposes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FieldType {
-    /// Text or a path.
+    /// A string or path.
     Text,
     /// A signed number.
     Signed,
@@ -76,11 +76,11 @@ pub enum FieldType {
     Port,
     /// An IP address.
     Address,
-    /// An IP address that is compared with networks.
+    /// An IP address that is matched against networks.
     Network,
     /// Raw bytes.
     Bytes,
-    /// The type of the event parameter in the argument.
+    /// Depends on which event parameter the argument names.
     Dynamic,
 }
 
@@ -102,10 +102,10 @@ impl FieldFlags {
     pub const FILTER_ONLY: Self = Self(1);
     /// Only usable in outputs.
     pub const PRINT_ONLY: Self = Self(1 << 1);
-    /// Not listed.
+    /// Omitted from field listings.
     pub const HIDDEN: Self = Self(1 << 2);
     pub const DEPRECATED: Self = Self(1 << 3);
-    /// Not usable on the right side of a comparison.
+    /// Not usable on the right-hand side of a comparison.
     pub const NO_RIGHT: Self = Self(1 << 4);
     /// Not usable in a transformer.
     pub const NO_TRANSFORM: Self = Self(1 << 5);
@@ -114,19 +114,19 @@ impl FieldFlags {
     pub const LIST: Self = Self(1 << 7);
     /// Accepted in rules, but not available in live events.
     pub const UNSET: Self = Self(1 << 8);
-    /// Accepted in rules, but never set, neither by Falco nor by this agent.
+    /// Accepted in rules, but never set by Falco or this agent.
     pub const NEVER: Self = Self(1 << 9);
-    /// Read from the host when a rule or an output uses the field, which is after the event.
+    /// Read from the host on demand, so the value can be newer than the event.
     pub const LATE: Self = Self(1 << 10);
-    /// Known only to the Kubernetes API server.
+    /// Only available from the Kubernetes API server.
     pub const API: Self = Self(1 << 11);
 
-    /// Combines both sets of flags.
+    /// Returns the union of the two flag sets.
     pub(super) const fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Returns whether all flags of `other` are set.
+    /// Returns whether all flags in `other` are set.
     pub fn has(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }

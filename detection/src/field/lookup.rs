@@ -1,14 +1,14 @@
-//! Finds fields by name.
+//! Field lookup by name.
 
 use tiercel_alert::Text;
 
-use super::catalogue::{IDS, ROWS};
+use super::catalog::{IDS, ROWS};
 use super::{
     Argument, ArgumentRule, Class, Field, FieldFlags, FieldId, FieldRef, FieldType, Pattern,
 };
 use crate::event::{EventKind, ParameterType};
 
-/// Minimum similarity (Jaro-Winkler) of a suggested field name.
+/// Minimum Jaro-Winkler similarity for suggesting a field name.
 const SIMILARITY_MIN: f64 = 0.88;
 
 /// Maximum index in an argument.
@@ -79,8 +79,8 @@ pub enum FieldError {
 impl FieldRef {
     /// Finds the field with this name and bracketed argument.
     pub fn find(name: &str, argument: Option<&str>) -> Result<Self, FieldError> {
-        if let Ok(row) = ROWS.binary_search_by(|row| row.name.cmp(name)) {
-            return with_brackets(IDS[row], argument);
+        if let Ok(index) = ROWS.binary_search_by(|row| row.name.cmp(name)) {
+            return with_brackets(IDS[index], argument);
         }
         let dotted = DOTTED
             .iter()
@@ -103,8 +103,8 @@ impl FieldRef {
         }
     }
 
-    /// Returns the type of the value. For `evt.rawarg` this is the type of the parameter; `None` if
-    /// it cannot be compared.
+    /// Returns the value type. For `evt.rawarg`, this is the parameter's type, or `None` if the
+    /// parameter can't be compared.
     pub fn value_type(&self) -> Option<FieldType> {
         let kind = self.field().kind;
         if kind != FieldType::Dynamic {
@@ -125,13 +125,13 @@ impl FieldRef {
     }
 
     /// Returns whether conditions and outputs see the same single value.
-    pub(crate) fn has_one_value(&self) -> bool {
+    pub(crate) fn is_single_valued(&self) -> bool {
         let field = self.field();
-        let is_of_all_ancestors = self.argument == Argument::None
+        let matches_any_ancestor = self.argument == Argument::None
             && field.name.starts_with("proc.a")
             && self.id != FieldId::ProcArgs;
-        let has_several_values = self.is_list() || is_of_all_ancestors || self.id.is_host_name();
-        !has_several_values
+        let is_multivalued = self.is_list() || matches_any_ancestor || self.id.is_hostname();
+        !is_multivalued
             && !field.flags.has(FieldFlags::FILTER_ONLY)
             && field.kind != FieldType::Network
     }
@@ -159,22 +159,22 @@ impl std::fmt::Display for FieldRef {
 
 /// Returns the most similar field name.
 pub fn closest(name: &str) -> Option<&'static str> {
-    let listed = ROWS.iter().filter(|row| !row.flags.has(FieldFlags::HIDDEN));
-    listed
+    let visible = ROWS.iter().filter(|row| !row.flags.has(FieldFlags::HIDDEN));
+    visible
         .map(|row| (strsim::jaro_winkler(name, row.name), row.name))
         .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
         .max_by(|left, right| left.0.total_cmp(&right.0))
         .map(|(_, name)| name)
 }
 
-/// Returns the field with the longest name at the start of `text`, and the length of that name.
-/// Needed for output formats like `%proc.nameand`.
+/// Finds the longest field name that is a prefix of `text`, and returns the field and the match
+/// length. Needed for output formats like `%proc.nameand`.
 pub fn longest_prefix(text: &str) -> Option<(FieldRef, usize)> {
     let end = text
         .find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))
         .unwrap_or(text.len());
 
-    // A name with an argument in brackets must be complete.
+    // A bracketed argument only applies if the entire name before it matches.
     let end_of_brackets = text[end..]
         .strip_prefix('[')
         .and_then(|rest| rest.find(']'))
@@ -190,27 +190,27 @@ pub fn longest_prefix(text: &str) -> Option<(FieldRef, usize)> {
         .find_map(|length| Some((FieldRef::find(&text[..length], None).ok()?, length)))
 }
 
-/// Checks that the field accepts the bracketed `argument`, such as the `2` in `proc.aname[2]`, and
-/// returns both as a reference. `argument` is `None` if there are no brackets. An argument is an
-/// index, a key such as `HOME` in `proc.env[HOME]`, or a pattern.
+/// Validates a field's optional bracketed argument, which is an index (`proc.aname[2]`), a key
+/// (`proc.env[HOME]`) or a pattern.
 fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldError> {
-    let row = id.field();
-    match (row.argument, argument) {
-        (ArgumentRule::None, Some(_)) => Err(FieldError::ArgumentUnexpected(row.name.to_owned())),
+    let field = id.field();
+    match (field.argument, argument) {
+        (ArgumentRule::None, Some(_)) => Err(FieldError::ArgumentUnexpected(field.name.to_owned())),
         // `evt.abspath` is valid without `.src` or `.dst`. That form is stored with an empty key.
         (ArgumentRule::Required, None) if id == FieldId::EvtAbspath => with_key(id, ""),
         (ArgumentRule::Required, None) if id == FieldId::EvtArg => {
             Err(FieldError::ParameterNotNamed)
         }
-        (ArgumentRule::Required, None) => Err(FieldError::ArgumentMissing(row.name.to_owned())),
+        (ArgumentRule::Required, None) => Err(FieldError::ArgumentMissing(field.name.to_owned())),
         (_, None) => Ok(FieldRef::plain(id)),
         // These fields accept only an index.
-        (_, Some(argument)) if INDEXED.contains(&id) || takes_audit_index(row) => {
+        (_, Some(argument)) if INDEXED.contains(&id) || takes_audit_index(field) => {
             let index = argument.parse().ok().filter(|index| *index <= INDEX_MAX);
-            let wrong = || FieldError::ArgumentNotNumber(row.name.to_owned(), argument.to_owned());
+            let error =
+                || FieldError::ArgumentNotNumber(field.name.to_owned(), argument.to_owned());
             Ok(FieldRef {
                 id,
-                argument: Argument::Index(index.ok_or_else(wrong)?),
+                argument: Argument::Index(index.ok_or_else(error)?),
             })
         }
         // Fields such as `container.mount` take either an index or a pattern. `proc.aenv` takes an
@@ -226,10 +226,10 @@ fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldE
     }
 }
 
-/// Returns whether an audit field takes an index. For these fields, an optional argument is always
-/// an index, and a required argument is always a key.
-fn takes_audit_index(row: &Field) -> bool {
-    row.class == Class::KubernetesAudit && row.argument == ArgumentRule::Optional
+/// For audit fields, an optional argument is always an index and a required argument is always a
+/// key.
+fn takes_audit_index(field: &Field) -> bool {
+    field.class == Class::KubernetesAudit && field.argument == ArgumentRule::Optional
 }
 
 fn takes_index_or_key(id: FieldId) -> bool {
@@ -246,8 +246,8 @@ fn takes_index_or_key(id: FieldId) -> bool {
 }
 
 fn with_pattern(id: FieldId, pattern: &str) -> Result<FieldRef, FieldError> {
-    let wrong = || FieldError::ArgumentNotPattern(id.field().name.to_owned(), pattern.to_owned());
-    let pattern = Pattern::new(pattern).ok_or_else(wrong)?;
+    let error = || FieldError::ArgumentNotPattern(id.field().name.to_owned(), pattern.to_owned());
+    let pattern = Pattern::new(pattern).ok_or_else(error)?;
     Ok(FieldRef {
         id,
         argument: Argument::Pattern(pattern),
@@ -256,7 +256,7 @@ fn with_pattern(id: FieldId, pattern: &str) -> Result<FieldRef, FieldError> {
 
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the keys of other fields are free"
+    reason = "the other fields accept any key"
 )]
 fn with_key(id: FieldId, key: &str) -> Result<FieldRef, FieldError> {
     match id {
@@ -277,8 +277,8 @@ fn with_key(id: FieldId, key: &str) -> Result<FieldRef, FieldError> {
     }
 }
 
-/// Some parameter names have different types in different events. Falco then uses the first such
-/// event in its table. Our table has another order, so the types that Falco picks are listed here.
+/// Parameters whose type varies by event. Falco uses the first match in its event table. Our table
+/// is ordered differently, so Falco's choices are hard-coded here.
 const AMBIGUOUS_TYPES: [(&str, ParameterType); 8] = [
     ("flags", ParameterType::Unsigned),
     ("gid", ParameterType::Account),
@@ -297,8 +297,9 @@ fn parameter_type(name: &str) -> Option<ParameterType> {
     {
         return Some(*kind);
     }
-    let rows = EventKind::all().flat_map(|kind| kind.schema().parameters);
-    rows.into_iter()
+    let parameters = EventKind::all().flat_map(|kind| kind.schema().parameters);
+    parameters
+        .into_iter()
         .find(|(parameter, _)| *parameter == name)
         .map(|(_, kind)| *kind)
 }
@@ -308,12 +309,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn catalogue_is_sorted_by_name() {
+    fn catalog_is_sorted_by_name() {
         assert!(ROWS.windows(2).all(|pair| pair[0].name < pair[1].name));
     }
 
     #[test]
-    fn names_with_arguments_are_displayed_as_written() {
+    fn names_with_arguments_round_trip() {
         for name in [
             "proc.name",
             "proc.aname[2]",
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn error_names_the_cause() {
+    fn errors_explain_the_cause() {
         for (name, text) in [
             ("proc.nam", "nonexistent field proc.nam"),
             ("proc.name[1]", "does not take an argument"),
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn longest_field_name_is_used_inside_text() {
+    fn matches_longest_field_prefix() {
         let prefix = |text| longest_prefix(text).map(|(field, length)| (field.to_string(), length));
         assert_eq!(prefix("proc.nameand"), Some(("proc.name".into(), 9)));
         assert_eq!(

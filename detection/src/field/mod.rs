@@ -1,13 +1,13 @@
-//! The field catalogue, and access to the fields of events.
+//! The field catalog and event field extraction.
 //!
-//! The catalogue has a row ([`Field`]) and an ID ([`FieldId`]) for each field that rules can name.
-//! A [`FieldRef`] is such an ID with its argument, as in `proc.aname[2]`. The trait [`Fields`]
-//! reads the [`Value`] of a field: [`EventView`] implements it for system calls, and
+//! Every field that rules can use has a catalog entry ([`Field`]) and an ID ([`FieldId`]). A
+//! [`FieldRef`] pairs an ID with an argument, as in `proc.aname[2]`. The [`Fields`] trait extracts
+//! a field's [`Value`] from an event. [`EventView`] implements it for syscalls, and
 //! [`AuditEventView`] for Kubernetes audit events.
 
 mod attributes;
 mod audit_event;
-mod catalogue;
+mod catalog;
 mod lookup;
 pub(crate) mod port_names;
 pub mod properties;
@@ -18,14 +18,14 @@ mod view;
 
 pub use attributes::{ArgumentRule, Class, FieldFlags, FieldType};
 pub use audit_event::AuditEventView;
-pub use catalogue::{Field, FieldId};
+pub use catalog::{Field, FieldId};
 pub use lookup::{FieldError, closest, longest_prefix};
 pub use reference::reference;
 pub use value::Value;
 pub(crate) use view::result_text;
 pub use view::{EventView, origin_value};
 
-/// Flags of open calls in Falco's encoding.
+/// Open flags in Falco's encoding.
 pub(crate) mod access {
     pub(crate) use super::view::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, WRITE};
 }
@@ -34,7 +34,7 @@ use tiercel_alert::{Text, Timestamp};
 
 use crate::event::EventKind;
 
-/// The argument of a field.
+/// A field argument.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub enum Argument {
     /// No argument.
@@ -58,15 +58,15 @@ impl Argument {
     }
 }
 
-/// A regular expression without anchors. Patterns with the same text are equal.
+/// An unanchored regular expression. Patterns are compared by their source text.
 #[derive(Debug, Clone)]
 pub struct Pattern(regex::Regex);
 
 impl Pattern {
-    /// Limit for the compiled size, so that a rule file cannot exhaust memory.
+    /// Caps the compiled size so that a rule file can't exhaust memory.
     const BYTES_MAX: usize = 1 << 20;
 
-    /// Compiles the pattern; returns `None` if it is not a regular expression.
+    /// Compiles the pattern, or returns `None` if it is invalid.
     pub fn new(text: &str) -> Option<Self> {
         regex::RegexBuilder::new(text)
             .size_limit(Self::BYTES_MAX)
@@ -75,7 +75,7 @@ impl Pattern {
             .map(Self)
     }
 
-    /// Returns the text of the pattern.
+    /// Returns the source text.
     pub fn as_str(&self) -> &str {
         self.0.as_str()
     }
@@ -108,7 +108,7 @@ pub struct FieldRef {
 }
 
 impl FieldRef {
-    /// Creates a reference without argument.
+    /// Creates a reference with no argument.
     pub fn plain(id: FieldId) -> Self {
         Self {
             id,
@@ -116,26 +116,25 @@ impl FieldRef {
         }
     }
 
-    /// Returns the row of the field in the catalogue.
+    /// Returns the field's catalog entry.
     pub fn field(&self) -> &'static Field {
         self.id.field()
     }
 }
 
-/// Access to the fields of an event.
+/// Extracts field values from an event.
 pub trait Fields {
-    /// Returns the value of a field, or `None` if the event does not have it. For fields with
-    /// several values in conditions (`fd.ip`, `proc.aname` without an argument) this is the value
-    /// for outputs.
+    /// Returns the field's value, or `None` if the event doesn't have it. For multivalued fields
+    /// (`fd.ip`, `proc.aname` without an argument), returns the value shown in outputs.
     fn value(&self, field: &FieldRef) -> Option<Value<'_>>;
 
-    /// Calls `test` with each value that conditions compare, until it returns true. Returns whether
-    /// it did.
+    /// Returns whether any of the field's values satisfies `test`, stopping at the first match.
+    /// Conditions use this method.
     fn any_value(&self, field: &FieldRef, test: impl FnMut(&Value<'_>) -> bool) -> bool;
 
-    /// Returns the event type. If it is unknown (`None`), all rules are evaluated for the event.
+    /// Returns the event type. If it is `None`, the event is evaluated against every rule.
     fn kind(&self) -> Option<EventKind>;
 
-    /// Returns the time of the event.
+    /// Returns the event's timestamp.
     fn time(&self) -> Timestamp;
 }

@@ -1,7 +1,7 @@
-//! Names of well-known ports. `/etc/services` is not used, so that a rule has the same meaning on
-//! every node.
+//! Well-known port names. These are built in rather than read from `/etc/services` so that a rule
+//! means the same thing on every node.
 
-/// (port, name), sorted by port.
+/// Sorted by port.
 const SERVICES: &[(u16, &str)] = &[
     (7, "echo"),
     (20, "ftp-data"),

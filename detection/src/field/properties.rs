@@ -1,11 +1,11 @@
-//! Properties of alerts, which searches test in addition to fields.
+//! Alert properties, which searches can use in addition to fields.
 
 use super::{FieldError, FieldRef};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Property {
     pub name: &'static str,
-    /// Whether the property has several values.
+    /// Whether the property can have multiple values.
     pub list: bool,
     pub description: &'static str,
 }
@@ -18,51 +18,56 @@ const fn property(name: &'static str, list: bool, description: &'static str) -> 
     }
 }
 
-/// All properties of alerts that are not output fields.
+/// All alert properties other than output fields.
 pub const PROPERTIES: [Property; 13] = [
-    property("rule", false, "name of the rule"),
+    property("rule", false, "rule name"),
     property(
         "priority",
         false,
-        "priority; priority <= warning selects warning and higher",
+        "alert priority; priority <= warning matches warning and more severe",
     ),
     property("source", false, "event source: syscall, k8s_audit, ..."),
-    property("hostname", false, "name of the node"),
-    property("tags", true, "tags of the rule"),
+    property("hostname", false, "node name"),
+    property("tags", true, "rule tags"),
     property(
         "tactic",
         true,
         "MITRE ATT&CK tactics, from tags such as mitre_execution",
     ),
-    property("output", false, "message, without time and priority"),
+    property(
+        "output",
+        false,
+        "alert message, without the timestamp and priority",
+    ),
     property(
         "outcome",
         false,
         "notified, duplicate, rate_limited, silenced, acknowledged, inhibited, muted or no_route",
     ),
     property("notified", true, "receivers that were notified"),
-    property("fingerprint", false, "ID of the finding"),
-    property("incident", false, "ID of the incident"),
+    property("fingerprint", false, "finding ID"),
+    property("incident", false, "incident ID"),
     property(
         "status",
         false,
-        "status of the incident: open, acknowledged, resolved or expired",
+        "incident status: open, acknowledged, resolved or expired",
     ),
-    property("assignee", false, "who is responsible for the incident"),
+    property("assignee", false, "user assigned to the incident"),
 ];
 
-/// Returns whether alerts of agents can have a field with this name.
+/// Returns whether an agent's alerts can have a field with this name.
 pub(crate) fn is_known(name: &str) -> bool {
     let name = split_step(name).map_or(name, |(_, field)| field);
-    let is_added = ["correlation.", "sigma."]
+    let is_synthetic = ["correlation.", "sigma."]
         .iter()
         .any(|prefix| name.starts_with(prefix));
     is_property(name)
-        || is_added
+        || is_synthetic
         || !matches!(FieldRef::find(name, None), Err(FieldError::Unknown(_)))
 }
 
-/// Splits `step2.proc.name` into the index of the step, 1, and `proc.name`.
+/// Splits a name into a zero-based step index and a field name: `step2.proc.name` becomes
+/// `(1, "proc.name")`.
 pub(crate) fn split_step(name: &str) -> Option<(usize, &str)> {
     let (number, field) = name.strip_prefix("step")?.split_once('.')?;
     Some((number.parse::<usize>().ok()?.checked_sub(1)?, field))

@@ -1,4 +1,4 @@
-//! The field reference, `docs/reference/fields.md`.
+//! Generates the field reference, `docs/reference/fields.md`.
 
 use std::fmt::Write as _;
 
@@ -6,24 +6,29 @@ use super::{ArgumentRule, Class, Field, FieldFlags, FieldId};
 
 const INTRODUCTION: &str = "# Fields
 
-Fields for conditions and outputs of rules. If an event does not have a field, every comparison with it is false, and
-therefore true after `not`. In outputs a missing field is printed as `<NA>`. A field describes the moment of the
-event, unless its mark or description says otherwise.
+You can use these fields in rule conditions and outputs. If an event doesn't have a field, any comparison with that
+field is false (and its negation with `not` is true), and outputs show `<NA>`. Unless noted otherwise, values reflect
+the time of the event.
 
-`[N]` requires an index or a key in brackets, `[N]?` accepts one. Marks: *list* has several values; *condition only*;
-*output only*; *suggested* is included in every output; *read on demand* is read from the host when a rule or an output
-uses it, shortly after the event, and is missing if the process has exited; *not available* is accepted in rules, but
-live events do not have it; *never set* is accepted in rules, but neither Falco nor this agent sets it.
+`[N]` marks a required index or key, and `[N]?` an optional one. Fields can also have these annotations:
+
+* *list*: has multiple values.
+* *condition only*, *output only*: can only be used in conditions or outputs, respectively.
+* *suggested*: included in every output.
+* *read on demand*: read from the host shortly after the event, when a rule or output uses it. Missing if the process
+  has exited.
+* *not available*: accepted in rules, but missing from live events.
+* *never set*: accepted in rules, but populated by neither Falco nor Tiercel.
 ";
 
 /// Returns the field reference in Markdown.
 pub fn reference() -> String {
     let mut text = INTRODUCTION.to_owned();
-    let listed: Vec<&Field> = FieldId::all()
+    let visible: Vec<&Field> = FieldId::all()
         .map(FieldId::field)
         .filter(|field| !field.flags.has(FieldFlags::HIDDEN))
         .collect();
-    let mut classes: Vec<Class> = listed.iter().map(|field| field.class).collect();
+    let mut classes: Vec<Class> = visible.iter().map(|field| field.class).collect();
     classes.sort();
     classes.dedup();
 
@@ -33,21 +38,21 @@ pub fn reference() -> String {
     {
         let title = class.title();
         text.push_str(&format!(
-            "\n## {}{}\n\n| field | type | description |\n|---|---|---|\n",
+            "\n## {}{}\n\n| Field | Type | Description |\n|---|---|---|\n",
             title[..1].to_uppercase(),
             &title[1..]
         ));
-        for field in listed.iter().filter(|field| field.class == class) {
+        for field in visible.iter().filter(|field| field.class == class) {
             let description = field.description.replace('|', "\\|");
             writeln!(
                 text,
                 "| `{}{}`{} | {} | {description} |",
                 field.name,
                 argument(field),
-                marks(field),
+                annotations(field),
                 field.type_name
             )
-            .expect("writing to a string does not fail");
+            .expect("writing to a String cannot fail");
         }
     }
     text
@@ -61,24 +66,24 @@ fn argument(field: &Field) -> &'static str {
     }
 }
 
-fn marks(field: &Field) -> String {
-    let mut marks = String::new();
-    for (flag, mark) in [
+fn annotations(field: &Field) -> String {
+    let mut annotations = String::new();
+    for (flag, label) in [
         (FieldFlags::LIST, "list"),
         (FieldFlags::FILTER_ONLY, "condition only"),
         (FieldFlags::PRINT_ONLY, "output only"),
         (FieldFlags::DEPRECATED, "deprecated"),
         (FieldFlags::SUGGESTED, "suggested"),
         (FieldFlags::LATE, "read on demand"),
-        (FieldFlags::API, "needs containers.kubernetes_api"),
+        (FieldFlags::API, "requires containers.kubernetes_api"),
         (FieldFlags::UNSET, "not available"),
         (FieldFlags::NEVER, "never set"),
     ] {
         if field.flags.has(flag) {
-            marks.push_str(&format!(" *{mark}*"));
+            annotations.push_str(&format!(" *{label}*"));
         }
     }
-    marks
+    annotations
 }
 
 #[cfg(test)]

@@ -1,17 +1,17 @@
-//! The fields of each event source.
+//! Determines which fields each event source supports.
 
 use super::{Class, FieldId};
 use crate::event::EventSource;
 
 impl FieldId {
-    /// Returns whether rules of this source may use the field.
-    pub fn is_of(self, source: EventSource) -> bool {
+    /// Returns whether rules for `source` can use this field.
+    pub fn is_supported_by(self, source: EventSource) -> bool {
         match (self.field().class, source) {
             // The internal `alert.*` fields exist only in searches; see `SearchCondition`.
             (Class::Internal, _) if self != Self::UtilCnt => false,
             (Class::KubernetesAudit | Class::Json, EventSource::KubernetesAudit) => true,
             (Class::KubernetesAudit | Class::Json, EventSource::Syscall) => false,
-            (Class::Event, EventSource::KubernetesAudit) => is_of_any_event(self),
+            (Class::Event, EventSource::KubernetesAudit) => is_common_to_all_sources(self),
             (
                 Class::Event
                 | Class::Process
@@ -32,8 +32,7 @@ impl FieldId {
     }
 }
 
-/// Fields that events of all sources have.
-fn is_of_any_event(id: FieldId) -> bool {
+fn is_common_to_all_sources(id: FieldId) -> bool {
     matches!(
         id,
         FieldId::EvtNum

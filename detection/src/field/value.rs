@@ -7,10 +7,10 @@ use tiercel_alert::FieldValue;
 
 use super::attributes::FieldType;
 
-/// The value of a field, borrowed from the event if possible.
+/// A field value, borrowed from the event when possible.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value<'a> {
-    /// Text or a path.
+    /// A string or path.
     Text(Cow<'a, str>),
     /// A signed number.
     Signed(i64),
@@ -32,12 +32,12 @@ impl<'a> Value<'a> {
         Self::Text(Cow::Borrowed(text))
     }
 
-    /// Creates a text value that owns its text.
+    /// Creates an owned text value.
     pub fn owned(text: String) -> Self {
         Self::Text(Cow::Owned(text))
     }
 
-    /// Returns the bytes for string comparisons; `None` if the value is not text.
+    /// Returns the bytes for string comparisons, or `None` unless the value is text or bytes.
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match self {
             Self::Text(text) => Some(text.as_bytes()),
@@ -67,10 +67,11 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Converts a value to the type of a field, by formatting the value and parsing that text. This
-    /// restores the types that alerts lose: an alert stores an address as text, and a number as
-    /// signed or unsigned depending on its value. Returns `None` if the field cannot have this
-    /// value.
+    /// Converts the value to `kind` by formatting and reparsing it. Returns `None` if the value
+    /// isn't valid for that type.
+    ///
+    /// This restores type information that alerts lose: they store addresses as strings, and
+    /// numbers as signed or unsigned depending on the value.
     pub fn convert(self, kind: FieldType) -> Option<Self> {
         let text = match self {
             Self::List(items) => {
@@ -127,7 +128,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Formats bytes as Falco does: printable ASCII characters are kept, others are replaced by a dot.
+/// Formats bytes as Falco does, replacing everything but printable ASCII with dots.
 pub(crate) fn printable(bytes: &[u8]) -> String {
     bytes
         .iter()

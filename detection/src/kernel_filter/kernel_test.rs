@@ -1,4 +1,4 @@
-//! Tests that the BPF programs can perform, and their meaning for an event.
+//! The tests that the BPF programs can run, with an equivalent user-space implementation.
 
 use tiercel_alert::Text;
 
@@ -6,34 +6,34 @@ use super::patterns::PathPatterns;
 use super::ranges::Ranges;
 use crate::event::{Event, FdKind, FlagTable, L4Protocol, ParameterValue, kinds};
 
-/// A number that is known before the event is recorded.
+/// A numeric value that is available before the event is recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quantity {
-    /// The result of the call.
+    /// The syscall's return value.
     Result,
-    /// The descriptor that the call created, -1 if it failed.
+    /// The descriptor that the syscall created, or -1 on failure.
     Descriptor,
-    /// The type of the descriptor: an index in [`DESCRIPTOR_KINDS`].
+    /// The descriptor type, as an index into [`DESCRIPTOR_KINDS`].
     DescriptorKind,
-    /// The protocol of a socket: an index in [`PROTOCOLS`].
+    /// The socket protocol, as an index into [`PROTOCOLS`].
     Protocol,
-    /// The local or remote port. The test passes if one of them is in the set, and fails for
-    /// descriptors without ports.
+    /// The local or remote port. The test passes if either is in the set, and fails if the
+    /// descriptor has no ports.
     Port,
-    /// 1 if the event changed the name of the descriptor, otherwise 0. Only datagrams with a
-    /// destination address can do this.
-    Renamed,
+    /// 1 if the event changed the descriptor's name, otherwise 0. This only happens for datagrams
+    /// with a destination address.
+    NameChanged,
     /// The effective user ID.
     User,
     /// 1 in a container, 0 on the host.
-    Contained,
+    InContainer,
     /// A numeric parameter.
     Parameter(&'static str),
-    /// An enumeration parameter, in the encoding of the table.
-    Choice(&'static str, &'static FlagTable),
+    /// An enum parameter, in the given table's encoding.
+    EnumParameter(&'static str, &'static FlagTable),
 }
 
-/// Types of descriptors, indexed by the number for [`Quantity::DescriptorKind`].
+/// Descriptor types, indexed by [`Quantity::DescriptorKind`] value.
 pub const DESCRIPTOR_KINDS: [FdKind; 18] = [
     FdKind::File,
     FdKind::Directory,
@@ -55,7 +55,7 @@ pub const DESCRIPTOR_KINDS: [FdKind; 18] = [
     FdKind::Unknown,
 ];
 
-/// Protocols, indexed by the number for [`Quantity::Protocol`].
+/// Protocols, indexed by [`Quantity::Protocol`] value.
 pub const PROTOCOLS: [L4Protocol; 5] = [
     L4Protocol::Tcp,
     L4Protocol::Udp,
@@ -64,46 +64,45 @@ pub const PROTOCOLS: [L4Protocol; 5] = [
     L4Protocol::Unknown,
 ];
 
-/// Which path of an event a test is about.
+/// Selects which of an event's paths to test.
 ///
-/// An event may be filtered by path only if the kernel knows all names for which rules are
-/// evaluated. An opened file has three names: the given path, the path from the kernel, and the
-/// canonical path of its device and inode.
+/// Filtering by path is only safe if the kernel knows every name that rules are evaluated against.
+/// An opened file has three: the path as passed, the kernel-resolved path, and the canonical path
+/// for its device and inode.
 ///
-/// The following opens are therefore never filtered: those with a cut path, those of files whose
-/// device and inode are named by rules, and those of regular files with several links, whose names
-/// user space determines. Relative paths and paths that are not normalised may only be filtered by
-/// a test that does not depend on the order of their components.
+/// An open is therefore never filtered if its path is truncated, if rules refer to the file's
+/// device and inode, or if the file is a regular file with multiple hard links (whose names are
+/// resolved in user space). Relative and unnormalized paths can only be filtered by tests that
+/// don't depend on component order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathSubject {
-    /// The path of the descriptor, with each of its names: given and made absolute, resolved by the
-    /// kernel, and canonical for its device and inode.
+    /// All of the descriptor's names: the passed path made absolute, the kernel-resolved path, and
+    /// the canonical path for its device and inode.
     Descriptor,
     /// The path as the program passed it, without repeated slashes (`fd.nameraw`).
     Given,
     Parameter(&'static str),
 }
 
-/// A test that a BPF program can perform. An event passes the test if the tested value is unknown,
-/// except for [`Quantity::Port`].
+/// A test that a BPF program can run. Unknown values pass, except for [`Quantity::Port`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KernelTest {
     /// The number must be in the set.
     Number(Quantity, Ranges),
-    /// The parameter must have one of the bits.
+    /// The parameter must have at least one of the given bits set.
     Bits {
         parameter: &'static str,
-        /// Encoding of the bits; `None` for a plain number.
+        /// The flag encoding, or `None` for a plain number.
         table: Option<&'static FlagTable>,
-        /// The bits.
+        /// The bit mask.
         any: u64,
     },
-    /// One of the names of the path must match the patterns.
+    /// The path or one of its aliases must match the patterns.
     Path(PathSubject, PathPatterns),
 }
 
 impl KernelTest {
-    /// Returns whether the event certainly fails the test.
+    /// Returns whether the event definitely fails the test.
     pub fn rejects(&self, event: &Event) -> bool {
         match self {
             Self::Number(Quantity::Port, ranges) => rejects_ports(event, ranges),
@@ -123,27 +122,26 @@ impl KernelTest {
         }
     }
 
-    /// Returns whether every event that passes this test passes the other one.
+    /// Returns whether every event that passes this test also passes `other`.
     pub(super) fn implies(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Number(own, inner), Self::Number(theirs, outer)) => {
-                own == theirs && inner.is_within(outer)
+            (Self::Number(ours, inner), Self::Number(theirs, outer)) => {
+                ours == theirs && inner.is_subset(outer)
             }
             (Self::Bits { any: inner, .. }, Self::Bits { any: outer, .. }) => {
-                self.is_about_the_same_as(other) && inner & !outer == 0
+                self.has_same_subject(other) && inner & !outer == 0
             }
-            (Self::Path(own, inner), Self::Path(theirs, outer)) => {
-                own == theirs && inner.implies(outer)
+            (Self::Path(ours, inner), Self::Path(theirs, outer)) => {
+                ours == theirs && inner.implies(outer)
             }
             (Self::Number(..) | Self::Bits { .. } | Self::Path(..), _) => false,
         }
     }
 
-    /// Merges two tests into one that means "`self` or `other`". Returns `None` if the tests
-    /// examine different values, or if no single test can express both. A test of bits passes if
-    /// any bit of its mask `any` is set, so two such tests are merged by joining their masks.
+    /// Returns a single test for "`self` or `other`". Returns `None` if the tests examine different
+    /// values or their union can't be expressed as one test.
     pub(super) fn or(&self, other: &Self) -> Option<Self> {
-        if !self.is_about_the_same_as(other) {
+        if !self.has_same_subject(other) {
             return None;
         }
         match (self, other) {
@@ -163,14 +161,14 @@ impl KernelTest {
                 any: left | right,
             }),
             (Self::Path(subject, left), Self::Path(_, right)) => {
-                left.union(right).map(|both| Self::Path(*subject, both))
+                left.union(right).map(|merged| Self::Path(*subject, merged))
             }
             (Self::Number(..) | Self::Bits { .. } | Self::Path(..), _) => None,
         }
     }
 
-    /// Returns whether both tests examine the same value of an event.
-    fn is_about_the_same_as(&self, other: &Self) -> bool {
+    /// Returns whether both tests examine the same event value.
+    fn has_same_subject(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Number(left, _), Self::Number(right, _)) => left == right,
             (
@@ -192,14 +190,13 @@ impl KernelTest {
 }
 
 /// Returns the number that a BPF program would test for this event, or `None` if it is unknown.
-/// Types of descriptors and protocols are numbered by their index in a table, and true is 1.
 fn number(event: &Event, quantity: Quantity) -> Option<i64> {
     let kind = || event.fd.as_ref().and_then(|fd| fd.kind);
     let index_as_number = |at: Option<usize>| at.and_then(|at| i64::try_from(at).ok());
 
     match quantity {
         Quantity::Result => event.result,
-        // A failed call counts as the descriptor -1, whatever its error is.
+        // Every failed syscall maps to descriptor -1, regardless of the error.
         Quantity::Descriptor => event.fd.as_ref().map(|fd| fd.number.max(-1)),
         Quantity::DescriptorKind => index_as_number(
             DESCRIPTOR_KINDS
@@ -207,32 +204,36 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
                 .position(|known| Some(*known) == kind()),
         ),
         Quantity::Protocol => {
-            // The protocol is unknown unless the type of the descriptor is known.
+            // The protocol is only known if the descriptor type is.
             kind()?;
             let socket = event.fd.as_ref().and_then(|fd| fd.socket.as_ref());
             let protocol = socket.map_or(L4Protocol::Unknown, |socket| socket.protocol);
             index_as_number(PROTOCOLS.iter().position(|known| *known == protocol))
         }
-        // A socket has two ports, so `rejects_ports` tests them.
+        // Handled by `rejects_ports`, because a socket has two ports.
         Quantity::Port => None,
-        Quantity::Renamed => {
+        Quantity::NameChanged => {
             let fd = event.fd.as_ref();
             Some(
                 fd.is_some_and(|fd| fd.kind.is_some() && fd.name_changed)
                     .into(),
             )
         }
-        // Without a process, comparisons of these fields are false.
+        // Comparisons on these fields are false if the event has no process.
         Quantity::User => has_process(event).then(|| event.process.user.id.into()),
-        Quantity::Contained => has_process(event).then(|| event.process.container.is_some().into()),
+        Quantity::InContainer => {
+            has_process(event).then(|| event.process.container.is_some().into())
+        }
         Quantity::Parameter(name) => value(event, name).and_then(plain_number),
-        Quantity::Choice(name, table) => {
-            let ParameterValue::Enum(number, known) = value(event, name)? else {
+        Quantity::EnumParameter(name, table) => {
+            let ParameterValue::Enum(number, actual_table) = value(event, name)? else {
                 return None;
             };
 
-            // A number from another table has another meaning, so it counts as unknown.
-            i64::try_from(*number).ok().filter(|_| *known == table)
+            // Values from different tables aren't comparable, so treat a mismatch as unknown.
+            i64::try_from(*number)
+                .ok()
+                .filter(|_| *actual_table == table)
         }
     }
 }
@@ -241,16 +242,16 @@ fn has_process(event: &Event) -> bool {
     !event
         .details
         .as_ref()
-        .is_some_and(|details| details.without_process)
+        .is_some_and(|details| details.unknown_thread)
 }
 
 fn rejects_ports(event: &Event, ranges: &Ranges) -> bool {
     let socket = event.fd.as_ref().and_then(|fd| fd.socket.as_ref());
-    let mut ends = socket
+    let mut endpoints = socket
         .into_iter()
         .flat_map(|socket| [socket.local, socket.remote])
         .flatten();
-    !ends.any(|end| ranges.contains(end.port.into()))
+    !endpoints.any(|endpoint| ranges.contains(endpoint.port.into()))
 }
 
 fn value<'a>(event: &'a Event, name: &str) -> Option<&'a ParameterValue> {
@@ -281,27 +282,26 @@ fn plain_number(value: &ParameterValue) -> Option<i64> {
 
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other values are not bits"
+    reason = "the other values are not bit masks"
 )]
-fn bits(event: &Event, name: &str, wanted: Option<&'static FlagTable>) -> Option<u64> {
+fn bits(event: &Event, name: &str, expected: Option<&'static FlagTable>) -> Option<u64> {
     match value(event, name)? {
         ParameterValue::Flags(bits, table) | ParameterValue::Enum(bits, table) => {
-            Some(*bits).filter(|_| wanted.is_none_or(|wanted| wanted == *table))
+            Some(*bits).filter(|_| expected.is_none_or(|expected| expected == *table))
         }
         ParameterValue::Mode(mode) => {
             let table = crate::event::flags::CHMOD_MODE;
-            Some((*mode).into()).filter(|_| wanted.is_none_or(|wanted| wanted == table))
+            Some((*mode).into()).filter(|_| expected.is_none_or(|expected| expected == table))
         }
         ParameterValue::Unsigned(bits)
         | ParameterValue::Hex(bits)
-        | ParameterValue::Octal(bits) => Some(*bits).filter(|_| wanted.is_none()),
+        | ParameterValue::Octal(bits) => Some(*bits).filter(|_| expected.is_none()),
         _ => None,
     }
 }
 
-/// Returns the path that `subject` refers to, and its aliases. Returns `None` unless the kernel can
-/// know all these names. It cannot for a relative or unnormalised path, from which user space
-/// derives further names.
+/// Returns the selected path and its aliases, or `None` if the kernel can't know them all. For
+/// example, user space derives additional names from relative and unnormalized paths.
 fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
     let fd = event.fd.as_ref();
     let aliases = fd.map_or(&[][..], |fd| fd.aliases.as_slice());
@@ -309,20 +309,18 @@ fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
         PathSubject::Descriptor => {
             let fd = fd?;
 
-            // `is_clean` means absolute and normalised. `raw_name` is the path that the program
-            // passed.
             let is_name_known = match event.kind {
                 kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT => {
                     is_clean(&fd.raw_name) && fd.raw_name == fd.name
                 }
-                // The name is the path from the kernel.
+                // For these syscalls, the name comes from the kernel.
                 kinds::FCHMOD | kinds::FCHOWN | kinds::FCHDIR => is_clean(&fd.name),
                 _ => false,
             };
             let are_all_known = is_name_known && aliases.iter().all(|alias| is_clean(alias));
             are_all_known.then_some((&fd.name, aliases))
         }
-        // The path as the program passed it has no other names.
+        // The raw path has no aliases.
         PathSubject::Given => fd.map(|fd| (&fd.raw_name, &[][..])),
         #[expect(
             clippy::wildcard_enum_match_arm,
@@ -339,7 +337,8 @@ fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
     }
 }
 
-/// Returns whether the path is absolute and normalised.
+/// Returns whether the path is absolute and normalized. Conservatively returns false if any
+/// component starts with a dot.
 fn is_clean(path: &str) -> bool {
     path.starts_with('/')
         && (path.len() == 1 || !path.ends_with('/'))

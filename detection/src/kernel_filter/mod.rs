@@ -1,10 +1,9 @@
-//! Kernel filters: for each kind of event, tests of a few values that the BPF programs can perform
-//! cheaply. They reject only events that no rule can match.
+//! Kernel filters: cheap tests, one set per event kind, that let the BPF programs discard events
+//! that no rule can match.
 //!
-//! A filter accepts a superset of the matching events. Parts of conditions about other values
-//! (process names, containers, ancestors) and tests of unknown values count as true. A back end
-//! that does not support a test omits it. See [`PathSubject`] for the conditions under which events
-//! may be filtered by path.
+//! A filter accepts a superset of the matching events. Anything the kernel can't test (process
+//! names, containers, ancestors) is assumed to match, as are unknown values. Backends skip tests
+//! that they don't support. See [`PathSubject`] for when it is safe to filter by path.
 
 mod kernel_test;
 mod patterns;
@@ -19,7 +18,7 @@ pub(crate) use terms::Terms;
 
 use crate::event::{Event, EventKind};
 
-/// The filter for one kind of event: one of its terms must be true.
+/// The filter for one event kind. An event passes if any term is true.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KindFilter {
     terms: Vec<Term>,
@@ -35,7 +34,7 @@ impl KindFilter {
         Self { terms: terms.0 }
     }
 
-    /// Returns whether a rule may match the event.
+    /// Returns whether any rule could match the event.
     pub fn passes(&self, event: &Event) -> bool {
         self.terms
             .iter()
@@ -47,7 +46,7 @@ impl KindFilter {
         self.terms.iter().any(|term| term.tests().is_empty())
     }
 
-    /// Returns whether the filter accepts no event, because no rule uses this kind.
+    /// Returns whether the filter rejects every event because no rule uses this kind.
     pub fn passes_none(&self) -> bool {
         self.terms.is_empty()
     }
@@ -57,18 +56,18 @@ impl KindFilter {
     }
 }
 
-/// The filter for each kind of event.
+/// One filter per event kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValueFilters(pub(crate) Vec<KindFilter>);
 
 impl ValueFilters {
-    pub fn of(&self, kind: EventKind) -> &KindFilter {
+    pub fn for_kind(&self, kind: EventKind) -> &KindFilter {
         &self.0[kind.index()]
     }
 
-    /// Returns whether a rule may match the event.
+    /// Returns whether any rule could match the event.
     pub fn passes(&self, event: &Event) -> bool {
-        self.of(event.kind).passes(event)
+        self.for_kind(event.kind).passes(event)
     }
 }
 

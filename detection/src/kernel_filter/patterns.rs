@@ -1,65 +1,65 @@
-//! Patterns for paths.
+//! Path patterns for kernel filters.
 
 use tiercel_alert::Text;
 
-/// Maximum number of texts, limited by the size of a BPF map. A larger set is omitted from its
-/// filter.
-const TEXTS_MAX: usize = 1_024;
+/// Maximum number of exact paths and prefixes, limited by the BPF map size. Larger sets are left
+/// out of the filter.
+const PATHS_MAX: usize = 1_024;
 
-/// Maximum number of suffixes and substrings, because each is compared with all other texts when
-/// filters are merged.
+/// Maximum number of suffixes and substrings. Merging filters compares each one against every other
+/// pattern.
 const SCANS_MAX: usize = 128;
 
-/// A substring with fewer bytes, such as `.so`, occurs in too many paths.
+/// Shorter substrings, such as `.so`, match too many paths to be useful.
 const SELECTIVE_BYTES_MIN: usize = 4;
 
-/// Patterns of which one must match. Redundant patterns are removed and each list is sorted.
+/// A set of patterns, any of which can match. Each list is sorted, with redundant patterns removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PathPatterns {
     exact: Vec<Text>,
     prefixes: Vec<Text>,
     suffixes: Vec<Text>,
-    parts: Vec<Text>,
+    substrings: Vec<Text>,
     top_level: bool,
 }
 
 impl PathPatterns {
-    /// Creates patterns for whole paths.
-    pub(crate) fn exact(texts: impl IntoIterator<Item = Text>) -> Self {
+    /// Matches any of the given paths exactly.
+    pub(crate) fn exact(paths: impl IntoIterator<Item = Text>) -> Self {
         Self {
-            exact: texts.into_iter().collect(),
+            exact: paths.into_iter().collect(),
             ..Self::default()
         }
-        .reduced()
+        .simplify()
     }
 
-    /// Creates patterns for the start of paths.
-    pub(crate) fn prefixes(texts: impl IntoIterator<Item = Text>) -> Self {
+    /// Matches any of the given prefixes.
+    pub(crate) fn from_prefixes(patterns: impl IntoIterator<Item = Text>) -> Self {
         Self {
-            prefixes: texts.into_iter().collect(),
+            prefixes: patterns.into_iter().collect(),
             ..Self::default()
         }
-        .reduced()
+        .simplify()
     }
 
-    /// Creates patterns for the end of paths.
-    pub(crate) fn suffixes(texts: impl IntoIterator<Item = Text>) -> Self {
+    /// Matches any of the given suffixes.
+    pub(crate) fn from_suffixes(patterns: impl IntoIterator<Item = Text>) -> Self {
         Self {
-            suffixes: texts.into_iter().collect(),
+            suffixes: patterns.into_iter().collect(),
             ..Self::default()
         }
-        .reduced()
+        .simplify()
     }
 
-    /// Creates a pattern for paths that contain the text.
-    pub(crate) fn part(text: Text) -> Self {
+    /// Matches paths that contain `text`.
+    pub(crate) fn from_substring(text: Text) -> Self {
         Self {
-            parts: vec![text],
+            substrings: vec![text],
             ..Self::default()
         }
     }
 
-    /// Creates a pattern for the root directory and the files in it: paths without a second slash.
+    /// Matches the root directory and its direct children.
     pub(crate) fn top_level() -> Self {
         Self {
             top_level: true,
@@ -67,27 +67,27 @@ impl PathPatterns {
         }
     }
 
-    /// Returns the whole paths.
-    pub fn exact_texts(&self) -> &[Text] {
+    /// Returns the exact-match paths.
+    pub fn exact_paths(&self) -> &[Text] {
         &self.exact
     }
 
-    /// Returns the prefixes, of which none begins with another.
-    pub fn beginnings(&self) -> &[Text] {
+    /// Returns the prefixes. No prefix starts with another one.
+    pub fn prefix_patterns(&self) -> &[Text] {
         &self.prefixes
     }
 
     /// Returns the suffixes.
-    pub fn endings(&self) -> &[Text] {
+    pub fn suffix_patterns(&self) -> &[Text] {
         &self.suffixes
     }
 
     /// Returns the substrings.
-    pub fn contained(&self) -> &[Text] {
-        &self.parts
+    pub fn substring_patterns(&self) -> &[Text] {
+        &self.substrings
     }
 
-    /// Returns whether the root directory and the files in it match.
+    /// Returns whether the root directory and its direct children match.
     pub fn has_top_level(&self) -> bool {
         self.top_level
     }
@@ -100,85 +100,88 @@ impl PathPatterns {
         self.exact
             .binary_search_by(|text| (**text).cmp(path))
             .is_ok()
-            || self.begins(path)
-            || self.ends(path)
-            || self.contains(path)
+            || self.matches_prefix(path)
+            || self.matches_suffix(path)
+            || self.matches_substring(path)
             || (self.top_level && is_top_level())
     }
 
-    /// Returns patterns that match what either side matches; `None` if there are too many texts.
+    /// Returns the union of both sets, or `None` if it has too many patterns.
     pub(crate) fn union(&self, other: &Self) -> Option<Self> {
-        let both = |left: &[Text], right: &[Text]| left.iter().chain(right).cloned().collect();
+        let concat = |left: &[Text], right: &[Text]| left.iter().chain(right).cloned().collect();
         let union = Self {
-            exact: both(&self.exact, &other.exact),
-            prefixes: both(&self.prefixes, &other.prefixes),
-            suffixes: both(&self.suffixes, &other.suffixes),
-            parts: both(&self.parts, &other.parts),
+            exact: concat(&self.exact, &other.exact),
+            prefixes: concat(&self.prefixes, &other.prefixes),
+            suffixes: concat(&self.suffixes, &other.suffixes),
+            substrings: concat(&self.substrings, &other.substrings),
             top_level: self.top_level || other.top_level,
         }
-        .reduced();
-        union.is_small().then_some(union)
+        .simplify();
+        union.is_within_limits().then_some(union)
     }
 
-    /// Returns whether a substring is so short that the patterns exclude few paths. `../`, which the
-    /// official rules search for, is short but rare.
-    pub(crate) fn is_vague(&self) -> bool {
-        let is_vague = |text: &Text| text.len() < SELECTIVE_BYTES_MIN && **text != *"../";
-        self.parts.iter().any(is_vague)
+    /// Returns whether any substring is too short to filter out many paths. `../`, which the
+    /// official rules look for, is exempt because it is short but rare.
+    pub(crate) fn is_broad(&self) -> bool {
+        let is_too_short = |text: &Text| text.len() < SELECTIVE_BYTES_MIN && **text != *"../";
+        self.substrings.iter().any(is_too_short)
     }
 
-    /// Returns whether the number of texts is within the limits.
-    pub(crate) fn is_small(&self) -> bool {
-        self.exact.len() + self.prefixes.len() <= TEXTS_MAX
-            && self.suffixes.len() + self.parts.len() <= SCANS_MAX
+    /// Returns whether the pattern counts are within the limits.
+    pub(crate) fn is_within_limits(&self) -> bool {
+        self.exact.len() + self.prefixes.len() <= PATHS_MAX
+            && self.suffixes.len() + self.substrings.len() <= SCANS_MAX
     }
 
-    /// Returns whether every path that matches these patterns provably matches the other ones.
+    /// Returns whether every path that matches these patterns provably matches `other`.
     pub(crate) fn implies(&self, other: &Self) -> bool {
         self.exact.iter().all(|text| other.is_match(text))
             && self
                 .prefixes
                 .iter()
-                .all(|text| other.begins(text) || other.contains(text))
+                .all(|text| other.matches_prefix(text) || other.matches_substring(text))
             && self
                 .suffixes
                 .iter()
-                .all(|text| other.ends(text) || other.contains(text))
-            && self.parts.iter().all(|text| other.contains(text))
+                .all(|text| other.matches_suffix(text) || other.matches_substring(text))
+            && self
+                .substrings
+                .iter()
+                .all(|text| other.matches_substring(text))
             && (!self.top_level || other.top_level)
     }
 
-    fn begins(&self, path: &str) -> bool {
-        // The prefixes are sorted, and none begins with another. So only one can match: the last
-        // prefix that sorts at or before the path.
-        let behind = self.prefixes.partition_point(|text| **text <= *path);
-        behind > 0 && path.starts_with(&*self.prefixes[behind - 1])
+    fn matches_prefix(&self, path: &str) -> bool {
+        // The prefixes are sorted and none is a prefix of another, so the only candidate is the
+        // last one that sorts at or before the path.
+        let index = self.prefixes.partition_point(|text| **text <= *path);
+        index > 0 && path.starts_with(&*self.prefixes[index - 1])
     }
 
-    fn ends(&self, path: &str) -> bool {
+    fn matches_suffix(&self, path: &str) -> bool {
         self.suffixes.iter().any(|text| path.ends_with(&**text))
     }
 
-    fn contains(&self, path: &str) -> bool {
-        self.parts.iter().any(|text| path.contains(&**text))
+    fn matches_substring(&self, path: &str) -> bool {
+        self.substrings.iter().any(|text| path.contains(&**text))
     }
 
-    /// Sorts the texts and removes redundant ones.
-    fn reduced(mut self) -> Self {
+    /// Sorts the patterns and removes redundant ones.
+    fn simplify(mut self) -> Self {
         for list in [
             &mut self.exact,
             &mut self.prefixes,
             &mut self.suffixes,
-            &mut self.parts,
+            &mut self.substrings,
         ] {
             list.sort_unstable();
             list.dedup();
         }
-        // After sorting, a prefix is directly followed by the longer prefixes that begin with it.
+        // Sorting puts each prefix right before the longer prefixes that it covers.
         self.prefixes
             .dedup_by(|later, earlier| later.starts_with(&**earlier));
 
-        // A whole path is redundant if one of the other patterns matches it.
+        // An exact path is redundant if another pattern matches it.
         let exact = std::mem::take(&mut self.exact);
         self.exact = exact
             .into_iter()
@@ -192,18 +195,19 @@ impl PathPatterns {
 mod tests {
     use super::*;
 
-    fn texts(texts: &[&'static str]) -> Vec<Text> {
-        texts.iter().map(|text| Text::from(*text)).collect()
+    fn paths(strings: &[&'static str]) -> Vec<Text> {
+        strings.iter().map(|text| Text::from(*text)).collect()
     }
 
     #[test]
-    fn redundant_texts_are_removed() {
-        let shallow = PathPatterns::prefixes(texts(&["/etc/ssl", "/etc", "/usr/lib", "/etc0"]));
-        assert_eq!(shallow.beginnings(), texts(&["/etc", "/usr/lib"]));
-        let both = shallow
-            .union(&PathPatterns::exact(texts(&["/etc/shadow", "/tmp/x"])))
+    fn removes_redundant_patterns() {
+        let prefixes =
+            PathPatterns::from_prefixes(paths(&["/etc/ssl", "/etc", "/usr/lib", "/etc0"]));
+        assert_eq!(prefixes.prefix_patterns(), paths(&["/etc", "/usr/lib"]));
+        let merged = prefixes
+            .union(&PathPatterns::exact(paths(&["/etc/shadow", "/tmp/x"])))
             .unwrap();
-        assert_eq!(both.exact_texts(), texts(&["/tmp/x"]));
+        assert_eq!(merged.exact_paths(), paths(&["/tmp/x"]));
         for (path, expected) in [
             ("/etc/a", true),
             ("/tmp/x", true),
@@ -211,15 +215,15 @@ mod tests {
             ("/usr/li", false),
             ("", false),
         ] {
-            assert_eq!(both.is_match(path), expected, "{path}");
+            assert_eq!(merged.is_match(path), expected, "{path}");
         }
-        assert!(shallow.implies(&both) && !both.implies(&shallow));
+        assert!(prefixes.implies(&merged) && !merged.implies(&prefixes));
     }
 
     #[test]
-    fn union_is_limited_to_the_size_of_a_map() {
+    fn union_is_limited_to_bpf_map_size() {
         let many = |from: usize| {
-            PathPatterns::exact((from..from + 600).map(|at| Text::from(format!("/f{at}"))))
+            PathPatterns::exact((from..from + 600).map(|i| Text::from(format!("/f{i}"))))
         };
         assert!(many(0).union(&many(0)).is_some());
         assert!(many(0).union(&many(600)).is_none());

@@ -1,16 +1,16 @@
-//! Sets of integers as a limited number of intervals.
+//! Integer sets, represented as a bounded number of intervals.
 
-/// Maximum number of intervals, because the BPF programs test a limited number. If there are more,
-/// the nearest ones are merged.
+/// Maximum number of intervals that the BPF programs can test. Beyond this, the closest intervals
+/// are merged.
 const INTERVALS_MAX: usize = 8;
 
-/// A set of integers: sorted intervals that do not overlap or touch.
+/// A set of integers, stored as sorted, disjoint, non-adjacent intervals.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ranges(Vec<(i64, i64)>);
 
 impl Ranges {
     /// Creates a set from inclusive intervals. If there are more than [`INTERVALS_MAX`], the
-    /// closest intervals are merged, so the set then also contains the numbers between them.
+    /// closest ones are merged, which yields a superset.
     pub(crate) fn new(intervals: impl IntoIterator<Item = (i64, i64)>) -> Self {
         let mut sorted: Vec<(i64, i64)> = intervals
             .into_iter()
@@ -18,27 +18,27 @@ impl Ranges {
             .collect();
         sorted.sort_unstable();
 
-        // Join the intervals that overlap or touch.
-        let mut joined: Vec<(i64, i64)> = Vec::new();
+        // Merge overlapping and adjacent intervals.
+        let mut merged: Vec<(i64, i64)> = Vec::new();
         for (low, high) in sorted {
-            match joined.last_mut() {
+            match merged.last_mut() {
                 Some((_, last)) if low <= last.saturating_add(1) => *last = high.max(*last),
-                _ => joined.push((low, high)),
+                _ => merged.push((low, high)),
             }
         }
 
-        // Close the smallest gaps until few enough intervals remain.
-        while joined.len() > INTERVALS_MAX {
-            let gap = |at: &usize| i128::from(joined[at + 1].0) - i128::from(joined[*at].1);
-            let nearest = (0..joined.len() - 1)
+        // Close the smallest gaps until the set is within the limit.
+        while merged.len() > INTERVALS_MAX {
+            let gap = |i: &usize| i128::from(merged[i + 1].0) - i128::from(merged[*i].1);
+            let nearest = (0..merged.len() - 1)
                 .min_by_key(gap)
-                .expect("there are more intervals than the bound");
-            joined[nearest].1 = joined.remove(nearest + 1).1;
+                .expect("there are at least two intervals");
+            merged[nearest].1 = merged.remove(nearest + 1).1;
         }
-        Self(joined)
+        Self(merged)
     }
 
-    /// Creates the set of all numbers except these.
+    /// Creates the complement of `numbers`.
     pub(crate) fn all_but(numbers: impl IntoIterator<Item = i64>) -> Self {
         let mut sorted: Vec<i64> = numbers.into_iter().collect();
         sorted.sort_unstable();
@@ -83,7 +83,7 @@ impl Ranges {
         Self::new(pairs.map(|(left, right)| (left.0.max(right.0), left.1.min(right.1))))
     }
 
-    pub(crate) fn is_within(&self, other: &Self) -> bool {
+    pub(crate) fn is_subset(&self, other: &Self) -> bool {
         self.0.iter().all(|(low, high)| {
             other
                 .0
@@ -99,27 +99,27 @@ mod tests {
 
     #[test]
     fn set_operations() {
-        let odd = Ranges::new([(1, 1), (3, 3), (5, 9), (9, 12)]);
-        assert_eq!(odd.intervals(), [(1, 1), (3, 3), (5, 12)]);
+        let ranges = Ranges::new([(1, 1), (3, 3), (5, 9), (9, 12)]);
+        assert_eq!(ranges.intervals(), [(1, 1), (3, 3), (5, 12)]);
         assert_eq!(
             Ranges::all_but([3, 1]).intervals(),
             [(i64::MIN, 0), (2, 2), (4, i64::MAX)]
         );
         assert_eq!(
-            odd.intersection(&Ranges::new([(2, 6)])).intervals(),
+            ranges.intersection(&Ranges::new([(2, 6)])).intervals(),
             [(3, 3), (5, 6)]
         );
-        assert_eq!(odd.union(&Ranges::new([(2, 4)])).intervals(), [(1, 12)]);
-        assert!(Ranges::new([(6, 7)]).is_within(&odd) && !Ranges::all().is_within(&odd));
+        assert_eq!(ranges.union(&Ranges::new([(2, 4)])).intervals(), [(1, 12)]);
+        assert!(Ranges::new([(6, 7)]).is_subset(&ranges) && !Ranges::all().is_subset(&ranges));
         assert_eq!(Ranges::all_but([]), Ranges::all());
     }
 
     #[test]
-    fn too_many_intervals_are_merged_to_a_superset() {
-        let many = Ranges::new((0..100).map(|at| (at * 10, at * 10)));
+    fn excess_intervals_merge_into_superset() {
+        let many = Ranges::new((0..100).map(|i| (i * 10, i * 10)));
         assert!(many.intervals().len() <= INTERVALS_MAX);
-        assert!((0..100).all(|at| many.contains(at * 10)));
-        let holes = Ranges::all_but((0..100).map(|at| at * 10));
+        assert!((0..100).all(|i| many.contains(i * 10)));
+        let holes = Ranges::all_but((0..100).map(|i| i * 10));
         assert!((0..1000).all(|number| number % 10 == 0 || holes.contains(number)));
     }
 }

@@ -1,5 +1,5 @@
-//! Disjunctions of conjunctions of kernel tests. A disjunction that becomes too large is replaced
-//! by a simpler one that accepts more events.
+//! Kernel tests in disjunctive normal form. An expression that grows too large is replaced with a
+//! simpler, more permissive one.
 
 use super::kernel_test::{KernelTest, Quantity};
 use crate::field::access;
@@ -7,14 +7,14 @@ use crate::field::access;
 /// Maximum number of terms in a filter. If more are needed, the filter accepts all events.
 pub(super) const TERMS_MAX: usize = 24;
 
-/// Maximum number of tests in a term. Further tests are omitted, so that the term accepts more
-/// events.
+/// Maximum number of tests in a term. Additional tests are dropped, which makes the term more
+/// permissive.
 const TESTS_MAX: usize = 4;
 
-/// Maximum number of terms while a filter is built.
+/// Maximum number of terms while a filter is being built.
 const DRAFT_TERMS_MAX: usize = 64;
 
-/// A conjunction of tests without redundant ones.
+/// A conjunction of tests, with redundant tests removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Term(Vec<KernelTest>);
 
@@ -23,52 +23,52 @@ impl Term {
         &self.0
     }
 
-    /// Adds a test to this term, which is a conjunction of at most `TESTS_MAX` kernel tests, unless
-    /// the test is redundant or the term is full. Omitting a test is safe: it only lets more events
-    /// pass to the rules.
+    /// Adds a test unless it is redundant or the term is full. Dropping a test is safe because it
+    /// only lets more events through to the rules.
     fn add(&mut self, test: KernelTest) {
-        if self.0.iter().any(|known| known.implies(&test)) {
+        if self.0.iter().any(|existing| existing.implies(&test)) {
             return;
         }
-        self.0.retain(|known| !test.implies(known));
+        self.0.retain(|existing| !test.implies(existing));
 
-        // The kernel applies only one test of a path, which should not be a vague one.
+        // The kernel applies only one path test, so prefer a selective one.
         let is_path = |test: &KernelTest| matches!(test, KernelTest::Path(..));
-        let is_vague =
-            |test: &KernelTest| matches!(test, KernelTest::Path(_, paths) if paths.is_vague());
-        if is_vague(&test) && self.0.iter().any(is_path) {
+        let is_broad =
+            |test: &KernelTest| matches!(test, KernelTest::Path(_, paths) if paths.is_broad());
+        if is_broad(&test) && self.0.iter().any(is_path) {
             return;
         }
         if is_path(&test) {
-            self.0.retain(|known| !is_vague(known));
+            self.0.retain(|existing| !is_broad(existing));
         }
 
-        // Two tests of the same quantity are merged by intersecting their ranges. Ports are exempt:
-        // a socket has two ports, and each may satisfy a different test.
-        for known in &mut self.0 {
-            if let (KernelTest::Number(quantity, known), KernelTest::Number(other, ranges)) =
-                (known, &test)
+        // Merge tests on the same quantity by intersecting their ranges. Ports are exempt: a socket
+        // has two, and each may satisfy a different test.
+        for existing in &mut self.0 {
+            if let (
+                KernelTest::Number(quantity, existing_ranges),
+                KernelTest::Number(other, ranges),
+            ) = (existing, &test)
                 && quantity == other
                 && *quantity != Quantity::Port
             {
-                // The test is kept even if the intersection is empty, because an event for which
-                // the quantity is unknown still passes it.
-                *known = known.intersection(ranges);
+                // Keep the test even if the intersection is empty, because events with an unknown
+                // value still pass.
+                *existing_ranges = existing_ranges.intersection(ranges);
                 return;
             }
         }
 
-        // If the term is full, drop the test of the descriptor number to make room for a test of a
-        // path. The descriptor test rejects only failed calls, which are rare, so the path test
-        // filters far more events.
+        // If the term is full, evict the descriptor test to make room for a path test. The
+        // descriptor test only rejects failed syscalls, which are rare, so the path test is far
+        // more selective.
         if self.0.len() == TESTS_MAX
             && is_path(&test)
-            && let Some(at) = self
-                .0
-                .iter()
-                .position(|known| matches!(known, KernelTest::Number(Quantity::Descriptor, _)))
+            && let Some(index) = self.0.iter().position(|existing| {
+                matches!(existing, KernelTest::Number(Quantity::Descriptor, _))
+            })
         {
-            self.0.remove(at);
+            self.0.remove(index);
         }
         if self.0.len() < TESTS_MAX {
             self.0.push(test);
@@ -76,31 +76,31 @@ impl Term {
     }
 
     fn and(&self, other: &Self) -> Self {
-        let mut both = self.clone();
-        other.0.iter().for_each(|test| both.add(test.clone()));
-        both
+        let mut combined = self.clone();
+        other.0.iter().for_each(|test| combined.add(test.clone()));
+        combined
     }
 
     fn implies(&self, other: &Self) -> bool {
         other
             .0
             .iter()
-            .all(|test| self.0.iter().any(|own| own.implies(test)))
+            .all(|test| self.0.iter().any(|ours| ours.implies(test)))
     }
 
-    /// Returns a term that is equivalent to the disjunction, if the terms differ in one test that
-    /// can be merged.
+    /// Returns a single term equivalent to "`self` or `other`", if the two differ in exactly one
+    /// mergeable test.
     fn or(&self, other: &Self) -> Option<Self> {
-        let mut own = self.0.iter().filter(|test| !other.0.contains(test));
+        let mut ours = self.0.iter().filter(|test| !other.0.contains(test));
         let mut theirs = other.0.iter().filter(|test| !self.0.contains(test));
         let (Some(left), None, Some(right), None) =
-            (own.next(), own.next(), theirs.next(), theirs.next())
+            (ours.next(), ours.next(), theirs.next(), theirs.next())
         else {
             return None;
         };
-        let joined = left.or(right)?;
+        let merged = left.or(right)?;
         let shared = self.0.iter().filter(|test| other.0.contains(test)).cloned();
-        Some(Self(shared.chain(std::iter::once(joined)).collect()))
+        Some(Self(shared.chain(std::iter::once(merged)).collect()))
     }
 }
 
@@ -114,7 +114,7 @@ impl Terms {
         Self(vec![Term(Vec::new())])
     }
 
-    /// Creates terms that accept no event.
+    /// Creates terms that reject every event.
     pub(crate) fn none() -> Self {
         Self(Vec::new())
     }
@@ -127,14 +127,14 @@ impl Terms {
         self.0.iter().any(|term| term.0.is_empty())
     }
 
-    /// Returns whether a successful open for reading passes, whatever its path and its user are.
+    /// Returns whether every successful open for reading passes, regardless of path or user.
     pub(crate) fn pass_every_read(&self) -> bool {
         self.0
             .iter()
             .any(|term| term.0.iter().all(passes_every_read))
     }
 
-    /// Returns terms that accept every event that both sides accept.
+    /// Returns terms that accept at least the events that both sides accept.
     pub(crate) fn and(self, other: &Self) -> Self {
         if other.is_all() {
             return self;
@@ -148,8 +148,8 @@ impl Terms {
             for right in &other.0 {
                 product.add(left.and(right));
                 if product.0.len() > DRAFT_TERMS_MAX {
-                    // The conjunction would have too many terms. Keeping only the side with fewer
-                    // terms is safe, because that accepts more events.
+                    // The product is too large, so keep only the smaller side. This is safe because
+                    // it accepts a superset.
                     return if self.0.len() <= other.0.len() {
                         self
                     } else {
@@ -170,30 +170,29 @@ impl Terms {
         }
     }
 
-    /// Adds a term, merged with an existing one if the result is equivalent.
+    /// Adds a term, merging it with existing terms where the result is equivalent.
     fn add(&mut self, mut term: Term) {
-        if self.0.iter().any(|known| term.implies(known)) {
+        if self.0.iter().any(|existing| term.implies(existing)) {
             return;
         }
-        self.0.retain(|known| !known.implies(&term));
-        while let Some((at, joined)) = self
+        self.0.retain(|existing| !existing.implies(&term));
+        while let Some((index, merged)) = self
             .0
             .iter()
             .enumerate()
-            .find_map(|(at, known)| Some((at, known.or(&term)?)))
+            .find_map(|(i, existing)| Some((i, existing.or(&term)?)))
         {
-            self.0.remove(at);
-            term = joined;
-            self.0.retain(|known| !known.implies(&term));
+            self.0.remove(index);
+            term = merged;
+            self.0.retain(|existing| !existing.implies(&term));
         }
         self.0.push(term);
     }
 }
 
-/// Returns whether a successful open of a file for reading passes the test, whatever its path and
-/// its user are.
+/// Returns whether every successful open for reading passes the test, regardless of path or user.
 fn passes_every_read(test: &KernelTest) -> bool {
-    /// A typical result of a successful open.
+    /// A typical return value for a successful open.
     const DESCRIPTOR: i64 = 3;
     /// The index of regular files in [`DESCRIPTOR_KINDS`](super::DESCRIPTOR_KINDS).
     const FILE: i64 = 0;
@@ -203,7 +202,7 @@ fn passes_every_read(test: &KernelTest) -> bool {
             ranges.contains(DESCRIPTOR)
         }
         KernelTest::Number(Quantity::DescriptorKind, ranges) => ranges.contains(FILE),
-        KernelTest::Number(quantity, _) => *quantity == Quantity::Contained,
+        KernelTest::Number(quantity, _) => *quantity == Quantity::InContainer,
         KernelTest::Bits { any, .. } => any & access::READ != 0,
         KernelTest::Path(..) => false,
     }

@@ -22,7 +22,7 @@ use crate::event::{
 };
 use crate::rule::{LoadOptions, Matching, RuleFile, RuleSet};
 
-/// Events per set of rules.
+/// Number of events generated per rule set.
 const EVENTS: usize = 400;
 
 const KINDS: [EventKind; 13] = [
@@ -41,8 +41,8 @@ const KINDS: [EventKind; 13] = [
     kinds::UNSHARE,
 ];
 
-/// Few paths, so that rules and events often match, with all differences in form: dots, slashes,
-/// relative paths.
+/// Paths for generated events. The list is short so that rules often match, but it covers dot
+/// components, extra slashes and relative paths.
 const PATHS: [&str; 14] = [
     "/etc/shadow",
     "/etc/ssl/cert",
@@ -60,8 +60,8 @@ const PATHS: [&str; 14] = [
     "",
 ];
 
-/// Constants in conditions.
-const PARTS: [&str; 16] = [
+/// Path literals for conditions.
+const PATH_LITERALS: [&str; 16] = [
     "/etc/shadow",
     "/etc/",
     "/etc",
@@ -99,16 +99,15 @@ fn pick(items: &'static [&'static str]) -> prop::sample::Select<&'static str> {
     prop::sample::select(items)
 }
 
-fn list(items: &'static [&'static str]) -> impl Strategy<Value = String> {
+fn quoted_list(items: &'static [&'static str]) -> impl Strategy<Value = String> {
     prop::collection::vec(pick(items), 1..4).prop_map(|items| {
         let quoted: Vec<String> = items.iter().map(|item| format!("\"{item}\"")).collect();
         quoted.join(", ")
     })
 }
 
-/// Generates the text of one random test, mostly of a field that the kernel can test. The numbers
-/// before `=>` are weights.
-fn check() -> impl Strategy<Value = String> {
+/// Generates a random comparison, usually on a field that the kernel can test.
+fn comparison() -> impl Strategy<Value = String> {
     let path_field = pick(&[
         "fd.name",
         "fd.nameraw",
@@ -144,7 +143,7 @@ fn check() -> impl Strategy<Value = String> {
         "evt.res",
     ]);
     let number = prop::sample::select(vec![0, 1, 2, 3, 22, 443, 512, 1000]);
-    let one = pick(&[
+    let scalar_operator = pick(&[
         "=",
         "!=",
         "startswith",
@@ -153,7 +152,7 @@ fn check() -> impl Strategy<Value = String> {
         "icontains",
         "glob",
     ]);
-    let some = pick(&[
+    let list_operator = pick(&[
         "in",
         "pmatch",
         "startswith anyof",
@@ -163,19 +162,16 @@ fn check() -> impl Strategy<Value = String> {
     ]);
     let relation = pick(&["=", "!=", "<", "<=", ">", ">="]);
 
-    // `PARTS` are paths and parts of paths, and `FLAG_NAMES` are names such as `O_CREAT`. `pick`
-    // chooses one item, and `list` several, quoted and with commas. `one` are the operators for one
-    // constant, and `some` those for a list.
     prop_oneof![
-        4 => (path_field.clone(), one.clone(), pick(&PARTS)).prop_map(|(field, operator, text)| format!("{field} {operator} \"{text}\"")),
-        3 => (path_field, some, list(&PARTS)).prop_map(|(field, operator, texts)| format!("{field} {operator} ({texts})")),
+        4 => (path_field.clone(), scalar_operator.clone(), pick(&PATH_LITERALS)).prop_map(|(field, operator, text)| format!("{field} {operator} \"{text}\"")),
+        3 => (path_field, list_operator, quoted_list(&PATH_LITERALS)).prop_map(|(field, operator, items)| format!("{field} {operator} ({items})")),
         3 => (number_field.clone(), relation, number.clone()).prop_map(|(field, relation, number)| format!("{field} {relation} {number}")),
         2 => (number_field, prop::collection::vec(number, 1..4)).prop_map(|(field, numbers)| {
             format!("{field} in ({})", numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
         }),
-        3 => (flag_field.clone(), one, pick(&FLAG_NAMES)).prop_map(|(field, operator, name)| format!("{field} {operator} \"{name}\"")),
-        1 => (flag_field, list(&FLAG_NAMES)).prop_map(|(field, names)| format!("{field} in ({names})")),
-        2 => (pick(&["read", "write", "exec", "create"]), any::<bool>()).prop_map(|(what, wanted)| format!("evt.is_open_{what} = {wanted}")),
+        3 => (flag_field.clone(), scalar_operator, pick(&FLAG_NAMES)).prop_map(|(field, operator, name)| format!("{field} {operator} \"{name}\"")),
+        1 => (flag_field, quoted_list(&FLAG_NAMES)).prop_map(|(field, names)| format!("{field} in ({names})")),
+        2 => (pick(&["read", "write", "exec", "create"]), any::<bool>()).prop_map(|(mode, value)| format!("evt.is_open_{mode} = {value}")),
         1 => pick(&["evt.res = SUCCESS", "evt.res != SUCCESS", "evt.res in (ENOENT, EPERM)", "evt.failed = true"]).prop_map(str::to_owned),
         1 => pick(&["fd.typechar = 'f'", "fd.typechar in ('4', '6')", "fd.type = ipv4", "fd.l4proto = tcp", "fd.l4proto != tcp"]).prop_map(str::to_owned),
         1 => pick(&["container.id != host", "not container.id = host", "container.id = host", "fd.directory = /", "fd.directory in (/, /etc)"]).prop_map(str::to_owned),
@@ -186,7 +182,7 @@ fn check() -> impl Strategy<Value = String> {
 }
 
 fn condition() -> impl Strategy<Value = String> {
-    check().prop_recursive(3, 12, 3, |inner| {
+    comparison().prop_recursive(3, 12, 3, |inner| {
         prop_oneof![
             3 => prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" and "))),
             2 => prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" or "))),
@@ -195,10 +191,10 @@ fn condition() -> impl Strategy<Value = String> {
     })
 }
 
-/// Random choices from a seed, which a failed test prints.
-struct Dice(u64);
+/// A seeded random event generator. Failing tests print the seed.
+struct Generator(u64);
 
-impl Dice {
+impl Generator {
     fn below(&mut self, limit: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -225,8 +221,8 @@ impl Dice {
         }
     }
 
-    /// Returns a value of the table, and rarely another one.
-    fn row(&mut self, table: &'static FlagTable) -> u64 {
+    /// Picks a value from the table, or occasionally an arbitrary one.
+    fn table_value(&mut self, table: &'static FlagTable) -> u64 {
         match self.below(6) {
             0 => self.pick(&[0, 1, 2, 3, 8, u64::MAX]),
             _ => self.pick(table.rows).0,
@@ -234,7 +230,7 @@ impl Dice {
     }
 
     fn bits(&mut self, table: &'static FlagTable) -> u64 {
-        (0..self.below(3)).fold(0, |all, _| all | self.row(table))
+        (0..self.below(3)).fold(0, |all, _| all | self.table_value(table))
     }
 
     fn open_flags(&mut self) -> ParameterValue {
@@ -246,19 +242,17 @@ impl Dice {
         }
     }
 
-    /// Returns random parameters for an event of this kind: mostly as in real events, rarely with
-    /// other types. `row` picks a value from a table of names, `bits` combines several of them, and
-    /// `chance` is true in that percentage of calls.
+    /// Generates parameters for an event kind. Most are realistic, but a few have unexpected types.
     fn parameters(&mut self, kind: EventKind, result: i64) -> Parameters {
         let res = ("res", ParameterValue::Errno(result));
         let octal = (
             "mode",
             ParameterValue::Octal(self.pick(&[0, 0o644, 0o755, 0o4000])),
         );
-        let mode = |dice: &mut Self| {
+        let mode = |generator: &mut Self| {
             (
                 "mode",
-                ParameterValue::Mode(u32::try_from(dice.bits(CHMOD_MODE)).unwrap_or(u32::MAX)),
+                ParameterValue::Mode(u32::try_from(generator.bits(CHMOD_MODE)).unwrap_or(u32::MAX)),
             )
         };
         let list = match kind {
@@ -272,10 +266,10 @@ impl Dice {
             ],
             kinds::SOCKET => vec![(
                 "domain",
-                ParameterValue::Enum(self.row(SOCKET_FAMILIES), SOCKET_FAMILIES),
+                ParameterValue::Enum(self.table_value(SOCKET_FAMILIES), SOCKET_FAMILIES),
             )],
             kinds::PTRACE => {
-                // One in ten requests has the wrong table of names.
+                // Use the wrong flag table 10% of the time.
                 let table = if self.chance(90) {
                     PTRACE_REQUESTS
                 } else {
@@ -283,12 +277,15 @@ impl Dice {
                 };
                 vec![
                     res,
-                    ("request", ParameterValue::Enum(self.row(table), table)),
+                    (
+                        "request",
+                        ParameterValue::Enum(self.table_value(table), table),
+                    ),
                 ]
             }
             kinds::BPF => vec![(
                 "cmd",
-                ParameterValue::Enum(self.row(BPF_COMMANDS), BPF_COMMANDS),
+                ParameterValue::Enum(self.table_value(BPF_COMMANDS), BPF_COMMANDS),
             )],
             kinds::UNSHARE => vec![
                 res,
@@ -305,7 +302,7 @@ impl Dice {
             ],
         };
 
-        // Each parameter is missing in one of ten events.
+        // Drop each parameter 10% of the time.
         list.into_iter()
             .filter(|_| self.chance(90))
             .map(|(name, value)| Parameter { name, value })
@@ -313,14 +310,14 @@ impl Dice {
     }
 
     fn socket(&mut self) -> Socket {
-        let mut end = || {
+        let mut endpoint = || {
             let port = self.pick(&[22, 443, 512, 40_000]);
             self.chance(80).then(|| Endpoint {
                 address: IpAddr::from([10, 0, 0, 1]),
                 port,
             })
         };
-        let (local, remote) = (end(), end());
+        let (local, remote) = (endpoint(), endpoint());
         let role = self.pick(&[Role::Client, Role::Server, Role::Unknown]);
         Socket {
             protocol: self.pick(&PROTOCOLS),
@@ -335,14 +332,18 @@ impl Dice {
 
     fn descriptor(&mut self, kind: EventKind, result: i64) -> FileDescriptor {
         let is_socket = [kinds::CONNECT, kinds::SENDTO, kinds::SOCKET].contains(&kind);
-        let of_sockets = [FdKind::Ipv4, FdKind::Ipv6];
-        let of_files = [FdKind::File, FdKind::Directory];
+        let socket_kinds = [FdKind::Ipv4, FdKind::Ipv6];
+        let file_kinds = [FdKind::File, FdKind::Directory];
         let name = self.path();
         FileDescriptor {
             number: result,
-            kind: self
-                .chance(80)
-                .then(|| self.pick(if is_socket { &of_sockets } else { &of_files })),
+            kind: self.chance(80).then(|| {
+                self.pick(if is_socket {
+                    &socket_kinds
+                } else {
+                    &file_kinds
+                })
+            }),
             raw_name: if self.chance(70) {
                 name.clone()
             } else {
@@ -375,15 +376,15 @@ impl Dice {
     fn event(&mut self) -> Event {
         let kind = self.pick(&KINDS);
         let result = self.pick(&[-2, -1, 0, 3, 512, -512]);
-        let nobodys = CaptureDetails {
-            without_process: true,
+        let no_process = CaptureDetails {
+            unknown_thread: true,
             ..CaptureDetails::default()
         };
         Event {
             result: self.chance(90).then_some(result),
             parameters: self.parameters(kind, result),
             fd: self.chance(85).then(|| self.descriptor(kind, result)),
-            details: self.chance(10).then(|| Box::new(nobodys)),
+            details: self.chance(10).then(|| Box::new(no_process)),
             ..blank(kind, self.process(), &[])
         }
     }
@@ -423,39 +424,39 @@ proptest! {
         let filters = rules.value_filters();
         let mut engine = Engine::new(rules, context());
         let mut alerts = Vec::new();
-        let mut dice = Dice(seed);
+        let mut generator = Generator(seed);
         for _ in 0..EVENTS {
-            let event = dice.event();
+            let event = generator.event();
             alerts.clear();
             engine.evaluate(&event, &mut alerts);
-            prop_assert!(alerts.is_empty() || filters.passes(&event), "{event:?} {:?}", filters.of(event.kind));
+            prop_assert!(alerts.is_empty() || filters.passes(&event), "{event:?} {:?}", filters.for_kind(event.kind));
         }
     }
 }
 
-/// Returns the filter for one kind of event and one rule as text.
-fn filter_of(kind: &str, condition: &str) -> String {
+/// Formats the filter that a condition produces for an event kind.
+fn format_filter(kind: &str, condition: &str) -> String {
     let filters = load(&[condition.to_owned()]).value_filters();
     format!(
         "{:?}",
-        filters.of(EventKind::from_name(kind).unwrap()).terms()
+        filters
+            .for_kind(EventKind::from_name(kind).unwrap())
+            .terms()
     )
 }
 
 #[test]
 fn filter_contains_the_necessary_tests() {
-    // Each event type has a filter. A filter is a list of terms, and lets an event pass if all
-    // tests of one term are true. The kernel can test the path and the write flag, but not the name
-    // of the process.
-    let wanted = "evt.type in (open, openat) and evt.is_open_write = true and fd.name startswith /etc and proc.name = x";
-    let filters = load(&[wanted.to_owned()]).value_filters();
-    let [term] = filters.of(kinds::OPENAT).terms() else {
+    // The kernel can test the path and the write flag, but not the process name.
+    let condition = "evt.type in (open, openat) and evt.is_open_write = true and fd.name startswith /etc and proc.name = x";
+    let filters = load(&[condition.to_owned()]).value_filters();
+    let [term] = filters.for_kind(kinds::OPENAT).terms() else {
         panic!("{filters:?}")
     };
     let [KernelTest::Path(PathSubject::Descriptor, patterns), flags] = term.tests() else {
         panic!("{term:?}")
     };
-    assert_eq!(patterns, &PathPatterns::prefixes(["/etc".into()]));
+    assert_eq!(patterns, &PathPatterns::from_prefixes(["/etc".into()]));
     let write_flag = 2;
     assert_eq!(
         flags,
@@ -466,14 +467,13 @@ fn filter_contains_the_necessary_tests() {
         }
     );
 
-    // `filter_of` prints the terms for an event type and a condition. The rule is not about
-    // `creat`, so that filter has no term and lets no event pass.
-    assert_eq!(filter_of("creat", wanted), "[]");
+    // The rule doesn't apply to `creat`, so that filter rejects everything.
+    assert_eq!(format_filter("creat", condition), "[]");
 
-    // Of this condition, only the test of the descriptor is left for the kernel.
-    // `evt.is_open_write` is false for every `creat`, so its negation needs no test.
+    // Only the descriptor test remains. `evt.is_open_write` is always false for `creat`, so its
+    // negation needs no test.
     assert_eq!(
-        filter_of(
+        format_filter(
             "creat",
             "not evt.is_open_write = true and fd.num >= 0 and proc.name = x"
         ),
@@ -483,26 +483,26 @@ fn filter_contains_the_necessary_tests() {
         }
     );
 
-    // One alternative cannot be tested in the kernel, so an empty term lets every event pass.
+    // The kernel can't test one of the alternatives, so the filter accepts everything.
     let untestable = "evt.type = openat and (fd.name = /etc/shadow or proc.name = x)";
-    assert_eq!(filter_of("openat", untestable), "[Term([])]");
+    assert_eq!(format_filter("openat", untestable), "[Term([])]");
 }
 
 #[test]
 fn terms_that_differ_in_one_test_are_merged() {
-    let several = "evt.type = ptrace and (evt.arg.request contains PTRACE_ATTACH or evt.arg.request contains PTRACE_SEIZE)";
-    let filters = load(&[several.to_owned()]).value_filters();
-    let [term] = filters.of(kinds::PTRACE).terms() else {
+    let condition = "evt.type = ptrace and (evt.arg.request contains PTRACE_ATTACH or evt.arg.request contains PTRACE_SEIZE)";
+    let filters = load(&[condition.to_owned()]).value_filters();
+    let [term] = filters.for_kind(kinds::PTRACE).terms() else {
         panic!("{filters:?}")
     };
-    let [KernelTest::Number(Quantity::Choice("request", _), ranges)] = term.tests() else {
+    let [KernelTest::Number(Quantity::EnumParameter("request", _), ranges)] = term.tests() else {
         panic!("{term:?}")
     };
-    let named = PTRACE_REQUESTS
+    let matching = PTRACE_REQUESTS
         .rows
         .iter()
         .filter(|(value, _)| ranges.contains((*value).try_into().unwrap()));
-    let names: Vec<&str> = named.map(|(_, name)| *name).collect();
+    let names: Vec<&str> = matching.map(|(_, name)| *name).collect();
     assert!(
         names.contains(&"PTRACE_ATTACH") && names.contains(&"PTRACE_SEIZE") && names.len() < 6,
         "{names:?}"
@@ -510,7 +510,7 @@ fn terms_that_differ_in_one_test_are_merged() {
 }
 
 #[test]
-fn vague_test_of_a_path_does_not_displace_a_selective_one() {
+fn prefers_selective_path_test() {
     for paths in [
         "fd.name contains .so and fd.name startswith /srv/",
         "fd.name startswith /srv/ and fd.name contains .so",
@@ -522,7 +522,7 @@ fn vague_test_of_a_path_does_not_displace_a_selective_one() {
         let name = "rules.yaml".into();
         let (rules, _) = RuleSet::load(&[RuleFile { name, text }], &LoadOptions::default());
 
-        let filter = format!("{:?}", rules.value_filters().of(kinds::OPENAT));
+        let filter = format!("{:?}", rules.value_filters().for_kind(kinds::OPENAT));
         assert!(
             filter.contains("/srv/") && !filter.contains(".so"),
             "{filter}"

@@ -1,4 +1,4 @@
-//! Host name, time zone and time formats of outputs.
+//! The hostname, time zone and time format used in outputs.
 
 pub(crate) mod time;
 
@@ -6,20 +6,20 @@ use std::sync::Arc;
 
 use tiercel_alert::{Text, Timestamp};
 
-/// Data in outputs that is not part of events.
+/// Output data that doesn't come from the event.
 #[derive(Debug, Clone)]
 pub struct OutputContext {
-    /// Name of the node (`evt.hostname`, `hostname`).
+    /// The node name (`evt.hostname`, `hostname`).
     pub hostname: Text,
-    /// Time zone of times of day.
+    /// The time zone for local times.
     pub time_zone: jiff::tz::TimeZone,
-    /// Format of the time at the start of a line.
+    /// The format of each line's timestamp prefix.
     pub time_format: TimeFormat,
-    /// Names and values of `static.*`. An engine takes them from its rules.
+    /// The `static.*` field names and values. The engine copies them from its rule set.
     pub static_fields: Arc<[(Text, Text)]>,
-    /// Whether every alert gets the fields `origin.*`, from which a cluster forms incidents.
-    /// Otherwise an alert has the same fields as in Falco.
-    pub adds_origin: bool,
+    /// Whether to add the `origin.*` fields, which the cluster uses to group alerts into incidents.
+    /// Without them, alerts have the same fields as in Falco.
+    pub include_origin: bool,
 }
 
 impl OutputContext {
@@ -29,7 +29,7 @@ impl OutputContext {
             time_zone,
             time_format: TimeFormat::default(),
             static_fields: Arc::default(),
-            adds_origin: false,
+            include_origin: false,
         }
     }
 
@@ -40,16 +40,16 @@ impl OutputContext {
             .map(|(_, value)| &**value)
     }
 
-    /// Returns the time as it is printed at the start of a line.
-    pub fn stamp(&self, time: Timestamp) -> String {
+    /// Formats a line's timestamp prefix.
+    pub fn format_timestamp(&self, time: Timestamp) -> String {
         match self.time_format {
-            TimeFormat::TimeOfDay => time::of_day(time, &self.time_zone),
+            TimeFormat::TimeOfDay => time::time_of_day(time, &self.time_zone),
             TimeFormat::Iso8601 => time::iso8601(time),
         }
     }
 }
 
-/// Format of the time at the start of a line.
+/// The format of each line's timestamp prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TimeFormat {
     /// `13:53:31.726060287`, local time.
@@ -60,7 +60,7 @@ pub enum TimeFormat {
 }
 
 impl TimeFormat {
-    /// Returns the key in `output_fields` that contains the time in nanoseconds since the epoch.
+    /// Returns the `output_fields` key for the event time, in nanoseconds since the epoch.
     pub(crate) fn field(self) -> &'static str {
         match self {
             Self::TimeOfDay => "evt.time",

@@ -1,32 +1,31 @@
-//! Time formats of outputs.
+//! Timestamp formatting for outputs.
 
 use jiff::tz::TimeZone;
 use tiercel_alert::Timestamp;
 
-/// Nanoseconds in a second.
-pub(crate) const NANOSECONDS: u64 = 1_000_000_000;
+pub(crate) const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
 /// Formats the local time of day with nanoseconds.
-pub(crate) fn of_day(time: Timestamp, zone: &TimeZone) -> String {
+pub(crate) fn time_of_day(time: Timestamp, zone: &TimeZone) -> String {
     format(time, zone, "%H:%M:%S.%9f")
 }
 
 /// Formats the local time of day.
-pub(crate) fn of_day_seconds(time: Timestamp, zone: &TimeZone) -> String {
+pub(crate) fn time_of_day_seconds(time: Timestamp, zone: &TimeZone) -> String {
     format(time, zone, "%H:%M:%S")
 }
 
 /// Formats the local date and time with nanoseconds.
-pub(crate) fn date(time: Timestamp, zone: &TimeZone) -> String {
+pub(crate) fn datetime(time: Timestamp, zone: &TimeZone) -> String {
     format(time, zone, "%Y-%m-%d %H:%M:%S.%9f")
 }
 
 /// Formats the local date and time.
-pub(crate) fn date_seconds(time: Timestamp, zone: &TimeZone) -> String {
+pub(crate) fn datetime_seconds(time: Timestamp, zone: &TimeZone) -> String {
     format(time, zone, "%Y-%m-%d %H:%M:%S")
 }
 
-/// Formats ISO 8601 in UTC with nanoseconds and a numeric offset.
+/// Formats the time as ISO 8601 in UTC, with nanoseconds and a numeric offset.
 pub(crate) fn iso8601(time: Timestamp) -> String {
     format(time, &TimeZone::UTC, "%Y-%m-%dT%H:%M:%S.%9f+0000")
 }

@@ -11,8 +11,8 @@ use crate::event::EventKind;
 use crate::field::{FieldFlags, FieldId, FieldRef};
 
 impl Builder {
-    /// Warns about fields in a condition that live events never have, and about event types that
-    /// are not captured. There are no such warnings for capture files, which may contain anything.
+    /// Warns if a condition uses fields that live events never have or event types that aren't
+    /// captured.
     pub(crate) fn warn_unavailable(
         &mut self,
         item: &RuleItem,
@@ -20,20 +20,20 @@ impl Builder {
         expression: &Expression,
         options: &LoadOptions,
     ) {
-        // `recorded` has the event types that a live source captures. It is `None` for a file.
-        let Some(recorded) = &options.recorded else {
+        // Skip these warnings for capture files, which can contain anything.
+        let Some(captured) = &options.captured_kinds else {
             return;
         };
 
         for dependency in dependencies(expression) {
-            let found = match dependency.target {
+            let problem = match dependency.target {
                 DependencyTarget::Field(id) => {
-                    unavailable(id, options, "every comparison with it is false")
+                    unavailable_warning(id, options, "comparisons with it are always false")
                 }
-                DependencyTarget::EventKind(kind) if recorded.contains(kind) => None,
-                DependencyTarget::EventKind(kind) => Some(not_captured(kind)),
+                DependencyTarget::EventKind(kind) if captured.contains(kind) => None,
+                DependencyTarget::EventKind(kind) => Some(not_captured_warning(kind)),
             };
-            if let Some(mut warning) = found {
+            if let Some(mut warning) = problem {
                 warning.offset = dependency.offset;
                 warning.macro_name = dependency.macro_name;
                 self.warn_in_rule_or_macro(item, condition, warning);
@@ -41,8 +41,8 @@ impl Builder {
         }
     }
 
-    /// Warns about fields of an output or of a key that live events never have. `consequence` ends
-    /// the message.
+    /// Warns about output or correlation key fields that live events never have. `consequence` is
+    /// appended to the message.
     pub(crate) fn warn_unavailable_fields(
         &mut self,
         item: &RuleItem,
@@ -50,17 +50,18 @@ impl Builder {
         consequence: &str,
         options: &LoadOptions,
     ) {
-        if options.recorded.is_none() {
+        if options.captured_kinds.is_none() {
             return;
         }
         for field in fields {
-            if let Some(warning) = unavailable(field.id, options, consequence) {
+            if let Some(warning) = unavailable_warning(field.id, options, consequence) {
                 self.report_output(item, warning, None);
             }
         }
     }
 
-    /// Reports a warning where its cause is written: in the rule's condition, or once in a macro.
+    /// Reports a warning at its source, either the rule's condition or a macro. Macro warnings are
+    /// reported only once.
     fn warn_in_rule_or_macro(&mut self, item: &RuleItem, condition: &SourceText, warning: Problem) {
         let Some(name) = warning.macro_name.clone() else {
             self.report_rule(item, condition, warning);
@@ -70,16 +71,16 @@ impl Builder {
             return;
         };
 
-        if self.warned_places.insert((name, warning.offset)) {
+        if self.reported_warnings.insert((name, warning.offset)) {
             let text = self.substitute_lists(body.condition);
             self.report("macro", &body.name, &text, warning);
         }
     }
 }
 
-/// Returns a warning if live events never have the field. `consequence` ends its message. The
-/// warning has the offset 0, which the caller may replace.
-fn unavailable(id: FieldId, options: &LoadOptions, consequence: &str) -> Option<Problem> {
+/// Returns a warning if live events never have the field. `consequence` is appended to the message.
+/// The offset is left at 0 for the caller to fill in.
+fn unavailable_warning(id: FieldId, options: &LoadOptions, consequence: &str) -> Option<Problem> {
     let field = id.field();
     let name = field.name;
 
@@ -89,12 +90,13 @@ fn unavailable(id: FieldId, options: &LoadOptions, consequence: &str) -> Option<
             "Falco does not set it either ({}); remove it",
             field.description
         );
-        return Some(Problem::new(Code::UnfilledField, 0, message).with_hint(hint));
+        return Some(Problem::new(Code::FieldNotSet, 0, message).with_hint(hint));
     }
 
-    if field.flags.has(FieldFlags::API) && options.lacks_kubernetes_api {
+    if field.flags.has(FieldFlags::API) && options.kubernetes_api_disabled {
         let message = format!(
-            "field '{name}' needs the Kubernetes API, which this agent does not use: {consequence}"
+            "field '{name}' requires the Kubernetes API, which is not enabled on this agent: \
+             {consequence}"
         );
         let hint = "set containers.kubernetes_api.enabled";
         return Some(Problem::new(Code::NoKubernetesApi, 0, message).with_hint(hint));
@@ -102,17 +104,17 @@ fn unavailable(id: FieldId, options: &LoadOptions, consequence: &str) -> Option<
 
     if field.flags.has(FieldFlags::UNSET) {
         let message = format!("field '{name}' is not available in live events: {consequence}");
-        let hint = "'rules list --fields' shows the available fields";
-        return Some(Problem::new(Code::UnfilledField, 0, message).with_hint(hint));
+        let hint = "run 'rules list --fields' to see the available fields";
+        return Some(Problem::new(Code::FieldNotSet, 0, message).with_hint(hint));
     }
     None
 }
 
-fn not_captured(kind: EventKind) -> Problem {
+fn not_captured_warning(kind: EventKind) -> Problem {
     let message = format!(
         "event type '{}' is not captured: this part of the condition never matches",
         kind.name()
     );
-    let hint = "'rules list --events' shows the captured event types";
-    Problem::new(Code::UnrecordedEvent, 0, message).with_hint(hint)
+    let hint = "run 'rules list --events' to see the captured event types";
+    Problem::new(Code::EventNotCaptured, 0, message).with_hint(hint)
 }

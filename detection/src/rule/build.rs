@@ -8,6 +8,9 @@ use tiercel_alert::{FieldValue, Text};
 
 use super::COMMON_MACROS_FILE;
 use super::builder::{Builder, MacroState, Problem};
+use super::definitions::{
+    Definitions, ExceptionDefinition, ListDefinition, MacroDefinition, RuleDefinition,
+};
 use super::file::item::RuleItem;
 use super::file::merge::MergedItems;
 use super::file::source::{Scalar, SourceText};
@@ -15,10 +18,9 @@ use super::options::{AddedField, Addition, LoadOptions};
 use super::overlaps::OverlappingRules;
 use super::report::{Code, Location};
 use super::set::{CompiledCondition, Rule};
-use super::written::{Definitions, WrittenException, WrittenList, WrittenMacro, WrittenRule};
 use crate::condition::ast::{Expression, Literal, Right, Test};
 use crate::condition::{
-    COPIED_ITEMS_MAX, DEPTH_MAX, Plan, compile, host_names, lint_warnings, parse,
+    COPIED_ITEMS_MAX, DEPTH_MAX, Plan, compile, hostnames, lint_warnings, parse,
     reject_unavailable_fields, required_kinds, unavailable_field_hint,
 };
 use crate::correlation::{self, Correlation, Step};
@@ -28,54 +30,54 @@ use crate::field::{Argument, FieldError, FieldFlags, FieldId, FieldRef, longest_
 use crate::output::Format;
 use crate::sigma;
 
-/// Number of event types above which a condition is expensive. Same limit as in Falco.
+/// Conditions that match more event types than this are considered expensive. Falco uses the same
+/// limit.
 const EVENT_KINDS_MAX: usize = 100;
 
-/// A condition that is longer than this contains a threat feed, and is not parsed again for lints.
+/// Longer conditions are assumed to contain a threat feed and aren't linted.
 const LINTED_BYTES_MAX: usize = 1 << 20;
 
-/// Added to the output of every rule, so that an alert always identifies its container and pod.
+/// Appended to every rule's output so that alerts always identify the container and pod.
 const SUGGESTED_OUTPUT: &str = " container_id=%container.id container_name=%container.name \
      container_image_repository=%container.image.repository container_image_tag=%container.image.tag \
      k8s_pod_name=%k8s.pod.name k8s_ns_name=%k8s.ns.name";
 
-/// Substrings that identify an error message about an unknown name. Such a name may be valid in a
-/// newer version of the engine.
-const UNKNOWN_MARKS: [&str; 4] = [
+/// Substrings that identify unknown-name errors. The name might be valid in a newer engine version.
+const UNKNOWN_NAME_ERRORS: [&str; 4] = [
     "nonexistent field",
     "invalid formatting token",
     "unknown event type",
     "unknown filter:",
 ];
 
-/// A valid condition of a rule.
-struct Resolved {
+/// A rule condition that compiled successfully.
+struct ResolvedCondition {
     expression: Expression,
     compiled: CompiledCondition,
     fields: Vec<FieldRef>,
 }
 
 impl Builder {
-    pub(crate) fn new(merged: MergedItems, lints: bool) -> Self {
+    pub(crate) fn new(merged: MergedItems, run_lints: bool) -> Self {
         let mut builder = Self {
             merged,
             lists: Vec::new(),
             macros: FxHashMap::default(),
             used_macros: FxHashSet::default(),
-            written_macros: Vec::new(),
+            raw_macro_conditions: Vec::new(),
             plan: Plan::default(),
             overlaps: OverlappingRules::default(),
             literal_paths: BTreeSet::new(),
-            host_names: BTreeSet::new(),
-            warned_places: FxHashSet::default(),
-            lints,
+            hostnames: BTreeSet::new(),
+            reported_warnings: FxHashSet::default(),
+            run_lints,
         };
         builder.resolve_lists();
         builder.parse_macros();
         builder
     }
 
-    /// Returns the valid rules in order of definition, but the built-in ones last.
+    /// Returns the valid rules in definition order, with built-in rules last.
     pub(crate) fn build_rules(&mut self, options: &LoadOptions) -> Vec<Rule> {
         let mut items = std::mem::take(&mut self.merged.rules);
         for item in &mut items {
@@ -85,17 +87,16 @@ impl Builder {
 
         let mut rules = Vec::new();
         for item in &items {
-            // A rule is wanted if it is severe enough. A more severe priority is a smaller one, so
-            // `<=` means "at least as severe". A Sigma rule must also reach the minimum level for
-            // Sigma. Its level counts as the more severe (`min`) of the level in its file and its
-            // priority, which an override may have raised.
+            // More severe priorities sort first, so `<=` means "at least as severe". A Sigma rule
+            // must also meet the minimum Sigma level. An override may have raised its priority, so
+            // use the more severe of its level and its priority.
             let sigma_level = item
                 .sigma
                 .as_ref()
                 .map(|sigma| sigma.level.min(item.priority));
-            let is_wanted = item.priority <= options.minimum_priority
+            let meets_threshold = item.priority <= options.minimum_priority
                 && sigma_level.is_none_or(|level| level <= options.minimum_sigma_level);
-            let rule = if is_wanted {
+            let rule = if meets_threshold {
                 self.build_rule(item, options)
             } else {
                 None
@@ -105,7 +106,7 @@ impl Builder {
                 let report = &mut self.merged.sigma.report;
                 match &rule {
                     Some(_) => report.loaded += 1,
-                    None if is_wanted => report.rejected += 1,
+                    None if meets_threshold => report.rejected += 1,
                     None => report.below_level += 1,
                 }
             }
@@ -117,19 +118,19 @@ impl Builder {
         rules
     }
 
-    /// Returns the macros and lists, each as written and as resolved, for the description of a rule
-    /// set. `self.written_macros` and `self.lists` have the same order as the items in
+    /// Returns the original and resolved forms of each macro and list, for describing the rule set.
+    /// Relies on the builder's macros and lists being in the same order as the items in
     /// `self.merged`.
     pub(crate) fn definitions(&self) -> Definitions {
         let mut macros = Vec::new();
-        for (item, condition) in self.merged.macros.iter().zip(&self.written_macros) {
+        for (item, condition) in self.merged.macros.iter().zip(&self.raw_macro_conditions) {
             let resolved = match self.macros.get(item.name.value()) {
                 Some(MacroState::Resolved(body, _)) => Some(body.clone()),
-                Some(MacroState::Parsed(_) | MacroState::Resolving | MacroState::Broken) | None => {
+                Some(MacroState::Parsed(_) | MacroState::Resolving | MacroState::Failed) | None => {
                     None
                 }
             };
-            macros.push(WrittenMacro {
+            macros.push(MacroDefinition {
                 name: item.name.value().to_owned(),
                 condition: condition.clone(),
                 resolved,
@@ -137,7 +138,7 @@ impl Builder {
         }
 
         let lists = self.merged.lists.iter().zip(&self.lists);
-        let lists = lists.map(|(item, (name, resolved))| WrittenList {
+        let lists = lists.map(|(item, (name, resolved))| ListDefinition {
             name: name.clone(),
             items: item.items.clone(),
             resolved: resolved.clone(),
@@ -151,16 +152,15 @@ impl Builder {
         }
     }
 
-    /// Builds one rule or correlation. If it is invalid, reports why and returns `None`.
+    /// Builds a rule or correlation. If it is invalid, reports the error and returns `None`.
     fn build_rule(&mut self, item: &RuleItem, options: &LoadOptions) -> Option<Rule> {
-        // A rule has one condition, and a correlation has one for each step. Each is paired with
-        // whether the exceptions of the item apply to it.
-        let written = item.conditions();
-        let known =
+        // A rule has one condition, and a correlation has one per step.
+        let raw_conditions = item.conditions();
+        let enabled_source =
             EventSource::from_name(&item.source).filter(|source| options.sources.contains(source));
-        let Some(source) = known else {
+        let Some(source) = enabled_source else {
             let message = format!("Unknown source {}, skipping", item.source);
-            let (first_text, _) = written[0];
+            let (first_text, _) = raw_conditions[0];
             self.report_rule(
                 item,
                 first_text,
@@ -170,7 +170,7 @@ impl Builder {
         };
 
         let mut conditions = Vec::new();
-        for &(text, has_exceptions) in &written {
+        for &(text, has_exceptions) in &raw_conditions {
             let text = if has_exceptions {
                 item.with_exceptions(text)
             } else {
@@ -195,11 +195,11 @@ impl Builder {
             }
         };
 
-        // Lints parse a condition again, which is too slow for one that contains a threat feed.
-        for ((_, text), (written, has_exceptions)) in conditions.iter().zip(written) {
+        // Linting reparses the condition, which is too slow if it contains a threat feed.
+        for ((_, text), (raw, has_exceptions)) in conditions.iter().zip(raw_conditions) {
             let is_short_enough = text.text().len() <= LINTED_BYTES_MAX;
-            if self.lints && rule.enabled && is_short_enough {
-                self.lint(item, written, has_exceptions);
+            if self.run_lints && rule.enabled && is_short_enough {
+                self.lint(item, raw, has_exceptions);
             }
         }
         Some(rule)
@@ -211,27 +211,30 @@ impl Builder {
         item: &RuleItem,
         source: EventSource,
         condition: &SourceText,
-    ) -> Result<Resolved, Problem> {
+    ) -> Result<ResolvedCondition, Problem> {
         let expression = parse(condition.text(), DEPTH_MAX)
             .map_err(|error| Problem::new(Code::CompileCondition, error.offset, error.message))?;
 
-        // Warnings about generated text are skipped. That text is the translation of a Sigma rule,
-        // whose author could not act on them.
+        // Skip warnings in text generated from a Sigma rule, since the author can't act on them.
         for warning in lint_warnings(&expression) {
             if !condition.is_generated_at(warning.offset) {
-                let warning = Problem::new(Code::of(warning.kind), warning.offset, warning.message);
+                let warning = Problem::new(
+                    Code::from_lint_warning(warning.kind),
+                    warning.offset,
+                    warning.message,
+                );
                 self.report_rule(item, condition, warning);
             }
         }
 
-        // A rule can use all macros, also those that are defined after it.
+        // A rule can use any macro, including ones defined after it.
         let all_macros_visible = usize::MAX;
         let expression = self
             .resolve(expression, all_macros_visible)
-            .map_err(|error| self.explain(&error))?;
+            .map_err(|error| self.macro_problem(&error))?;
         reject_unavailable_fields(&expression, source)?;
         let kinds = required_kinds(&expression)?.intersection(source.kinds());
-        let root = match self.overlaps.overlap_with(item) {
+        let root = match self.overlaps.suppression_for(item) {
             Some(overlap) => {
                 let parts = vec![expression.clone(), Expression::Not(overlap.into())];
                 compile(&Expression::And(parts), &mut self.plan)?
@@ -239,8 +242,7 @@ impl Builder {
             None => compile(&expression, &mut self.plan)?,
         };
 
-        // If the condition reads a field with the name of a file, it is later tested again with
-        // each other name of that file.
+        // A condition that reads a filename field is reevaluated for each of the file's aliases.
         let mut fields = Vec::new();
         self.plan
             .visit_fields(root, &mut |field| fields.push(field.clone()));
@@ -249,28 +251,26 @@ impl Builder {
             kinds,
             reads_name: fields.iter().any(depends_on_name),
         };
-        Ok(Resolved {
+        Ok(ResolvedCondition {
             expression,
             compiled,
             fields,
         })
     }
 
-    /// Compiles the output of a rule whose conditions are valid, and assembles the rule.
+    /// Compiles the output and assembles the rule from its compiled conditions.
     fn compile_rule(
         &mut self,
         item: &RuleItem,
         source: EventSource,
-        conditions: &[(Resolved, SourceText)],
+        conditions: &[(ResolvedCondition, SourceText)],
         options: &LoadOptions,
     ) -> Result<Rule, Problem> {
-        // `added` are the fields that the option `append_output` adds to the alerts of this rule.
-        let (output, format) = self.output(item, source, options)?;
-        let added = added_fields(item, source, options)?;
+        let (output, format) = self.compile_output(item, source, options)?;
+        let extra_fields = added_fields(item, source, options)?;
 
-        // Report the warnings about each condition, and collect its paths and host names.
         for (condition, text) in conditions {
-            self.use_condition(item, source, condition, text, options);
+            self.register_condition(item, source, condition, text, options);
         }
 
         let canonical_conditions: Vec<_> = conditions
@@ -279,7 +279,7 @@ impl Builder {
             .collect();
         let correlation = correlation(item, source, &canonical_conditions, &format);
 
-        // Collect the fields that alerts print, and the fields that relate a correlation's events.
+        // Collect the output fields and the correlation key fields.
         let mut used_fields = format.fields();
         let mut key_fields = Vec::new();
         for step in correlation
@@ -290,7 +290,7 @@ impl Builder {
             key_fields.extend(step.by.iter().chain(&step.distinct).cloned());
         }
         if item.enabled {
-            self.warn_unavailable_fields(item, &used_fields, "the output contains <NA>", options);
+            self.warn_unavailable_fields(item, &used_fields, "the output will show <NA>", options);
             self.warn_unavailable_fields(
                 item,
                 &key_fields,
@@ -299,14 +299,14 @@ impl Builder {
             );
         }
 
-        // Add the fields of the conditions and of `append_output`, and check that all are usable.
+        // Add the condition and `append_output` fields, then validate them all.
         used_fields.extend(
             conditions
                 .iter()
                 .flat_map(|(condition, _)| &condition.fields)
                 .cloned(),
         );
-        used_fields.extend(added.iter().flat_map(|(_, format)| format.fields()));
+        used_fields.extend(extra_fields.iter().flat_map(|(_, format)| format.fields()));
         for field in &used_fields {
             check_usable(field, options)?;
         }
@@ -321,10 +321,10 @@ impl Builder {
             .map(|(condition, _)| condition.compiled)
             .collect();
 
-        // An overlapping rule is a loaded rule of Falco that reports the same thing as this rule. This rule may
-        // then stay silent, so the examples in which it must fire are dropped.
+        // If an overlapping Falco rule is loaded, it may alert instead of this rule, so drop the
+        // examples that require this rule to fire.
         let mut examples = item.examples.clone();
-        if self.overlaps.overlap_with(item).is_some() {
+        if self.overlaps.suppression_for(item).is_some() {
             examples.fires.clear();
         }
 
@@ -348,8 +348,8 @@ impl Builder {
             }),
             examples,
             position: item.name.position(),
-            // An independent rule fires even if an earlier rule has matched, and hides no later
-            // rule.
+            // An independent rule fires even if an earlier rule matched, and doesn't shadow later
+            // rules.
             is_independent: correlation.is_some() || item.sigma.is_some(),
             is_builtin: item.is_builtin(),
             correlation: correlation.map(Arc::new),
@@ -357,22 +357,22 @@ impl Builder {
             constants: constants(item),
             fields,
             format,
-            added,
-            written: written(item),
+            extra_fields,
+            definition: rule_definition(item),
         })
     }
 
-    /// Reports the warnings about a valid condition, and collects the paths and host names in it,
-    /// which the agent has to resolve.
-    fn use_condition(
+    /// Reports a valid condition's warnings, and collects the paths and hostnames that the agent
+    /// needs to resolve.
+    fn register_condition(
         &mut self,
         item: &RuleItem,
         source: EventSource,
-        condition: &Resolved,
+        condition: &ResolvedCondition,
         text: &SourceText,
         options: &LoadOptions,
     ) {
-        let Resolved {
+        let ResolvedCondition {
             expression,
             compiled,
             ..
@@ -386,18 +386,19 @@ impl Builder {
         }
 
         if item.enabled && source == EventSource::Syscall {
-            // The paths in Sigma rules are not collected: most of them are parts of command lines,
-            // and the translation has converted them to lower case.
+            // Skip paths in Sigma rules. Most are command-line fragments, and translation
+            // lowercased them.
             if item.sigma.is_none() {
                 collect_paths(expression, &mut self.literal_paths);
             }
-            self.host_names
-                .extend(host_names(expression).into_iter().map(Text::from));
+            self.hostnames
+                .extend(hostnames(expression).into_iter().map(Text::from));
         }
     }
 
-    /// Returns the output of a rule with everything that is appended to it, as text and parsed.
-    fn output(
+    /// Returns the rule's full output, including appended text, both as a string and as a parsed
+    /// format.
+    fn compile_output(
         &mut self,
         item: &RuleItem,
         source: EventSource,
@@ -410,8 +411,8 @@ impl Builder {
             self.report_output(item, Problem::new(Code::DeprecatedItem, 0, message), None);
         }
 
-        // Append the fields that identify the container and the pod, then the texts that the
-        // configuration adds to this rule, and the author of a Sigma rule.
+        // Append the container and pod fields, any configured additions, and the Sigma rule's
+        // author.
         if options.append_output && source == EventSource::Syscall {
             text.push_str(SUGGESTED_OUTPUT);
         }
@@ -423,8 +424,7 @@ impl Builder {
             text.push_str(&format!(" author=%{}", sigma::AUTHOR));
         }
 
-        // `given_name` recognises names that are not fields of events, such as `step1.fd.name`.
-        let format = parse_format(&text, source, |rest| given_name(item, source, rest))?;
+        let format = parse_format(&text, source, |rest| variable_name_len(item, source, rest))?;
         for field in format
             .fields()
             .iter()
@@ -442,13 +442,13 @@ impl Builder {
         Ok((text, format))
     }
 
-    /// Reports the error that makes a rule invalid, at its position in the output, in `condition`
-    /// or in a macro. With `skip-if-unknown-filter`, an unknown name is only a warning.
+    /// Reports a rule error at its position in the output, `condition` or a macro.
+    /// `skip-if-unknown-filter` downgrades unknown names to warnings.
     fn report_rule_error(&mut self, item: &RuleItem, condition: &SourceText, mut error: Problem) {
         let is_in_output = error.code == Code::CompileOutput;
-        let is_unknown_name = UNKNOWN_MARKS
+        let is_unknown_name = UNKNOWN_NAME_ERRORS
             .iter()
-            .any(|mark| error.message.contains(mark));
+            .any(|needle| error.message.contains(needle));
         if is_unknown_name && item.skip_if_unknown_filter {
             error.code = Code::UnknownFilter;
         }
@@ -465,7 +465,7 @@ impl Builder {
         self.report_rule(item, macro_text.as_ref().unwrap_or(condition), error);
     }
 
-    /// Warns about the macros and lists that nothing refers to.
+    /// Warns about unreferenced macros and lists.
     fn warn_unused(&mut self) {
         let macros = self.merged.macros.iter().map(|item| &item.name);
         let macros: Vec<_> = macros
@@ -509,16 +509,16 @@ fn sorted_tags(item: &RuleItem) -> Arc<[Text]> {
     tags.into()
 }
 
-/// Returns the definition of the correlation, if the item is one. `conditions` are the canonical
-/// texts of its steps.
+/// Builds the item's correlation, if it has one. `conditions` holds each step's canonical
+/// condition.
 fn correlation(
     item: &RuleItem,
     source: EventSource,
     conditions: &[String],
     format: &Format,
 ) -> Option<Correlation> {
-    let written = item.correlation.as_ref()?;
-    let mut steps: Vec<_> = written
+    let definition = item.correlation.as_ref()?;
+    let mut steps: Vec<_> = definition
         .keyed_steps()
         .zip(conditions)
         .map(|(step, condition)| Step {
@@ -527,8 +527,8 @@ fn correlation(
         })
         .collect();
 
-    // Each step stores the fields that the output names as `%stepN.field`.
-    for name in format.given_names().collect::<BTreeSet<_>>() {
+    // Each step stores the fields that the output references as `%stepN.field`.
+    for name in format.variable_names().collect::<BTreeSet<_>>() {
         if let Some((step, field)) = split_step(name) {
             steps[step]
                 .stored
@@ -539,13 +539,13 @@ fn correlation(
     Some(Correlation {
         name: item.name.value().into(),
         source,
-        within: written.within,
-        is_ordered: written.is_ordered,
+        within: definition.within,
+        is_ordered: definition.is_ordered,
         steps,
     })
 }
 
-/// Returns the fields that all alerts of a Sigma rule have: its authors and its ID.
+/// Returns the constant fields attached to a Sigma rule's alerts: its authors and ID.
 fn constants(item: &RuleItem) -> Vec<(Text, FieldValue)> {
     let Some(sigma) = &item.sigma else {
         return Vec::new();
@@ -570,10 +570,9 @@ fn text_or_missing(text: &str) -> FieldValue {
     }
 }
 
-/// Recognises the names that the output of a correlation or Sigma rule can use besides the fields
-/// of events, such as `sigma.id` or `step1.fd.name`. Returns the length of such a name at the start
-/// of `text`.
-fn given_name(item: &RuleItem, source: EventSource, text: &str) -> Option<usize> {
+/// Returns the length of the output variable at the start of `text`, if any. Correlations and Sigma
+/// rules have variables such as `step1.fd.name` and `sigma.id`.
+fn variable_name_len(item: &RuleItem, source: EventSource, text: &str) -> Option<usize> {
     let mut names = Vec::new();
     if item.correlation.is_some() {
         names.extend([correlation::COUNT, correlation::DURATION]);
@@ -585,16 +584,17 @@ fn given_name(item: &RuleItem, source: EventSource, text: &str) -> Option<usize>
         return Some(name.len());
     }
 
-    let steps = item.correlation.as_ref()?.steps.len();
-    let (_, rest) = split_step(text).filter(|(step, _)| *step < steps)?;
+    let step_count = item.correlation.as_ref()?.steps.len();
+    let (_, rest) = split_step(text).filter(|(step, _)| *step < step_count)?;
     let (field, length) = longest_prefix(rest)?;
-    let is_printable = field.id.is_of(source) && !field.field().flags.has(FieldFlags::FILTER_ONLY);
+    let is_printable =
+        field.id.is_supported_by(source) && !field.field().flags.has(FieldFlags::FILTER_ONLY);
     is_printable.then_some(text.len() - rest.len() + length)
 }
 
-fn written(item: &RuleItem) -> WrittenRule {
+fn rule_definition(item: &RuleItem) -> RuleDefinition {
     let exceptions = item.exceptions.iter();
-    WrittenRule {
+    RuleDefinition {
         conditions: item
             .conditions()
             .iter()
@@ -604,7 +604,7 @@ fn written(item: &RuleItem) -> WrittenRule {
         capture: item.capture,
         capture_duration_ms: item.capture_duration_ms,
         exceptions: exceptions
-            .map(|exception| WrittenException {
+            .map(|exception| ExceptionDefinition {
                 name: exception.name.clone(),
                 tests: exception.tests(),
             })
@@ -622,7 +622,8 @@ fn additions<'a>(
         .filter(|addition| addition.applies_to(item.name.value(), &item.source, &item.tags))
 }
 
-/// Parses the fields that `append_output` adds to a rule. A formatted field comes with its key.
+/// Parses the fields that `append_output` adds to a rule. Formatted fields are paired with their
+/// keys.
 fn added_fields(
     item: &RuleItem,
     source: EventSource,
@@ -638,24 +639,29 @@ fn added_fields(
     parsed.collect()
 }
 
-/// Parses a format that prints missing fields as `<NA>`. Only fields of the event source are
-/// allowed.
+/// Parses a format that prints missing fields as `<NA>`. Rejects fields that `source` doesn't
+/// support.
 fn parse_format(
     text: &str,
     source: EventSource,
-    given: impl Fn(&str) -> Option<usize>,
+    match_variable: impl Fn(&str) -> Option<usize>,
 ) -> Result<Format, Problem> {
-    // The leading `*` makes the format accept missing fields. It shifts the offsets by one.
-    let format = Format::parse_with(&format!("*{text}"), given).map_err(|error| Problem {
-        hint: error.hint,
-        ..Problem::new(
-            Code::CompileOutput,
-            error.offset.saturating_sub(1),
-            error.message,
-        )
-    })?;
+    // The leading `*` allows missing fields, but shifts error offsets by one.
+    let format =
+        Format::parse_with(&format!("*{text}"), match_variable).map_err(|error| Problem {
+            hint: error.hint,
+            ..Problem::new(
+                Code::CompileOutput,
+                error.offset.saturating_sub(1),
+                error.message,
+            )
+        })?;
 
-    if let Some(unavailable) = format.fields().iter().find(|field| !field.id.is_of(source)) {
+    if let Some(unavailable) = format
+        .fields()
+        .iter()
+        .find(|field| !field.id.is_supported_by(source))
+    {
         let offset = text.find(&format!("%{unavailable}")).unwrap_or(0);
         let message = format!("invalid formatting token {unavailable}");
         let hint = unavailable_field_hint(source);
@@ -664,19 +670,19 @@ fn parse_format(
     Ok(format)
 }
 
-/// Fails for a `static.*` field that is not configured, and for `proc.akey`.
+/// Rejects `proc.akey`, which is only valid in `by`, and `static.*` fields that aren't configured.
 fn check_usable(field: &FieldRef, options: &LoadOptions) -> Result<(), Problem> {
     if field.id == FieldId::ProcAkey {
         let error = Problem::new(
             Code::CompileCondition,
             0,
-            "proc.akey is only usable in 'by'",
+            "proc.akey can only be used in 'by'",
         );
         return Err(error.with_hint("use proc.key or proc.pkey"));
     }
 
-    let is_named = |(name, _): &(Text, Text)| field.argument == Argument::Key(name.clone());
-    if field.id == FieldId::Static && !options.static_fields.iter().any(is_named) {
+    let matches_key = |(name, _): &(Text, Text)| field.argument == Argument::Key(name.clone());
+    if field.id == FieldId::Static && !options.static_fields.iter().any(matches_key) {
         let message = FieldError::Unknown(field.to_string()).to_string();
         let error = Problem::new(Code::CompileCondition, 0, message);
         return Err(error.with_hint("add it to static_fields in falco.yaml"));
@@ -684,7 +690,7 @@ fn check_usable(field: &FieldRef, options: &LoadOptions) -> Result<(), Problem> 
     Ok(())
 }
 
-/// Returns whether the value of a field can differ between the names of a file.
+/// Returns whether a field's value can differ between a file's aliases.
 fn depends_on_name(field: &FieldRef) -> bool {
     matches!(
         field.id,
@@ -712,7 +718,7 @@ fn collect_paths(expression: &Expression, paths: &mut BTreeSet<Text>) {
             };
             let literals: &[Literal] = match right {
                 Right::Literal(literal) => std::slice::from_ref(literal),
-                // A list of this size is a threat feed, with too many paths to collect.
+                // A list this large is a threat feed, which has too many paths to collect.
                 Right::List(items) if items.len() > COPIED_ITEMS_MAX => &[],
                 Right::List(items) => items,
                 Right::Field(_) | Right::Transformer(_) => &[],

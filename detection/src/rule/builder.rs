@@ -1,7 +1,7 @@
-//! The state that is shared while rules are built, and the reporting of problems.
+//! Shared state and error reporting for building rules.
 //!
-//! The steps of building are methods of [`Builder`] in the modules `resolve`, `build`,
-//! `availability` and `lint`.
+//! The build stages are [`Builder`] methods in the `resolve`, `build`, `availability` and `lint`
+//! modules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,24 +18,23 @@ use super::report::{Code, Diagnostic, Location};
 use crate::condition::ast::Expression;
 use crate::condition::{CompileError, Plan};
 
-/// Builds rules, and holds the lists and macros that they refer to.
+/// Builds rules and holds the lists and macros they reference.
 pub(crate) struct Builder {
     pub(super) merged: MergedItems,
-    /// The name and the items of each list, after the names of other lists in it were replaced.
+    /// Each list's name and items, with nested lists expanded.
     pub(super) lists: Vec<(String, Arc<Items>)>,
     pub(super) macros: FxHashMap<Arc<str>, MacroState>,
     pub(super) used_macros: FxHashSet<Arc<str>>,
-    /// The conditions of the macros as written, before lists are substituted.
-    pub(super) written_macros: Vec<String>,
+    /// The macro conditions before list substitution.
+    pub(super) raw_macro_conditions: Vec<String>,
     pub(super) plan: Plan,
     pub(super) overlaps: OverlappingRules,
     pub(super) literal_paths: BTreeSet<Text>,
-    pub(super) host_names: BTreeSet<Text>,
-    /// The macro name and offset of each warning that was already reported. This reports a warning
-    /// in a macro only once, and not for every rule that uses the macro.
-    pub(super) warned_places: FxHashSet<(Arc<str>, usize)>,
-    /// Whether to run the lints.
-    pub(super) lints: bool,
+    pub(super) hostnames: BTreeSet<Text>,
+    /// The macro name and offset of each warning reported so far. A warning inside a macro is
+    /// reported once, no matter how many rules use the macro.
+    pub(super) reported_warnings: FxHashSet<(Arc<str>, usize)>,
+    pub(super) run_lints: bool,
 }
 
 /// The state of a macro during resolution.
@@ -44,7 +43,7 @@ pub(super) enum MacroState {
     Parsed(Expression),
     Resolving,
     Resolved(Arc<Expression>, ExpandedSize),
-    Broken,
+    Failed,
 }
 
 /// The size of an expression after macros have been expanded.
@@ -56,12 +55,12 @@ pub(super) struct ExpandedSize {
     pub(super) comparisons: usize,
 }
 
-/// An error or a warning about a condition or an output.
+/// An error or warning in a condition or output.
 pub(super) struct Problem {
     pub(super) code: Code,
-    /// The offset in the text of the condition or output, not in the file.
+    /// The offset within the condition or output, not within the file.
     pub(super) offset: usize,
-    /// The macro in whose text `offset` is, if the problem is not in the rule's own text.
+    /// The macro that `offset` points into, or `None` if the problem is in the rule itself.
     pub(super) macro_name: Option<Arc<str>>,
     pub(super) message: String,
     pub(super) hint: Option<String>,
@@ -104,18 +103,18 @@ impl Builder {
         macros.iter().find(|item| item.name.value() == name)
     }
 
-    /// Reports a problem in `text`, which is a condition of the rule.
+    /// Reports a problem in one of a rule's conditions.
     pub(super) fn report_rule(&mut self, item: &RuleItem, text: &SourceText, problem: Problem) {
         self.report("rule", &item.name, text, problem);
     }
 
-    /// Reports a problem in `text`, which is the condition of the macro with this index.
+    /// Reports a problem in the condition of the macro at `index`.
     pub(super) fn report_macro(&mut self, index: usize, text: &SourceText, problem: Problem) {
         let name = self.merged.macros[index].name.clone();
         self.report("macro", &name, text, problem);
     }
 
-    /// Reports a problem in the condition `text` of an item. `kind` is `rule` or `macro`.
+    /// Reports a problem in an item's condition. `kind` is `rule` or `macro`.
     pub(super) fn report(
         &mut self,
         kind: &'static str,
@@ -123,7 +122,7 @@ impl Builder {
         text: &SourceText,
         problem: Problem,
     ) {
-        let (file, place) = text.place(problem.offset);
+        let (file, file_offset) = text.locate(problem.offset);
         let locations = vec![
             Location {
                 item_type: kind,
@@ -133,7 +132,7 @@ impl Builder {
             Location {
                 item_type: "condition expression",
                 item_name: String::new(),
-                position: file.position(place),
+                position: file.position(file_offset),
             },
         ];
 
@@ -144,19 +143,18 @@ impl Builder {
             ..
         } = problem;
         self.merged
-            .report(&file, place, code, message, hint, locations);
+            .report(&file, file_offset, code, message, hint, locations);
     }
 
-    /// Reports a problem in the output of a rule. `deprecated_field` is the name of the field if
-    /// the problem is that it is deprecated. The locations lead from the whole file to the place of
-    /// the problem.
+    /// Reports a problem in a rule's output. For a deprecation warning, `deprecated_field` is the
+    /// field name.
     pub(super) fn report_output(
         &mut self,
         item: &RuleItem,
         problem: Problem,
         deprecated_field: Option<&'static str>,
     ) {
-        let (file, place) = item.output.place(problem.offset);
+        let (file, file_offset) = item.output.locate(problem.offset);
         let location = |item_type, item_name, position| Location {
             item_type,
             item_name,
@@ -165,14 +163,14 @@ impl Builder {
         let locations = vec![
             location("rules content", String::new(), file.position(0)),
             location("rule", item.name.value().to_owned(), item.name.position()),
-            location("output", String::new(), file.position(place)),
+            location("output", String::new(), file.position(file_offset)),
         ];
 
         let diagnostic = Diagnostic {
             code: problem.code,
             message: problem.message,
             locations,
-            snippet: file.snippet(place),
+            snippet: file.snippet(file_offset),
             hint: problem.hint,
             deprecated_field,
         };

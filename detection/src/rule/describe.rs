@@ -1,12 +1,12 @@
-//! Describes the loaded rules, macros and lists in the JSON format of Falco's `-L` with
-//! `json_output`.
+//! Describes the loaded rules, macros and lists in the JSON format that `falco -L` prints when
+//! `json_output` is set.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use super::definitions::{ExceptionDefinition, ListDefinition, MacroDefinition};
 use super::set::{Rule, RuleSet};
-use super::written::{WrittenException, WrittenList, WrittenMacro};
 use crate::condition::ast::{
     Argument, Check, Expression, FieldName, Operand, Right, Test, Transformer,
 };
@@ -14,25 +14,25 @@ use crate::condition::{DEPTH_MAX, parse, required_kinds, with_deep_stack};
 use crate::event::EventKind;
 use crate::field::{Class, FieldRef};
 
-/// The names in a condition as written.
+/// The symbols that a condition uses before macro and list expansion.
 #[derive(Debug, Default)]
-struct Parts {
+struct Symbols {
     macros: BTreeSet<String>,
     fields: BTreeSet<String>,
     operators: BTreeSet<String>,
-    /// Constants, including names of lists.
+    /// Constants, including list names.
     constants: BTreeSet<String>,
 }
 
 impl RuleSet {
-    /// Returns the rule with this name, or all rules, macros and lists.
+    /// Describes the named rule, or all rules, macros and lists if `name` is `None`.
     pub fn describe(&self, name: Option<&str>) -> Value {
         with_deep_stack(|| {
-            let chosen = self
+            let selected = self
                 .rules
                 .iter()
                 .filter(|rule| name.is_none_or(|name| *rule.name == *name));
-            let rules: Vec<Value> = chosen.map(|rule| self.rule_json(rule)).collect();
+            let rules: Vec<Value> = selected.map(|rule| self.rule_json(rule)).collect();
             if name.is_some() {
                 return json!({"rules": rules});
             }
@@ -48,7 +48,7 @@ impl RuleSet {
         })
     }
 
-    /// Returns the rules and macros, without the lists, which can be very long.
+    /// Describes the rules and macros. Lists are omitted because they can be very long.
     pub fn describe_conditions(&self) -> Value {
         with_deep_stack(|| {
             let rules = self.rules.iter().map(|rule| self.rule_json(rule));
@@ -64,13 +64,12 @@ impl RuleSet {
         })
     }
 
-    /// Describes one rule: `info` has the rule as written, and `details` has what it uses.
+    /// Describes one rule: its definition under `info` and its dependencies under `details`.
     fn rule_json(&self, rule: &Rule) -> Value {
-        let written = &rule.written;
-        let conditions = written.conditions.iter().map(String::as_str);
+        let definition = &rule.definition;
+        let conditions = definition.conditions.iter().map(String::as_str);
 
-        // The parts are the macros, fields, operators and constants that the conditions name.
-        let parts = Parts::of(conditions.clone());
+        let symbols = Symbols::from_conditions(conditions.clone());
 
         // A correlation is described by its steps. A plain rule has exactly one condition.
         let steps = rule
@@ -83,32 +82,32 @@ impl RuleSet {
             .iter()
             .map(ToString::to_string)
             .collect();
-        let exceptions = &written.exceptions;
+        let exceptions = &definition.exceptions;
         let tests = || exceptions.iter().flat_map(|exception| &exception.tests);
         let exception_fields: BTreeSet<_> = tests().map(|(field, _)| field).collect();
         let exception_operators: BTreeSet<_> = tests().map(|(_, operator)| operator).collect();
-        let fields = parts.fields.iter().chain(&output_fields);
+        let fields = symbols.fields.iter().chain(&output_fields);
 
         json!({
             "info": {
                 "name": &*rule.name,
-                "condition": steps.unwrap_or_else(|| written.conditions.concat()),
+                "condition": steps.unwrap_or_else(|| definition.conditions.concat()),
                 "priority": rule.priority.name(),
-                "output": written.output,
+                "output": definition.output,
                 "description": rule.description,
                 "enabled": rule.enabled,
                 "source": &*rule.source,
-                "capture": written.capture,
-                "capture_duration": written.capture_duration_ms,
+                "capture": definition.capture,
+                "capture_duration": definition.capture_duration_ms,
                 "tags": rule.tags.iter().map(|tag| &**tag).collect::<Vec<_>>(),
             },
             "details": {
-                "macros": parts.macros,
-                "lists": self.lists_among(&parts.constants),
-                "condition_operators": parts.operators,
-                "condition_fields": parts.fields,
+                "macros": symbols.macros,
+                "lists": self.referenced_lists(&symbols.constants),
+                "condition_operators": symbols.operators,
+                "condition_fields": symbols.fields,
                 "output_fields": output_fields,
-                "exceptions": exceptions.iter().map(WrittenException::to_json).collect::<Vec<_>>(),
+                "exceptions": exceptions.iter().map(ExceptionDefinition::to_json).collect::<Vec<_>>(),
                 "exception_names": exceptions.iter().map(|exception| &exception.name).collect::<BTreeSet<_>>(),
                 "exception_fields": exception_fields,
                 "exception_operators": exception_operators,
@@ -120,9 +119,9 @@ impl RuleSet {
         })
     }
 
-    fn macro_json(&self, written: &WrittenMacro) -> Value {
-        let parts = Parts::of([&*written.condition]);
-        let kinds = written
+    fn macro_json(&self, definition: &MacroDefinition) -> Value {
+        let symbols = Symbols::from_conditions([&*definition.condition]);
+        let kinds = definition
             .resolved
             .as_ref()
             .and_then(|resolved| required_kinds(resolved).ok());
@@ -133,39 +132,39 @@ impl RuleSet {
             .collect();
 
         json!({
-            "info": {"name": written.name, "condition": written.condition},
+            "info": {"name": definition.name, "condition": definition.condition},
             "details": {
-                "macros": parts.macros,
-                "lists": self.lists_among(&parts.constants),
-                "condition_operators": parts.operators,
-                "condition_fields": parts.fields,
+                "macros": symbols.macros,
+                "lists": self.referenced_lists(&symbols.constants),
+                "condition_operators": symbols.operators,
+                "condition_fields": symbols.fields,
                 "events": events,
-                "condition_compiled": written.resolved.as_ref().map(ToString::to_string).unwrap_or_default(),
-                "plugins": plugins(parts.fields.iter()),
+                "condition_compiled": definition.resolved.as_ref().map(ToString::to_string).unwrap_or_default(),
+                "plugins": plugins(symbols.fields.iter()),
             },
         })
     }
 
-    fn list_json(&self, written: &WrittenList) -> Value {
-        let items = written.items.iter().map(str::to_owned).collect();
+    fn list_json(&self, definition: &ListDefinition) -> Value {
+        let items = definition.items.iter().map(str::to_owned).collect();
         json!({
-            "info": {"name": written.name, "items": written.items.iter().collect::<Vec<_>>()},
+            "info": {"name": definition.name, "items": definition.items.iter().collect::<Vec<_>>()},
             "details": {
-                "lists": self.lists_among(&items),
-                "items_compiled": written.resolved.iter().collect::<Vec<_>>(),
+                "lists": self.referenced_lists(&items),
+                "items_compiled": definition.resolved.iter().collect::<Vec<_>>(),
                 "plugins": plugins([].into_iter()),
             },
         })
     }
 
-    /// Returns the `names` that are names of lists, in order of definition.
-    fn lists_among<'a>(&'a self, names: &BTreeSet<String>) -> Vec<&'a str> {
+    /// Returns the entries of `names` that refer to lists, in definition order.
+    fn referenced_lists<'a>(&'a self, names: &BTreeSet<String>) -> Vec<&'a str> {
         let lists = self.definitions.lists.iter().map(|list| list.name.as_str());
         lists.filter(|list| names.contains(*list)).collect()
     }
 }
 
-impl WrittenException {
+impl ExceptionDefinition {
     fn to_json(&self) -> Value {
         let (fields, comparisons): (Vec<&String>, Vec<&String>) = self
             .tests
@@ -201,15 +200,15 @@ fn plugins<'a>(fields: impl Iterator<Item = &'a String>) -> BTreeSet<&'static st
     plugins.collect()
 }
 
-impl Parts {
-    fn of<'a>(conditions: impl IntoIterator<Item = &'a str>) -> Self {
-        let mut parts = Self::default();
+impl Symbols {
+    fn from_conditions<'a>(conditions: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut symbols = Self::default();
         for condition in conditions {
             if let Ok(expression) = parse(condition, DEPTH_MAX) {
-                parts.add(&expression);
+                symbols.add(&expression);
             }
         }
-        parts
+        symbols
     }
 
     fn add(&mut self, expression: &Expression) {
@@ -228,7 +227,6 @@ impl Parts {
         }
     }
 
-    /// Records the fields, the operator and the constants that one test of a condition uses.
     fn add_check(&mut self, check: &Check) {
         match &check.left {
             Operand::Field(field) => self.add_field(field),
@@ -253,11 +251,11 @@ impl Parts {
                     Right::Field(field) => self.add_field(field),
                     Right::Transformer(transformer) => self.add_transformer(transformer),
                     Right::Literal(_) | Right::List(_) => {
-                        let texts = right
+                        let values = right
                             .literals()
                             .iter()
                             .map(|literal| literal.text().into_owned());
-                        self.constants.extend(texts);
+                        self.constants.extend(values);
                     }
                 }
             }

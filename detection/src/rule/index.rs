@@ -1,5 +1,4 @@
-//! Finds the rules that can match an event by the values of its fields, so that rules about other
-//! values cost nothing.
+//! Indexes rules by field value, so that rules that can't match an event cost nothing.
 
 use std::rc::Rc;
 
@@ -10,19 +9,19 @@ use rustc_hash::FxHashMap;
 use crate::condition::{NecessaryTests, Pattern, Program, Source, length_bit};
 use crate::field::Fields;
 
-/// Minimum number of rules for a substring search: it reads the whole text, and for fewer rules
-/// that costs more than evaluating them. Exact and prefix lookups are faster even for a single
-/// rule. Measured with the official rules.
-const RULES_WITHIN_MIN: usize = 3;
+/// The minimum number of rules that justifies a substring search. The search scans the whole value,
+/// so with fewer rules it's cheaper to just evaluate them. Exact and prefix lookups pay off even
+/// for a single rule. Measured with the official rules.
+const SUBSTRING_RULES_MIN: usize = 3;
 
-/// Index of a rule in its group.
-pub(crate) type Place = u32;
+/// A rule's position in its group.
+pub(crate) type Slot = u32;
 
-/// The rules of a group by field values.
+/// A group's rules, indexed by field value.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     /// Rules without a usable lookup, which are always evaluated.
-    always: Vec<Place>,
+    unindexed: Vec<Slot>,
     lookups: Vec<Lookup>,
 }
 
@@ -30,20 +29,20 @@ pub(crate) struct Index {
 #[derive(Debug)]
 struct Lookup {
     field: Source,
-    exact: FxHashMap<Box<[u8]>, Vec<Place>>,
-    /// The [`length_bit`] of each text in `exact`.
+    exact: FxHashMap<Box<[u8]>, Vec<Slot>>,
+    /// The [`length_bit`] of each key in `exact`.
     lengths: u64,
-    /// For prefixes and for substrings, if there are any.
+    /// The prefix and substring searches, if any.
     searches: Vec<Search>,
 }
 
-/// A search for many patterns at once.
+/// A multi-pattern search.
 #[derive(Debug)]
 struct Search {
     automaton: AhoCorasick,
     anchored: Anchored,
-    /// The rules for each pattern of the automaton, by the ID of the pattern.
-    places: Vec<Vec<Place>>,
+    /// The rules for each pattern, indexed by pattern ID.
+    slots: Vec<Vec<Slot>>,
 }
 
 /// How a pattern is compared.
@@ -51,82 +50,82 @@ struct Search {
 enum Mode {
     Exact,
     Prefix,
-    Within,
+    Substring,
 }
 
 impl Mode {
-    fn of(pattern: Pattern<'_>) -> (Self, &[u8]) {
+    fn from_pattern(pattern: Pattern<'_>) -> (Self, &[u8]) {
         match pattern {
             Pattern::Exact(text) => (Self::Exact, text),
             Pattern::Prefix(text) => (Self::Prefix, text),
-            Pattern::Within(text) => (Self::Within, text),
+            Pattern::Substring(text) => (Self::Substring, text),
         }
     }
 
     fn rules_min(self) -> usize {
-        if self == Self::Within {
-            RULES_WITHIN_MIN
+        if self == Self::Substring {
+            SUBSTRING_RULES_MIN
         } else {
             1
         }
     }
 }
 
-/// Patterns with their rules.
-type Postings<'a> = FxHashMap<&'a [u8], Vec<Place>>;
+/// Maps each pattern to the rules that use it.
+type Postings<'a> = FxHashMap<&'a [u8], Vec<Slot>>;
 
 impl Index {
-    /// Builds the index. `necessary` has one item per rule, in order of definition. An item lists
-    /// tests, and the rule can match only if at least one of them is true. A rule with `None`
-    /// cannot be indexed, and is evaluated for every event.
+    /// Builds the index. `necessary` has one entry per rule, in definition order. A rule can only
+    /// match if at least one of its necessary tests passes. A rule with `None` can't be indexed and
+    /// is evaluated for every event.
     pub(crate) fn new(program: &Program, necessary: Vec<Option<Rc<NecessaryTests>>>) -> Self {
-        // A lookup pays off only if enough rules use it. A rule that needs a rarely used lookup
-        // becomes `None` too, and so is evaluated for every event.
-        let indexed = worthwhile(program, necessary);
-        let mut always = Vec::new();
+        // A lookup only pays off if enough rules use it.
+        let indexed = prune_underused_lookups(program, necessary);
+        let mut unindexed = Vec::new();
         let mut builders: Vec<LookupBuilder<'_>> = Vec::new();
 
-        // `place` is the index of a rule. There is one builder for each field, which maps each text
-        // to the places of the rules that look for it. These maps are the postings, one for each
-        // `mode`: the text is the whole value, a prefix, or a part of it.
-        for (place, necessary) in (0..).zip(&indexed) {
+        for (slot, necessary) in (0..).zip(&indexed) {
             let Some(necessary) = necessary else {
-                always.push(place);
+                unindexed.push(slot);
                 continue;
             };
 
             for (field, mode, text) in patterns(program, necessary) {
-                let builder = match builders.iter().position(|builder| builder.field == field) {
-                    Some(known) => known,
+                let builder_index = match builders.iter().position(|builder| builder.field == field)
+                {
+                    Some(existing) => existing,
                     None => {
                         builders.push(LookupBuilder::new(field));
                         builders.len() - 1
                     }
                 };
-                let places = builders[builder].postings(mode).entry(text).or_default();
-                if places.last() != Some(&place) {
-                    places.push(place);
+                let slots = builders[builder_index]
+                    .postings(mode)
+                    .entry(text)
+                    .or_default();
+                if slots.last() != Some(&slot) {
+                    slots.push(slot);
                 }
             }
         }
 
         Self {
-            always,
+            unindexed,
             lookups: builders.into_iter().map(Lookup::new).collect(),
         }
     }
 
-    /// Finds the rules that can match, in order of definition.
-    pub(crate) fn candidates<F: Fields>(&self, fields: &F, found: &mut Vec<Place>) {
-        found.clear();
-        found.extend_from_slice(&self.always);
+    /// Finds the rules that might match, in definition order.
+    pub(crate) fn candidates<F: Fields>(&self, fields: &F, candidates: &mut Vec<Slot>) {
+        candidates.clear();
+        candidates.extend_from_slice(&self.unindexed);
         for lookup in &self.lookups {
-            lookup.find(fields, found);
+            lookup.find(fields, candidates);
         }
 
-        if found.len() > self.always.len() {
-            found.sort_unstable();
-            found.dedup();
+        if candidates.len() > self.unindexed.len() {
+            candidates.sort_unstable();
+            candidates.dedup();
         }
     }
 }
@@ -136,7 +135,7 @@ struct LookupBuilder<'a> {
     field: &'a Source,
     exact: Postings<'a>,
     prefix: Postings<'a>,
-    within: Postings<'a>,
+    substring: Postings<'a>,
 }
 
 impl<'a> LookupBuilder<'a> {
@@ -145,7 +144,7 @@ impl<'a> LookupBuilder<'a> {
             field,
             exact: Postings::default(),
             prefix: Postings::default(),
-            within: Postings::default(),
+            substring: Postings::default(),
         }
     }
 
@@ -153,17 +152,16 @@ impl<'a> LookupBuilder<'a> {
         match mode {
             Mode::Exact => &mut self.exact,
             Mode::Prefix => &mut self.prefix,
-            Mode::Within => &mut self.within,
+            Mode::Substring => &mut self.substring,
         }
     }
 }
 
 impl Lookup {
-    /// Builds the lookup for one field: a table of exact texts, and searches for prefixes and
-    /// parts.
+    /// Builds a hash table for exact matches, and automata for prefixes and substrings.
     fn new(builder: LookupBuilder<'_>) -> Self {
-        // `lengths` has one bit for each length among the exact texts. Most values have another
-        // length, and so are rejected without a hash lookup.
+        // Most values differ in length from every key, so this bitmask rejects them without a hash
+        // lookup.
         let lengths = builder
             .exact
             .keys()
@@ -171,15 +169,15 @@ impl Lookup {
         let exact = builder
             .exact
             .into_iter()
-            .map(|(text, places)| (text.into(), places))
+            .map(|(text, slots)| (text.into(), slots))
             .collect();
 
         let mut searches = Vec::new();
         if !builder.prefix.is_empty() {
             searches.push(Search::new(builder.prefix, Anchored::Yes));
         }
-        if !builder.within.is_empty() {
-            searches.push(Search::new(builder.within, Anchored::No));
+        if !builder.substring.is_empty() {
+            searches.push(Search::new(builder.substring, Anchored::No));
         }
 
         Self {
@@ -190,20 +188,20 @@ impl Lookup {
         }
     }
 
-    /// Appends the rules whose patterns match any value that the event has for this field.
-    fn find<F: Fields>(&self, fields: &F, found: &mut Vec<Place>) {
+    /// Appends the rules whose patterns match any of the event's values for this field.
+    fn find<F: Fields>(&self, fields: &F, candidates: &mut Vec<Slot>) {
         self.field.any_value(fields, |value| {
             if let Some(text) = value.as_bytes() {
                 if self.lengths & length_bit(text.len()) != 0
-                    && let Some(places) = self.exact.get(text)
+                    && let Some(slots) = self.exact.get(text)
                 {
-                    found.extend_from_slice(places);
+                    candidates.extend_from_slice(slots);
                 }
                 for search in &self.searches {
-                    search.find(text, found);
+                    search.find(text, candidates);
                 }
             }
-            // Continue with the next value of the field.
+            // Keep going: the field may have more values.
             false
         });
     }
@@ -211,7 +209,7 @@ impl Lookup {
 
 impl Search {
     fn new(postings: Postings<'_>, anchored: Anchored) -> Self {
-        let (patterns, places): (Vec<&[u8]>, Vec<Vec<Place>>) = postings.into_iter().unzip();
+        let (patterns, slots): (Vec<&[u8]>, Vec<Vec<Slot>>) = postings.into_iter().unzip();
         let start = if anchored == Anchored::Yes {
             StartKind::Anchored
         } else {
@@ -222,26 +220,26 @@ impl Search {
             .start_kind(start)
             .prefilter(false)
             .build(patterns);
-        let automaton = automaton.expect("the patterns of rule files are smaller than 4 GB");
+        let automaton = automaton.expect("rule patterns total less than 4 GB");
         Self {
             automaton,
             anchored,
-            places,
+            slots,
         }
     }
 
-    fn find(&self, text: &[u8], found: &mut Vec<Place>) {
+    fn find(&self, text: &[u8], candidates: &mut Vec<Slot>) {
         let mut state = OverlappingState::start();
         let input = || Input::new(text).anchored(self.anchored);
         loop {
             self.automaton.find_overlapping(input(), &mut state);
             let Some(hit) = state.get_match() else { return };
-            found.extend_from_slice(&self.places[hit.pattern().as_usize()]);
+            candidates.extend_from_slice(&self.slots[hit.pattern().as_usize()]);
         }
     }
 }
 
-/// Returns each pattern of the tests, with the field that it is compared with and how.
+/// Returns each pattern in the tests, along with its field and match mode.
 fn patterns<'a>(
     program: &'a Program,
     necessary: &'a NecessaryTests,
@@ -252,32 +250,28 @@ fn patterns<'a>(
         .flat_map(|test| {
             let (field, patterns) = program.patterns(*test).into_iter().next()?;
             Some(patterns.into_iter().map(move |pattern| {
-                let (mode, text) = Mode::of(pattern);
+                let (mode, text) = Mode::from_pattern(pattern);
                 (field, mode, text)
             }))
         })
         .flatten()
 }
 
-/// Takes rules out of the index whose lookup is not worth its cost. `necessary` has the indexed
-/// tests of each rule, and `None` for a rule that is evaluated for every event. A lookup searches
-/// one field in one mode (exact, prefix or part), and is worthwhile only if enough rules use it.
-/// Taking a rule out can leave another lookup with too few rules, so this repeats until nothing
-/// changes.
-fn worthwhile(
+/// Sets a rule's entry to `None` if the rule depends on a lookup that too few rules use. Dropping a
+/// rule can push another lookup below its threshold, so this iterates to a fixed point.
+fn prune_underused_lookups(
     program: &Program,
     mut necessary: Vec<Option<Rc<NecessaryTests>>>,
 ) -> Vec<Option<Rc<NecessaryTests>>> {
     loop {
         let lookups_by_rule: Vec<Vec<(&Source, Mode)>> = necessary
             .iter()
-            .map(|necessary| lookups_of(program, necessary.as_deref()))
+            .map(|necessary| required_lookups(program, necessary.as_deref()))
             .collect();
 
-        // Count the rules that use each lookup, and then find the lookups with too few rules.
         let mut rule_counts: Vec<((&Source, Mode), usize)> = Vec::new();
         for key in lookups_by_rule.iter().flatten() {
-            match rule_counts.iter_mut().find(|(known, _)| known == key) {
+            match rule_counts.iter_mut().find(|(existing, _)| existing == key) {
                 Some((_, rules)) => *rules += 1,
                 None => rule_counts.push((*key, 1)),
             }
@@ -298,8 +292,8 @@ fn worthwhile(
     }
 }
 
-/// Returns the fields and modes of the tests without duplicates.
-fn lookups_of<'a>(
+/// Returns the distinct field and mode pairs that the tests use.
+fn required_lookups<'a>(
     program: &'a Program,
     necessary: Option<&NecessaryTests>,
 ) -> Vec<(&'a Source, Mode)> {
@@ -309,7 +303,7 @@ fn lookups_of<'a>(
             continue;
         };
         for pattern in patterns {
-            let key = (field, Mode::of(pattern).0);
+            let key = (field, Mode::from_pattern(pattern).0);
             if !keys.contains(&key) {
                 keys.push(key);
             }

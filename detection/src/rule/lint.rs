@@ -1,4 +1,4 @@
-//! Lints: finds valid rules that are probably wrong.
+//! Lints for rules that are valid but probably wrong.
 
 use std::sync::Arc;
 
@@ -10,82 +10,85 @@ use super::report::{Code, Diagnostic, Location, snippet};
 use super::set::{Rule, RuleFile, RuleSet};
 use super::unreachable_rules::{Reachability, unreachable_rules};
 use crate::condition::ast::Expression;
-use crate::condition::contradiction;
+use crate::condition::find_contradiction;
 use crate::condition::{Compiler, DEPTH_MAX, impossible_event_types, parse, requirements};
 use crate::event::kinds;
 
 impl Builder {
-    /// Checks a condition of a valid rule, and the exceptions if they apply to it.
-    pub(crate) fn lint(&mut self, item: &RuleItem, condition: &SourceText, has_exceptions: bool) {
+    /// Lints one condition of a valid rule, and the rule's exceptions if they apply to that
+    /// condition.
+    pub(crate) fn lint(&mut self, item: &RuleItem, condition: &SourceText, exceptions_apply: bool) {
         let condition = self.substitute_lists(condition.clone());
-        let Ok(written) = parse(condition.text(), DEPTH_MAX) else {
+        let Ok(unexpanded) = parse(condition.text(), DEPTH_MAX) else {
             return;
         };
-        for check in impossible_event_types(&written) {
+        for check in impossible_event_types(&unexpanded) {
             let message = format!("no event type matches '{check}'");
             let lint = Problem::new(Code::LintEventType, check.offset, message)
-                .with_hint("'rules list --events' shows the event types");
+                .with_hint("run 'rules list --events' to see the available event types");
             self.report_rule(item, &condition, lint);
         }
 
-        let Some(expression) = self.resolved(written) else {
+        let Some(expression) = self.expand_macros(unexpanded) else {
             return;
         };
 
-        // With the macros expanded, look for two required tests that exclude each other. The offset
-        // is missing if both are in macros; the lint then points at the start of the condition.
-        if let Some(found) = contradiction(&[], &requirements(&expression)) {
-            let offset = found.offset.unwrap_or(0);
-            let message = format!("the rule never matches: {}", found.message);
+        // Look for two required tests that are mutually exclusive. If both are inside macros,
+        // there's no offset, so point at the start of the condition.
+        if let Some(conflict) = find_contradiction(&[], &requirements(&expression)) {
+            let offset = conflict.offset.unwrap_or(0);
+            let message = format!("the rule never matches: {}", conflict.message);
             self.report_rule(
                 item,
                 &condition,
                 Problem::new(Code::LintNeverTrue, offset, message),
             );
-        } else if has_exceptions {
+        } else if exceptions_apply {
             self.lint_exceptions(item, &expression);
         }
     }
 
-    /// Reports the values of exceptions that contradict the condition, and so never apply.
+    /// Reports exception values that contradict the condition and therefore never apply.
     fn lint_exceptions(&mut self, item: &RuleItem, condition: &Expression) {
         let required = requirements(condition);
         for exception in &item.exceptions {
             for alternative in exception.alternatives() {
                 let text = self.substitute_lists(alternative);
-                let Some(excepted) = self.parsed(&text) else {
+                let Some(expression) = self.parse_and_expand(&text) else {
                     continue;
                 };
-                let Some(found) = contradiction(&required, &requirements(&excepted)) else {
+                let Some(conflict) = find_contradiction(&required, &requirements(&expression))
+                else {
                     continue;
                 };
 
                 let name = &exception.name;
                 let message = format!(
-                    "a value of exception '{name}' never matches: {}",
-                    found.message
+                    "a value in exception '{name}' never matches: {}",
+                    conflict.message
                 );
-                let hint = "the condition already excludes these events, or the value is wrong";
+                let hint =
+                    "either the condition already excludes these events or the value is wrong";
                 let lint = Problem::new(Code::LintDeadException, 0, message).with_hint(hint);
                 self.report_rule(item, &text, lint);
             }
         }
     }
 
-    fn parsed(&mut self, text: &SourceText) -> Option<Expression> {
+    fn parse_and_expand(&mut self, text: &SourceText) -> Option<Expression> {
         parse(text.text(), DEPTH_MAX)
             .ok()
-            .and_then(|written| self.resolved(written))
+            .and_then(|expression| self.expand_macros(expression))
     }
 
-    fn resolved(&mut self, written: Expression) -> Option<Expression> {
-        self.resolve(written, usize::MAX).ok()
+    fn expand_macros(&mut self, expression: Expression) -> Option<Expression> {
+        self.resolve(expression, usize::MAX).ok()
     }
 }
 
-/// Finds rules that always or never match, that are shadowed by an earlier one, or for which the
-/// kernel must report every open for reading.
-pub(crate) fn of_all(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
+/// Finds rules that always or never match, are shadowed by an earlier rule, or force the kernel to
+/// report every file opened for reading.
+pub(crate) fn lint_rule_set(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
     let mut lints = Vec::new();
     for (index, reachability) in unreachable_rules(rules) {
         let rule = &rules.rules()[index];
@@ -97,25 +100,26 @@ pub(crate) fn of_all(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
                 Problem::new(Code::LintAlwaysTrue, 0, "the rule matches every event")
             }
             Reachability::ShadowedBy(_) if rules.matching() == Matching::All => continue,
-            Reachability::ShadowedBy(by) => {
-                let earlier = &rules.rules()[by].name;
+            Reachability::ShadowedBy(earlier_index) => {
+                let earlier = &rules.rules()[earlier_index].name;
                 let message = format!(
-                    "the rule never causes an alert: all its events also match the earlier rule '{earlier}'"
+                    "the rule never alerts because the earlier rule '{earlier}' matches all of \
+                     its events"
                 );
                 Problem::new(Code::LintShadowed, 0, message)
                     .with_hint("define the more specific rule first, or set 'rule_matching: all'")
             }
         };
-        lints.push(about_rule(rule, files, lint));
+        lints.push(rule_diagnostic(rule, files, lint));
     }
 
-    lints.extend(rules_that_need_every_read(rules, files));
+    lints.extend(lint_unfiltered_reads(rules, files));
     lints
 }
 
-/// Finds the rules for which the kernel must report every open for reading, which is the most
-/// frequent event of a host.
-fn rules_that_need_every_read(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
+/// Finds rules that force the kernel to report every file opened for reading, the most frequent
+/// event on a host.
+fn lint_unfiltered_reads(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
     let mut compiler = Compiler::new(Arc::clone(rules.plan()), false);
     compiler.begin(Some(kinds::OPENAT));
 
@@ -125,19 +129,19 @@ fn rules_that_need_every_read(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagno
             .prefilter(kinds::OPENAT, &mut compiler)
             .pass_every_read()
         {
-            let message =
-                "every open for reading is passed to the agent, which slows down all programs";
-            let hint =
-                "the kernel cannot test names of processes; add a test of fd.name or fd.directory";
+            let message = "every file opened for reading is reported to the agent, which slows down all \
+                 programs";
+            let hint = "the kernel cannot filter by process name; add a condition on fd.name or \
+                 fd.directory";
             let lint = Problem::new(Code::LintUnfiltered, 0, message).with_hint(hint);
-            lints.push(about_rule(rule, files, lint));
+            lints.push(rule_diagnostic(rule, files, lint));
         }
     }
     lints
 }
 
-/// Returns the diagnostic for a lint about a whole rule, at the position of the rule's name.
-fn about_rule(rule: &Rule, files: &[RuleFile], lint: Problem) -> Diagnostic {
+/// Builds the diagnostic for a rule-level lint, pointing at the rule's name.
+fn rule_diagnostic(rule: &Rule, files: &[RuleFile], lint: Problem) -> Diagnostic {
     let position = rule.position.clone();
     let text = files
         .iter()

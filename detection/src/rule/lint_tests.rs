@@ -1,9 +1,9 @@
-//! Tests of lints: YAML in, codes and positions out.
+//! Lint tests. Expected lints are written as `LINE:COLUMN CODE MESSAGE`.
 
 use super::*;
 use crate::test_data::directory;
 
-const UNFILTERED: &str = "1:9 LINT_UNFILTERED every open for reading is passed to the agent, which slows down all programs";
+const UNFILTERED: &str = "1:9 LINT_UNFILTERED every file opened for reading is reported to the agent, which slows down all programs";
 
 fn lints(yaml: &str) -> String {
     let files = [RuleFile {
@@ -46,11 +46,9 @@ fn shadowed_rule_is_reported() {
         "evt.type in (open, openat) and fd.name startswith /etc",
     );
     let narrow = |condition| format!("{wide}{}", rule("narrow", condition));
-    let shadowed = "6:9 LINT_SHADOWED the rule never causes an alert: all its events also match the earlier rule 'wide'";
+    let shadowed = "6:9 LINT_SHADOWED the rule never alerts because the earlier rule 'wide' matches all of its events";
 
-    // `narrow` returns a file with the rule `wide` and a later rule with this condition, and
-    // `check` compares the lints of a file; `""` means none. `wide` matches every event that these
-    // two conditions match. `6:9` is the line and the column of the name `narrow`.
+    // `wide` matches every event that these two conditions match.
     check(
         &narrow("evt.type = openat and fd.name startswith /etc and proc.name = cat"),
         shadowed,
@@ -62,14 +60,14 @@ fn shadowed_rule_is_reported() {
         shadowed,
     );
 
-    // With another event type or another path, the later rule is not shadowed.
+    // A rule with a different event type or path isn't shadowed.
     check(
         &narrow("evt.type in (openat, openat2) and fd.name startswith /etc"),
         "",
     );
     check(&narrow("evt.type = openat and fd.name startswith /usr"), "");
 
-    // One alternative of the earlier rule is enough to shadow a rule.
+    // A single `or` branch in the earlier rule is enough to shadow the later rule.
     let either = format!(
         "{}{}",
         rule(
@@ -85,7 +83,7 @@ fn shadowed_rule_is_reported() {
 }
 
 #[test]
-fn rule_that_needs_every_open_is_reported() {
+fn unfiltered_open_rule_is_reported() {
     check(
         &rule("r", "evt.type = openat and proc.name = cat"),
         UNFILTERED,
@@ -100,7 +98,7 @@ fn rule_that_needs_every_open_is_reported() {
 }
 
 #[test]
-fn rule_with_file_name_is_not_shadowed_by_one_without() {
+fn shadowing_is_not_reported_if_only_the_later_rule_uses_fd_name() {
     let wide = rule(
         "wide",
         "evt.type = openat and evt.is_open_write = true and proc.name = cat",
@@ -119,26 +117,24 @@ fn rule_with_file_name_is_not_shadowed_by_one_without() {
 
 #[test]
 fn conditions_that_always_or_never_match_are_reported() {
-    // A lint is written as `LINE:COLUMN CODE MESSAGE`. If two tests of a text field exclude each
-    // other, the lint names them and points at one of them. `rule` returns a file with the name of
-    // the rule in line 1 and its condition in line 3, and `check` compares the lints of that file;
-    // `""` means none.
+    // When two tests on a string field are mutually exclusive, the lint names both and points at
+    // one of them.
     check(
         &rule(
             "r",
             "evt.type = fchmod and proc.name = cat and proc.name in (dog, cow)",
         ),
-        "3:56 LINT_NEVER_TRUE the rule never matches: 'proc.name = cat' and 'proc.name in (dog, cow)' exclude each other",
+        "3:56 LINT_NEVER_TRUE the rule never matches: 'proc.name = cat' and 'proc.name in (dog, cow)' are mutually exclusive",
     );
     check(
         &rule(
             "r",
             "evt.type = openat and fd.name = /etc/x and not fd.name startswith /etc",
         ),
-        "3:61 LINT_NEVER_TRUE the rule never matches: 'fd.name = /etc/x' and 'not fd.name startswith /etc' exclude each other",
+        "3:61 LINT_NEVER_TRUE the rule never matches: 'fd.name = /etc/x' and 'not fd.name startswith /etc' are mutually exclusive",
     );
 
-    // Other conditions that are never or always true are reported at the name of the rule.
+    // Other constant conditions are reported at the rule's name.
     check(
         &rule(
             "r",
@@ -151,14 +147,14 @@ fn conditions_that_always_or_never_match_are_reported() {
         "1:9 LINT_NEVER_TRUE the rule never matches",
     );
 
-    // A rule that matches every event also gets the lint that the kernel cannot filter opens.
+    // A rule that matches every event also defeats kernel filtering.
     check(
         &rule("r", "proc.name = cat or not proc.name = cat"),
         &format!("1:9 LINT_ALWAYS_TRUE the rule matches every event\n{UNFILTERED}"),
     );
 
-    // These conditions are not reported: `evt.num = 0` is the usual way to never match, a process
-    // has several ancestors, and different fields can have different values.
+    // No false positives: `evt.num = 0` is the idiom for never matching, a process has multiple
+    // ancestors, and different fields can have different values.
     check(&rule("r", "evt.type = dup and (evt.num = 0)"), "");
     check(
         &rule(
@@ -184,7 +180,7 @@ fn exception_that_never_matches_is_reported() {
     );
     check(
         &yaml,
-        "7:13 LINT_DEAD_EXCEPTION a value of exception 'editors' never matches: 'proc.name = vim' and 'proc.name = cat' exclude each other",
+        "7:13 LINT_DEAD_EXCEPTION a value in exception 'editors' never matches: 'proc.name = vim' and 'proc.name = cat' are mutually exclusive",
     );
 }
 
@@ -196,7 +192,7 @@ fn appended_or_and_impossible_event_type_are_reported() {
             "{first}- rule: r\n  condition: or proc.name = dog\n  override: {{condition: append}}\n"
         ),
         &format!(
-            "7:14 LINT_APPEND_OR the appended condition begins with 'or': the rule matches even if the original condition does not\n{UNFILTERED}"
+            "7:14 LINT_APPEND_OR the appended condition starts with 'or', so the rule can match even when the original condition does not\n{UNFILTERED}"
         ),
     );
     check(
@@ -213,8 +209,8 @@ fn appended_or_and_impossible_event_type_are_reported() {
 
 #[test]
 fn one_official_rule_is_shadowed_and_one_is_unfiltered() {
-    // These are the official rule files of Falco. The test is skipped if they are not installed.
-    let Some(folder) = directory("rules") else {
+    // Skip the test if Falco's official rules aren't installed.
+    let Some(rules_dir) = directory("rules") else {
         return;
     };
     let names = [
@@ -224,16 +220,15 @@ fn one_official_rule_is_shadowed_and_one_is_unfiltered() {
     ];
     let files = names.map(|name| RuleFile {
         name: name.to_owned(),
-        text: std::fs::read_to_string(folder.join(name)).unwrap(),
+        text: std::fs::read_to_string(rules_dir.join(name)).unwrap(),
     });
     let lints = RuleSet::lint(&files, &LoadOptions::default());
 
-    // The rule about NPM is shadowed by the rule for network tools in any container. The rule about
-    // exfiltration tests opens for reading without a path, so the kernel must pass all of them to
-    // the agent.
-    let found: Vec<_> = lints.iter().map(|lint| (lint.code, lint.rule())).collect();
+    // The NPM rule is shadowed by the rule for network tools in any container. The exfiltration
+    // rule matches file reads without constraining the path, so the kernel can't filter them.
+    let actual: Vec<_> = lints.iter().map(|lint| (lint.code, lint.rule())).collect();
     assert_eq!(
-        found,
+        actual,
         [
             (
                 Code::LintShadowed,
@@ -247,19 +242,19 @@ fn one_official_rule_is_shadowed_and_one_is_unfiltered() {
     );
 }
 
-/// Checks the lints, as `LINE:COLUMN CODE MESSAGE`, for a live source that captures the event types
-/// in `recorded`. Also checks that the same rules get no lints for a capture file.
+/// Checks the lints for a live source that captures only the `captured` event types, and that the
+/// same rules produce no lints for a capture file.
 #[track_caller]
-fn check_live(yaml: &str, recorded: &[&str], expected: &[&str]) {
+fn check_live(yaml: &str, captured: &[&str], expected: &[&str]) {
     let files = [RuleFile {
         name: "rules.yaml".into(),
         text: yaml.into(),
     }];
-    let kinds = recorded
+    let kinds = captured
         .iter()
-        .map(|name| crate::event::EventKind::from_name(name).expect("an event type"));
+        .map(|name| crate::event::EventKind::from_name(name).expect("valid event type"));
     let options = LoadOptions {
-        recorded: Some(kinds.collect()),
+        captured_kinds: Some(kinds.collect()),
         append_output: false,
         ..LoadOptions::default()
     };
@@ -270,31 +265,31 @@ fn check_live(yaml: &str, recorded: &[&str], expected: &[&str]) {
         .warnings()
         .filter(|warning| warning.code.name().starts_with("LINT"))
         .map(|warning| {
-            let place = warning
+            let location = warning
                 .locations
                 .last()
                 .expect("every warning has a position");
             assert!(warning.hint.is_some());
             format!(
                 "{}:{} {} {}",
-                place.position.line,
-                place.position.column,
+                location.position.line,
+                location.position.column,
                 warning.code.name(),
                 warning.message
             )
         });
     assert_eq!(lines.collect::<Vec<_>>(), expected);
 
-    // Without `recorded`, the events come from a capture file.
-    let (_, silent) = RuleSet::load(
+    // Without `captured_kinds`, the source is a capture file.
+    let (_, replay_report) = RuleSet::load(
         &files,
         &LoadOptions {
-            recorded: None,
+            captured_kinds: None,
             ..options
         },
     );
     assert!(
-        silent
+        replay_report
             .warnings()
             .all(|warning| !warning.code.name().starts_with("LINT")),
         "capture files may contain any event"
@@ -303,14 +298,12 @@ fn check_live(yaml: &str, recorded: &[&str], expected: &[&str]) {
 
 #[test]
 fn unavailable_event_types_and_fields_are_reported() {
-    // The arguments of `check_live` are a rule file, the event types that the agent captures, and
-    // the expected lints as `LINE:COLUMN CODE MESSAGE`. Here it captures only `open`, so a rule
-    // that asks for another type is reported.
+    // Only `open` is captured, so a rule that needs another event type is reported.
     check_live(
         &rule("r", "evt.type in (open, sendmmsg) and proc.name = cat"),
         &["open"],
         &[
-            "3:33 LINT_UNRECORDED_EVENT event type 'sendmmsg' is not captured: this part of the condition never matches",
+            "3:33 LINT_EVENT_NOT_CAPTURED event type 'sendmmsg' is not captured: this part of the condition never matches",
         ],
     );
 
@@ -324,20 +317,21 @@ fn unavailable_event_types_and_fields_are_reported() {
         &[],
     );
 
-    // Fields without a value are reported, both in the condition and in the output.
+    // Fields that are never set are reported in both conditions and outputs.
     check_live(
         &rule("r", "evt.type = open and k8s.rc.name = x"),
         &["open"],
         &[
-            "3:34 LINT_UNFILLED_FIELD field 'k8s.rc.name' is never set: every comparison with it is false",
+            "3:34 LINT_FIELD_NOT_SET field 'k8s.rc.name' is never set: comparisons with it are always false",
         ],
     );
-    let printed = rule("r", "evt.type = open").replace("output: x", "output: x %k8smeta.svc.name");
+    let in_output =
+        rule("r", "evt.type = open").replace("output: x", "output: x %k8smeta.svc.name");
     check_live(
-        &printed,
+        &in_output,
         &["open"],
         &[
-            "4:11 LINT_UNFILLED_FIELD field 'k8smeta.svc.name' is not available in live events: the output contains <NA>",
+            "4:11 LINT_FIELD_NOT_SET field 'k8smeta.svc.name' is not available in live events: the output will show <NA>",
         ],
     );
 }
@@ -354,9 +348,9 @@ fn warning_in_a_macro_is_reported_once() {
         &yaml,
         &["sendto"],
         &[
-            "2:36 LINT_UNRECORDED_EVENT event type 'sendmmsg' is not captured: this part of the condition never matches",
+            "2:36 LINT_EVENT_NOT_CAPTURED event type 'sendmmsg' is not captured: this part of the condition never matches",
         ],
     );
-    let off = rule("a", "evt.type = sendmmsg") + "  enabled: false\n";
-    check_live(&off, &["sendto"], &[]);
+    let disabled = rule("a", "evt.type = sendmmsg") + "  enabled: false\n";
+    check_live(&disabled, &["sendto"], &[]);
 }

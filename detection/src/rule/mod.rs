@@ -1,12 +1,13 @@
-//! Rule files: parses YAML, merges lists, macros, exceptions and overrides, and reports errors with
-//! their position.
+//! Rule file loading: parses YAML, merges lists, macros, exceptions and overrides, and reports
+//! errors with source positions.
 //!
-//! Loading has two phases. The module `file` decodes the items of all files and applies overrides.
-//! The module `build` then turns each item into a [`Rule`] with a compiled condition and output.
+//! Loading has two phases. The `file` module decodes the items in every file and applies overrides.
+//! The `build` module then turns each item into a [`Rule`] with a compiled condition and output.
 
 mod availability;
 mod build;
 mod builder;
+mod definitions;
 mod describe;
 mod file;
 pub(crate) mod index;
@@ -19,7 +20,6 @@ pub(crate) mod rules_by_event;
 mod set;
 mod unreachable_rules;
 mod value_filters;
-mod written;
 
 use std::sync::Arc;
 
@@ -31,66 +31,65 @@ pub use set::{ExampleFailure, Rule, RuleFile, RuleSet};
 use crate::condition::with_deep_stack;
 pub use crate::example::Examples;
 
-/// What the names of the files with the built-in rules begin with. These files are loaded first, so
-/// that others can change them, but their rules are evaluated last.
+/// Filename prefix for the built-in rules. These files are loaded first so that other files can
+/// override them, but their rules are evaluated last.
 pub const BUILTIN_DIRECTORY: &str = "built-in/";
 
-/// What the names of the files of a rule bundle begin with on an agent.
+/// Filename prefix for rule bundle files on an agent.
 pub const BUNDLE_DIRECTORY: &str = "bundle/";
 
-/// The file of the default rules whose macros exist only for the rules of users.
+/// The built-in rule file whose macros are provided only for use in custom rules.
 const COMMON_MACROS_FILE: &str = "05-common-macros.yaml";
 
 /// The result of loading rule files.
-struct Loaded {
+struct LoadResult {
     rules: RuleSet,
     report: LoadReport,
-    /// The lints that concern a single item.
+    /// Lints that apply to individual items.
     lints: Vec<Diagnostic>,
 }
 
 impl RuleSet {
-    /// Loads files in order. An invalid item is reported and omitted; the others are loaded.
+    /// Loads the files in order. Invalid items are reported and skipped.
     pub fn load(files: &[RuleFile], options: &LoadOptions) -> (Self, LoadReport) {
         with_deep_stack(|| {
-            let Loaded { rules, report, .. } = Self::load_and_lint(files, options, false);
+            let LoadResult { rules, report, .. } = Self::load_and_lint(files, options, false);
             (rules, report)
         })
     }
 
-    /// Finds valid rules that are probably wrong, for example rules that never match. Reports only
-    /// what can be proved.
+    /// Finds rules that are valid but probably wrong, such as rules that can never match. Only
+    /// reports provable problems.
     pub fn lint(files: &[RuleFile], options: &LoadOptions) -> Vec<Diagnostic> {
         Self::check(files, options).1
     }
 
-    /// Returns the report of [`RuleSet::load`] and the result of [`RuleSet::lint`], but reads the
-    /// files only once.
+    /// Returns the [`RuleSet::load`] report and the [`RuleSet::lint`] diagnostics in a single pass.
     pub fn check(files: &[RuleFile], options: &LoadOptions) -> (LoadReport, Vec<Diagnostic>) {
-        with_deep_stack(|| Self::check_here(files, options))
+        with_deep_stack(|| Self::check_inner(files, options))
     }
 
-    fn check_here(files: &[RuleFile], options: &LoadOptions) -> (LoadReport, Vec<Diagnostic>) {
-        let Loaded {
+    fn check_inner(files: &[RuleFile], options: &LoadOptions) -> (LoadReport, Vec<Diagnostic>) {
+        let LoadResult {
             rules,
             report,
             mut lints,
         } = Self::load_and_lint(files, options, true);
-        for lint in lint::of_all(&rules, files) {
+        for lint in lint::lint_rule_set(&rules, files) {
             // If a rule never matches, only the first reason is reported.
-            let is_explained = lints
-                .iter()
-                .any(|known| known.rule() == lint.rule() && known.code == Code::LintNeverTrue);
-            if !is_explained {
+            let already_reported = lints.iter().any(|existing| {
+                existing.rule() == lint.rule() && existing.code == Code::LintNeverTrue
+            });
+            if !already_reported {
                 lints.push(lint);
             }
         }
         (report, lints)
     }
 
-    /// Merges the files in their order and compiles the rules. With `lint`, the lints run too.
-    fn load_and_lint(files: &[RuleFile], options: &LoadOptions, lint: bool) -> Loaded {
-        let mut merged = file::merge::MergedItems::new(options.lacks_plugins);
+    /// Merges the files in order and compiles the rules. Also runs the lints if `lint` is set.
+    fn load_and_lint(files: &[RuleFile], options: &LoadOptions, lint: bool) -> LoadResult {
+        let mut merged = file::merge::MergedItems::new(options.plugins_missing);
         for file in files {
             merged.add_file(&file.name, &file.text);
         }
@@ -114,10 +113,10 @@ impl RuleSet {
             plan: Arc::new(builder.plan),
             literal_paths: builder.literal_paths,
             definitions,
-            host_names: builder.host_names,
+            hostnames: builder.hostnames,
             static_fields: options.static_fields.as_slice().into(),
         };
-        Loaded {
+        LoadResult {
             rules,
             report,
             lints: builder.merged.lints,

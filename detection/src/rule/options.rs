@@ -1,4 +1,4 @@
-//! Options for loading rules: selection of rules, and additions to their outputs.
+//! Options for loading rules, such as rule selection and extra output.
 
 use tiercel_alert::{Priority, Text};
 
@@ -9,7 +9,7 @@ use crate::wildcard::matches_wildcard;
 /// How many rules can match an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Matching {
-    /// Only the first matching rule, in order of definition, raises an alert.
+    /// Only the first matching rule, in definition order, raises an alert.
     #[default]
     First,
     All,
@@ -22,30 +22,31 @@ pub struct LoadOptions {
     pub minimum_priority: Priority,
     /// Sigma rules with a lower level are not loaded, unless an override raises their priority.
     pub minimum_sigma_level: Priority,
-    /// Limit for the state of all correlations, in bytes.
+    /// The memory limit for all correlation state, in bytes.
     pub correlation_memory: usize,
     /// How many rules can match an event.
     pub matching: Matching,
-    /// Add container and Kubernetes fields to the output of every rule, as Falco does by default.
+    /// Whether to add container and Kubernetes fields to every rule's output, as Falco does by
+    /// default.
     pub append_output: bool,
-    /// Further additions to outputs, in this order.
+    /// Extra output to append, in order.
     pub additions: Vec<Addition>,
-    /// Enables and disables rules after all files have been read, in this order.
+    /// Overrides that enable or disable rules, applied in order after all files are read.
     pub overrides: Vec<RuleOverride>,
-    /// Supported event sources. Rules of other sources are omitted with a warning.
+    /// Supported event sources. Rules for other sources are skipped with a warning.
     pub sources: Vec<EventSource>,
-    /// The captured event types of a live source. Rules that use other event types, or fields that
-    /// live events do not have, cause a warning. `None` for capture files, which may contain any
-    /// event.
-    pub recorded: Option<KindSet>,
-    /// Names and values of `static.*`.
+    /// The event types that a live source captures. A rule gets a warning if it uses any other
+    /// event type, or a field that live events don't have. `None` for capture files, which may
+    /// contain any event.
+    pub captured_kinds: Option<KindSet>,
+    /// The names and values of the `static.*` fields.
     pub static_fields: Vec<(Text, Text)>,
-    /// Whether plugins are configured that are not built in. Rules with unknown fields are then
-    /// omitted with a warning.
-    pub lacks_plugins: bool,
-    /// Whether the agent does not use the Kubernetes API. Rules with fields that need the API then
-    /// cause a warning.
-    pub lacks_kubernetes_api: bool,
+    /// Whether any configured plugin isn't built in. If so, rules with unknown fields are skipped
+    /// with a warning.
+    pub plugins_missing: bool,
+    /// Whether the agent runs without the Kubernetes API. If so, rules with fields that require it
+    /// get a warning.
+    pub kubernetes_api_disabled: bool,
 }
 
 impl Default for LoadOptions {
@@ -59,10 +60,10 @@ impl Default for LoadOptions {
             additions: Vec::new(),
             overrides: Vec::new(),
             sources: EventSource::ALL.to_vec(),
-            recorded: None,
+            captured_kinds: None,
             static_fields: Vec::new(),
-            lacks_plugins: false,
-            lacks_kubernetes_api: false,
+            plugins_missing: false,
+            kubernetes_api_disabled: false,
         }
     }
 }
@@ -78,46 +79,46 @@ pub struct RuleOverride {
 /// Selects rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Selector {
-    /// By name. `*` matches any text.
+    /// By name, with `*` as a wildcard.
     Name(String),
     /// By tag.
     Tag(String),
 }
 
 impl Selector {
-    /// Returns whether the selector selects a rule with this name and these tags.
+    /// Returns whether a rule with this name and these tags is selected.
     pub fn selects(&self, name: &str, tags: &[impl AsRef<str>]) -> bool {
         match self {
             Self::Name(pattern) => matches_wildcard(pattern, name),
-            Self::Tag(tag) => tags.iter().any(|known| known.as_ref() == tag),
+            Self::Tag(tag) => tags.iter().any(|rule_tag| rule_tag.as_ref() == tag),
         }
     }
 }
 
-/// Returns whether a rule is enabled. The last matching override applies.
+/// Returns whether a rule is enabled. The last matching override wins.
 pub(crate) fn is_enabled(
     overrides: &[RuleOverride],
     name: &str,
     tags: &[String],
-    written: bool,
+    enabled_by_default: bool,
 ) -> bool {
     let last = overrides
         .iter()
         .rev()
         .find(|rule_override| rule_override.selector.selects(name, tags));
-    last.map_or(written, |rule_override| rule_override.enabled)
+    last.map_or(enabled_by_default, |rule_override| rule_override.enabled)
 }
 
-/// An addition to the outputs of some rules (Falco's `append_output`).
+/// Extra output for selected rules (Falco's `append_output`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Addition {
     /// If set, the addition applies only to the rule with this name.
     pub rule: Option<String>,
-    /// If set, the addition applies only to rules of this source.
+    /// If set, the addition applies only to rules for this source.
     pub source: Option<String>,
     /// The addition applies only to rules with all of these tags.
     pub tags: Vec<String>,
-    /// A format that is appended to the output; empty for none.
+    /// A format string to append to the output. May be empty.
     pub text: String,
     /// Additional fields in `output_fields`.
     pub fields: Vec<AddedField>,
@@ -135,7 +136,7 @@ impl Addition {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AddedField {
     Field(String),
-    /// A formatted text with its own key.
+    /// A format string, rendered under a custom key.
     Formatted {
         key: Text,
         format: String,
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn star_matches_any_text() {
+    fn wildcard_matches_any_substring() {
         let cases = [
             ("open", "open", true),
             ("open", "open_1", false),
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn last_matching_switch_applies() {
+    fn last_matching_override_wins() {
         let rule_override = |selector, enabled| RuleOverride { selector, enabled };
         let overrides = [
             rule_override(Selector::Name("*".into()), false),

@@ -1,12 +1,12 @@
-//! Tests of the built-in rules beside the official rules of Falco and the files of a user.
+//! Tests for loading the built-in rules alongside Falco's official rules and user files.
 
 use super::*;
 use crate::engine::tests::context;
 use crate::test_data::directory;
 use crate::{Engine, FieldMap};
 
-const OURS: &str = "Sensitive file read by unexpected program";
-const FALCOS: &str = "Read sensitive file untrusted";
+const BUILTIN_RULE: &str = "Sensitive file read by unexpected program";
+const FALCO_RULE: &str = "Read sensitive file untrusted";
 
 fn file(name: &str, text: &str) -> RuleFile {
     RuleFile {
@@ -51,7 +51,7 @@ fn load(files: &[RuleFile], matching: Matching) -> RuleSet {
     rules
 }
 
-/// Returns the rules that report it when a program reads a file.
+/// Returns the rules that fire when `program` reads `path`.
 fn rules_for_read(rules: &RuleSet, program: &str, path: &str) -> Vec<String> {
     let event = serde_json::json!({
         "evt.type": "openat", "evt.is_open_read": true, "fd.typechar": "f", "fd.num": 3,
@@ -66,76 +66,89 @@ fn rules_for_read(rules: &RuleSet, program: &str, path: &str) -> Vec<String> {
 }
 
 #[test]
-fn rule_of_falco_keeps_its_alerts_and_ours_adds_what_it_cannot_see() {
+fn builtin_rule_reports_only_what_falco_rule_misses() {
     let Some(official) = official_files() else {
         return;
     };
 
     for matching in [Matching::First, Matching::All] {
         let rules = load(&[builtin_files(), official.clone()].concat(), matching);
-        assert_eq!(rules_for_read(&rules, "cat", "/etc/shadow"), [FALCOS]);
-        assert_eq!(rules_for_read(&rules, "cat", "/etc/gshadow"), [OURS]);
+        assert_eq!(rules_for_read(&rules, "cat", "/etc/shadow"), [FALCO_RULE]);
+        assert_eq!(
+            rules_for_read(&rules, "cat", "/etc/gshadow"),
+            [BUILTIN_RULE]
+        );
         assert_eq!(Engine::new(rules, context()).check_examples().1, []);
     }
 }
 
 #[test]
-fn exception_for_a_rule_of_falco_does_not_come_back_as_ours() {
+fn falco_rule_exception_also_suppresses_builtin_rule() {
     let Some(official) = official_files() else {
         return;
     };
 
-    for (exception, for_other_programs) in [
+    for (exception, expected_for_cat) in [
         (
             "- macro: user_known_read_sensitive_files_activities\n  condition: proc.name = backup",
-            &[FALCOS][..],
+            &[FALCO_RULE][..],
         ),
         (
             "- list: read_sensitive_file_binaries\n  items: [backup]\n  override: {items: append}",
-            &[FALCOS],
+            &[FALCO_RULE],
         ),
         (
             "- rule: Read sensitive file untrusted\n  override: {exceptions: append}\n  \
              exceptions: [{name: backup, fields: [proc.name], values: [[backup]]}]",
-            &[FALCOS],
+            &[FALCO_RULE],
         ),
         (
             "- rule: Read sensitive file untrusted\n  enabled: false\n  override: {enabled: replace}",
             &[],
         ),
     ] {
-        let own = vec![file("own.yaml", exception)];
+        let user_files = vec![file("own.yaml", exception)];
         let rules = load(
-            &[builtin_files(), official.clone(), own].concat(),
+            &[builtin_files(), official.clone(), user_files].concat(),
             Matching::First,
         );
 
-        let for_backup = rules_for_read(&rules, "backup", "/etc/shadow");
-        assert_eq!(for_backup, [""; 0], "{exception}");
+        let fired_for_backup = rules_for_read(&rules, "backup", "/etc/shadow");
+        assert_eq!(fired_for_backup, [""; 0], "{exception}");
         assert_eq!(
             rules_for_read(&rules, "cat", "/etc/shadow"),
-            for_other_programs
+            expected_for_cat
         );
     }
 }
 
 #[test]
-fn overlapping_rule_that_is_less_severe_does_not_replace_our_alert() {
+fn less_severe_overlapping_rule_does_not_suppress_builtin_rule() {
     let Some(official) = official_files() else {
         return;
     };
-    let raised = format!("- {{rule: {OURS}, priority: CRITICAL, override: {{priority: replace}}}}");
-    let exempted =
+    let priority_override =
+        format!("- {{rule: {BUILTIN_RULE}, priority: CRITICAL, override: {{priority: replace}}}}");
+    let exception =
         "- {macro: user_known_read_sensitive_files_activities, condition: proc.name = backup}";
-    let own = vec![file("own.yaml", &[&raised, exempted].join("\n"))];
+    let user_files = vec![file(
+        "own.yaml",
+        &[&priority_override, exception].join("\n"),
+    )];
 
-    let rules = load(&[builtin_files(), official, own].concat(), Matching::First);
-    assert_eq!(rules_for_read(&rules, "cat", "/etc/shadow"), [FALCOS, OURS]);
+    let rules = load(
+        &[builtin_files(), official, user_files].concat(),
+        Matching::First,
+    );
+    assert_eq!(
+        rules_for_read(&rules, "cat", "/etc/shadow"),
+        [FALCO_RULE, BUILTIN_RULE]
+    );
     assert_eq!(rules_for_read(&rules, "backup", "/etc/shadow"), [""; 0]);
 }
 
 #[test]
-fn official_files_have_every_overlapping_rule_and_change_no_builtin_rule() {
+fn official_files_define_all_overlapping_rules_without_conflicts() {
     let Some(official) = official_files() else {
         return;
     };
@@ -150,8 +163,8 @@ fn official_files_have_every_overlapping_rule_and_change_no_builtin_rule() {
         assert!(merged.names.rules.contains_key(overlap), "{overlap}");
     }
 
-    // If the built-in and the official files had a macro or a list with the same name, loading them
-    // together could change the conditions of their rules.
+    // If the built-in and official files shared a macro or list name, loading them together could
+    // change their conditions.
     let conditions = |files: &[RuleFile]| {
         let rules = load(files, Matching::First);
         Vec::from_iter(rules.rules().iter().map(|rule| rule.condition.clone()))
@@ -165,13 +178,16 @@ fn official_files_have_every_overlapping_rule_and_change_no_builtin_rule() {
 }
 
 #[test]
-fn own_rule_with_common_macros_hides_only_a_builtin_rule_that_is_not_more_severe() {
-    for (priority, expected) in [("WARNING", &["Own"][..]), ("NOTICE", &["Own", OURS])] {
-        let own = format!(
+fn user_rule_hides_builtin_rule_unless_less_severe() {
+    for (priority, expected) in [
+        ("WARNING", &["Own"][..]),
+        ("NOTICE", &["Own", BUILTIN_RULE]),
+    ] {
+        let user_rule = format!(
             "- rule: Own\n  desc: d\n  output: o\n  priority: {priority}\n  \
              condition: (open_read or spawned_process) and not container and fd.name = /etc/shadow"
         );
-        let files = [builtin_files(), vec![file("own.yaml", &own)]].concat();
+        let files = [builtin_files(), vec![file("own.yaml", &user_rule)]].concat();
 
         let rules = load(&files, Matching::First);
         assert_eq!(rules_for_read(&rules, "cat", "/etc/shadow"), expected);
@@ -180,27 +196,33 @@ fn own_rule_with_common_macros_hides_only_a_builtin_rule_that_is_not_more_severe
 
 #[test]
 fn builtin_warning_does_not_hide_a_builtin_error() {
-    let raised = "- rule: User keys or cloud credentials read by unexpected program\n  \
+    let priority_override = "- rule: User keys or cloud credentials read by unexpected program\n  \
         override: {condition: replace, priority: replace}\n  condition: open_read\n  priority: ERROR";
-    let files = [builtin_files(), vec![file("own.yaml", raised)]].concat();
+    let files = [builtin_files(), vec![file("own.yaml", priority_override)]].concat();
 
     let reported = rules_for_read(&load(&files, Matching::First), "cat", "/etc/shadow");
     assert_eq!(reported.len(), 2, "{reported:?}");
 }
 
 #[test]
-fn list_or_macro_that_replaces_a_builtin_one_by_accident_gets_a_warning() {
-    let own = "- {list: shells, items: [sh]}
+fn warns_on_accidental_replacement_of_builtin_list_or_macro() {
+    let user_items = "- {list: shells, items: [sh]}
 - {macro: in_container, condition: container.id != host}
 - {list: interpreters, items: [perl], override: {items: replace}}
 - {macro: spawned_process, condition: evt.type = execve}";
     let official = official_files().unwrap_or_default();
-    let files = [builtin_files(), official, vec![file("own.yaml", own)]].concat();
+    let files = [
+        builtin_files(),
+        official,
+        vec![file("own.yaml", user_items)],
+    ]
+    .concat();
 
     let (_, report) = RuleSet::load(&files, &LoadOptions::default());
-    let clashes = report
+    let collisions = report
         .warnings()
-        .filter(|it| it.code == Code::ReplacesBuiltin);
-    let names = Vec::from_iter(clashes.map(|it| it.message.split(' ').next().unwrap()));
+        .filter(|warning| warning.code == Code::ReplacesBuiltin);
+    let names =
+        Vec::from_iter(collisions.map(|warning| warning.message.split(' ').next().unwrap()));
     assert_eq!(names, ["'shells'", "'in_container'"]);
 }

@@ -1,8 +1,9 @@
-//! Keeps a built-in rule from repeating a rule of Falco that is loaded beside it.
+//! Prevents duplicate alerts when Falco's rules are loaded alongside the built-in rules.
 //!
-//! A built-in rule names the rules of Falco that report the same thing: its *overlapping rules*. It stays silent
-//! for the events that an operator has exempted from an overlapping rule. It also stays silent for those that an
-//! overlapping rule reports, unless that overlapping rule is less severe. It still reports what its overlapping rules cannot see.
+//! A built-in rule lists the Falco rules that detect the same activity: its *overlapping rules*.
+//! The built-in rule is suppressed if an operator exempted the event from an overlapping rule, or
+//! if an overlapping rule of equal or higher priority reports the event. It still reports anything
+//! that its overlapping rules miss.
 
 use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
@@ -15,40 +16,41 @@ use super::set::RuleFile;
 use crate::condition::ast::Expression;
 use crate::condition::{DEPTH_MAX, compile, parse};
 
-/// The loaded overlapping rules, by the name of the rule.
+/// The loaded overlapping rules, keyed by name.
 #[derive(Debug, Default)]
 pub(super) struct OverlappingRules(FxHashMap<String, OverlappingRule>);
 
 #[derive(Debug)]
 struct OverlappingRule {
-    /// The priority and the condition that Falco has published, without the changes of later files.
+    /// The priority and condition as published by Falco, before any changes from later files.
     priority: Priority,
     published: Expression,
-    /// The condition after those changes; `None` if the operator has disabled the rule.
+    /// The effective condition, or `None` if the operator disabled the rule.
     current: Option<Expression>,
 }
 
 impl OverlappingRules {
-    /// Finds the overlapping rules among the rules of `files`, which `builder` has merged.
+    /// Finds the overlapping rules in `files`, which must already be merged into `builder`.
     pub(super) fn find(files: &[RuleFile], builder: &mut Builder, options: &LoadOptions) -> Self {
         let mut overlaps = Self::default();
         for (number, file) in files.iter().enumerate() {
             let merged = &builder.merged;
-            let named = merged.rules.iter().flat_map(|rule| &rule.overlaps);
-            let in_file = named.filter(|name| merged.first_files.get(*name) == Some(&number));
+            let names = merged.rules.iter().flat_map(|rule| &rule.overlaps);
+            let in_file = names.filter(|name| merged.defining_files.get(*name) == Some(&number));
             let in_file = Vec::from_iter(in_file.cloned());
             if in_file.is_empty() {
                 continue;
             }
 
-            // Loading the file alone gives its rules as published, without the changes of later
-            // files. Each official file of Falco has all macros and lists that it needs.
-            let mut alone = MergedItems::new(options.lacks_plugins);
-            alone.add_file(&file.name, &file.text);
-            let mut alone = Builder::new(alone, false);
+            // Load the file in isolation to get its rules as published. Each official Falco file
+            // defines all the macros and lists it needs.
+            let mut isolated = MergedItems::new(options.plugins_missing);
+            isolated.add_file(&file.name, &file.text);
+            let mut isolated = Builder::new(isolated, false);
 
             for name in in_file {
-                if let Some(overlap) = OverlappingRule::new(&name, &mut alone, builder, options) {
+                if let Some(overlap) = OverlappingRule::new(&name, &mut isolated, builder, options)
+                {
                     overlaps.0.insert(name, overlap);
                 }
             }
@@ -56,26 +58,27 @@ impl OverlappingRules {
         overlaps
     }
 
-    /// Returns the condition under which a rule stays silent, if one of its overlapping rules is loaded.
-    pub(super) fn overlap_with(&self, rule: &RuleItem) -> Option<Expression> {
+    /// Returns the condition that suppresses `rule`, if any of its overlapping rules are loaded.
+    pub(super) fn suppression_for(&self, rule: &RuleItem) -> Option<Expression> {
         let overlaps = rule.overlaps.iter().filter_map(|name| self.0.get(name));
-        let conditions = Vec::from_iter(overlaps.map(|overlap| overlap.silences(rule.priority)));
+        let conditions =
+            Vec::from_iter(overlaps.map(|overlap| overlap.suppression_condition(rule.priority)));
         (!conditions.is_empty()).then_some(Expression::Or(conditions))
     }
 }
 
 impl OverlappingRule {
-    /// Returns the overlapping rule for the rule of Falco with this name. `alone` has only the file that
-    /// defines the rule, and `all` has all files. Returns `None` if the published rule is invalid,
-    /// is below the minimum priority, or is disabled and the operator has not enabled it.
+    /// Looks up the Falco rule called `name`. `isolated` holds only the file that defines it, and
+    /// `combined` holds every file. Returns `None` if the published rule is invalid, is below the
+    /// minimum priority, or is disabled and the operator didn't enable it.
     fn new(
         name: &str,
-        alone: &mut Builder,
-        all: &mut Builder,
+        isolated: &mut Builder,
+        combined: &mut Builder,
         options: &LoadOptions,
     ) -> Option<Self> {
-        let is_enabled = all.rule_named(name)?.is_enabled_with(options);
-        let published = alone.rule_named(name)?;
+        let is_enabled = combined.find_rule(name)?.is_enabled_with(options);
+        let published = isolated.find_rule(name)?;
         let is_loaded = published.priority.is_at_least(options.minimum_priority);
         if !(is_enabled || published.enabled) || !is_loaded {
             return None;
@@ -83,13 +86,13 @@ impl OverlappingRule {
 
         Some(Self {
             priority: published.priority,
-            published: alone.condition_of(name)?,
-            current: all.condition_of(name).filter(|_| is_enabled),
+            published: isolated.resolved_condition(name)?,
+            current: combined.resolved_condition(name).filter(|_| is_enabled),
         })
     }
 
-    /// Returns the condition under which a built-in rule with this priority stays silent.
-    fn silences(&self, priority: Priority) -> Expression {
+    /// Returns the condition that suppresses a built-in rule with this priority.
+    fn suppression_condition(&self, priority: Priority) -> Expression {
         let published = self.published.clone();
         match &self.current {
             Some(current) if !self.priority.is_at_least(priority) => {
@@ -101,13 +104,13 @@ impl OverlappingRule {
 }
 
 impl Builder {
-    fn rule_named(&self, name: &str) -> Option<&RuleItem> {
+    fn find_rule(&self, name: &str) -> Option<&RuleItem> {
         self.merged.rules.get(*self.merged.names.rules.get(name)?)
     }
 
-    /// Returns the condition of a rule with its exceptions, or `None` if it is invalid.
-    fn condition_of(&mut self, name: &str) -> Option<Expression> {
-        let rule = self.rule_named(name)?;
+    /// Returns a rule's condition, including exceptions, or `None` if it's invalid.
+    fn resolved_condition(&mut self, name: &str) -> Option<Expression> {
+        let rule = self.find_rule(name)?;
         let text = self.substitute_lists(rule.with_exceptions(&rule.condition));
         let expression = parse(text.text(), DEPTH_MAX).ok()?;
         let all_macros_visible = usize::MAX;

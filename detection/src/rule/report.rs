@@ -1,4 +1,4 @@
-//! Errors and warnings of rule files, with Falco's codes, the position and a hint.
+//! Rule file diagnostics, with Falco-compatible codes, source positions and hints.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use crate::condition::LintWarningKind;
 /// Maximum length of a line in a snippet, as in Falco.
 const SNIPPET_CHARACTERS_MAX: usize = 160;
 
-/// Codes of errors and warnings. All except the lints are Falco's.
+/// Diagnostic codes. Most of the `LOAD_` codes come from Falco.
 ///
-/// The order matters: errors come first and lints last, see [`Self::is_error`] and
-/// [`Self::is_lint`].
+/// Order matters: [`Self::is_error`] and [`Self::is_lint`] rely on errors coming first and lints
+/// last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Code {
     YamlParse,
@@ -35,8 +35,8 @@ pub enum Code {
     ConditionWarning,
     UnknownKey,
     UnknownPlugin,
-    UnfilledField,
-    UnrecordedEvent,
+    FieldNotSet,
+    EventNotCaptured,
     NoKubernetesApi,
     ReplacesBuiltin,
     LintAppendOr,
@@ -50,11 +50,10 @@ pub enum Code {
 
 impl Code {
     pub fn name(self) -> &'static str {
-        self.row().0
+        self.name_and_description().0
     }
 
-    /// Returns the code for a lint warning of a condition.
-    pub(crate) fn of(kind: LintWarningKind) -> Self {
+    pub(crate) fn from_lint_warning(kind: LintWarningKind) -> Self {
         match kind {
             LintWarningKind::DeprecatedField => Self::DeprecatedItem,
             LintWarningKind::UnsafeMissing => Self::UnsafeMissing,
@@ -62,24 +61,23 @@ impl Code {
         }
     }
 
-    pub fn text(self) -> &'static str {
-        self.row().1
+    pub fn description(self) -> &'static str {
+        self.name_and_description().1
     }
 
-    /// Returns whether the item is invalid and not loaded.
+    /// Returns whether the code is an error, which prevents the item from loading.
     pub fn is_error(self) -> bool {
         self <= Self::Validate
     }
 
-    /// Returns whether the code is a lint, which only `rules check` reports. The codes for
-    /// unavailable fields and event types do not count as lints despite their `LINT_` names, so
-    /// that every load reports them.
+    /// Returns whether the code is a lint, which only `rules check` reports. Despite their `LINT_`
+    /// prefix, the codes for unavailable fields and event types aren't lints, so they're reported
+    /// on every load.
     pub fn is_lint(self) -> bool {
         self >= Self::LintAppendOr
     }
 
-    /// Returns the name and the description of the code.
-    fn row(self) -> (&'static str, &'static str) {
+    fn name_and_description(self) -> (&'static str, &'static str) {
         match self {
             Self::YamlParse => ("LOAD_ERR_YAML_PARSE", "YAML parse error"),
             Self::YamlValidate => (
@@ -119,20 +117,26 @@ impl Code {
             Self::InvalidListName => ("LOAD_INVALID_LIST_NAME", "Invalid list name"),
             Self::ConditionWarning => ("LOAD_COMPILE_CONDITION", "Warning in rule condition"),
             Self::UnknownKey => ("LOAD_UNKNOWN_KEY", "Unknown key in item definition"),
-            Self::UnfilledField => (
-                "LINT_UNFILLED_FIELD",
-                "Field is not available in events of this source",
+            Self::FieldNotSet => (
+                "LINT_FIELD_NOT_SET",
+                "Field is not available for this event source",
             ),
-            Self::UnrecordedEvent => ("LINT_UNRECORDED_EVENT", "Event type is not captured"),
-            Self::NoKubernetesApi => ("LINT_NO_KUBERNETES_API", "Field needs the Kubernetes API"),
-            Self::LintAppendOr => ("LINT_APPEND_OR", "Appended condition begins with 'or'"),
-            Self::LintNeverTrue => ("LINT_NEVER_TRUE", "Condition matches no event"),
+            Self::EventNotCaptured => ("LINT_EVENT_NOT_CAPTURED", "Event type is not captured"),
+            Self::NoKubernetesApi => (
+                "LINT_NO_KUBERNETES_API",
+                "Field requires the Kubernetes API",
+            ),
+            Self::LintAppendOr => ("LINT_APPEND_OR", "Appended condition starts with 'or'"),
+            Self::LintNeverTrue => ("LINT_NEVER_TRUE", "Condition never matches"),
             Self::LintAlwaysTrue => ("LINT_ALWAYS_TRUE", "Condition matches every event"),
             Self::LintDeadException => ("LINT_DEAD_EXCEPTION", "Exception never matches"),
             Self::ReplacesBuiltin => ("LINT_REPLACES_BUILTIN", "Replaces a built-in item"),
             Self::LintShadowed => ("LINT_SHADOWED", "Rule is shadowed by an earlier rule"),
             Self::LintEventType => ("LINT_EVENT_TYPE", "Test matches no event type"),
-            Self::LintUnfiltered => ("LINT_UNFILTERED", "Condition needs every open for reading"),
+            Self::LintUnfiltered => (
+                "LINT_UNFILTERED",
+                "Condition prevents kernel filtering of file reads",
+            ),
         }
     }
 }
@@ -148,12 +152,12 @@ pub struct Position {
     pub offset: usize,
 }
 
-/// An element that contains the position: the file, the rule, its condition, ...
+/// An element that encloses a diagnostic, such as the file, the rule or its condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location {
     /// `rules content`, `rule`, `macro`, `list`, `exception`, `condition expression`, ...
     pub item_type: &'static str,
-    /// Name of the item; empty if it has none.
+    /// Name of the item, or empty if it's unnamed.
     pub item_name: String,
     /// Position of the item.
     pub position: Position,
@@ -165,17 +169,17 @@ pub struct Diagnostic {
     pub code: Code,
     /// Description of the problem.
     pub message: String,
-    /// The elements that contain the position, from the file to the innermost one.
+    /// The enclosing elements, outermost first.
     pub locations: Vec<Location>,
     /// The source line with a caret below the position.
     pub snippet: String,
-    /// A suggestion.
+    /// A suggested fix.
     pub hint: Option<String>,
     pub deprecated_field: Option<&'static str>,
 }
 
 impl Diagnostic {
-    /// Returns the name of the rule.
+    /// Returns the name of the enclosing rule, if any.
     pub(crate) fn rule(&self) -> Option<&str> {
         self.locations
             .iter()
@@ -206,7 +210,7 @@ impl Diagnostic {
         let mut value = json!({
             "context": {"locations": locations, "snippet": self.snippet},
             "code": self.code.name(),
-            "codedesc": self.code.text(),
+            "codedesc": self.code.description(),
             "message": self.message,
         });
         if let Some(hint) = &self.hint {
@@ -220,7 +224,7 @@ impl Diagnostic {
 }
 
 impl std::fmt::Display for Diagnostic {
-    /// Writes the nested locations, the snippet of the file, and the message with its hint.
+    /// Writes the nested locations, the source snippet, the message and the hint.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (depth, location) in self.locations.iter().enumerate() {
             let Position {
@@ -244,7 +248,7 @@ impl std::fmt::Display for Diagnostic {
             f,
             "{} ({}): {}",
             self.code.name(),
-            self.code.text(),
+            self.code.description(),
             self.message
         )?;
         match &self.hint {
@@ -258,38 +262,37 @@ impl std::fmt::Display for Diagnostic {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FileReport {
     pub name: String,
-    /// Whether this is a Sigma file. There is usually one for each rule, so the report prints only
-    /// the Sigma files with problems.
+    /// Whether this is a Sigma file. Sigma usually has one file per rule, so the report omits Sigma
+    /// files that load cleanly.
     pub is_sigma: bool,
     /// Errors. The affected items are not loaded.
     pub errors: Vec<Diagnostic>,
-    /// Warnings. The affected items are loaded.
+    /// Warnings, which don't make the file invalid.
     pub warnings: Vec<Diagnostic>,
 }
 
 impl FileReport {
-    /// Returns messages about violations of the file format.
     fn schema_violations(&self) -> impl Iterator<Item = &str> {
-        let shape = [
+        let schema_codes = [
             Code::YamlParse,
             Code::YamlValidate,
             Code::UnknownItem,
             Code::UnknownKey,
         ];
         let all = self.errors.iter().chain(&self.warnings);
-        all.filter(move |diagnostic| shape.contains(&diagnostic.code))
+        all.filter(move |diagnostic| schema_codes.contains(&diagnostic.code))
             .map(|diagnostic| diagnostic.message.as_str())
     }
 
     fn to_json(&self) -> Value {
         let errors: Vec<_> = self.errors.iter().map(Diagnostic::to_json).collect();
         let warnings: Vec<_> = self.warnings.iter().map(Diagnostic::to_json).collect();
-        let schema: Vec<&str> = self.schema_violations().collect();
+        let violations: Vec<&str> = self.schema_violations().collect();
         json!({
             "name": self.name,
             "successful": self.errors.is_empty(),
-            "schema_valid": schema.is_empty(),
-            "schema_warnings": schema,
+            "schema_valid": violations.is_empty(),
+            "schema_warnings": violations,
             "errors": errors,
             "warnings": warnings,
         })
@@ -307,7 +310,7 @@ impl FileReport {
 /// The result of loading a list of files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LoadReport {
-    /// One report per file, in the order of loading.
+    /// One report per file, in load order.
     pub files: Vec<FileReport>,
     /// Number of enabled rules.
     pub rules_enabled: usize,
@@ -316,16 +319,15 @@ pub struct LoadReport {
     pub sigma: SigmaReport,
 }
 
-/// What has become of the rules and correlations in Sigma files.
+/// Load statistics for Sigma rules and correlations.
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize)]
 pub struct SigmaReport {
     pub loaded: usize,
-    /// The number of rules that are not loaded because they are below the minimum level or
-    /// priority.
+    /// The number of rules skipped for being below the minimum level or priority.
     pub below_level: usize,
-    /// The number of rules that are skipped because of their log source, by the name of the source.
+    /// The number of rules skipped for each unsupported log source.
     pub other_sources: BTreeMap<String, usize>,
-    /// The number of rules that are not loaded because of an error or a warning.
+    /// The number of rules rejected with an error or warning.
     pub rejected: usize,
 }
 
@@ -351,7 +353,7 @@ impl std::fmt::Display for SigmaReport {
         let skipped: usize = self.other_sources.values().sum();
         write!(
             f,
-            ", {skipped} skipped for their log source ({})",
+            ", {skipped} skipped due to unsupported log sources ({})",
             sources.join(", ")
         )
     }
@@ -363,12 +365,12 @@ impl LoadReport {
         self.files.iter().all(|file| file.errors.is_empty())
     }
 
-    /// Returns all errors in the order of the files.
+    /// Returns all errors in file order.
     pub fn errors(&self) -> impl Iterator<Item = &Diagnostic> {
         self.files.iter().flat_map(|file| &file.errors)
     }
 
-    /// Returns all warnings in the order of the files.
+    /// Returns all warnings in file order.
     pub fn warnings(&self) -> impl Iterator<Item = &Diagnostic> {
         self.files.iter().flat_map(|file| &file.warnings)
     }
@@ -414,14 +416,14 @@ pub(crate) fn snippet(text: &str, offset: usize) -> String {
     let start = text[..offset].rfind('\n').map_or(0, |newline| newline + 1);
     let line = text[start..].lines().next().unwrap_or_default();
     let column = text[start..offset].chars().count();
-    // A long line is cut so that the position is in the middle.
+    // Truncate long lines, keeping the position centered.
     let skipped = column.saturating_sub(SNIPPET_CHARACTERS_MAX / 2);
-    let shown: String = line
+    let excerpt: String = line
         .chars()
         .skip(skipped)
         .take(SNIPPET_CHARACTERS_MAX)
         .collect();
-    format!("{shown}\n{}^", " ".repeat(column - skipped))
+    format!("{excerpt}\n{}^", " ".repeat(column - skipped))
 }
 
 /// Returns the last character boundary at or before the offset.

@@ -16,18 +16,17 @@ use crate::condition::{DEPTH_MAX, lint_warnings, parse};
 /// compile. The largest official rule has a few hundred comparisons.
 const COMPARISONS_MAX: usize = 100_000;
 
-/// The reason why a macro cannot be used. The number is the offset in the condition that uses it.
+/// Why a macro reference failed to resolve. The `usize` is the offset in the referencing condition.
 pub(crate) enum MacroError {
     Undefined(String, usize),
-    Broken(String, usize),
-    Loop(String, usize),
+    Invalid(String, usize),
+    Cycle(String, usize),
     TooDeep(usize),
     TooLarge(usize),
 }
 
 impl Builder {
-    /// Replaces items that are names of earlier lists with the items of those lists. As in Falco,
-    /// only one level is resolved.
+    /// Expands list items that name an earlier list. As in Falco, only one level is expanded.
     pub(crate) fn resolve_lists(&mut self) {
         let lists = &self.merged.lists;
         let index_by_name: FxHashMap<&str, usize> = lists
@@ -39,14 +38,14 @@ impl Builder {
         let mut used = Vec::new();
         for list in lists {
             let name = list.name.value().to_owned();
-            // An item refers to another list only if the first definition of that list (`index`) is
-            // before the last definition of this one (`visibility`).
+            // Another list is only visible if it was first defined before this list's latest
+            // definition.
             let visible_list = |item| {
                 let index = *index_by_name.get(item)?;
                 (lists[index].order.index < list.order.visibility).then_some(index)
             };
 
-            // A list that names no other list is shared, not copied.
+            // Avoid copying a list that has no nested lists.
             if list.items.iter().all(|item| visible_list(item).is_none()) {
                 self.lists.push((name, Arc::clone(&list.items)));
                 continue;
@@ -70,7 +69,7 @@ impl Builder {
         }
     }
 
-    /// Replaces the names of lists in a condition with their items, and marks these lists as used.
+    /// Replaces list names in a condition with their items and marks the lists as used.
     pub(crate) fn substitute_lists(&mut self, mut text: SourceText) -> SourceText {
         for (index, (name, items)) in self.lists.iter().enumerate() {
             if let Some(substituted) = list::substitute(&text, name, items) {
@@ -81,20 +80,24 @@ impl Builder {
         text
     }
 
-    /// Substitutes the lists in all macros and parses them. References to other macros are
-    /// resolved later, when a macro is first used.
+    /// Substitutes lists into every macro and parses the result. References to other macros are
+    /// resolved lazily, on first use.
     pub(crate) fn parse_macros(&mut self) {
         for index in 0..self.merged.macros.len() {
             let item = &self.merged.macros[index];
             let name: Arc<str> = item.name.value().into();
-            self.written_macros.push(item.condition.text().to_owned());
+            self.raw_macro_conditions
+                .push(item.condition.text().to_owned());
             let text = self.substitute_lists(item.condition.clone());
 
             let state = match parse(text.text(), DEPTH_MAX) {
                 Ok(expression) => {
                     for warning in lint_warnings(&expression) {
-                        let warning =
-                            Problem::new(Code::of(warning.kind), warning.offset, warning.message);
+                        let warning = Problem::new(
+                            Code::from_lint_warning(warning.kind),
+                            warning.offset,
+                            warning.message,
+                        );
                         self.report_macro(index, &text, warning);
                     }
                     MacroState::Parsed(expression)
@@ -102,7 +105,7 @@ impl Builder {
                 Err(error) => {
                     let error = Problem::new(Code::CompileCondition, error.offset, error.message);
                     self.report_macro(index, &text, error);
-                    MacroState::Broken
+                    MacroState::Failed
                 }
             };
 
@@ -111,8 +114,8 @@ impl Builder {
         }
     }
 
-    /// Replaces names of macros with their conditions. Only macros that were defined earlier are
-    /// visible.
+    /// Replaces macro names with their conditions. Only macros defined before `visibility` in the
+    /// load order can be used.
     pub(crate) fn resolve(
         &mut self,
         expression: Expression,
@@ -122,8 +125,8 @@ impl Builder {
             .map(|(expression, _)| expression)
     }
 
-    /// Expands the macros of an expression, and fails if the result is too deep or too large.
-    /// Nested macros could grow without limit, and conditions are compiled recursively.
+    /// Expands the macros in an expression, failing if the result is too deep or too large. Nested
+    /// macros could grow without bound, and conditions are compiled recursively.
     fn resolve_within_limit(
         &mut self,
         expression: Expression,
@@ -139,8 +142,7 @@ impl Builder {
         Ok((expression, size))
     }
 
-    /// Expands the macros in a part of a condition, and returns the result with its size. The part
-    /// can use only the macros whose position in the files is before `visibility`.
+    /// Expands the macros in a subexpression and returns the result and its size.
     fn resolve_part(
         &mut self,
         part: Expression,
@@ -197,7 +199,7 @@ impl Builder {
         }
     }
 
-    /// Expands the macros of a group and returns its new size.
+    /// Expands the operands of an `and` or `or` and returns them with their combined size.
     fn resolve_all(
         &mut self,
         parts: Vec<Expression>,
@@ -217,9 +219,9 @@ impl Builder {
         Ok((resolved, group))
     }
 
-    /// Returns the expanded condition of a macro that is named at `offset`. Each macro is expanded
-    /// only once, and an error in it is reported only once. `visibility` is the position, among all
-    /// items of the files, of the item that names the macro.
+    /// Returns the expanded condition of the macro referenced at `offset`. The result is cached, so
+    /// errors are reported only once. `visibility` is the referencing item's position in the load
+    /// order.
     fn resolve_macro(
         &mut self,
         name: &Arc<str>,
@@ -230,15 +232,14 @@ impl Builder {
         let order = self.find_macro(name).map(|item| item.order);
         let state = self.macros.get(name).cloned();
 
-        // A macro can be used only if its position in the files is before `visibility`. A macro is
-        // `Resolving` while its own condition is expanded, so meeting it in this state means that
-        // it refers to itself.
+        // A macro is `Resolving` while its own condition is being expanded, so seeing that state
+        // here indicates a cycle.
         match (state, order) {
             (Some(MacroState::Resolved(body, size)), Some(order)) if order.index < visibility => {
                 Ok((body, size))
             }
-            (Some(MacroState::Broken), _) => Err(MacroError::Broken(name.to_string(), offset)),
-            (Some(MacroState::Resolving), _) => Err(MacroError::Loop(name.to_string(), offset)),
+            (Some(MacroState::Failed), _) => Err(MacroError::Invalid(name.to_string(), offset)),
+            (Some(MacroState::Resolving), _) => Err(MacroError::Cycle(name.to_string(), offset)),
             (Some(MacroState::Parsed(body)), Some(order)) if order.index < visibility => {
                 self.macros.insert(name.clone(), MacroState::Resolving);
                 match self.resolve_within_limit(body, order.visibility) {
@@ -250,8 +251,8 @@ impl Builder {
                     }
                     Err(error) => {
                         self.report_macro_error(name, &error);
-                        self.macros.insert(name.clone(), MacroState::Broken);
-                        Err(MacroError::Broken(name.to_string(), offset))
+                        self.macros.insert(name.clone(), MacroState::Failed);
+                        Err(MacroError::Invalid(name.to_string(), offset))
                     }
                 }
             }
@@ -271,13 +272,13 @@ impl Builder {
         let text = self.merged.macros[index].condition.clone();
         let problem = Problem {
             hint: None,
-            ..self.explain(error)
+            ..self.macro_problem(error)
         };
         self.report_macro(index, &text, problem);
     }
 
-    /// Returns the message and the hint for an error in the use of a macro.
-    pub(super) fn explain(&self, error: &MacroError) -> Problem {
+    /// Converts a macro error into a message and a hint.
+    pub(super) fn macro_problem(&self, error: &MacroError) -> Problem {
         match error {
             MacroError::Undefined(name, offset) => {
                 let macros = self.merged.macros.iter();
@@ -290,25 +291,25 @@ impl Builder {
                     ..Problem::new(Code::Validate, *offset, message)
                 }
             }
-            MacroError::Broken(name, offset) => {
+            MacroError::Invalid(name, offset) => {
                 let message = format!("macro '{name}' is invalid");
                 Problem::new(Code::CompileCondition, *offset, message)
-                    .with_hint("the error in the macro is reported above")
+                    .with_hint("see the macro's error above")
             }
-            MacroError::Loop(name, offset) => {
+            MacroError::Cycle(name, offset) => {
                 let message = format!("reference loop in macro '{name}'");
                 Problem::new(Code::Validate, *offset, message)
             }
             MacroError::TooDeep(offset) => {
                 let message = format!("exceeded max depth limit of {DEPTH_MAX}");
                 Problem::new(Code::CompileCondition, *offset, message)
-                    .with_hint("the limit includes the groups in macros")
+                    .with_hint("nesting inside macros counts toward the limit")
             }
             MacroError::TooLarge(offset) => {
                 let message =
                     format!("more than {COMPARISONS_MAX} comparisons after expanding macros");
-                let hint =
-                    "use lists instead of many comparisons; a macro counts each time it is used";
+                let hint = "replace long chains of comparisons with lists; every use of a macro counts \
+                     toward the limit";
                 Problem::new(Code::CompileCondition, *offset, message).with_hint(hint)
             }
         }

@@ -1,18 +1,17 @@
-//! The rules for each kind of event.
+//! Groups rules by event kind.
 
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use super::index::{Index, Place};
+use super::index::{Index, Slot};
 use super::set::{Rule, RuleSet};
 use crate::condition::{Case, Compiler, Link, NecessaryTestsCache, Program};
 use crate::event::{EventKind, KindSet, kinds};
 use crate::field::{FieldId, Fields, Value};
 
-/// The frequent cases of opens, each with a smaller group of rules. Most events are opens that only
-/// read or that fail, and most rules about opens cannot match these. The first case that applies
-/// to an event is used.
+/// Common kinds of `open` calls, each of which gets a smaller rule group. Most events are read-only
+/// or failed opens, which most file rules can't match. The first applicable case wins.
 static OPEN_CASES: [Case; 3] = [
     Case(&[NO_DESCRIPTOR, NO_WRITE, FAILED]),
     Case(&[NO_WRITE]),
@@ -22,18 +21,18 @@ const NO_DESCRIPTOR: (FieldId, Value<'static>) = (FieldId::FdNum, Value::Signed(
 const NO_WRITE: (FieldId, Value<'static>) = (FieldId::EvtIsOpenWrite, Value::Bool(false));
 const FAILED: (FieldId, Value<'static>) = (FieldId::EvtFailed, Value::Bool(true));
 
-/// The enabled rules of a rule set, prepared for every kind of event.
+/// A rule set's enabled rules, specialized for each event kind.
 #[derive(Debug, Clone)]
 pub(crate) struct RulesByEvent {
     pub(crate) program: Program,
     groups: Arc<Groups>,
 }
 
-/// The rules by kind of event. Reordering the tests of the program does not change them.
+/// The rule groups, which are unaffected by reordering the program's tests.
 #[derive(Debug)]
 struct Groups {
-    /// For each kind of event, the index of its group in `all`.
-    group_of: Vec<usize>,
+    /// Maps each event kind to an index into `all`.
+    group_by_kind: Vec<usize>,
     all: Vec<Group>,
     /// The group for events of an unknown kind.
     any: Group,
@@ -42,16 +41,16 @@ struct Groups {
 /// The rules for a set of event kinds that all rules treat alike.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
-    /// In order of definition.
-    pub(crate) entries: Vec<Entry>,
+    /// The rules, in definition order.
+    pub(crate) entries: Vec<GroupedRule>,
     index: Index,
-    /// Smaller groups for frequent cases of these events, without the rules that cannot match them.
+    /// Smaller groups for common cases, omitting the rules that can't match.
     cases: Vec<(&'static Case, Group)>,
 }
 
-/// A rule with its condition for the event kinds of a group.
+/// A rule and its condition, specialized for a group's event kinds.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Entry {
+pub(crate) struct GroupedRule {
     /// Index in the rule set.
     pub(crate) rule: usize,
     /// The step, if the rule is a correlation.
@@ -63,30 +62,30 @@ pub(crate) struct Entry {
 }
 
 impl RulesByEvent {
-    /// Compiles the rules and groups them by kind of event. `batches` lets the compiler merge tests
-    /// for faster evaluation. The lints pass false, because they compare conditions test by test.
-    pub(crate) fn new(rules: &RuleSet, batches: bool) -> Self {
-        let mut compiler = Compiler::new(Arc::clone(rules.plan()), batches);
+    /// Compiles the rules and groups them by event kind. `batch_tests` lets the compiler merge
+    /// tests for faster evaluation. The lints disable it because they compare conditions test by
+    /// test.
+    pub(crate) fn new(rules: &RuleSet, batch_tests: bool) -> Self {
+        let mut compiler = Compiler::new(Arc::clone(rules.plan()), batch_tests);
         let mut cache = NecessaryTestsCache::default();
         let rules = rules.rules();
 
-        // This group is for events of an unknown kind, so it has neither a kind nor a case.
+        // The fallback group for events of an unknown kind.
         let any = Group::new(rules, None, None, &mut compiler, &mut cache);
 
-        // Kinds of events that no rule tells apart share a group. The signature of a kind
-        // identifies its group: it lists which tests of the event type, and which sets of kinds,
-        // accept the kind.
+        // Event kinds that no rule distinguishes share a group. A kind's signature records which
+        // event type tests and kind sets accept it.
         let kind_sets = distinct_kind_sets(rules);
         let mut group_by_signature: FxHashMap<Vec<bool>, usize> = FxHashMap::default();
         let mut groups = Vec::new();
-        let mut group_of = Vec::new();
+        let mut group_by_kind = Vec::new();
         for kind in EventKind::all() {
             let mut signature = compiler.signature(kind);
             signature.extend(kind_sets.iter().map(|set| set.contains(kind)));
             let index = group_by_signature.entry(signature).or_insert_with(|| {
                 // Opens are frequent, so their common cases get smaller groups of their own.
                 let is_open = matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2);
-                let cases = if batches && is_open {
+                let cases = if batch_tests && is_open {
                     &OPEN_CASES[..]
                 } else {
                     &[]
@@ -100,13 +99,13 @@ impl RulesByEvent {
                 ));
                 groups.len() - 1
             });
-            group_of.push(*index);
+            group_by_kind.push(*index);
         }
 
         Self {
             program: compiler.finish(),
             groups: Arc::new(Groups {
-                group_of,
+                group_by_kind,
                 all: groups,
                 any,
             }),
@@ -116,11 +115,12 @@ impl RulesByEvent {
     pub(crate) fn group(&self, kind: Option<EventKind>) -> &Group {
         let groups = &*self.groups;
         kind.map_or(&groups.any, |kind| {
-            &groups.all[groups.group_of[kind.index()]]
+            &groups.all[groups.group_by_kind[kind.index()]]
         })
     }
 
-    /// Returns the group for an event: the group of its case if one applies, or else of its kind.
+    /// Returns the most specific group for an event, preferring a matching case over the group for
+    /// its kind.
     pub(crate) fn group_for<F: Fields>(&self, fields: &F) -> &Group {
         let group = self.group(fields.kind());
         group
@@ -136,7 +136,7 @@ impl RulesByEvent {
 }
 
 impl Group {
-    /// Builds the group for a kind of event, with a smaller group for each of the `cases`.
+    /// Builds the group for an event kind, with a subgroup for each case.
     fn with_cases(
         rules: &[Rule],
         kind: EventKind,
@@ -152,9 +152,9 @@ impl Group {
         }
     }
 
-    /// Compiles the enabled rules for one kind of event, and indexes the rules that can match it.
-    /// Without a `kind`, the group is for all events. `case` narrows the events further, for
-    /// example to failed opens.
+    /// Compiles the enabled rules for one event kind and indexes the ones that can match. If `kind`
+    /// is `None`, the group covers all events. `case` narrows the events, for example to failed
+    /// opens.
     fn new(
         rules: &[Rule],
         kind: Option<EventKind>,
@@ -165,17 +165,17 @@ impl Group {
         compiler.begin_case(kind, case);
         let mut entries = Vec::new();
         for (index, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.enabled) {
-            for (step, written) in rule.conditions.iter().enumerate() {
-                if kind.is_some_and(|kind| !written.kinds.contains(kind)) {
+            for (step, generic) in rule.conditions.iter().enumerate() {
+                if kind.is_some_and(|kind| !generic.kinds.contains(kind)) {
                     continue;
                 }
-                let condition = compiler.add(written.root);
+                let condition = compiler.add(generic.root);
                 if condition != Link::NEVER {
-                    entries.push(Entry {
+                    entries.push(GroupedRule {
                         rule: index,
                         step: rule.correlation.is_some().then_some(step),
                         condition,
-                        reads_name: written.reads_name,
+                        reads_name: generic.reads_name,
                         is_independent: rule.is_independent,
                         is_builtin: rule.is_builtin,
                     });
@@ -195,15 +195,14 @@ impl Group {
         }
     }
 
-    /// Returns the rules that can match an event, in order of definition. `found` is a reused
-    /// buffer.
+    /// Returns the rules that might match an event, in definition order.
     pub(crate) fn candidates<'a, F: Fields>(
         &'a self,
         fields: &F,
-        found: &'a mut Vec<Place>,
-    ) -> impl Iterator<Item = &'a Entry> {
-        self.index.candidates(fields, found);
-        found.iter().map(|place| &self.entries[*place as usize])
+        buffer: &'a mut Vec<Slot>,
+    ) -> impl Iterator<Item = &'a GroupedRule> {
+        self.index.candidates(fields, buffer);
+        buffer.iter().map(|slot| &self.entries[*slot as usize])
     }
 }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use tiercel_alert::{FieldValue, Priority, Text};
 
+use super::definitions::{Definitions, RuleDefinition};
 use super::options::Matching;
 use super::report::Position;
-use super::written::{Definitions, WrittenRule};
 use crate::condition::{NodeId, Plan};
 use crate::correlation::Correlation;
 use crate::event::KindSet;
@@ -20,7 +20,7 @@ use crate::output::Format;
 pub struct RuleFile {
     /// File name, for messages.
     pub name: String,
-    /// Content of the file.
+    /// File contents.
     pub text: String,
 }
 
@@ -40,48 +40,50 @@ pub struct Rule {
     pub tags: Arc<[Text]>,
     /// Whether the rule is evaluated.
     pub enabled: bool,
-    /// The kinds of events that can match.
+    /// The event kinds that can match.
     pub kinds: KindSet,
     pub examples: Examples,
     /// Position of the definition.
     pub position: Position,
     pub correlation: Option<Arc<Correlation>>,
-    /// The one condition of a plain rule, or the condition of each step of a correlation.
+    /// A single condition for a plain rule, or one per step for a correlation.
     pub(crate) conditions: Vec<CompiledCondition>,
-    /// Whether the rule is exempt from [`Matching::First`]: an earlier match does not hide it, and
-    /// it hides no later rule. This is true for correlations and Sigma rules.
+    /// Whether the rule is exempt from [`Matching::First`], so that it neither hides nor is hidden
+    /// by other rules. True for correlations and Sigma rules.
     pub(crate) is_independent: bool,
-    /// Whether the rule is one of the built-in ones, which are harder to hide: see [`Self::hides`].
+    /// Whether the rule is built in. Built-in rules are harder to hide; see [`Self::hides`].
     pub(crate) is_builtin: bool,
-    /// Fields that have the same value in every alert of the rule, such as `sigma.author`.
+    /// Fields with the same value in all of the rule's alerts, such as `sigma.author`.
     pub(crate) constants: Vec<(Text, FieldValue)>,
     /// All fields in the condition and the output.
     pub(super) fields: BTreeSet<FieldId>,
     pub(super) format: Format,
-    /// Additional values in `output_fields`: a text if there is a key, otherwise the fields of the
-    /// format.
-    pub(super) added: Vec<(Option<Text>, Format)>,
-    pub(super) written: WrittenRule,
+    /// Extra `output_fields` entries. With a key, the format renders to one string. Without a key,
+    /// each of its fields is added separately.
+    pub(super) extra_fields: Vec<(Option<Text>, Format)>,
+    pub(super) definition: RuleDefinition,
 }
 
-/// A condition of a rule or of a step, as a node in the [`Plan`] of the rule set.
+/// A rule or step condition, stored as a node in the rule set's [`Plan`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CompiledCondition {
     pub(crate) root: NodeId,
     pub(crate) kinds: KindSet,
-    /// Whether the result can differ between the names of one file, such as a link and its target.
+    /// Whether the result can depend on which of a file's names is used, such as a symlink or its
+    /// target.
     pub(crate) reads_name: bool,
 }
 
 impl Rule {
-    /// Returns whether a match of this rule hides a later rule, with [`Matching::First`]. The later
-    /// rule is hidden unless it is built-in and more severe than this rule. Even then it is hidden
-    /// if this rule is built-in too and the later rule is at most a warning. So "Scheduled job
-    /// changed" hides "File written under /etc", but no notice hides a reverse shell.
+    /// Returns whether a match on this rule hides `later` under [`Matching::First`].
+    ///
+    /// A later rule is normally hidden. A more severe built-in rule still fires, unless this rule
+    /// is also built in and the later rule is at most a warning. For example, "Scheduled job
+    /// changed" hides "File written under /etc", but a notice never hides a reverse shell.
     pub(crate) fn hides(&self, later: &Self) -> bool {
-        let replaces_a_general_rule =
+        let supersedes_general_rule =
             self.is_builtin && !later.priority.is_at_least(Priority::Error);
-        !later.is_builtin || self.priority.is_at_least(later.priority) || replaces_a_general_rule
+        !later.is_builtin || self.priority.is_at_least(later.priority) || supersedes_general_rule
     }
 
     /// Returns the output format.
@@ -89,10 +91,10 @@ impl Rule {
         &self.format
     }
 
-    /// Returns the additional values in `output_fields`.
-    pub(crate) fn added_values<F: Fields>(&self, fields: &F) -> Vec<(Text, FieldValue)> {
+    /// Renders the extra `output_fields` entries.
+    pub(crate) fn render_extra_fields<F: Fields>(&self, fields: &F) -> Vec<(Text, FieldValue)> {
         let mut values = Vec::new();
-        for (key, format) in &self.added {
+        for (key, format) in &self.extra_fields {
             let Some(rendered) = format.render(fields) else {
                 continue;
             };
@@ -109,7 +111,7 @@ impl Rule {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExampleFailure {
     pub rule: Text,
-    /// The list of the example: `fires` or `quiet`.
+    /// The list that contains the example: `fires` or `quiet`.
     pub list: &'static str,
     /// Position in the list, starting at 1.
     pub number: usize,
@@ -132,7 +134,7 @@ impl std::fmt::Display for ExampleFailure {
     }
 }
 
-/// The valid rules of a list of files, as [`RuleSet::load`] returns them.
+/// The valid rules from a list of files. Created by [`RuleSet::load`].
 #[derive(Debug, Clone, Default)]
 pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
@@ -141,7 +143,7 @@ pub struct RuleSet {
     pub(super) plan: Arc<Plan>,
     pub(super) literal_paths: BTreeSet<Text>,
     pub(super) definitions: Arc<Definitions>,
-    pub(super) host_names: BTreeSet<Text>,
+    pub(super) hostnames: BTreeSet<Text>,
     pub(super) static_fields: Arc<[(Text, Text)]>,
 }
 
@@ -155,7 +157,7 @@ impl RuleSet {
         &self.plan
     }
 
-    /// Returns the rules in order of evaluation, including disabled ones.
+    /// Returns the rules in evaluation order, including disabled ones.
     pub fn rules(&self) -> &[Rule] {
         &self.rules
     }
@@ -165,31 +167,31 @@ impl RuleSet {
         self.matching
     }
 
-    /// Returns the kinds of events that enabled rules can match.
+    /// Returns the event kinds that enabled rules can match.
     pub fn required_kinds(&self) -> KindSet {
         let enabled = self.rules.iter().filter(|rule| rule.enabled);
         enabled.fold(KindSet::EMPTY, |kinds, rule| kinds.union(rule.kinds))
     }
 
-    /// Returns the host names that enabled rules compare with fields like `fd.sip.name`.
-    pub fn host_names(&self) -> BTreeSet<Text> {
-        self.host_names.clone()
+    /// Returns the hostnames that enabled rules compare against fields like `fd.sip.name`.
+    pub fn hostnames(&self) -> BTreeSet<Text> {
+        self.hostnames.clone()
     }
 
-    /// Returns whether an enabled rule uses a field for which `test` returns true.
-    pub fn reads(&self, test: impl Fn(FieldId) -> bool) -> bool {
+    /// Returns whether any enabled rule uses a field that satisfies `predicate`.
+    pub fn reads(&self, predicate: impl Fn(FieldId) -> bool) -> bool {
         self.rules
             .iter()
-            .any(|rule| rule.enabled && rule.fields.iter().any(|field| test(*field)))
+            .any(|rule| rule.enabled && rule.fields.iter().any(|field| predicate(*field)))
     }
 
-    /// Returns the kinds of events for which an enabled rule reads a field for which `test` returns
-    /// true, in its condition or its output.
-    pub fn kinds_that_read(&self, test: impl Fn(FieldId) -> bool) -> KindSet {
+    /// Returns the event kinds of the enabled rules whose condition or output uses a field that
+    /// satisfies `predicate`.
+    pub fn kinds_that_read(&self, predicate: impl Fn(FieldId) -> bool) -> KindSet {
         let readers = self
             .rules
             .iter()
-            .filter(|rule| rule.enabled && rule.fields.iter().any(|field| test(*field)));
+            .filter(|rule| rule.enabled && rule.fields.iter().any(|field| predicate(*field)));
         readers.fold(KindSet::EMPTY, |kinds, rule| kinds.union(rule.kinds))
     }
 

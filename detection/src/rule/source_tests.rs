@@ -1,4 +1,4 @@
-//! Tests of event sources: the fields that rules may use.
+//! Tests for which fields a rule can use with each event source.
 
 use super::*;
 use crate::event::EventSource;
@@ -14,9 +14,9 @@ fn load(condition: &str, source: &str, output: &str, options: &LoadOptions) -> (
         }],
         options,
     );
-    let found = report.errors().chain(report.warnings());
-    let lines = found
-        .map(|it| format!("{}: {}", it.code.name(), it.message))
+    let diagnostics = report.errors().chain(report.warnings());
+    let lines = diagnostics
+        .map(|diagnostic| format!("{}: {}", diagnostic.code.name(), diagnostic.message))
         .collect::<Vec<_>>()
         .join("\n");
     (rules, lines)
@@ -24,17 +24,15 @@ fn load(condition: &str, source: &str, output: &str, options: &LoadOptions) -> (
 
 #[track_caller]
 fn check(condition: &str, source: &str, output: &str, expected: &str) {
-    let (_, found) = load(condition, source, output, &LoadOptions::default());
+    let (_, diagnostics) = load(condition, source, output, &LoadOptions::default());
     match expected {
-        "" => assert_eq!(found, "", "{condition}"),
-        expected => assert!(found.contains(expected), "{condition}: {found}"),
+        "" => assert_eq!(diagnostics, "", "{condition}"),
+        expected => assert!(diagnostics.contains(expected), "{condition}: {diagnostics}"),
     }
 }
 
 #[test]
-fn rules_can_use_only_fields_of_their_source() {
-    // The arguments of `check` are the condition, the source and the output of a rule, and a part
-    // of the expected error. The first two rules are valid, so no error is expected.
+fn rejects_fields_from_other_sources() {
     check(
         "ka.verb = get and jevt.value[/stage] = x",
         "k8s_audit",
@@ -43,7 +41,7 @@ fn rules_can_use_only_fields_of_their_source() {
     );
     check("evt.type = open", "syscall", "%proc.name", "");
 
-    // These conditions use a field of the other source.
+    // These conditions use a field from the other source.
     check(
         "ka.verb = get",
         "syscall",
@@ -75,7 +73,7 @@ fn rules_can_use_only_fields_of_their_source() {
         "nonexistent field proc.name",
     );
 
-    // These outputs use a field of the other source.
+    // These outputs use a field from the other source.
     check(
         "ka.verb = get",
         "k8s_audit",
@@ -93,8 +91,8 @@ fn rules_can_use_only_fields_of_their_source() {
 #[test]
 fn suggested_fields_are_added_only_to_syscall_rules() {
     let output = |condition, source| {
-        let (rules, found) = load(condition, source, "x", &LoadOptions::default());
-        assert_eq!(found, "");
+        let (rules, diagnostics) = load(condition, source, "x", &LoadOptions::default());
+        assert_eq!(diagnostics, "");
         rules.rules()[0].output.clone()
     };
     assert!(output("evt.type = open", "syscall").contains("%container.id"));
@@ -102,21 +100,21 @@ fn suggested_fields_are_added_only_to_syscall_rules() {
 }
 
 #[test]
-fn source_that_is_not_enabled_is_unknown() {
+fn disabled_source_is_unknown() {
     let options = LoadOptions {
         sources: vec![EventSource::Syscall],
         ..LoadOptions::default()
     };
-    let (rules, found) = load("ka.verb = get", "k8s_audit", "x", &options);
+    let (rules, diagnostics) = load("ka.verb = get", "k8s_audit", "x", &options);
     assert_eq!(
-        found,
+        diagnostics,
         "LOAD_UNKNOWN_SOURCE: Unknown source k8s_audit, skipping"
     );
     assert!(rules.rules().is_empty());
 }
 
 #[test]
-fn rule_requires_only_events_of_its_source() {
+fn rule_only_requires_events_from_its_source() {
     let (rules, _) = load("ka.verb = get", "k8s_audit", "x", &LoadOptions::default());
     assert_eq!(rules.required_kinds(), EventSource::KubernetesAudit.kinds());
     assert!(rules.literal_paths().is_empty());
@@ -130,11 +128,10 @@ fn rule_requires_only_events_of_its_source() {
 }
 
 #[test]
-fn comparison_of_audit_fields_with_na_is_unsafe() {
-    // A missing field has no value, so a rule that compares an audit field with the text `<NA>`
-    // gets a warning. The arguments of `check` are the condition, the source and the output of a
-    // rule, and a part of the expected message.
-    for unsafe_one in [
+fn comparing_audit_field_to_na_is_unsafe() {
+    // A missing field has no value, so comparing an audit field to the string `<NA>` triggers a
+    // warning.
+    for condition in [
         "ka.verb = <NA>",
         "ka.verb == <NA>",
         "ka.verb != <NA>",
@@ -147,31 +144,31 @@ fn comparison_of_audit_fields_with_na_is_unsafe() {
         "concat(evt.source, ka.verb) = <NA>",
         "evt.num = 1 and not ka.verb = <NA>",
     ] {
-        check(unsafe_one, "k8s_audit", "x", "LOAD_UNSAFE_NA_CHECK");
+        check(condition, "k8s_audit", "x", "LOAD_UNSAFE_NA_CHECK");
     }
 
-    // These conditions compare no audit field with `<NA>`, and cause no message.
-    for safe in [
+    // These conditions don't compare an audit field to `<NA>`, so they load cleanly.
+    for condition in [
         "ka.verb exists",
         "evt.source = <NA>",
         "tolower(evt.source) = <NA>",
         "ka.verb = NA",
     ] {
-        check(safe, "k8s_audit", "x", "");
+        check(condition, "k8s_audit", "x", "");
     }
 
-    // An audit field in a list within a transformer causes no error.
-    let (_, found) = load(
+    // An audit field in a transformer's list argument isn't an error.
+    let (_, diagnostics) = load(
         r#"join(",", (ka.verb, evt.source)) = <NA>"#,
         "k8s_audit",
         "x",
         &LoadOptions::default(),
     );
-    assert!(!found.contains("LOAD_ERR"), "{found}");
+    assert!(!diagnostics.contains("LOAD_ERR"), "{diagnostics}");
 }
 
 #[test]
-fn rule_files_that_require_supported_plugins_load() {
+fn accepts_supported_plugin_requirements() {
     let text = "- required_plugin_versions:\n  - {name: k8saudit, version: 0.7.0, alternatives: [{name: k8saudit-eks, version: 0.4.0}]}\n  - {name: json, version: 0.7.0}\n";
     let (_, report) = RuleSet::load(
         &[RuleFile {

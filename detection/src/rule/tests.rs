@@ -1,4 +1,4 @@
-//! Tests of rule files: YAML in, report out.
+//! Rule loading tests: YAML in, report out.
 
 use tiercel_alert::Priority;
 
@@ -7,7 +7,7 @@ use crate::Engine;
 use crate::engine::tests::context;
 use crate::test_data::directory;
 
-fn official(name: &str) -> Option<RuleFile> {
+fn official_file(name: &str) -> Option<RuleFile> {
     let path = directory("rules")?.join(name);
     Some(RuleFile {
         name: name.to_owned(),
@@ -22,7 +22,11 @@ fn official_rules_load_without_errors() {
         "falco-incubating_rules.yaml",
         "falco-sandbox_rules.yaml",
     ];
-    let Some(files) = names.into_iter().map(official).collect::<Option<Vec<_>>>() else {
+    let Some(files) = names
+        .into_iter()
+        .map(official_file)
+        .collect::<Option<Vec<_>>>()
+    else {
         return;
     };
     let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
@@ -36,7 +40,7 @@ fn official_rules_load_without_errors() {
     assert!(errors.is_empty(), "{}", errors.join("\n\n"));
     assert_eq!((report.rules_loaded, report.rules_enabled), (93, 81));
     assert!(rules.literal_paths().contains("/etc/shadow"));
-    println!("{} kinds of events", rules.required_kinds().len());
+    println!("{} event kinds", rules.required_kinds().len());
 }
 
 /// Returns a rule with all required keys.
@@ -71,7 +75,7 @@ fn load(yaml: &str) -> String {
         report
             .errors()
             .chain(report.warnings())
-            .map(|it| format!("{}: {}", it.code.name(), it.message)),
+            .map(|diagnostic| format!("{}: {}", diagnostic.code.name(), diagnostic.message)),
     );
     lines.join("\n")
 }
@@ -103,11 +107,11 @@ fn lists_and_macros_can_be_appended_to_after_use() {
         "test_rule [Informational]: (evt.type = open and proc.name in (ash, bash, pwsh))",
     );
     let interactive = "- macro: interactive\n  condition: ((proc.aname=sshd and proc.name != sshd) or proc.name=login)\n";
-    let more =
+    let macro_append =
         "- macro: interactive\n  condition: or proc.name = ssh\n  override: {condition: append}\n";
     check_load(
         &format!(
-            "{interactive}{}{more}",
+            "{interactive}{}{macro_append}",
             rule("evt.type=open and interactive")
         ),
         "test_rule [Informational]: (evt.type = open and (((proc.aname = sshd and proc.name != sshd) or proc.name = login) or proc.name = ssh))",
@@ -116,9 +120,6 @@ fn lists_and_macros_can_be_appended_to_after_use() {
 
 #[test]
 fn rules_can_be_overridden_key_by_key() {
-    // `close` is a file with the rule `test_rule`, whose priority is INFO. `check_load` loads a
-    // file and compares the result, which shows the rule as `name [priority]: condition`. Warnings
-    // follow it.
     let close = rule("evt.type = close");
 
     // One override appends to the condition and replaces the priority.
@@ -137,13 +138,13 @@ fn rules_can_be_overridden_key_by_key() {
         "test_rule [Informational]: evt.type = open",
     );
 
-    // The old form `append: true` works, with a warning.
+    // The legacy `append: true` form works, with a warning.
     check_load(
         &format!("{close}- rule: test_rule\n  condition: and proc.name = cat\n  append: true\n"),
         "test_rule [Informational]: (evt.type = close and proc.name = cat)\nLOAD_DEPRECATED_ITEM: 'append' key is deprecated. Add an 'append' entry (e.g. 'condition: append') under 'override' instead.",
     );
 
-    // A rule can be disabled, and an override enables it again.
+    // An override can enable a disabled rule.
     check_load(
         &format!("{close}  enabled: false\n"),
         "test_rule (disabled) [Informational]: evt.type = close",
@@ -170,7 +171,7 @@ fn rules_can_be_overridden_key_by_key() {
 }
 
 #[test]
-fn redefinition_keeps_the_position_of_the_first_definition() {
+fn redefinition_keeps_original_position() {
     let second = rule("evt.type = open").replace("test_rule", "second");
     check_load(
         &format!(
@@ -183,13 +184,10 @@ fn redefinition_keeps_the_position_of_the_first_definition() {
 }
 
 #[test]
-fn errors_in_overrides_have_the_messages_of_falco() {
+fn override_errors_match_falco() {
     let close = rule("evt.type = close");
     let item = |keys: &str| format!("{close}- rule: test_rule\n{keys}");
 
-    // `rule` returns the valid rule `test_rule` with this condition, and `item` adds a second item
-    // that changes it with these keys. Each case is an invalid file, and the start of its error
-    // message. `load` returns one line `CODE: MESSAGE` for each error.
     for (yaml, message) in [
         (item("  priority: DEBUG\n  override: {priority: append}\n"), "Key 'priority' cannot be appended to, use 'replace' instead"),
         (item("  condition: x\n  append: true\n  override: {condition: append}\n"), "Keys 'override' and 'append: true' cannot be used together."),
@@ -212,13 +210,13 @@ fn errors_in_overrides_have_the_messages_of_falco() {
         (format!("{close}  capture_duration: abc\n"), "Can't decode YAML scalar value"),
         ("text".into(), "Rules content is not yaml array of objects"),
     ] {
-        let found = load(&yaml);
-        assert!(found.contains(&format!(": {message}")), "{yaml}\n{found}");
+        let actual = load(&yaml);
+        assert!(actual.contains(&format!(": {message}")), "{yaml}\n{actual}");
     }
 }
 
 #[test]
-fn supported_engine_versions_cause_no_message() {
+fn supported_engine_and_plugin_versions_load_cleanly() {
     check_load(
         "- required_engine_version: 26\n- required_engine_version: 0.57.0\n",
         "",
@@ -231,8 +229,6 @@ fn supported_engine_versions_cause_no_message() {
 
 #[test]
 fn exceptions_are_added_to_the_condition() {
-    // Each case has the condition of a rule, the keys of its exception, and the resulting
-    // condition. A warning of the loader follows in a second line.
     check_exception(
         "proc.cmdline contains curl or proc.cmdline contains wget",
         "      fields: [proc.cmdline]\n      comps: [contains]\n      values: [[curl 127.0.0.1]]\n",
@@ -244,7 +240,7 @@ fn exceptions_are_added_to_the_condition() {
         "(evt.type = open and not (proc.name startswith oneof (sshd, sudo) and fd.name startswith /etc/))",
     );
 
-    // Without `comps`, a single field is compared with `in`, and each field of a list with `=`.
+    // `comps` defaults to `in` for a single field and `=` for a list of fields.
     check_exception(
         "evt.type = open",
         "      fields: proc.name\n      values: [cat, \"a b\"]\n",
@@ -261,12 +257,12 @@ fn exceptions_are_added_to_the_condition() {
         "(evt.type = open and not proc.name startswith oneof (sshd))",
     );
 
-    // The name of a field is a plain text as a value, which causes a warning. A call of a
-    // transformer is evaluated.
+    // A field name used as a value is a plain string and triggers a warning, but a transformer call
+    // is evaluated.
     check_exception(
         "evt.type = open",
         "      fields: [proc.name]\n      values: [[proc.pname]]\n",
-        "(evt.type = open and not proc.name = proc.pname)\nLOAD_COMPILE_CONDITION: 'proc.pname' may be a valid field misused as a const string value; a field on the right side is written val(proc.pname)",
+        "(evt.type = open and not proc.name = proc.pname)\nLOAD_COMPILE_CONDITION: 'proc.pname' may be a valid field misused as a const string value; to compare with a field, use val(proc.pname)",
     );
     check_exception(
         "evt.type = open",
@@ -277,14 +273,12 @@ fn exceptions_are_added_to_the_condition() {
 
 #[test]
 fn exceptions_can_be_appended_to() {
-    // `base` has the rule `test_rule`, whose exception `ex` exempts the process `a`. `load` returns
-    // the loaded rule as `name [priority]: condition`, followed by the errors and warnings.
     let base = format!(
         "{}  exceptions:\n    - {{name: ex, fields: [proc.name], values: [[a]]}}\n",
         rule("evt.type = open")
     );
 
-    // An override adds the value `b` to the exception `ex`, and adds the exception `new`.
+    // The override adds a value to the `ex` exception and defines a new exception.
     check_load(
         &format!(
             "{base}- rule: test_rule\n  exceptions:\n    - {{name: ex, values: [[b]]}}\n    - {{name: new, fields: fd.name, values: [c]}}\n  override: {{exceptions: append}}\n"
@@ -292,7 +286,7 @@ fn exceptions_can_be_appended_to() {
         "test_rule [Informational]: (evt.type = open and not (proc.name = a or proc.name = b) and not fd.name in (c))",
     );
 
-    // Each of these appended exceptions is a mistake, which the loader reports.
+    // Invalid appends are reported.
     for (exception, message) in [
         (
             "{name: ex, fields: [proc.name], values: [[b]]}",
@@ -307,54 +301,52 @@ fn exceptions_can_be_appended_to() {
             "Rule exception must have fields property with a list of fields",
         ),
     ] {
-        let found = load(&format!(
+        let actual = load(&format!(
             "{base}- rule: test_rule\n  exceptions:\n    - {exception}\n  override: {{exceptions: append}}\n"
         ));
-        assert!(found.contains(message), "{found}");
+        assert!(actual.contains(message), "{actual}");
     }
 }
 
 #[test]
-fn append_without_condition_and_exceptions_is_an_error() {
-    let found = load(&format!(
+fn append_requires_condition_or_exceptions() {
+    let actual = load(&format!(
         "{}- rule: test_rule\n  append: true\n",
         rule("evt.type = open")
     ));
     assert!(
-        found.contains(
+        actual.contains(
             "LOAD_ERR_VALIDATE: Appended rule must have exceptions or condition property"
         ),
-        "{found}"
+        "{actual}"
     );
 }
 
 #[test]
 fn unused_macros_are_checked() {
-    let found = load("- macro: unused\n  condition: nowhere\n");
+    let actual = load("- macro: unused\n  condition: nowhere\n");
     assert!(
-        found.contains("LOAD_ERR_VALIDATE: Undefined macro 'nowhere' used in filter."),
-        "{found}"
+        actual.contains("LOAD_ERR_VALIDATE: Undefined macro 'nowhere' used in filter."),
+        "{actual}"
     );
-    assert!(found.contains("LOAD_UNUSED_MACRO"), "{found}");
+    assert!(actual.contains("LOAD_UNUSED_MACRO"), "{actual}");
 }
 
 #[test]
-fn exceptions_of_an_unknown_source_are_not_checked() {
+fn exceptions_are_not_validated_for_unknown_source() {
     let yaml = rule("ct.name = x")
         + "  source: elsewhere\n  exceptions:\n    - {name: ex, fields: [ct.id], values: [[a]]}\n";
-    let found = load(&yaml);
+    let actual = load(&yaml);
     assert!(
-        found.contains("LOAD_UNKNOWN_SOURCE: Unknown source elsewhere, skipping"),
-        "{found}"
+        actual.contains("LOAD_UNKNOWN_SOURCE: Unknown source elsewhere, skipping"),
+        "{actual}"
     );
-    assert!(!found.contains("LOAD_ERR"), "{found}");
+    assert!(!actual.contains("LOAD_ERR"), "{actual}");
 }
 
 #[test]
-fn errors_in_exceptions_have_the_messages_of_falco() {
-    // Each case is the keys of an invalid exception of an otherwise valid rule, and a part of the
-    // error from loading it. `comps` has the comparison operator for each of the `fields`. A
-    // modifier such as `oneof` must follow an operator for one text, such as `startswith`.
+fn exception_errors_match_falco() {
+    // A modifier such as `oneof` must follow a string operator such as `startswith`.
     for (exception, message) in [
         (
             "fields: [proc.name], comps: [frobulate oneof], values: [[a]]",
@@ -389,30 +381,27 @@ fn errors_in_exceptions_have_the_messages_of_falco() {
             "Fields and values lists must have equal length",
         ),
     ] {
-        let found = load(&format!(
+        let actual = load(&format!(
             "{}  exceptions:\n    - {{name: ex, {exception}}}\n",
             rule("evt.type = open")
         ));
-        assert!(found.contains(message), "{exception}: {found}");
+        assert!(actual.contains(message), "{exception}: {actual}");
     }
 }
 
 #[test]
 fn lists_expand_one_level_and_keep_their_quotes() {
     let yaml = "- list: inner\n  items: [a]\n- list: middle\n  items: [inner, b]\n- list: outer\n  items: [middle, '\"c d\"', e f]\n- list: none\n  items: []\n";
-    let found = load(&format!(
+    let actual = load(&format!(
         "{yaml}{}",
         rule("evt.type = open and proc.name in (outer) and not fd.name in (x, none)")
     ));
     let expected = "test_rule [Informational]: (evt.type = open and proc.name in (inner, b, \"c d\", \"e f\") and not fd.name in (x))";
-    assert_eq!(found, expected);
+    assert_eq!(actual, expected);
 }
 
 #[test]
-fn items_with_warnings_are_loaded() {
-    // Each file causes its warning, and no error: only the codes of errors begin with `LOAD_ERR`.
-    // `rule` returns a valid rule with this condition and the output `user=%user.name`. `load`
-    // returns the messages as lines of `CODE: MESSAGE`.
+fn minor_problems_are_only_warnings() {
     for (yaml, warning) in [
         (
             format!("{}  typo_field: x\n", rule("evt.type = close")),
@@ -460,14 +449,14 @@ fn items_with_warnings_are_loaded() {
             "LOAD_UNKNOWN_FILTER",
         ),
     ] {
-        let found = load(&yaml);
-        assert!(found.contains(warning), "{yaml}\n{found}");
-        assert!(!found.contains("LOAD_ERR"), "{found}");
+        let actual = load(&yaml);
+        assert!(actual.contains(warning), "{yaml}\n{actual}");
+        assert!(!actual.contains("LOAD_ERR"), "{actual}");
     }
 
-    // A condition that matches no event does not cause the warning about too many event types.
-    for silent in ["evt.num = 0", "evt.type = open and evt.type = close"] {
-        assert!(!load(&rule(silent)).contains("LOAD_NO_EVTTYPE"));
+    // A condition that never matches doesn't trigger the warning about too many event types.
+    for condition in ["evt.num = 0", "evt.type = open and evt.type = close"] {
+        assert!(!load(&rule(condition)).contains("LOAD_NO_EVTTYPE"));
     }
 
     // `warn_evttypes: false` turns that warning off.
@@ -481,7 +470,7 @@ fn items_with_warnings_are_loaded() {
 }
 
 #[test]
-fn size_of_nested_macros_is_limited() {
+fn macro_expansion_is_bounded() {
     // Each macro uses the previous macro twice, so `m59` would expand to 2^59 comparisons.
     let doubled = |level: usize| {
         format!(
@@ -504,7 +493,7 @@ fn size_of_nested_macros_is_limited() {
 
     assert!(rules.rules().is_empty());
     let report = report.to_string();
-    // 2^16 comparisons are within the limit, 2^17 are not.
+    // The limit is between 2^16 and 2^17 comparisons.
     assert!(report.contains("In macro 'm17'"), "{report}");
     assert!(
         report.contains("more than 100000 comparisons after expanding macros"),
@@ -516,35 +505,34 @@ fn size_of_nested_macros_is_limited() {
 #[test]
 fn macros_can_use_only_earlier_macros() {
     let early = "- macro: early\n  condition: late\n- macro: late\n  condition: evt.type = open\n";
-    let found = load(&format!("{early}{}", rule("early")));
+    let actual = load(&format!("{early}{}", rule("early")));
     assert!(
-        found.contains("LOAD_ERR_VALIDATE: Undefined macro 'late' used in filter."),
-        "{found}"
+        actual.contains("LOAD_ERR_VALIDATE: Undefined macro 'late' used in filter."),
+        "{actual}"
     );
-    assert!(found.contains("macro 'early' is invalid"), "{found}");
-    let circle = "- macro: a\n  condition: evt.type = open\n- macro: b\n  condition: a\n- macro: a\n  condition: b\n";
-    let found = load(&format!("{circle}{}", rule("a")));
-    assert!(found.contains("reference loop in macro"), "{found}");
+    assert!(actual.contains("macro 'early' is invalid"), "{actual}");
+    let cycle = "- macro: a\n  condition: evt.type = open\n- macro: b\n  condition: a\n- macro: a\n  condition: b\n";
+    let actual = load(&format!("{cycle}{}", rule("a")));
+    assert!(actual.contains("reference loop in macro"), "{actual}");
 }
 
 #[test]
 fn error_affects_only_its_rule() {
     let broken = rule("evt.type = open and proc.name = (").replace("test_rule", "broken");
-    let found = load(&format!("{broken}{}", rule("evt.type = close")));
+    let actual = load(&format!("{broken}{}", rule("evt.type = close")));
     assert!(
-        found.starts_with(
+        actual.starts_with(
             "test_rule [Informational]: evt.type = close\nLOAD_ERR_COMPILE_CONDITION: "
         ),
-        "{found}"
+        "{actual}"
     );
 }
 
 #[test]
-fn error_in_a_folded_macro_has_its_original_position() {
-    // The macro `opened` has the typo `opneat` in line 6, and the rule `s` has `fd.nmae` in line
-    // 16. Both conditions are folded with `>` and use a list, which moves their text. The report
-    // must still point at these two lines. The other typos are not reported, because each rule
-    // gets only its first error.
+fn error_in_folded_macro_points_at_source() {
+    // The typos `opneat` (line 6) and `fd.nmae` (line 16) are in conditions whose offsets shift
+    // because of `>` folding and list substitution. The report must still point at the original
+    // lines. Only each rule's first error is reported, so the other typos don't appear.
     let yaml = "- list: names\n  items: [aaaaaaaaaa, bbbbbbbbbb]\n- macro: opened\n  condition: >\n    evt.type in (open,\n      opneat) and proc.name in (names)\n- rule: r\n  desc: d\n  condition: opened and fd.nmae = /x\n  output: o\n  priority: INFO\n- rule: s\n  desc: d\n  condition: >\n    evt.type = open and\n    proc.name in (names) and fd.nmae = /x\n  output: o %proc.nmae\n  priority: INFO\n";
     let files = [RuleFile {
         name: "rules.yaml".into(),
@@ -575,7 +563,7 @@ fn error_in_a_folded_macro_has_its_original_position() {
         0 rules loaded, 0 enabled"#]]
     .assert_eq(&report.to_string());
 
-    // The JSON form of the report has the same line for the error in the macro.
+    // The JSON report gives the same line for the macro error.
     let json = report.to_json();
     let error = &json["falco_load_results"][0]["errors"][0];
     assert_eq!(error["code"], "LOAD_ERR_COMPILE_CONDITION");
@@ -584,8 +572,8 @@ fn error_in_a_folded_macro_has_its_original_position() {
 }
 
 #[test]
-fn error_in_an_output_has_its_position() {
-    let found = |output: &str| {
+fn output_error_points_at_source() {
+    let first_error = |output: &str| {
         let files = [RuleFile {
             name: "f".into(),
             text: rule("evt.type = open").replace("user=%user.name", output),
@@ -597,7 +585,7 @@ fn error_in_an_output_has_its_position() {
             .unwrap()
             .clone()
     };
-    let error = found("file=%fd.nmae x");
+    let error = first_error("file=%fd.nmae x");
     assert_eq!(
         (
             error.code,
@@ -663,25 +651,25 @@ fn failed_examples_are_reported() {
         &LoadOptions::default(),
     );
     assert!(report.is_ok(), "{report}");
-    let (run, failures) = Engine::new(rules, context()).check_examples();
-    assert_eq!(run, 3);
-    let texts: Vec<String> = failures.iter().map(ToString::to_string).collect();
+    let (example_count, failures) = Engine::new(rules, context()).check_examples();
+    assert_eq!(example_count, 3);
+    let messages: Vec<String> = failures.iter().map(ToString::to_string).collect();
     assert_eq!(
-        texts,
+        messages,
         ["f:1: rule 'test_rule' does not match example 2 in `fires`"]
     );
 }
 
 #[test]
 fn error_in_an_example_does_not_disable_the_rule() {
-    let found = load(&format!(
+    let actual = load(&format!(
         "{}  examples:\n    fires: [{{proc.nmae: cat}}]\n",
         rule("evt.type = open")
     ));
-    assert!(found.starts_with("test_rule [Informational]"), "{found}");
+    assert!(actual.starts_with("test_rule [Informational]"), "{actual}");
     assert!(
-        found.contains("nonexistent field proc.nmae, did you mean proc.name?"),
-        "{found}"
+        actual.contains("nonexistent field proc.nmae, did you mean proc.name?"),
+        "{actual}"
     );
 }
 
@@ -696,8 +684,8 @@ proptest::proptest! {
 
 #[test]
 fn default_rules_pass_their_examples() {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("rules");
-    let mut paths: Vec<_> = std::fs::read_dir(folder)
+    let rules_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("rules");
+    let mut paths: Vec<_> = std::fs::read_dir(rules_dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .collect();
@@ -710,21 +698,20 @@ fn default_rules_pass_their_examples() {
     let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
     assert!(report.is_ok(), "{report}");
 
-    // Each example gives the result that its rule states.
-    let (run, failures) = Engine::new(rules.clone(), context()).check_examples();
-    println!("{} rules, {run} examples", rules.rules().len());
+    let (example_count, failures) = Engine::new(rules.clone(), context()).check_examples();
+    println!("{} rules, {example_count} examples", rules.rules().len());
     let failures: Vec<String> = failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 
-    // Each rule has an example for which it fires, and an example for which it stays quiet.
-    let unproven = rules
+    // Every rule needs at least one `fires` example and one `quiet` example.
+    let untested = rules
         .rules()
         .iter()
         .filter(|rule| rule.examples.fires.is_empty() || rule.examples.quiet.is_empty());
-    let unproven: Vec<&str> = unproven.map(|rule| &*rule.name).collect();
+    let untested: Vec<&str> = untested.map(|rule| &*rule.name).collect();
     assert!(
-        unproven.is_empty(),
-        "rules without examples in both lists: {unproven:?}"
+        untested.is_empty(),
+        "rules missing a `fires` or `quiet` example: {untested:?}"
     );
 }
 
@@ -733,21 +720,20 @@ fn common_mistakes_have_a_hint() {
     let original = rule("evt.type = open");
     let exceptions = "- rule: test_rule\n  exceptions: [{name: e, values: [a]}]\n";
 
-    // Each case is an invalid rule file, and a part of the hint that its error must have.
     for (text, expected) in [
         (
             "customRules:\n  my.yaml: |-\n    - rule: r\n".to_owned(),
-            "values of a Helm chart",
+            "Helm values file",
         ),
         (
             "apiVersion: v1\nkind: ConfigMap\n".to_owned(),
-            "Kubernetes object",
+            "Kubernetes manifest",
         ),
         (
             "rules_files: [a.yaml]\n".to_owned(),
-            "configuration of Falco",
+            "Falco configuration file",
         ),
-        ("rule: r\ndesc: d\n".to_owned(), "begins with '- '"),
+        ("rule: r\ndesc: d\n".to_owned(), "must start with '- '"),
         (
             format!("{original}{exceptions}"),
             "add 'override: {exceptions: append}'",
@@ -787,7 +773,7 @@ fn evt_around_supports_only_equality() {
 }
 
 #[test]
-fn aliases_cannot_multiply_a_file() {
+fn rejects_yaml_alias_bomb() {
     let levels: String = (1..30)
         .map(|level| format!("- &a{level} [*a{0}, *a{0}]\n", level - 1))
         .collect();
@@ -795,7 +781,7 @@ fn aliases_cannot_multiply_a_file() {
 }
 
 #[test]
-fn value_that_is_not_utf8_gets_a_warning() {
+fn warns_on_non_utf8_value() {
     let rule = r#"- {rule: R, desc: d, output: o, priority: INFO, condition: 'evt.type = open and fd.name contains "\xff"'}"#;
     let (_, report) = RuleSet::load(
         &[RuleFile {
@@ -804,5 +790,8 @@ fn value_that_is_not_utf8_gets_a_warning() {
         }],
         &LoadOptions::default(),
     );
-    assert!(report.to_string().contains("are not UTF-8"), "{report}");
+    assert!(
+        report.to_string().contains("contains invalid UTF-8"),
+        "{report}"
+    );
 }

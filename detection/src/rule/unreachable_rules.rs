@@ -2,11 +2,11 @@
 
 use rustc_hash::FxHashMap;
 
-use super::rules_by_event::{Entry, Group, RulesByEvent};
+use super::rules_by_event::{Group, GroupedRule, RulesByEvent};
 use super::set::RuleSet;
 use crate::condition::{Link, Program};
 
-/// For which events a rule can cause alerts.
+/// Which events a rule can alert on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reachability {
     /// No event matches.
@@ -17,104 +17,106 @@ pub(crate) enum Reachability {
     ShadowedBy(usize),
 }
 
-/// Returns what can be proved about the enabled rules, by their index.
+/// Returns the index and reachability of each enabled rule that provably never matches, always
+/// matches or is shadowed.
 pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
-    // The conditions are compared test by test, so their tests must not be merged into batches.
-    let batches = false;
-    let rules_by_event = RulesByEvent::new(rules, batches);
+    // Conditions are compared test by test, so the tests must not be batched.
+    let batch_tests = false;
+    let rules_by_event = RulesByEvent::new(rules, batch_tests);
 
-    // `shadowed_by` has an entry for each rule that can match some kind of event. The value is the
-    // earlier rule that shadows it, or `None` if no rule does.
+    // Maps each rule that can match some event kind to the earlier rule that shadows it, if any.
     let mut shadowed_by: FxHashMap<usize, Option<usize>> = FxHashMap::default();
     for group in rules_by_event.groups() {
-        for (rule, by) in shadows_in(&rules_by_event.program, group) {
-            // A rule is shadowed only if this is true for all its kinds of events.
+        for (rule, shadowing_rule) in find_shadowing(&rules_by_event.program, group) {
+            // A rule only counts as shadowed if it's shadowed for all of its event kinds.
             shadowed_by
                 .entry(rule)
-                .and_modify(|known| *known = known.and(by))
-                .or_insert(by);
+                .and_modify(|existing| *existing = existing.and(shadowing_rule))
+                .or_insert(shadowing_rule);
         }
     }
 
-    // The group without a kind has the conditions with their tests of the event type, so a
-    // condition that is always true there matches every event.
-    let for_any_event = &rules_by_event.group(None).entries;
-    let mut found = Vec::new();
+    // The fallback group keeps the event type tests, so a condition that's always true there
+    // matches every event.
+    let fallback_entries = &rules_by_event.group(None).entries;
+    let mut results = Vec::new();
     for (index, rule) in rules.rules().iter().enumerate() {
         if !rule.enabled {
             continue;
         }
-        let entry = for_any_event.iter().find(|entry| entry.rule == index);
-        let is_always = entry.is_some_and(|entry| entry.condition == Link::ALWAYS);
+        let entry = fallback_entries.iter().find(|entry| entry.rule == index);
+        let always_matches = entry.is_some_and(|entry| entry.condition == Link::ALWAYS);
         match shadowed_by.get(&index) {
-            None => found.push((index, Reachability::Never)),
-            Some(_) if is_always => found.push((index, Reachability::Always)),
-            Some(Some(by)) => found.push((index, Reachability::ShadowedBy(*by))),
+            None => results.push((index, Reachability::Never)),
+            Some(_) if always_matches => results.push((index, Reachability::Always)),
+            Some(Some(shadowing_rule)) => {
+                results.push((index, Reachability::ShadowedBy(*shadowing_rule)))
+            }
             Some(None) => {}
         }
     }
-    found
+    results
 }
 
-/// Returns the rules of a group, each with an earlier rule that shadows it, if there is one.
-fn shadows_in(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
-    // A rule that is not built-in does not always hide a built-in rule. So built-in rules are
-    // compared only with built-in rules, and the other rules only with each other.
-    let mut earlier_by_kind = [Earlier::default(), Earlier::default()];
-    let mut found = Vec::new();
+/// Pairs each rule in a group with an earlier rule that shadows it, if any.
+fn find_shadowing(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
+    // A custom rule doesn't always hide a built-in rule, so custom and built-in rules are compared
+    // separately.
+    let mut custom_and_builtin = [EarlierRules::default(), EarlierRules::default()];
+    let mut results = Vec::new();
     for entry in &group.entries {
-        let earlier = &mut earlier_by_kind[usize::from(entry.is_builtin)];
+        let earlier = &mut custom_and_builtin[usize::from(entry.is_builtin)];
         if entry.is_independent {
-            found.push((entry.rule, None));
+            results.push((entry.rule, None));
         } else {
-            found.push((entry.rule, earlier.covering(program, entry)));
+            results.push((entry.rule, earlier.find_covering(program, entry)));
             earlier.add(program, *entry);
         }
     }
-    found
+    results
 }
 
-/// The earlier rules, indexed by one part of their condition. An earlier rule can shadow a later
-/// one only if the later condition contains that part too.
+/// The rules seen so far, indexed by one conjunct of their condition. An earlier rule can only
+/// shadow a later rule that also contains that conjunct.
 #[derive(Default)]
-struct Earlier {
-    by_part: FxHashMap<Link, Vec<Entry>>,
-    /// Rules that hold for every event of the group.
-    always: Vec<Entry>,
+struct EarlierRules {
+    by_conjunct: FxHashMap<Link, Vec<GroupedRule>>,
+    /// Rules that match every event in the group.
+    always: Vec<GroupedRule>,
 }
 
-impl Earlier {
-    fn add(&mut self, program: &Program, entry: Entry) {
+impl EarlierRules {
+    fn add(&mut self, program: &Program, entry: GroupedRule) {
         let Some(part) = program.conjuncts(&entry.condition).first() else {
             self.always.push(entry);
             return;
         };
         let alternatives = program
-            .opposites_of_alternatives(*part)
+            .negated_alternatives(*part)
             .iter()
             .map(|opposite| opposite.not());
         for key in alternatives.chain([*part]) {
-            self.by_part.entry(key).or_default().push(entry);
+            self.by_conjunct.entry(key).or_default().push(entry);
         }
     }
 
     /// Returns the first earlier rule that matches every event that `entry` matches.
-    fn covering(&self, program: &Program, entry: &Entry) -> Option<usize> {
-        let given = program.conjuncts(&entry.condition);
-        let similar = given
+    fn find_covering(&self, program: &Program, entry: &GroupedRule) -> Option<usize> {
+        let premises = program.conjuncts(&entry.condition);
+        let candidates = premises
             .iter()
-            .filter_map(|part| self.by_part.get(part))
+            .filter_map(|part| self.by_conjunct.get(part))
             .flatten();
 
         self.always
             .iter()
-            .chain(similar)
-            // A rule that reads the file name is also evaluated for the aliases of the file. Only
-            // another such rule can shadow it there.
+            .chain(candidates)
+            // A rule that reads the file name is also evaluated for the file's aliases, so it can
+            // only be shadowed by a rule that does the same.
             .filter(|other| other.reads_name || !entry.reads_name)
             .filter(|other| {
                 let parts = program.conjuncts(&other.condition);
-                parts.iter().all(|part| program.follows(*part, given))
+                parts.iter().all(|part| program.is_implied(*part, premises))
             })
             .map(|other| other.rule)
             .min()

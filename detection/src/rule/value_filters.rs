@@ -9,8 +9,8 @@ use crate::event::EventKind;
 use crate::kernel_filter::{KindFilter, Terms, ValueFilters};
 
 impl RuleSet {
-    /// Returns filters that reject only events that no enabled rule can match with any name of the
-    /// file.
+    /// Returns conservative filters: an event is rejected only if no enabled rule could match it
+    /// under any of the file's names.
     pub fn value_filters(&self) -> ValueFilters {
         let mut compiler = Compiler::new(Arc::clone(self.plan()), false);
         let mut filters = Vec::new();
@@ -27,8 +27,8 @@ impl RuleSet {
 }
 
 impl Rule {
-    /// Returns the kernel tests for all conditions of the rule. [`Compiler::begin`] must have been
-    /// called for the same kind of event.
+    /// Returns the kernel tests for all of the rule's conditions. Call [`Compiler::begin`] with the
+    /// same event kind first.
     pub(super) fn prefilter(&self, kind: EventKind, compiler: &mut Compiler) -> Terms {
         let mut terms = Terms::none();
         for condition in &self.conditions {

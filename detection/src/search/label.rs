@@ -1,13 +1,13 @@
-//! Names of labels: the properties of alerts that matchers, groups and inhibition use.
+//! Label names: the alert properties used for matching, grouping and inhibition.
 
 use crate::field::{FieldFlags, FieldId, FieldRef};
 
-/// The labels of every alert. All others are output fields.
+/// The labels that every alert has. Any other label is an output field.
 pub const COMMON: [&str; 5] = ["rule", "priority", "source", "hostname", "tags"];
 
-/// Pairs of a label name from another program, such as Prometheus or Kubernetes, and our label with
-/// the same meaning. The foreign names are written without punctuation.
-const OTHER_NAMES: [(&str, &str); 20] = [
+/// Maps label names from other systems, such as Prometheus and Kubernetes, to our equivalents. The
+/// keys have punctuation removed.
+const SYNONYMS: [(&str, &str); 20] = [
     ("alertname", "rule"),
     ("rulename", "rule"),
     ("severity", "priority"),
@@ -30,50 +30,50 @@ const OTHER_NAMES: [(&str, &str); 20] = [
     ("file", "fd.name"),
 ];
 
-/// Limit for the typing errors in a name.
-const DIFFERENCES_MAX: usize = 2;
+const EDIT_DISTANCE_MAX: usize = 2;
 
-/// Returns a hint if agents and Falco send no alert with this label. The name is still valid,
-/// because other programs can post alerts with any fields.
+/// Returns a hint if neither agents nor Falco ever set this label. The name is still valid, because
+/// third-party senders can post alerts with arbitrary fields.
 pub fn hint(name: &str) -> Option<String> {
     if COMMON.contains(&name) || FieldRef::parse(name).is_ok() {
         return None;
     }
-    match similar(name) {
+    match suggest(name) {
         Some(label) => Some(format!("did you mean `{label}`?")),
         None if name.contains('.') => None,
         None => Some(format!(
-            "expected one of {} or an output field such as proc.name; only alerts of other programs can have this label",
+            "expected one of {} or an output field such as proc.name; only third-party alerts can \
+             have this label",
             COMMON.join(", ")
         )),
     }
 }
 
-/// Returns the label that was probably meant.
-pub fn similar(name: &str) -> Option<&'static str> {
-    let written = simplify(name);
+/// Returns the label that the user probably meant.
+pub fn suggest(name: &str) -> Option<&'static str> {
+    let normalized = normalize(name);
     let common = COMMON.into_iter().map(|label| (label, label));
     let fields = FieldId::all()
         .map(FieldId::field)
         .filter(|field| !field.flags.has(FieldFlags::HIDDEN));
     let fields = fields.map(|field| (field.name, field.name));
-    let candidates = common.chain(OTHER_NAMES).chain(fields);
+    let candidates = common.chain(SYNONYMS).chain(fields);
 
-    let (differences, label) = candidates
+    let (distance, label) = candidates
         .filter_map(|(known, label)| {
-            let differences = strsim::osa_distance(&written, &simplify(known));
-            (differences == 0 || may_be_misspelt(name, known)).then_some((differences, label))
+            let distance = strsim::osa_distance(&normalized, &normalize(known));
+            (distance == 0 || could_be_typo(name, known)).then_some((distance, label))
         })
-        .min_by_key(|(differences, _)| *differences)?;
+        .min_by_key(|(distance, _)| *distance)?;
 
-    // A short name tolerates fewer typing errors, because they soon turn it into another word.
-    (differences <= DIFFERENCES_MAX.min(written.len() / 4)).then_some(label)
+    // Allow fewer edits in short names, which easily turn into different words.
+    (distance <= EDIT_DISTANCE_MAX.min(normalized.len() / 4)).then_some(label)
 }
 
-/// Returns whether `name` can be a typing error for `known`, which requires that the part before
-/// or after the first dot is equal. Fields of other programs often only look similar: `cgroup.id`
-/// is not a misspelt `group.gid`.
-fn may_be_misspelt(name: &str, known: &str) -> bool {
+/// Returns whether `name` could be a typo for `known`, which requires the part before or after the
+/// first dot to be identical. Third-party fields often just happen to look similar: `cgroup.id`
+/// isn't a misspelling of `group.gid`.
+fn could_be_typo(name: &str, known: &str) -> bool {
     let Some((class, rest)) = name.split_once('.') else {
         return true;
     };
@@ -82,12 +82,12 @@ fn may_be_misspelt(name: &str, known: &str) -> bool {
         .is_some_and(|known| known.0 == class || known.1 == rest)
 }
 
-/// Removes punctuation and case. Alertmanager does not allow dots, so `k8s.ns.name` is often
-/// written `k8s_ns_name`.
-fn simplify(name: &str) -> String {
+/// Lowercases a name and strips punctuation. Alertmanager doesn't allow dots, so `k8s.ns.name` is
+/// often written as `k8s_ns_name`.
+fn normalize(name: &str) -> String {
     name.chars()
         .filter(char::is_ascii_alphanumeric)
-        .map(|letter| letter.to_ascii_lowercase())
+        .map(|character| character.to_ascii_lowercase())
         .collect()
 }
 
@@ -96,9 +96,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hint_names_the_label_that_was_meant() {
-        // Each case is a label that no alert has, and the label that its author has meant. The name
-        // is misspelled, or is the one that Alertmanager or Kubernetes uses.
+    fn hint_suggests_intended_label() {
+        // Typos, and names borrowed from Alertmanager or Kubernetes.
         for (name, label) in [
             ("severity", "priority"),
             ("Priority", "priority"),
@@ -122,7 +121,7 @@ mod tests {
             );
         }
 
-        // These names resemble no label, so the hint lists the valid labels.
+        // With no close match, the hint lists the valid labels.
         for name in ["env", "team", "cluster", "region", "n_drops"] {
             assert!(
                 hint(name).is_some_and(|hint| hint.starts_with("expected one of rule, ")),
@@ -133,17 +132,15 @@ mod tests {
     }
 
     #[test]
-    fn labels_of_alerts_have_no_hint() {
-        // `hint` warns about a label in a matcher that is probably a mistake. Alerts can have all
-        // of these labels: properties of every alert, fields of events, and unknown names with a
-        // dot that resemble no known field.
+    fn valid_labels_have_no_hint() {
+        // Common properties, event fields, and dotted names that don't resemble a known field.
         for name in [
             "rule",
             "tags",
             "proc.aname[2]",
             "k8s.pod.label.app",
             "ka.user.name",
-            // Alerts of Tiercel.
+            // Tiercel's internal alerts.
             "agent.name",
             "agent.version",
             "agent.boot_id",
@@ -152,7 +149,7 @@ mod tests {
             "cgroup.path",
             "engine.kind",
             "syscall_event_drops.rate",
-            // Plugins of Falco.
+            // Falco plugins.
             "ct.name",
             "ct.user",
             "ct.srcip",

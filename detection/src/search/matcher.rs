@@ -1,32 +1,33 @@
-//! Matchers over alerts, for routes, silences and rate limits: `priority <= warning`,
+//! Alert matchers for routes, silences and rate limits, such as `priority <= warning` or
 //! `rule =~ "Read.*"`.
 
 use std::collections::BTreeMap;
 
 use tiercel_alert::{Alert, Priority};
 
-use super::{SearchCondition, SearchError, label_of};
+use super::{SearchCondition, SearchError, read_label};
 use crate::condition::ast::{Expression, Operator};
 use crate::condition::{CompileError, LabelTest};
 use crate::field::Value;
 
 /// A value that no alert has. A matcher that accepts it matches almost every alert.
-const UNUSED_TEXT: &str = "\u{fffd}";
+const SENTINEL_VALUE: &str = "\u{fffd}";
 
 /// A matcher could not be parsed.
 #[derive(Debug, thiserror::Error)]
 pub enum MatcherError {
-    /// The text is not `key operator value`.
+    /// The input isn't of the form `key operator value`.
     #[error(
-        "failed to parse matcher '{0}': expected a key, one of = != =~ !~ <= >= < > and a value"
+        "failed to parse matcher '{0}': expected a key, an operator (= != =~ !~ <= >= < >) and a \
+         value"
     )]
-    Shape(String),
+    Syntax(String),
     /// The priority does not exist.
     #[error(
         "failed to parse matcher: unknown priority '{0}', expected one of emergency alert critical error warning notice informational debug"
     )]
     Priority(String),
-    /// The value is not a number or a regular expression, but the operator needs one.
+    /// The value isn't the number or regular expression that the operator requires.
     #[error("failed to parse matcher: {0}")]
     Value(String),
 }
@@ -37,15 +38,17 @@ impl From<CompileError> for MatcherError {
     }
 }
 
-/// A condition on one property of an alert.
+/// A condition on one alert property.
 ///
-/// Keys are `rule`, `priority`, `source`, `hostname`, `tags` and the name of any output field.
-/// Regular expressions are anchored at both ends, and `.` also matches line breaks: programs choose
-/// their command lines, and must not escape from a matcher with them. Priorities are ordered as in
-/// syslog: `priority <= warning` matches warning and everything more severe. `tags` matches if any
-/// tag matches; its negations match if no tag does. A missing field counts as empty text, so
-/// `k8s.ns.name != kube-system` matches a process outside Kubernetes. An empty text is neither
-/// above nor below any number.
+/// The key is `rule`, `priority`, `source`, `hostname`, `tags` or any output field.
+///
+/// - Regular expressions are fully anchored. `.` also matches line breaks, so a process can't evade
+///   a matcher by putting one in its command line.
+/// - Priorities are ordered as in syslog: `priority <= warning` matches warnings and anything more
+///   severe.
+/// - `tags` matches if any tag matches. A negated operator matches if no tag does.
+/// - A missing field is treated as an empty string, so `k8s.ns.name != kube-system` matches a
+///   process outside Kubernetes. An empty string is neither greater nor less than any number.
 #[derive(Clone)]
 pub struct Matcher {
     text: String,
@@ -53,21 +56,20 @@ pub struct Matcher {
     operator: &'static str,
     value: String,
     test: LabelTest,
-    /// The result for each priority, by its number. It is computed in advance because routes test
-    /// the priority of every alert.
+    /// The result for each priority number, precomputed because routes test every alert's priority.
+    /// Only meaningful if the key is `priority`.
     priorities: [bool; Priority::ALL.len()],
 }
 
 impl Matcher {
-    /// Parses `key operator value`. The value may be quoted and then contain `\n`, `\"` and `\\`,
-    /// as in Alertmanager.
+    /// Parses `key operator value`. As in Alertmanager, a quoted value may contain the escapes
+    /// `\n`, `\"` and `\\`.
     pub fn parse(text: &str) -> Result<Self, MatcherError> {
         let (key, operator, value) =
-            split(text).ok_or_else(|| MatcherError::Shape(text.to_owned()))?;
+            split(text).ok_or_else(|| MatcherError::Syntax(text.to_owned()))?;
 
-        // `!=` and `!~` are compiled like `=` and `=~`, and the result of the test is negated
-        // later.
-        let compared = match operator {
+        // `!=` and `!~` are compiled as `=` and `=~`, and the result is negated later.
+        let comparison = match operator {
             "=" | "!=" => Operator::Equal,
             "=~" | "!~" => Operator::Regex,
             "<=" => Operator::LessEqual,
@@ -76,13 +78,11 @@ impl Matcher {
             _ => Operator::Greater,
         };
         let test = if key == "priority" {
-            priority_test(compared, &value)?
+            priority_test(comparison, &value)?
         } else {
-            LabelTest::new(&key, compared, &value)?
+            LabelTest::new(&key, comparison, &value)?
         };
 
-        // Routes test the priority of every alert, so the result is precomputed for each priority
-        // number. The table is meaningful only if the key is `priority`.
         let is_negated = operator.starts_with('!');
         let priorities = std::array::from_fn(|number| {
             test.holds_for(Some(Value::Unsigned(number as u64))) != is_negated
@@ -98,7 +98,7 @@ impl Matcher {
     }
 
     /// Builds a matcher from its parts; the value may contain any characters.
-    pub fn of_parts(key: &str, operator: &str, value: &str) -> Result<Self, MatcherError> {
+    pub fn from_parts(key: &str, operator: &str, value: &str) -> Result<Self, MatcherError> {
         let value = value
             .replace('\\', "\\\\")
             .replace('"', "\\\"")
@@ -106,26 +106,31 @@ impl Matcher {
         Self::parse(&format!("{key} {operator} \"{value}\""))
     }
 
-    /// Returns key, operator and value without quotes.
+    /// Returns the key, operator and unquoted value.
     pub fn parts(&self) -> (&str, &'static str, &str) {
         (&self.key, self.operator, &self.value)
     }
 
-    /// Returns whether an alert with these properties matches; `None` if the matcher tests another
-    /// property.
-    pub fn matches_head(&self, rule: &str, hostname: &str, priority: Priority) -> Option<bool> {
-        let found = match self.key.as_str() {
+    /// Returns whether an alert with these properties matches, or `None` if the matcher tests a
+    /// different property.
+    pub fn matches_properties(
+        &self,
+        rule: &str,
+        hostname: &str,
+        priority: Priority,
+    ) -> Option<bool> {
+        let is_match = match self.key.as_str() {
             "rule" => self.accepts(rule),
             "hostname" => self.accepts(hostname),
             "priority" => self.accepts_priority(priority),
             _ => return None,
         };
-        Some(found)
+        Some(is_match)
     }
 
-    /// Returns whether the matcher selects only a part of the alerts. A matcher is not selective if
-    /// it matches almost every alert that matters: a negation, a test of the source, or a matcher
-    /// that accepts every value or every severe priority.
+    /// Returns whether the matcher meaningfully narrows the set of alerts. Negations, `source`
+    /// matchers, and matchers that accept every value or every severe priority aren't selective,
+    /// because they match almost every important alert.
     pub fn is_selective(&self) -> bool {
         if self.key == "source" {
             return false;
@@ -136,53 +141,55 @@ impl Matcher {
                 .filter(|priority| priority.number() <= Priority::Error.number());
             return !severe.all(|priority| self.accepts_priority(priority));
         }
-        !["", UNUSED_TEXT].into_iter().any(|text| self.accepts(text))
+        !["", SENTINEL_VALUE]
+            .into_iter()
+            .any(|text| self.accepts(text))
     }
 
-    /// Returns whether an alert matches whose property has this value.
+    /// Returns whether the matcher accepts this value for its key.
     pub fn accepts(&self, text: &str) -> bool {
         if self.key == "priority"
             && let Some(priority) = Priority::from_name(text)
         {
             return self.accepts_priority(priority);
         }
-        self.holds_for(Some(Value::text(text)))
+        self.accepts_value(Some(Value::text(text)))
     }
 
-    /// Returns whether the labels of a node match. A missing label is empty.
+    /// Returns whether a node's labels match. A missing label is treated as empty.
     pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         self.accepts(labels.get(&self.key).map_or("", String::as_str))
     }
 
     pub fn matches(&self, alert: &Alert) -> bool {
-        // Priority and tags are handled separately, to avoid allocating a text or a list per alert.
+        // Special-case priority and tags to avoid allocating a string or list per alert.
         match self.key.as_str() {
             "priority" => self.accepts_priority(alert.priority),
             "tags" if !alert.tags.is_empty() => {
-                let any_tag_holds = alert
+                let any_tag_matches = alert
                     .tags
                     .iter()
                     .any(|tag| self.test.holds_for(Some(Value::text(tag))));
-                any_tag_holds != self.is_negated()
+                any_tag_matches != self.is_negated()
             }
-            key => self.holds_for(label_of(alert, key)),
+            key => self.accepts_value(read_label(alert, key)),
         }
     }
 
-    /// Returns the same test for searches.
+    /// Returns the equivalent search condition.
     pub fn condition(&self) -> Result<SearchCondition, SearchError> {
         let mut test = self.test.expression();
         if self.is_negated() {
             test = Expression::Not(Box::new(test));
         }
-        SearchCondition::of(&self.text, test)
+        SearchCondition::from_expression(&self.text, test)
     }
 
     fn accepts_priority(&self, priority: Priority) -> bool {
         self.priorities[usize::from(priority.number())]
     }
 
-    fn holds_for(&self, value: Option<Value<'_>>) -> bool {
+    fn accepts_value(&self, value: Option<Value<'_>>) -> bool {
         self.test.holds_for(value) != self.is_negated()
     }
 
@@ -214,17 +221,17 @@ impl std::str::FromStr for Matcher {
 /// Splits a matcher into its key, its operator and its unquoted value.
 fn split(text: &str) -> Option<(String, &'static str, String)> {
     const OPERATORS: [&str; 8] = ["!=", "!~", "=~", "<=", ">=", "=", "<", ">"];
-    let at = text.find(['=', '!', '<', '>'])?;
+    let operator_start = text.find(['=', '!', '<', '>'])?;
     let operator = OPERATORS
         .into_iter()
-        .find(|operator| text[at..].starts_with(operator))?;
-    let key = text[..at].trim();
-    let value = unquote(text[at + operator.len()..].trim())?;
+        .find(|operator| text[operator_start..].starts_with(operator))?;
+    let key = text[..operator_start].trim();
+    let value = unquote(text[operator_start + operator.len()..].trim())?;
     (!key.is_empty() && !key.contains(char::is_whitespace))
         .then(|| (key.to_owned(), operator, value))
 }
 
-/// Removes the quotes and escapes of a quoted value. Returns `None` if the quote is not closed.
+/// Unquotes and unescapes a value. Returns `None` if the closing quote is missing.
 fn unquote(value: &str) -> Option<String> {
     let Some(quote) = value
         .chars()
@@ -241,7 +248,7 @@ fn unquote(value: &str) -> Option<String> {
         let escaped = match after.chars().next() {
             Some('n') => '\n',
             Some(next) if next == quote || next == '\\' => next,
-            // The backslash belongs to a regular expression.
+            // Keep the backslash, since it's part of a regular expression.
             Some(_) | None => {
                 text.push('\\');
                 rest = after;
@@ -254,9 +261,8 @@ fn unquote(value: &str) -> Option<String> {
     Some(text + rest)
 }
 
-/// Returns the test for a matcher of `priority`. `value` is the name of a priority or a pattern for
-/// names, and its case is ignored. The test compares numbers, because alerts store their priority
-/// as a number.
+/// Builds the test for a `priority` matcher. `value` is a case-insensitive priority name or
+/// pattern. The test compares numbers because that's how alerts store their priority.
 fn priority_test(operator: Operator, value: &str) -> Result<LabelTest, MatcherError> {
     let numbers = if operator == Operator::Regex {
         let names = LabelTest::new("priority", operator, &format!("(?i){value}"))?;
@@ -281,13 +287,13 @@ mod tests {
     use super::*;
     use tiercel_alert::{FieldValue, Timestamp};
 
-    /// Returns whether the matcher `text` selects the alert, and checks that a route and a search
-    /// give the same answer.
+    /// Returns whether the matcher selects the alert, and asserts that the equivalent search
+    /// agrees.
     #[track_caller]
     fn matches(text: &str, alert: &Alert) -> bool {
         let matcher = Matcher::parse(text).unwrap();
         assert_eq!(
-            matcher.condition().unwrap().holds(alert),
+            matcher.condition().unwrap().matches_alert(alert),
             matcher.matches(alert),
             "{text}"
         );
@@ -314,12 +320,7 @@ mod tests {
 
     #[test]
     fn matchers_select_alerts_by_their_properties() {
-        // The alert is a warning of the rule "Read sensitive file untrusted" on web-1, with the
-        // tags `T1555` and `host`. Its only fields with a value are `proc.name` (cat) and
-        // `user.uid` (0). These matchers select it. A more severe priority is a smaller one, `=~`
-        // and `!~` match a regular expression against the whole value, and a missing field counts
-        // as the empty text.
-        let holds = |text: &str| matches(text, &alert());
+        let is_match = |text: &str| matches(text, &alert());
         for text in [
             "priority <= warning",
             "priority >= warning",
@@ -341,16 +342,16 @@ mod tests {
             r"user.uid =~ \d+",
             "user.uid < 0.5",
             "proc.name != a\0b",
-            // A matcher reads these two names as output fields, which the alert does not have.
+            // Matchers treat these two names as output fields, which the alert doesn't have.
             "output = ''",
             "status = ''",
-            // A key that cannot be the name of a field also has the empty value.
+            // A key that isn't a valid field name is also treated as empty.
             "a]b[ = ''",
         ] {
-            assert!(holds(text), "{text}");
+            assert!(is_match(text), "{text}");
         }
 
-        // These matchers do not select the alert. A regular expression must match the whole value.
+        // A regular expression must match the whole value.
         for text in [
             "priority < warning",
             "rule =~ Read",
@@ -359,12 +360,12 @@ mod tests {
             "proc.name != cat",
             "source =~ sys",
         ] {
-            assert!(!holds(text), "{text}");
+            assert!(!is_match(text), "{text}");
         }
     }
 
     #[test]
-    fn matcher_of_parts_equals_the_parsed_text() {
+    fn from_parts_round_trips() {
         for value in [
             "cat",
             "a\"b",
@@ -376,7 +377,7 @@ mod tests {
             "a\\nb",
             " \\d\\\\ ",
         ] {
-            let matcher = Matcher::of_parts("proc.name", "!=", value).unwrap();
+            let matcher = Matcher::from_parts("proc.name", "!=", value).unwrap();
             assert_eq!(matcher.parts(), ("proc.name", "!=", value));
             assert_eq!(
                 Matcher::parse(&matcher.to_string()).unwrap().parts(),
@@ -386,30 +387,30 @@ mod tests {
     }
 
     #[test]
-    fn text_chosen_by_a_program_does_not_escape_from_a_pattern() {
-        // `holds` returns whether a matcher selects an alert that has this command line.
-        let holds = |text: &str, value: &str| {
+    fn crafted_command_line_cannot_evade_pattern() {
+        let matches_cmdline = |text: &str, value: &str| {
             let fields = vec![("proc.cmdline".into(), FieldValue::Text(value.into()))];
             matches(text, &Alert { fields, ..alert() })
         };
 
-        // An attacker can put line breaks and other odd characters into a command line. `.` must
-        // match them, and a pattern must still cover the whole value and not only one line.
-        for between in ["\n", "\r\n", "\r", "\u{2028}", "\0", "\u{fffd}", "\u{85}"] {
+        // An attacker can put line breaks and other unusual characters in a command line. `.` must
+        // match them, and the pattern must still be anchored to the whole value rather than to one
+        // line.
+        for separator in ["\n", "\r\n", "\r", "\u{2028}", "\0", "\u{fffd}", "\u{85}"] {
             for value in [
-                format!("sh -c {between}cat /etc/shadow"),
-                format!("{between}cat /etc/shadow{between}"),
+                format!("sh -c {separator}cat /etc/shadow"),
+                format!("{separator}cat /etc/shadow{separator}"),
             ] {
                 assert!(
-                    holds(r#"proc.cmdline =~ ".*/etc/shadow.*""#, &value),
+                    matches_cmdline(r#"proc.cmdline =~ ".*/etc/shadow.*""#, &value),
                     "{value:?}"
                 );
                 assert!(
-                    !holds(r#"proc.cmdline !~ ".*shadow.*""#, &value),
+                    !matches_cmdline(r#"proc.cmdline !~ ".*shadow.*""#, &value),
                     "{value:?}"
                 );
                 assert!(
-                    !holds(r#"proc.cmdline =~ "cat /etc/shadow""#, &value),
+                    !matches_cmdline(r#"proc.cmdline =~ "cat /etc/shadow""#, &value),
                     "{value:?}"
                 );
             }
@@ -417,14 +418,15 @@ mod tests {
 
         // In a quoted value, `\n` is a line break, and an escaped dot matches only a dot.
         assert!(
-            holds(r#"proc.cmdline = "a\nb""#, "a\nb") && holds(r#"proc.cmdline =~ "a\\.b""#, "a.b")
+            matches_cmdline(r#"proc.cmdline = "a\nb""#, "a\nb")
+                && matches_cmdline(r#"proc.cmdline =~ "a\\.b""#, "a.b")
         );
-        assert!(!holds(r#"proc.cmdline =~ "a\.b""#, "a\nb"));
+        assert!(!matches_cmdline(r#"proc.cmdline =~ "a\.b""#, "a\nb"));
     }
 
     #[test]
-    fn empty_text_matches_alerts_without_the_label() {
-        let without = Alert {
+    fn empty_string_matches_missing_label() {
+        let unlabeled = Alert {
             fields: vec![("fd.types".into(), FieldValue::List(vec![]))],
             tags: [].into(),
             ..alert()
@@ -438,30 +440,30 @@ mod tests {
                 ("< 1", false),
             ] {
                 let text = format!("{key} {matcher}");
-                assert_eq!(matches(&text, &without), expected, "{text}");
+                assert_eq!(matches(&text, &unlabeled), expected, "{text}");
             }
         }
     }
 
     #[test]
-    fn matches_head_is_none_for_other_properties() {
-        let head = |text: &str| {
+    fn matches_properties_is_none_for_other_keys() {
+        let evaluate = |text: &str| {
             Matcher::parse(text)
                 .unwrap()
-                .matches_head("Shell", "web-1", Priority::Error)
+                .matches_properties("Shell", "web-1", Priority::Error)
         };
-        assert_eq!(head("rule = Shell"), Some(true));
-        assert_eq!(head("hostname !~ web-.*"), Some(false));
-        assert_eq!(head("priority <= warning"), Some(true));
-        assert_eq!(head("proc.name = sh"), None);
+        assert_eq!(evaluate("rule = Shell"), Some(true));
+        assert_eq!(evaluate("hostname !~ web-.*"), Some(false));
+        assert_eq!(evaluate("priority <= warning"), Some(true));
+        assert_eq!(evaluate("proc.name = sh"), None);
     }
 
     #[test]
-    fn matcher_that_matches_almost_every_alert_is_not_selective() {
-        let selective = |text: &str| Matcher::parse(text).unwrap().is_selective();
+    fn broad_matchers_are_not_selective() {
+        let is_selective = |text: &str| Matcher::parse(text).unwrap().is_selective();
 
-        // Each of these matchers leaves out many alerts. `priority >= warning` selects warnings and
-        // the less severe alerts.
+        // Each of these excludes many alerts. `priority >= warning` selects warnings and anything
+        // less severe.
         for text in [
             "rule = Shell",
             "rule =~ Read.*",
@@ -469,11 +471,11 @@ mod tests {
             "priority = debug",
             "user.uid < 1000",
         ] {
-            assert!(selective(text), "{text}");
+            assert!(is_selective(text), "{text}");
         }
 
-        // These matchers accept almost every alert that matters: any value, all but one value, a
-        // missing field, all severe priorities, or a whole source.
+        // These accept almost every important alert: any value, all but one value, a missing field,
+        // all severe priorities, or an entire source.
         for text in [
             "rule =~ .*",
             "rule =~ .+",
@@ -485,19 +487,19 @@ mod tests {
             "source = syscall",
             "source =~ sys.*",
         ] {
-            assert!(!selective(text), "{text}");
+            assert!(!is_selective(text), "{text}");
         }
     }
 
     #[test]
-    fn error_names_the_cause() {
+    fn parse_errors_include_cause() {
         for (text, reason) in [
             ("priority", "expected a key"),
             ("= x", "expected a key"),
             ("a b = x", "expected a key"),
             ("rule = \"open", "expected a key"),
             ("priority <= loud", "unknown priority 'loud'"),
-            ("user.uid < many", "'many' is not a number"),
+            ("user.uid < many", "invalid number 'many'"),
             ("rule =~ (", "invalid regular expression"),
             ("rule =~ a)|(b", "invalid regular expression"),
         ] {

@@ -1,8 +1,7 @@
-//! Conditions over alerts, for searches and routes.
+//! Alert conditions for searches and routes.
 //!
-//! These conditions have the operators of rules. In addition to the fields of events, they can use
-//! the properties of alerts and the fields of other programs. A word or a quoted string without a
-//! field is text that the alert must contain.
+//! These use the same operators as rules. In addition to event fields, they can test alert
+//! properties and third-party fields. A bare word or quoted string is a free-text search.
 
 pub mod label;
 pub mod matcher;
@@ -20,7 +19,7 @@ use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use crate::condition::ast::{
     Argument, Check, Expression, FieldName, Literal, Operand, Operator, Right, Test, Transformer,
 };
-use crate::condition::compile::has_several_values;
+use crate::condition::compile::is_multivalued;
 use crate::condition::label::label_value;
 use crate::condition::syntax::parser::parse_search;
 use crate::condition::{CompileError, Condition, Memo, ParseError, with_deep_stack};
@@ -28,40 +27,38 @@ use crate::event::EventKind;
 use crate::field::properties::{PROPERTIES, is_known, is_property};
 use crate::field::{self, FieldError, FieldId, FieldRef, FieldType, Fields, Value};
 
-/// Maximum nesting depth, as in Falco for conditions outside of rules.
+/// Maximum nesting depth. Matches Falco's limit for conditions outside of rules.
 const DEPTH_MAX: usize = 100;
 
-/// Limit for the length of a condition in bytes, so that a client cannot exhaust memory.
+/// Maximum condition length in bytes, so that a client can't exhaust memory.
 const LENGTH_MAX: usize = 8 << 10;
 
-/// A search for a text of several words also gets a pattern for each of its longest words, up to
-/// this many; see [`SearchField::words`].
+/// The maximum number of per-word patterns for a multi-word search. See [`SearchField::words`].
 const WORDS_MAX: usize = 3;
 
-/// The field with which a search tests the names of all ancestors of a process, as a rule does.
+/// The field that matches the name of any ancestor process, as in rules.
 pub const ANCESTORS: &str = "proc.aname";
 
-/// Returns whether an output field of an alert holds the name of the parent process or of an
-/// earlier ancestor.
-pub fn names_ancestor(field: &str) -> bool {
+/// Returns whether an output field holds the name of the parent process or another ancestor.
+pub fn is_ancestor_name_field(field: &str) -> bool {
     field == "proc.pname" || field.starts_with(ANCESTORS)
 }
 
-/// Lists by name, which conditions use as `proc.name in (shells)`.
+/// Named lists for use in conditions, as in `proc.name in (shells)`.
 pub type Lists = BTreeMap<String, Vec<String>>;
 
-/// Why a condition is not valid.
+/// Why a condition is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SearchErrorKind {
-    /// The text is not a condition.
+    /// The input failed to parse.
     Syntax,
     /// No alert has the field.
     UnknownField,
-    /// The operator or the value does not fit the field.
+    /// The operator or value is incompatible with the field.
     InvalidValue,
 }
 
-/// A condition is not valid.
+/// An error in a search condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct SearchError {
@@ -69,9 +66,9 @@ pub struct SearchError {
     /// Byte offset of the error.
     pub offset: usize,
     pub message: String,
-    /// A suggestion.
+    /// A suggested fix.
     pub hint: Option<String>,
-    /// The field that was probably meant.
+    /// The field that the user probably meant.
     pub suggestion: Option<&'static str>,
 }
 
@@ -105,8 +102,8 @@ impl From<CompileError> for SearchError {
     }
 }
 
-/// A condition over alerts. The caller provides the values of [`SearchCondition::fields`], so it
-/// can read them from columns.
+/// A compiled alert condition. The caller supplies the values for [`SearchCondition::fields`],
+/// which lets it read them from columnar storage.
 #[derive(Debug, Clone)]
 pub struct SearchCondition {
     text: String,
@@ -127,10 +124,10 @@ pub enum Parts {
     Any(Vec<SearchCondition>),
 }
 
-/// The characters that surround the values of fields in the message of an alert.
+/// The characters that delimit field values in an alert message.
 pub const WORD_SEPARATORS: [char; 4] = [' ', '=', ',', ')'];
 
-/// A value that a condition tests.
+/// A field or free-text term that a condition tests.
 #[derive(Debug, Clone)]
 pub struct SearchField {
     reference: FieldRef,
@@ -150,31 +147,31 @@ impl SearchField {
         self.reference.value_type().unwrap_or(FieldType::Text)
     }
 
-    /// Whether conditions compare the field's value as a whole list, and not item by item.
+    /// Whether conditions compare the value as a whole list rather than item by item.
     pub fn is_list(&self) -> bool {
         self.reference.is_list()
     }
 
-    /// Whether the field has several values, so that `!=` must be true for each of them.
-    pub fn has_several_values(&self) -> bool {
-        has_several_values(&self.reference)
+    /// Whether the field is multi-valued, in which case `!=` must hold for every value.
+    pub fn is_multi_valued(&self) -> bool {
+        is_multivalued(&self.reference)
     }
 
-    /// Returns the pattern of a free-text search, or `None` for a real field. For a free-text
-    /// search, the caller must provide some value if the alert contains the text, and no value
+    /// Returns the pattern for a free-text search, or `None` for a real field. For a free-text
+    /// search, the caller must supply an arbitrary value if the alert contains the text, and `None`
     /// otherwise.
     pub fn text(&self) -> Option<&Regex> {
         self.text.as_ref()
     }
 
-    /// Returns patterns for the longest words of the searched [`Self::text`]. The result is empty
-    /// unless that text contains one of [`WORD_SEPARATORS`].
+    /// Returns patterns for the longest words in [`Self::text`]. Empty unless the text contains one
+    /// of the [`WORD_SEPARATORS`].
     pub fn words(&self) -> &[Regex] {
         &self.words
     }
 
-    /// Whether the field is the label of a matcher. A label is one of [`label::COMMON`] or an
-    /// output field. Unlike other fields, a missing label can match.
+    /// Whether the field is a matcher label, meaning one of [`label::COMMON`] or an output field.
+    /// Unlike other fields, a label can match when it's missing.
     pub fn is_label(&self) -> bool {
         matches!(
             self.reference.id,
@@ -182,8 +179,8 @@ impl SearchField {
         )
     }
 
-    /// Converts a value of an alert to the type of the field; `None` if the field cannot have this
-    /// value.
+    /// Converts an alert's value to the field's type. Returns `None` if the value isn't valid for
+    /// the field.
     pub fn convert<'a>(&self, value: Option<Value<'a>>) -> Option<Value<'a>> {
         if self.is_label() {
             return label_value(value, self.value_type() == FieldType::Double);
@@ -205,52 +202,57 @@ impl SearchField {
             .filter(|value| *value != Value::List(Vec::new()))
     }
 
-    /// Returns the value that an alert has for this field of a search, before [`Self::convert`]
-    /// gives it the type of the field.
-    fn value_of<'a>(&self, alert: &'a Alert) -> Option<Value<'a>> {
-        // `self.text` is the pattern of a search for free text. Such a field has a value only if
-        // the text occurs somewhere in the alert.
+    /// Extracts this field from an alert, without applying [`Self::convert`].
+    fn extract<'a>(&self, alert: &'a Alert) -> Option<Value<'a>> {
+        // A free-text field has a value only if the text occurs somewhere in the alert.
         if let Some(text) = &self.text {
             let properties = [alert.message(), &alert.rule, &alert.hostname];
-            let mut texts = properties
+            let mut haystacks = properties
                 .into_iter()
                 .chain(alert.tags.iter().map(|tag| &**tag));
-            let mut values = alert.fields.iter().flat_map(|(_, value)| value.texts());
-            let is_found = texts.any(|property| text.is_match(property.as_bytes()))
+            let mut values = alert
+                .fields
+                .iter()
+                .flat_map(|(_, value)| value.to_strings());
+            let is_found = haystacks.any(|property| text.is_match(property.as_bytes()))
                 || values.any(|value| text.is_match(value.as_bytes()));
             return is_found.then_some(Value::Bool(true));
         }
 
         match self.name() {
-            // `label_of` reads a property of every alert, such as `rule`, or else an output field.
-            // The labels of matchers go there even if they are named `output` or `tactic`.
-            name if self.is_label() || label::COMMON.contains(&name) => label_of(alert, name),
+            // This arm comes first so that a matcher label named `output` or `tactic` is read as an
+            // output field.
+            name if self.is_label() || label::COMMON.contains(&name) => read_label(alert, name),
             "output" => Some(Value::text(alert.message())),
             "tactic" => Some(Value::List(alert.tactics().map(Value::text).collect())),
             ANCESTORS => {
-                let fields = alert.fields.iter().filter(|(name, _)| names_ancestor(name));
+                let fields = alert
+                    .fields
+                    .iter()
+                    .filter(|(name, _)| is_ancestor_name_field(name));
                 Some(Value::List(
                     fields
-                        .filter_map(|(_, value)| output_field(value))
+                        .filter_map(|(_, value)| output_field_value(value))
                         .collect(),
                 ))
             }
             // The other properties, such as `outcome`, are not stored in the alert itself.
             name if is_property(name) => None,
-            name => label_of(alert, name),
+            name => read_label(alert, name),
         }
     }
 }
 
-/// Returns one of [`label::COMMON`], or an output field. A priority is its number.
-pub(crate) fn label_of<'a>(alert: &'a Alert, name: &str) -> Option<Value<'a>> {
+/// Returns the value of a [`label::COMMON`] label or an output field. Priorities are returned as
+/// numbers.
+pub(crate) fn read_label<'a>(alert: &'a Alert, name: &str) -> Option<Value<'a>> {
     Some(match name {
         "rule" => Value::text(&alert.rule),
         "priority" => Value::Unsigned(alert.priority.number().into()),
         "source" => Value::text(&alert.source),
         "hostname" => Value::text(&alert.hostname),
         "tags" => Value::List(alert.tags.iter().map(|tag| Value::text(tag)).collect()),
-        name => return output_field(alert.field(name)?),
+        name => return output_field_value(alert.field(name)?),
     })
 }
 
@@ -266,8 +268,8 @@ impl SearchCondition {
         Self::with_lists(text, &Lists::new())
     }
 
-    /// Compiles what a person has typed. Words that do not look like a condition are texts that an
-    /// alert must contain.
+    /// Compiles user input, falling back to a free-text search for each word if the input doesn't
+    /// look like a condition.
     pub fn parse_or_words(text: &str) -> Result<Self, SearchError> {
         Self::parse(text).or_else(|error| {
             if error.kind == SearchErrorKind::UnknownField || !is_plain_words(text) {
@@ -282,7 +284,7 @@ impl SearchCondition {
     pub fn with_lists(text: &str, lists: &Lists) -> Result<Self, SearchError> {
         if text.len() > LENGTH_MAX {
             let message = format!(
-                "the condition has {} bytes, expected at most {LENGTH_MAX}",
+                "condition is too long: {} bytes exceeds the limit of {LENGTH_MAX}",
                 text.len()
             );
             return Err(ParseError {
@@ -293,14 +295,14 @@ impl SearchCondition {
         }
         with_deep_stack(|| {
             let mut expression = parse_search(text, DEPTH_MAX)?;
-            insert_lists(&mut expression, lists);
+            expand_lists(&mut expression, lists);
             resolve(&mut expression)?;
-            Self::of(text.trim(), expression)
+            Self::from_expression(text.trim(), expression)
         })
     }
 
-    pub(crate) fn of(text: &str, expression: Expression) -> Result<Self, SearchError> {
-        let condition = Condition::of(&expression)?;
+    pub(crate) fn from_expression(text: &str, expression: Expression) -> Result<Self, SearchError> {
+        let condition = Condition::from_expression(&expression)?;
         let fields = condition
             .fields()
             .into_iter()
@@ -333,32 +335,35 @@ impl SearchCondition {
         if self.fields.len() < 2 {
             return None;
         }
-        #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no parts")]
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "the other variants can't be split"
+        )]
         let (parts, combine): (_, fn(Vec<Self>) -> Parts) = match &self.expression {
             Expression::And(parts) => (parts, Parts::All),
             Expression::Or(parts) => (parts, Parts::Any),
             _ => return None,
         };
         let parts = self.compile_parts(parts)?;
-        let fields: usize = parts.iter().map(|part| part.fields.len()).sum();
-        (fields == self.fields.len()).then(|| combine(parts))
+        let field_count: usize = parts.iter().map(|part| part.fields.len()).sum();
+        (field_count == self.fields.len()).then(|| combine(parts))
     }
 
     fn compile_parts(&self, parts: &[Expression]) -> Option<Vec<Self>> {
         with_deep_stack(|| {
             parts
                 .iter()
-                .map(|part| Self::of(&self.text, part.clone()).ok())
+                .map(|part| Self::from_expression(&self.text, part.clone()).ok())
                 .collect()
         })
     }
 
-    /// The syntax tree, with the items of lists. [`Self::field`] returns its fields.
+    /// The syntax tree, with lists expanded. Use [`Self::field`] to look up its fields.
     pub fn expression(&self) -> &Expression {
         &self.expression
     }
 
-    /// Returns a field of [`Self::expression`].
+    /// Looks up a field that appears in [`Self::expression`].
     pub fn field(&self, name: &FieldName) -> Option<&SearchField> {
         let reference = FieldRef::find(&name.name, name.argument.as_deref()).ok()?;
         self.fields
@@ -371,28 +376,28 @@ impl SearchCondition {
         &self.fields
     }
 
-    /// Returns whether an alert matches. The properties that an alert gets only later, such as its
-    /// outcome, count as missing.
-    pub fn holds(&self, alert: &Alert) -> bool {
+    /// Returns whether an alert matches. Properties that are assigned later, such as the outcome,
+    /// are treated as missing.
+    pub fn matches_alert(&self, alert: &Alert) -> bool {
         let values: Vec<_> = self
             .fields
             .iter()
-            .map(|field| field.convert(field.value_of(alert)))
+            .map(|field| field.convert(field.extract(alert)))
             .collect();
         self.matches(1, |_, field| values[field].as_ref()) == [true]
     }
 
-    /// Tests a number of alerts, and returns for each whether it matches. `value(alert, field)`
-    /// returns the converted value that an alert has for one of [`Self::fields`]; both arguments
-    /// are indexes. As in rules, every comparison with a missing value is false.
+    /// Evaluates the condition for a batch of alerts. `value(alert_index, field_index)` must return
+    /// the alert's converted value for one of [`Self::fields`]. As in rules, any comparison with a
+    /// missing value is false.
     pub fn matches<'v>(
         &self,
-        alerts: usize,
+        alert_count: usize,
         value: impl Fn(usize, usize) -> Option<&'v Value<'v>>,
     ) -> Vec<bool> {
         let mut memo = Memo::default();
         let Condition { program, root, .. } = &self.condition;
-        (0..alerts)
+        (0..alert_count)
             .map(|alert| {
                 memo.begin(program);
                 let values = Values {
@@ -405,23 +410,23 @@ impl SearchCondition {
     }
 }
 
-/// Returns whether a text consists of words that do not look like an attempt at a condition: it
-/// has no operators or keywords, and does not begin with a field.
+/// Returns whether `text` looks like plain words rather than a malformed condition: it has no
+/// operators or keywords and doesn't start with a field.
 fn is_plain_words(text: &str) -> bool {
     let Some(first) = text.split_whitespace().next() else {
         return false;
     };
-    let begins_with_field = is_known(first.split('[').next().unwrap_or(first));
+    let starts_with_field = is_known(first.split('[').next().unwrap_or(first));
     let has_syntax = text.split_whitespace().any(|word| {
         word.contains(['=', '<', '>', '"', '(']) || ["and", "or", "not"].contains(&word)
     });
-    !begins_with_field && !has_syntax
+    !starts_with_field && !has_syntax
 }
 
-/// Describes a field of a compiled condition for the caller, who has to provide its values.
+/// Describes a field in a compiled condition so that the caller can supply its values.
 fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
-    // The `Alert*` fields are internal. Their argument is what the user has written: the name of a
-    // property or label, or the free text.
+    // The `Alert*` fields are internal. Their argument is what the user typed: a property name, a
+    // label name or free text.
     let name = match (&reference.id, &reference.argument) {
         (
             FieldId::AlertContains
@@ -434,8 +439,8 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
         _ => reference.to_string(),
     };
 
-    // In a search for free text, `name` is the searched text, and gets a pattern. If the text has
-    // several words, the longest words also get a pattern each.
+    // For a free-text search, `name` is the search text. If it has multiple words, the longest ones
+    // also get their own patterns.
     let is_free_text = reference.id == FieldId::AlertContains;
     let text = is_free_text.then_some(&*name);
     let mut words: Vec<_> = text
@@ -458,7 +463,7 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
     })
 }
 
-/// Returns a pattern that finds a literal text in any case.
+/// Returns a case-insensitive pattern for a literal string.
 fn text_pattern(text: &str) -> Result<Regex, ParseError> {
     Regex::new(&format!("(?i){}", regex::escape(text))).map_err(|error| ParseError {
         offset: 0,
@@ -466,7 +471,7 @@ fn text_pattern(text: &str) -> Result<Regex, ParseError> {
     })
 }
 
-/// The values of one alert, in the form in which a compiled condition reads an event.
+/// Adapts one alert's values to the [`Fields`] trait that compiled conditions read from.
 struct Values<'f, 'v> {
     fields: &'f [SearchField],
     value: &'f dyn Fn(usize) -> Option<&'v Value<'v>>,
@@ -477,7 +482,7 @@ impl<'v> Values<'_, 'v> {
         let index = self
             .fields
             .iter()
-            .position(|known| known.reference == *field)?;
+            .position(|candidate| candidate.reference == *field)?;
         (self.value)(index)
     }
 }
@@ -509,12 +514,12 @@ impl Fields for Values<'_, '_> {
     }
 }
 
-/// Returns a quoted string with this value.
+/// Quotes `text` as a string literal for use in a condition.
 pub fn quote(text: &str) -> String {
     let mut quoted = String::from('"');
     for character in text.chars() {
         match character {
-            // Falco cannot read a string that ends with an escaped backslash.
+            // Falco can't parse a string that ends with an escaped backslash.
             '"' | '\\' => quoted.push_str(&format!("\\x{:02x}", u32::from(character))),
             _ => quoted.push(character),
         }
@@ -522,7 +527,7 @@ pub fn quote(text: &str) -> String {
     quoted + "\""
 }
 
-fn output_field(value: &FieldValue) -> Option<Value<'_>> {
+fn output_field_value(value: &FieldValue) -> Option<Value<'_>> {
     Some(match value {
         FieldValue::Missing => return None,
         FieldValue::Text(text) => Value::text(text),
@@ -530,17 +535,19 @@ fn output_field(value: &FieldValue) -> Option<Value<'_>> {
         FieldValue::Signed(value) => Value::Signed(*value),
         FieldValue::Unsigned(value) => Value::Unsigned(*value),
         FieldValue::Float(value) => Value::Float(*value),
-        FieldValue::List(items) => Value::List(items.iter().filter_map(output_field).collect()),
+        FieldValue::List(items) => {
+            Value::List(items.iter().filter_map(output_field_value).collect())
+        }
     })
 }
 
-/// Replaces names of lists by their items.
-fn insert_lists(expression: &mut Expression, lists: &Lists) {
+/// Replaces list names with their items.
+fn expand_lists(expression: &mut Expression, lists: &Lists) {
     match expression {
         Expression::And(parts) | Expression::Or(parts) => {
-            parts.iter_mut().for_each(|part| insert_lists(part, lists))
+            parts.iter_mut().for_each(|part| expand_lists(part, lists))
         }
-        Expression::Not(part) => insert_lists(part, lists),
+        Expression::Not(part) => expand_lists(part, lists),
         Expression::Macro(..) | Expression::Expanded(..) => {}
         Expression::Check(check) => {
             if let Test::Compare {
@@ -562,25 +569,23 @@ fn insert_lists(expression: &mut Expression, lists: &Lists) {
     }
 }
 
-/// Replaces the names that only alerts have by internal fields with an argument, so that the
-/// compiler for rules can compile the condition.
+/// Rewrites alert-only names as internal fields with an argument, so that the rule compiler accepts
+/// the condition.
 fn resolve(expression: &mut Expression) -> Result<(), SearchError> {
     match expression {
         Expression::And(parts) | Expression::Or(parts) => parts.iter_mut().try_for_each(resolve),
         Expression::Not(part) => resolve(part),
         Expression::Check(check) => resolve_check(check),
-        // The parser for searches does not create macros.
+        // The search parser never produces macros.
         Expression::Macro(..) | Expression::Expanded(..) => Ok(()),
     }
 }
 
-/// Adapts one comparison to alerts: resolves its fields and the names of priorities, and lets
-/// regular expressions match across line breaks. Resolving rewrites the syntax so that the compiler
-/// for rules accepts it: a property such as `rule` becomes an internal field, and the name of a
-/// priority becomes its number.
+/// Rewrites one comparison for the rule compiler. Properties such as `rule` become internal fields,
+/// priority names become numbers, and regular expressions are made to match across line breaks.
 fn resolve_check(check: &mut Check) -> Result<(), SearchError> {
     let is_priority = matches!(&check.left, Operand::Field(name) if name.name == "priority");
-    let as_number = matches!(&check.test, Test::Compare { operator, .. } if operator.orders());
+    let as_number = matches!(&check.test, Test::Compare { operator, .. } if operator.is_ordering());
     match &mut check.left {
         Operand::Field(name) => resolve_field(name, as_number)?,
         Operand::Transformer(transformer) => resolve_arguments(transformer)?,
@@ -593,7 +598,7 @@ fn resolve_check(check: &mut Check) -> Result<(), SearchError> {
         return Ok(());
     };
     if *operator == Operator::Regex {
-        *operator = Operator::RegexAcrossLines;
+        *operator = Operator::RegexDotAll;
     }
     match right {
         Right::Literal(priority) if is_priority => resolve_priority(priority),
@@ -621,9 +626,9 @@ fn resolve_arguments(transformer: &mut Transformer) -> Result<(), SearchError> {
         .try_for_each(resolve_argument)
 }
 
-/// Rewrites a name that is not a field of events, so that the compiler for rules accepts it. Such a
-/// name is a property of alerts or a field of another program. It becomes the argument of an
-/// internal field: a numeric one if `as_number` is set, as for `<` and `>`, and otherwise a text.
+/// Rewrites an alert property or third-party field as the argument of an internal field. The
+/// internal field is numeric if `as_number` is set, as it is for `<` and `>`, and a string
+/// otherwise. Event fields are left unchanged.
 fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchError> {
     let error = match FieldRef::find(&field.name, field.argument.as_deref()) {
         Ok(_) => return Ok(()),
@@ -634,8 +639,8 @@ fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchErr
         None => field.name.clone(),
     };
 
-    // An unknown name is accepted as a field of another program only if it has a dot and does not
-    // look like a mistake for a known label.
+    // Accept an unknown name as a third-party field only if it contains a dot and doesn't look like
+    // a typo for a known label.
     if !is_property(&name) {
         let FieldError::Unknown(_) = error else {
             return Err(CompileError::new(field.offset, error.to_string()).into());
@@ -645,7 +650,7 @@ fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchErr
         }
     }
 
-    // Priorities are always compared by their numbers.
+    // Priorities are always compared numerically.
     let internal = if as_number || name == "priority" {
         FieldId::AlertNumber
     } else {
@@ -657,18 +662,17 @@ fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchErr
 }
 
 fn unknown_field(offset: usize, name: &str) -> SearchError {
-    /// Limit for typing errors in the name of a property.
-    const DIFFERENCES_MAX: usize = 2;
+    const EDIT_DISTANCE_MAX: usize = 2;
     let property = PROPERTIES.iter().find(|property| {
-        name.len() > 2 * DIFFERENCES_MAX
-            && strsim::osa_distance(property.name, name) <= DIFFERENCES_MAX
+        name.len() > 2 * EDIT_DISTANCE_MAX
+            && strsim::osa_distance(property.name, name) <= EDIT_DISTANCE_MAX
     });
     let suggestion = property
         .map(|property| property.name)
-        .or_else(|| label::similar(name));
+        .or_else(|| label::suggest(name));
     let hint = match suggestion {
         Some(name) => format!("did you mean {name}?"),
-        None => format!("to search for the text, write {}", quote(name)),
+        None => format!("to search for it as text, use {}", quote(name)),
     };
 
     let kind = SearchErrorKind::UnknownField;
@@ -682,7 +686,7 @@ fn unknown_field(offset: usize, name: &str) -> SearchError {
     }
 }
 
-/// Replaces the name of a priority by its number.
+/// Replaces a priority name with its number.
 fn resolve_priority(literal: &mut Literal) -> Result<(), SearchError> {
     let name: Cow<'_, str> = literal.text();
     let Some(priority) = Priority::from_name(&name) else {

@@ -1,13 +1,12 @@
-//! Conditions of searches and routes, from their text to their result.
+//! End-to-end tests for search and route conditions.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::condition::{DEPTH_MAX, ast, parse};
 
-/// Returns whether an alert matches the condition of a search or a route.
 #[track_caller]
-fn finds(text: &str) -> bool {
+fn matches_sample_alert(text: &str) -> bool {
     let alert = r#"{"output": "Terminal shell in web-1 (file=/etc/shadow)", "priority": "Warning", "rule": "Terminal shell",
         "hostname": "web-2", "tags": ["container", "T1059", "mitre_execution"], "output_fields": {"proc.name": "sh",
         "proc.pid": 42, "fd.sip": "10.0.0.1", "fd.sport": "443", "fd.name": null, "container.id": "<NA>",
@@ -18,11 +17,11 @@ fn finds(text: &str) -> bool {
     )]);
     let condition =
         SearchCondition::with_lists(text, &lists).unwrap_or_else(|error| panic!("{text}: {error}"));
-    condition.holds(&Alert::from_falco_json(alert).unwrap())
+    condition.matches_alert(&Alert::from_falco_json(alert).unwrap())
 }
 
 #[test]
-fn line_break_in_a_command_hides_it_from_no_operator() {
+fn operators_match_across_line_breaks() {
     let alert = r#"{"output": "x", "priority": "Warning", "rule": "x",
         "output_fields": {"proc.cmdline": "sh -c true\ncat /etc/gshadow\ntrue", "ct.name": "a\nb"}}"#;
     let alert = Alert::from_falco_json(alert).unwrap();
@@ -36,19 +35,14 @@ fn line_break_in_a_command_hides_it_from_no_operator() {
         "not proc.cmdline regex 'cat /etc/gshadow'",
     ] {
         assert!(
-            SearchCondition::parse(text).unwrap().holds(&alert),
+            SearchCondition::parse(text).unwrap().matches_alert(&alert),
             "{text}"
         );
     }
 }
 
 #[test]
-fn searches_test_properties_of_alerts_and_text() {
-    // `finds` searches one alert: the warning "Terminal shell" of the host web-2, with the output
-    // "Terminal shell in web-1 (file=/etc/shadow)" and the tags container, T1059 and
-    // mitre_execution. Its fields are `proc.name` sh, `proc.pid` 42, `fd.sip` 10.0.0.1, `fd.sport`
-    // 443, `evt.is_open_write` true, `ct.name` GetObject and `ct.size` 900. The list `shells` has
-    // sh and bash. A word without an operator is searched as text. These searches find the alert.
+fn searches_match_properties_and_free_text() {
     for text in [
         "priority <= warning",
         "priority >= warning and priority < notice",
@@ -78,11 +72,11 @@ fn searches_test_properties_of_alerts_and_text() {
         "fd.sport in (80, 443) and fd.sip != 10.1.2.4",
         "evt.is_open_write = true and not proc.pname = sshd",
     ] {
-        assert!(finds(text), "{text}");
+        assert!(matches_sample_alert(text), "{text}");
     }
 
-    // These searches do not find the alert. It has `fd.name` as null and `container.id` as `<NA>`,
-    // which both count as missing. Every comparison with a missing field is false, even `!=`.
+    // Null and `<NA>` both count as missing, and any comparison with a missing field is false, even
+    // `!=`.
     for text in [
         "priority < warning",
         "priority > warning",
@@ -96,15 +90,12 @@ fn searches_test_properties_of_alerts_and_text() {
         "passwd",
         "proc.pid = 43",
     ] {
-        assert!(!finds(text), "{text}");
+        assert!(!matches_sample_alert(text), "{text}");
     }
 }
 
 #[test]
-fn errors_in_searches_have_kind_position_and_suggestion() {
-    // `error` returns the kind of the error, its byte offset in the search, and the suggested
-    // field. `loud` is no priority, `x` is no number, and an address does not support `contains`.
-    // `rule` is a known field, so it needs an operator and is not searched as text.
+fn errors_include_kind_offset_and_suggestion() {
     let error = |text: &str| {
         let error = SearchCondition::parse(text).unwrap_err();
         (error.kind, error.offset, error.suggestion)
@@ -138,14 +129,14 @@ fn errors_in_searches_have_kind_position_and_suggestion() {
 
 proptest! {
     #[test]
-    fn any_search_is_parsed_or_rejected(text in "[ -~é()\"']{0,40}") {
+    fn parsing_never_panics(text in "[ -~é()\"']{0,40}") {
         if let Err(error) = SearchCondition::parse(&text) {
             prop_assert!(text.is_char_boundary(error.offset), "{text}: {error:?}");
         }
     }
 
     #[test]
-    fn quoted_text_is_read_as_written(text in "[^\0]{0,20}") {
+    fn quoting_round_trips(text in "[^\0]{0,20}") {
         let parsed = parse(&format!("proc.name = {}", quote(&text)), DEPTH_MAX).unwrap();
         let Expression::Check(check) = parsed else { panic!("{parsed}") };
         let ast::Test::Compare { right: ast::Right::Literal(literal), .. } = check.test else { panic!("{text}") };

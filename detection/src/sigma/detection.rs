@@ -1,4 +1,4 @@
-//! Translates `detection`: the condition, and the selections that it names.
+//! Translates the `detection` section: the condition and the selections it references.
 
 use tiercel_config::yaml::{Node, NodeValue, offset_in};
 
@@ -6,19 +6,18 @@ use super::value::{self, join};
 use super::{Category, SigmaError};
 use crate::wildcard::matches_wildcard;
 
-/// Limit for nested parentheses and negations.
+/// Maximum nesting depth of parentheses and negations.
 const DEPTH_MAX: usize = 64;
 
-/// Limit for the translated condition, which repeats a selection each time it is named.
+/// Maximum size of the translated condition, which inlines a selection at every reference.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Translates the `detection` of a Sigma rule into the text of a condition in our language. The
-/// condition also requires the events of the category, such as `process_creation`. `text` is the
-/// whole file.
+/// Translates a Sigma rule's `detection` into a native condition, restricted to the events in
+/// `category`.
 pub(crate) fn translate(
     detection: &Node,
     category: Category,
-    text: &str,
+    file_text: &str,
 ) -> Result<String, SigmaError> {
     let conditions = detection
         .get("condition")
@@ -31,15 +30,13 @@ pub(crate) fn translate(
             detection,
             category,
             condition,
-            text,
-            // `rest` is the text that is still to be read, and `bytes` is the size translated so
-            // far.
+            file_text,
             rest: condition
                 .scalar()
                 .ok_or_else(|| missing_condition(detection))?,
-            bytes: 0,
+            translated_bytes: 0,
         };
-        alternatives.push(parser.whole_condition()?);
+        alternatives.push(parser.parse()?);
     }
 
     Ok(format!(
@@ -52,37 +49,37 @@ pub(crate) fn translate(
 fn missing_condition(detection: &Node) -> SigmaError {
     SigmaError::invalid(
         detection,
-        "'detection' has no 'condition'",
-        "write 'condition: selection'",
+        "'detection' is missing 'condition'",
+        "add a condition, such as 'condition: selection'",
     )
 }
 
-/// Reads one Sigma condition by recursive descent. Each method returns the translation of the part
-/// that it has read. `is_negated` says whether that part is below an odd number of `not`.
+/// A recursive descent parser for one Sigma condition. Each method returns the translation of the
+/// input it consumed. `is_negated` is true inside an odd number of `not`s.
 struct Parser<'a> {
     detection: &'a Node,
     category: Category,
     condition: &'a Node,
-    /// The whole file, for the positions of errors.
-    text: &'a str,
-    /// The part of the condition that has not been read.
+    /// The entire file, for error positions.
+    file_text: &'a str,
+    /// The unparsed input.
     rest: &'a str,
-    /// The total size of the selections that have been translated so far.
-    bytes: usize,
+    /// The total size of the selections translated so far.
+    translated_bytes: usize,
 }
 
 impl<'a> Parser<'a> {
-    fn whole_condition(mut self) -> Result<String, SigmaError> {
+    fn parse(mut self) -> Result<String, SigmaError> {
         let translated = self.disjunction(false, 0)?;
         match self.peek() {
             "" => Ok(translated),
             "|" => Err(self.error(
                 "aggregations in conditions are obsolete",
-                "write a correlation rule",
+                "use a correlation rule instead",
             )),
             word => Err(self.error(
                 format!("expected 'and' or 'or', found '{word}'"),
-                "keywords are in lower case",
+                "keywords must be lowercase",
             )),
         }
     }
@@ -105,9 +102,9 @@ impl<'a> Parser<'a> {
         Ok(join(parts, keyword))
     }
 
-    /// Reads a negation, a condition in parentheses, or a reference to selections.
+    /// Parses a negation, a parenthesized condition or a selection reference.
     fn operand(&mut self, is_negated: bool, depth: usize) -> Result<String, SigmaError> {
-        if depth > DEPTH_MAX || self.bytes > BYTES_MAX {
+        if depth > DEPTH_MAX || self.translated_bytes > BYTES_MAX {
             return Err(self.error("the condition is too large", "split the rule"));
         }
 
@@ -119,7 +116,7 @@ impl<'a> Parser<'a> {
             return if self.take(")") {
                 Ok(inner)
             } else {
-                Err(self.error("expected ')'", "a parenthesis is not closed"))
+                Err(self.error("expected ')'", "check for an unclosed parenthesis"))
             };
         }
 
@@ -127,7 +124,7 @@ impl<'a> Parser<'a> {
         self.selections(keyword, is_negated)
     }
 
-    /// Reads `1 of`, `any of` or `all of` if it is next, and returns the keyword that joins the
+    /// Consumes an optional `1 of`, `any of` or `all of` and returns the keyword that joins the
     /// selections.
     fn take_quantifier(&mut self) -> Option<&'static str> {
         let start = self.rest;
@@ -140,10 +137,9 @@ impl<'a> Parser<'a> {
         None
     }
 
-    /// Reads the name of a selection and translates that selection. `keyword` is `None` for a plain
-    /// name, `or` after `1 of`, and `and` after `all of`. After such a quantifier, the name is a
-    /// pattern or `them`, and all matching selections are joined with `keyword`. `is_negated` says
-    /// whether they are below `not`.
+    /// Parses a selection reference and translates it. `keyword` is `None` for a plain name, `or`
+    /// after `1 of`, and `and` after `all of`. After a quantifier, the name is a pattern or `them`,
+    /// and the matching selections are joined with `keyword`.
     fn selections(
         &mut self,
         keyword: Option<&str>,
@@ -151,8 +147,8 @@ impl<'a> Parser<'a> {
     ) -> Result<String, SigmaError> {
         let pattern = self.peek();
 
-        // Every key of `detection` except `condition` and `timeframe` is a selection. In Sigma,
-        // `them` means all selections whose names do not begin with `_`.
+        // Every key in `detection` except `condition` and `timeframe` is a selection. In Sigma,
+        // `them` means all selections whose names don't start with `_`.
         let all = self
             .detection
             .entries()
@@ -172,13 +168,13 @@ impl<'a> Parser<'a> {
             let names = all.map(|(name, _)| name).collect::<Vec<_>>().join(", ");
             return Err(self.error(
                 format!("expected a selection, found '{pattern}'"),
-                format!("the rule has {names}"),
+                format!("available selections: {names}"),
             ));
         }
 
-        // The name has only been peeked so far. `bytes` lets the parser limit the translated size.
+        // Consume the name only now, so that the error above points at it.
         self.take(pattern);
-        self.bytes += parts.iter().map(String::len).sum::<usize>();
+        self.translated_bytes += parts.iter().map(String::len).sum::<usize>();
         Ok(join(parts, keyword.unwrap_or("and")))
     }
 
@@ -190,8 +186,8 @@ impl<'a> Parser<'a> {
             if map.entries().is_empty() {
                 let error = SigmaError::invalid(
                     map,
-                    "expected fields with values",
-                    "keywords need a text log; name a field",
+                    "expected a map of fields to values",
+                    "keyword searches only apply to text logs; specify a field",
                 );
                 return Err(SigmaError {
                     is_unsupported: matches!(map.value, NodeValue::Scalar(_)),
@@ -202,14 +198,14 @@ impl<'a> Parser<'a> {
             let tests = map
                 .entries()
                 .iter()
-                .map(|(key, values)| value::test(self.category, key, values, is_negated))
+                .map(|(key, values)| value::translate_entry(self.category, key, values, is_negated))
                 .collect::<Result<_, _>>()?;
             alternatives.push(join(tests, "and"));
         }
         Ok(join(alternatives, "or"))
     }
 
-    /// Returns the next word or punctuation mark; empty at the end.
+    /// Returns the next token, or an empty string at the end of input.
     fn peek(&mut self) -> &'a str {
         self.rest = self.rest.trim_start();
         let end = self
@@ -218,7 +214,7 @@ impl<'a> Parser<'a> {
         &self.rest[..end.map_or(self.rest.len(), |end| end.max(1))]
     }
 
-    /// Reads `word` if it is next, and returns whether it was.
+    /// Consumes `word` and returns true if it's the next token.
     fn take(&mut self, word: &str) -> bool {
         let is_next = self.peek() == word;
         if is_next {
@@ -227,15 +223,18 @@ impl<'a> Parser<'a> {
         is_next
     }
 
-    /// Returns an error at the position in the file where the parser has stopped.
+    /// Returns an error at the parser's current position in the file.
     fn error(&self, message: impl Into<String>, hint: impl Into<String>) -> SigmaError {
         let Node { offset, length, .. } = *self.condition;
-        let written = self.text.get(offset..offset + length).unwrap_or_default();
+        let raw = self
+            .file_text
+            .get(offset..offset + length)
+            .unwrap_or_default();
         let value = self.condition.scalar().unwrap_or_default();
         let bytes_read = value.len() - self.rest.len();
 
         SigmaError {
-            offset: offset + offset_in(written, value, bytes_read),
+            offset: offset + offset_in(raw, value, bytes_read),
             ..SigmaError::invalid(self.condition, message, hint)
         }
     }

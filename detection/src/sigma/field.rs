@@ -1,10 +1,10 @@
-//! Sigma's log sources and fields, as events and fields of the agent.
+//! Maps Sigma log sources and fields to the agent's events and fields.
 
 use tiercel_config::yaml::Node;
 
 use super::SigmaError;
 
-/// A supported log source: a category of `product: linux`, or `dns` without a product.
+/// A supported log source: a `product: linux` category, or `dns` with no product.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Category {
     ProcessCreation,
@@ -13,24 +13,23 @@ pub(crate) enum Category {
     DnsQuery,
 }
 
-/// The type of a Sigma field, which decides how its values are compared.
+/// The type of a Sigma field, which determines how its values are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Type {
     Text,
-    /// The path of an executable. The text is the field that has the name of the same process, such
-    /// as `proc.name`.
+    /// An executable path. Holds the corresponding process name field, such as `proc.name`.
     Image(&'static str),
-    /// The name of an address, which is always in lower case and permits no transformer.
-    HostName,
-    /// A SHA-256. A value may begin with the name of its algorithm, as in `SHA256=...`.
+    /// A hostname, which is always lowercase and doesn't support transformers.
+    Hostname,
+    /// A SHA-256 hash, optionally prefixed with the algorithm, as in `SHA256=...`.
     Hash,
     Number,
     Address,
-    /// The type of `Initiated`, which is always true because all connections are outgoing ones.
-    True,
+    /// The type of `Initiated`, which is always true because only outbound connections are matched.
+    AlwaysTrue,
 }
 
-/// The fields that all categories have: Sigma's name, our name and the type.
+/// The fields common to all categories, as (Sigma name, native name, type).
 const PROCESS: [(&str, &str, Type); 13] = [
     ("Image", "proc.exepath", Type::Image("proc.name")),
     ("ParentImage", "proc.pexepath", Type::Image("proc.pname")),
@@ -48,12 +47,12 @@ const PROCESS: [(&str, &str, Type); 13] = [
 ];
 const FILE: [(&str, &str, Type); 1] = [("TargetFilename", "fs.path.written", Type::Text)];
 const NETWORK: [(&str, &str, Type); 4] = [
-    ("DestinationHostname", "fd.sip.name", Type::HostName),
+    ("DestinationHostname", "fd.sip.name", Type::Hostname),
     ("DestinationIp", "fd.sip", Type::Address),
     ("DestinationPort", "fd.sport", Type::Number),
-    ("Initiated", "evt.type", Type::True),
+    ("Initiated", "evt.type", Type::AlwaysTrue),
 ];
-/// The names of Sysmon's category `dns_query`, and those of the category `dns`.
+/// The fields of both Sysmon's `dns_query` category and the generic `dns` category.
 const DNS: [(&str, &str, Type); 4] = [
     ("QueryName", "dns.name", Type::Text),
     ("query", "dns.name", Type::Text),
@@ -61,13 +60,13 @@ const DNS: [(&str, &str, Type); 4] = [
     ("record_type", "dns.type", Type::Text),
 ];
 
-/// The other fields of these categories in Sigma's taxonomy.
+/// The remaining fields that the Sigma taxonomy defines for these categories.
 const UNSUPPORTED: &str = "Company Computer CreationUtcTime Description DestinationIsIpv6 DestinationPortName \
     FileVersion IntegrityLevel LogonGuid OriginalFileName ParentUser Product Protocol QueryResults QueryStatus \
     SourceHostname SourceIp SourceIsIpv6 SourcePort SourcePortName TerminalSessionId UtcTime answer md5 sha1";
 
-/// A `logsource` that the agent has no events for. It displays as the name under which the load
-/// report counts the skipped rule.
+/// A `logsource` that the agent has no events for. The load report groups skipped rules by its
+/// `Display` output.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnsupportedSource {
     /// A Linux service or category, such as `auditd`.
@@ -83,8 +82,7 @@ pub(crate) enum UnsupportedSource {
 }
 
 impl Category {
-    /// Returns the category of a `logsource`.
-    pub(crate) fn of(logsource: &Node) -> Result<Self, UnsupportedSource> {
+    pub(crate) fn from_logsource(logsource: &Node) -> Result<Self, UnsupportedSource> {
         match ["product", "category", "service"]
             .map(|key| logsource.get(key).and_then(Node::scalar))
         {
@@ -103,9 +101,9 @@ impl Category {
         }
     }
 
-    /// Returns the condition that selects the events of the category. It is written with negations
-    /// such as `not evt.failed = true`, which are true for a missing field, so examples can omit
-    /// these fields. The kernel filter supports this form too.
+    /// Returns the condition that selects this category's events. It uses negations such as
+    /// `not evt.failed = true`, which hold for a missing field, so that examples can omit these
+    /// fields. The kernel filter supports this form too.
     pub(super) fn condition(self) -> &'static str {
         match self {
             Self::ProcessCreation => "evt.type in (execve, execveat) and not evt.failed = true",
@@ -121,7 +119,7 @@ impl Category {
         }
     }
 
-    /// Returns the output format for the rules of the category. It follows the title of the rule.
+    /// Returns the output format for this category, to be appended to the rule title.
     pub(crate) fn output(self) -> String {
         let object = match self {
             Self::ProcessCreation => "",
@@ -135,20 +133,23 @@ impl Category {
         )
     }
 
-    /// Returns our name and the type of a field. `node` is the position for an error.
+    /// Returns the native name and type of a Sigma field. Errors point at `node`.
     pub(super) fn field(self, name: &str, node: &Node) -> Result<(&'static str, Type), SigmaError> {
-        let own: &[_] = match self {
+        let category_fields: &[_] = match self {
             Self::ProcessCreation => &[],
             Self::FileEvent => &FILE,
             Self::NetworkConnection => &NETWORK,
             Self::DnsQuery => &DNS,
         };
-        let rows = PROCESS.iter().chain(own);
-        if let Some((_, field, kind)) = rows.clone().find(|(sigma_name, ..)| *sigma_name == name) {
+        let mappings = PROCESS.iter().chain(category_fields);
+        if let Some((_, field, kind)) = mappings
+            .clone()
+            .find(|(sigma_name, ..)| *sigma_name == name)
+        {
             return Ok((*field, *kind));
         }
 
-        let supported: Vec<_> = rows.map(|(sigma_name, ..)| *sigma_name).collect();
+        let supported: Vec<_> = mappings.map(|(sigma_name, ..)| *sigma_name).collect();
         let unsupported: Vec<_> = UNSUPPORTED.split(' ').collect();
         Err(SigmaError::unknown(
             node,
@@ -160,7 +161,7 @@ impl Category {
     }
 }
 
-/// Returns our name of a field by which a correlation groups or counts.
+/// Returns the native name of a field that a correlation groups by or counts.
 pub(crate) fn key_field(category: Category, node: &Node) -> Result<&'static str, SigmaError> {
     match node.scalar().unwrap_or_default() {
         "Computer" => Ok("evt.hostname"),

@@ -1,5 +1,4 @@
-//! Translates the detections of Sigma rules into conditions
-//! (<https://sigmahq.io/sigma-specification>).
+//! Translates Sigma detections into rule conditions (<https://sigmahq.io/sigma-specification>).
 
 mod detection;
 mod field;
@@ -10,7 +9,7 @@ pub(crate) use field::{Category, key_field};
 use tiercel_alert::Priority;
 use tiercel_config::yaml::Node;
 
-/// The names of Sigma's levels, from the lowest.
+/// Sigma levels and their priorities, from lowest to highest.
 pub const LEVELS: [(&str, Priority); 5] = [
     ("informational", Priority::Informational),
     ("low", Priority::Notice),
@@ -19,23 +18,22 @@ pub const LEVELS: [(&str, Priority); 5] = [
     ("critical", Priority::Critical),
 ];
 
-/// The lowest level that an agent loads by default: medium. Rules with a lower level describe
-/// ordinary administration.
+/// The lowest level that an agent loads by default (medium). Rules below this level match routine
+/// administrative activity.
 pub const DEFAULT_LEVEL: Priority = Priority::Warning;
 
-/// The fields that every alert of a Sigma rule has. The licence of SigmaHQ's rules requires the
-/// author.
+/// Fields added to every Sigma alert. The SigmaHQ rule license requires attributing the author.
 pub(crate) const AUTHOR: &str = "sigma.author";
 pub(crate) const ID: &str = "sigma.id";
 
-/// A rule cannot be translated.
+/// An error translating a Sigma rule.
 #[derive(Debug)]
 pub(crate) struct SigmaError {
     /// Byte offset in the file.
     pub(crate) offset: usize,
     pub(crate) message: String,
     pub(crate) hint: String,
-    /// Whether the rule is valid in Sigma, and only needs something that the agent does not have.
+    /// Whether the rule is valid Sigma but needs a feature that the agent doesn't support.
     pub(crate) is_unsupported: bool,
 }
 
@@ -49,10 +47,16 @@ impl SigmaError {
         }
     }
 
-    /// Returns the error for a field or modifier (`what`) whose name is not among the `supported`
-    /// ones. `others` are the names that are valid in Sigma but not supported here.
-    fn unknown(node: &Node, what: &str, name: &str, supported: &[&str], others: &[&str]) -> Self {
-        let is_unsupported = others.contains(&name);
+    /// Returns the error for a field or modifier that isn't in `supported`. `unsupported` lists the
+    /// names that are valid in Sigma but not implemented here.
+    fn unknown(
+        node: &Node,
+        kind: &str,
+        name: &str,
+        supported: &[&str],
+        unsupported: &[&str],
+    ) -> Self {
+        let is_unsupported = unsupported.contains(&name);
         let hint = match tiercel_config::closest(name, supported).filter(|_| !is_unsupported) {
             Some(name) => format!("did you mean '{name}'?"),
             None => format!("supported: {}", supported.join(", ")),
@@ -65,7 +69,7 @@ impl SigmaError {
 
         Self {
             is_unsupported,
-            ..Self::invalid(node, format!("{adjective} {what} '{name}'"), hint)
+            ..Self::invalid(node, format!("{adjective} {kind} '{name}'"), hint)
         }
     }
 }

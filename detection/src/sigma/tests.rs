@@ -1,4 +1,4 @@
-//! Sigma files and events with Sigma's names in, alerts out.
+//! End-to-end Sigma tests: rules and events in, alerts out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,12 +11,12 @@ use crate::engine::tests::context;
 use crate::test_data::directory;
 use crate::{Engine, FieldMap, LoadOptions, LoadReport, RuleFile, RuleSet};
 
-fn load_with(texts: &[&str], options: LoadOptions) -> (Engine, LoadReport) {
+fn load_with(contents: &[&str], options: LoadOptions) -> (Engine, LoadReport) {
     let file = |(number, text): (usize, &&str)| RuleFile {
         name: format!("{number}.yml"),
         text: (*text).to_owned(),
     };
-    let files: Vec<_> = texts.iter().enumerate().map(file).collect();
+    let files: Vec<_> = contents.iter().enumerate().map(file).collect();
     let (rules, report) = RuleSet::load(
         &files,
         &LoadOptions {
@@ -27,8 +27,8 @@ fn load_with(texts: &[&str], options: LoadOptions) -> (Engine, LoadReport) {
     (Engine::new(rules, context()), report)
 }
 
-fn engine(texts: &[&str]) -> Engine {
-    let (engine, report) = load_with(texts, LoadOptions::default());
+fn engine(contents: &[&str]) -> Engine {
+    let (engine, report) = load_with(contents, LoadOptions::default());
     assert!(report.is_ok() && report.sigma.rejected == 0, "{report}");
     engine
 }
@@ -40,8 +40,8 @@ fn rule(name: &str, category: &str, detection: &str) -> String {
     )
 }
 
-/// A rule with the one selection `s`.
-fn selecting(name: &str, selection: &str) -> String {
+/// Returns a `process_creation` rule with a single selection named `s`.
+fn process_rule(name: &str, selection: &str) -> String {
     rule(
         name,
         "process_creation",
@@ -49,8 +49,8 @@ fn selecting(name: &str, selection: &str) -> String {
     )
 }
 
-/// Returns the alerts for an event of a Sigma category. Sigma's field names in `event` are
-/// translated to those of Tiercel, and any other name is used as it is.
+/// Returns the alerts for an event in a Sigma category. Sigma field names in `event` are translated
+/// to native names, and other names are passed through.
 fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
     let kinds = BTreeMap::from([
         ("process_creation", "execve"),
@@ -60,7 +60,7 @@ fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
     ]);
     let mut fields = json!({"evt.type": kinds[category]});
     for (name, value) in event.as_object().unwrap() {
-        let ours: &[&str] = match name.as_str() {
+        let native: &[&str] = match name.as_str() {
             "Image" => &["proc.exepath"],
             "ParentImage" => &["proc.pexepath"],
             "CommandLine" => &["proc.commandline"],
@@ -76,16 +76,16 @@ fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
             "DestinationHostname" => &["fd.sip.name"],
             // `Initiated` needs no field: it is true for every `connect`.
             "Initiated" => &[],
-            ours => &[ours],
+            other => &[other],
         };
-        ours.iter().for_each(|name| fields[name] = value.clone());
+        native.iter().for_each(|name| fields[name] = value.clone());
     }
     let mut alerts = Vec::new();
     engine.evaluate_fields(&FieldMap::parse(&fields.to_string()).unwrap(), &mut alerts);
     alerts
 }
 
-fn names(engine: &mut Engine, event: &Value) -> Vec<String> {
+fn fired_rules(engine: &mut Engine, event: &Value) -> Vec<String> {
     evaluate(engine, "process_creation", event)
         .iter()
         .map(|alert| alert.rule.to_string())
@@ -93,39 +93,36 @@ fn names(engine: &mut Engine, event: &Value) -> Vec<String> {
 }
 
 #[test]
-fn hashes_are_compared_by_their_sha256() {
-    let digits = "ab".repeat(32);
-    let upper = digits.to_uppercase();
+fn only_sha256_hashes_are_matched() {
+    let hash = "ab".repeat(32);
+    let upper = hash.to_uppercase();
     for selection in [
         format!("Hashes|contains: ['MD5=0123', 'SHA256={upper}']"),
         format!("sha256: {upper}"),
     ] {
-        check(
-            &selection,
-            "proc.exe.sha256",
-            &[&digits],
-            &[&"cd".repeat(32)],
-        );
+        check(&selection, "proc.exe.sha256", &[&hash], &[&"cd".repeat(32)]);
     }
 
-    let only_md5 = selecting("r", "Hashes|contains: 'MD5=0123'");
+    let only_md5 = process_rule("r", "Hashes|contains: 'MD5=0123'");
     let (_, report) = load_with(&[&only_md5], LoadOptions::default());
     assert!(
-        report.to_string().contains("no hash is a SHA-256"),
+        report
+            .to_string()
+            .contains("none of the hashes are SHA-256"),
         "{report}"
     );
 }
 
 #[test]
-fn names_match_in_queries_and_connections() {
-    for (category, field, ours) in [
+fn hostnames_match_in_queries_and_connections() {
+    for (category, field, native_field) in [
         ("dns_query", "QueryName", "dns.name"),
         ("network_connection", "DestinationHostname", "fd.sip.name"),
     ] {
         let detection = format!("{{s: {{{field}|endswith: .Evil.test}}, condition: s}}");
         let mut engine = engine(&[&rule("r", category, &detection)]);
         for (name, alerts) in [("a.evil.test", 1), ("a.good.test", 0)] {
-            let event = json!({ours: name, "DestinationPort": 443});
+            let event = json!({native_field: name, "DestinationPort": 443});
             assert_eq!(
                 evaluate(&mut engine, category, &event).len(),
                 alerts,
@@ -136,14 +133,14 @@ fn names_match_in_queries_and_connections() {
 }
 
 #[track_caller]
-fn check(selection: &str, field: &str, matching: &[&str], others: &[&str]) {
-    let mut engine = engine(&[&selecting("r", selection)]);
+fn check(selection: &str, field: &str, matching: &[&str], non_matching: &[&str]) {
+    let mut engine = engine(&[&process_rule("r", selection)]);
     let mut matches =
-        |value: &&&str| !names(&mut engine, &json!({field: value, "User": "ann"})).is_empty();
+        |value: &&&str| !fired_rules(&mut engine, &json!({field: value, "User": "ann"})).is_empty();
     assert_eq!(
         matching
             .iter()
-            .chain(others)
+            .chain(non_matching)
             .filter(&mut matches)
             .copied()
             .collect::<Vec<_>>(),
@@ -153,17 +150,14 @@ fn check(selection: &str, field: &str, matching: &[&str], others: &[&str]) {
 }
 
 #[test]
-fn texts_ignore_case_and_have_wildcards() {
-    // Each case has the modifiers and the value of a selection on `CommandLine`, then command lines
-    // that match, and then command lines that do not. The `User` of each event is "ann". Sigma
-    // ignores case unless the modifier is `cased` or `re`. `*` and `?` are wildcards, and `i`, `m`
-    // and `s` are flags of a regular expression.
-    let check = |selection, matching, others| {
+fn strings_ignore_case_and_support_wildcards() {
+    // Sigma is case-insensitive unless the modifier is `cased` or `re`.
+    let check = |selection, matching, non_matching| {
         check(
             &format!("CommandLine{selection}"),
             "CommandLine",
             matching,
-            others,
+            non_matching,
         )
     };
     check(": 'Ls -l'", &["ls -L"], &["ls -la", ""]);
@@ -172,7 +166,8 @@ fn texts_ignore_case_and_have_wildcards() {
     check(": '*'", &["", "a"], &[]);
     check(": 'a*c?'", &["acd", "A/\nCé"], &["ac", "xacd", "acde"]);
 
-    // In Sigma, `\*` is a star, `\\` is one backslash, and any other backslash stands for itself.
+    // In Sigma, `\*` is a literal asterisk, `\\` is one backslash, and any other backslash is
+    // literal.
     check(
         r"|contains: 'a\*\\\b.['",
         &[r"xa*\\b.[x"],
@@ -188,15 +183,15 @@ fn texts_ignore_case_and_have_wildcards() {
     check(r"|re: '\s-(?:a|b)$'", &["ls -a"], &["ls -A", "ls -a\nx"]);
     check("|re|i|m|s: '^a.b$'", &["x\nA\nB\ny"], &["xa b"]);
 
-    // `neq` means that the field differs from all values. With `fieldref`, the value names another
-    // field.
+    // `neq` requires the field to differ from every value. With `fieldref`, the value is a field
+    // name.
     check("|neq: [a, b]", &["c"], &["a", "B"]);
     check("|fieldref: User", &["ANN"], &["User"]);
     check("|fieldref|endswith: User", &["su ann"], &["ann x"]);
 }
 
 #[test]
-fn numbers_and_absent_fields() {
+fn matches_numbers_and_missing_fields() {
     check("LogonId: [0, 7]", "LogonId", &["7"], &["70"]);
     check(
         "LogonId|gte: 1000, LogonId|lt: 1002",
@@ -212,7 +207,7 @@ fn numbers_and_absent_fields() {
 }
 
 #[test]
-fn long_repetitions_of_classes_load() {
+fn regex_with_long_class_repetition_loads() {
     check(
         r"CommandLine|re: '\w{30}'",
         "CommandLine",
@@ -222,35 +217,32 @@ fn long_repetitions_of_classes_load() {
 }
 
 #[test]
-fn no_rule_is_lost_to_another_with_its_title_or_name() {
-    // `selecting` returns a Sigma rule with this title and selection, and `names` returns the rules
-    // that fire for an event. Three rules with the same title and no ID all fire, under numbered
-    // names.
-    let rule = selecting("a", "User: ann").replace("id: id-a\n", "");
+fn duplicate_titles_and_names_do_not_overwrite_rules() {
+    // Rules with the same title and no ID get numbered names.
+    let rule = process_rule("a", "User: ann").replace("id: id-a\n", "");
     let mut engine = engine(&[&rule, &rule, &rule]);
     assert_eq!(
-        names(&mut engine, &json!({"User": "ann"})),
+        fired_rules(&mut engine, &json!({"User": "ann"})),
         ["a", "a (2)", "a (3)"]
     );
 
-    // `correlation` returns a file with a correlation that has these keys, and with its own rule
-    // named `a`. A second rule with that name makes the reference ambiguous, which is an error. So
-    // is the key `group_by`, which Sigma spells `group-by`.
+    // The correlation file already defines a rule named `a`, so a second one makes the reference
+    // ambiguous. `group_by` is also an error, since Sigma spells it `group-by`.
     let count = "type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}";
-    for (texts, expected) in [
+    for (files, expected) in [
         (
-            [rule, correlation(count)],
-            "several Sigma rules have this name",
+            [rule, correlation_file(count)],
+            "multiple Sigma rules have this name",
         ),
         (
             [
-                selecting("x", "User: ann"),
-                correlation(&format!("{count}, group_by: [User]")),
+                process_rule("x", "User: ann"),
+                correlation_file(&format!("{count}, group_by: [User]")),
             ],
             "Unknown key 'group_by'.",
         ),
     ] {
-        let (_, report) = load_with(&[&texts[0], &texts[1]], LoadOptions::default());
+        let (_, report) = load_with(&[&files[0], &files[1]], LoadOptions::default());
         assert_eq!(
             Vec::from_iter(report.errors().map(|error| &error.message)),
             [expected]
@@ -259,16 +251,17 @@ fn no_rule_is_lost_to_another_with_its_title_or_name() {
 }
 
 #[test]
-fn override_lets_a_rule_of_a_correlation_alert_on_its_own() {
-    let count = correlation("type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}");
-    let enabled = |later| {
+fn override_enables_correlated_rule() {
+    let count =
+        correlation_file("type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}");
+    let enabled = |override_file| {
         Vec::from_iter(
-            engine(&[&count, later])
+            engine(&[&count, override_file])
                 .rules()
                 .rules()
                 .iter()
-                .filter(|it| it.enabled)
-                .map(|it| it.name.to_string()),
+                .filter(|rule| rule.enabled)
+                .map(|rule| rule.name.to_string()),
         )
     };
     assert!(
@@ -282,8 +275,9 @@ fn override_lets_a_rule_of_a_correlation_alert_on_its_own() {
 }
 
 #[test]
-fn later_file_changes_the_time_of_a_correlation_but_cannot_chain_it() {
-    let count = correlation("type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}");
+fn override_can_change_window_but_not_chain_correlations() {
+    let count =
+        correlation_file("type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}");
     let engine = engine(&[
         &count,
         "- {correlation: together, within: 5m, override: {within: replace}}",
@@ -303,7 +297,7 @@ fn later_file_changes_the_time_of_a_correlation_but_cannot_chain_it() {
 }
 
 #[test]
-fn long_name_of_a_script_is_cut_as_by_the_kernel() {
+fn long_image_name_matches_truncated_process_name() {
     check(
         "Image|endswith: /update-ca-certificates",
         "proc.name",
@@ -313,11 +307,11 @@ fn long_name_of_a_script_is_cut_as_by_the_kernel() {
 }
 
 #[test]
-fn name_stands_for_the_image_but_exempts_from_nothing() {
+fn image_matches_process_name_unless_negated() {
     let detection = "{sh: {Image|endswith: /sh}, all: {User: ann}, condition: [sh and not all, all and not sh]}";
     let mut engine = engine(&[&rule("r", "process_creation", detection)]);
     let mut matches = |user, path| {
-        names(
+        fired_rules(
             &mut engine,
             &json!({"User": user, "Image": path, "proc.name": "sh"}),
         )
@@ -334,7 +328,7 @@ fn name_stands_for_the_image_but_exempts_from_nothing() {
 }
 
 #[test]
-fn conditions_have_quantifiers_and_precedence() {
+fn conditions_support_quantifiers_and_precedence() {
     let matching = |condition: &str| {
         let selections = "s1: {CommandLine|contains: a}, s2: [{CommandLine|contains: b}], _x: {CommandLine|contains: c}";
         let mut engine = engine(&[&rule(
@@ -343,7 +337,7 @@ fn conditions_have_quantifiers_and_precedence() {
             &format!("{{{selections}, condition: '{condition}'}}"),
         )]);
         let all = ["a", "b", "c", "ab", "bc"].into_iter();
-        all.filter(|line| !names(&mut engine, &json!({"CommandLine": line})).is_empty())
+        all.filter(|line| !fired_rules(&mut engine, &json!({"CommandLine": line})).is_empty())
             .collect::<Vec<_>>()
             .join(" ")
     };
@@ -354,7 +348,7 @@ fn conditions_have_quantifiers_and_precedence() {
 }
 
 #[test]
-fn filter_of_addresses_does_not_let_unix_sockets_match() {
+fn negated_address_filter_does_not_match_unix_sockets() {
     let detection = "{s: {Initiated: 'true'}, f: {DestinationIp|cidr: [127.0.0.0/8, '::1/128']}, condition: s and not f}";
     let mut engine = engine(&[&rule("r", "network_connection", detection)]);
     let events = [
@@ -369,15 +363,15 @@ fn filter_of_addresses_does_not_let_unix_sockets_match() {
 }
 
 #[test]
-fn alert_names_the_author_whatever_overrides_say() {
-    let sigma = selecting("100% sure", "CommandLine: shells x")
+fn alert_credits_author_despite_overrides() {
+    let sigma = process_rule("100% sure", "CommandLine: shells x")
         + "level: high\ntags: [attack.t1059.004, attack.defense-evasion]";
     let before = "- {list: shells, items: [sh]}\n- {rule: first, desc: d, condition: evt.type = execve, output: o, priority: INFO}";
     let after = "- {rule: 100% sure, output: mine, exceptions: [{name: e, fields: user.name, values: [shells]}],
         override: {output: replace, exceptions: append}}";
     let mut engine = engine(&[before, &sigma, after]);
     assert_eq!(
-        names(
+        fired_rules(
             &mut engine,
             &json!({"CommandLine": "shells x", "User": "sh"})
         ),
@@ -392,26 +386,25 @@ fn alert_names_the_author_whatever_overrides_say() {
 }
 
 #[test]
-fn report_says_what_has_become_of_each_rule() {
-    // `selecting` returns a Sigma rule with this title and selection, and with the ID `id-TITLE`.
-    let low = |name| selecting(name, "User: a") + "level: low\n";
+fn report_accounts_for_every_rule() {
+    let low = |name| process_rule(name, "User: a") + "level: low\n";
 
-    // Each text is a file, named by its index. Both rules `same` are loaded, and so is `raised`,
-    // whose priority the last file raises. `low` is below the minimum level, `audit` and `windows`
-    // have other log sources, and `company` is rejected for its field. The second `same` gets its ID
-    // added to its name. The override lowers the priority of the first `same`, but not its level.
-    let texts = [
-        &selecting("same", "User: a"),
-        &selecting("same", "User: a").replace("id-same", "other"),
+    // Both `same` rules load, the second with its ID appended. Overriding the first one's priority
+    // doesn't lower its level. `raised` loads because the last file raises its priority. `low` is
+    // below the minimum level, `audit` and `windows` have unsupported log sources, and `company`
+    // uses an unsupported field.
+    let files = [
+        &process_rule("same", "User: a"),
+        &process_rule("same", "User: a").replace("id-same", "other"),
         &low("low"),
         &low("raised"),
-        &selecting("audit", "User: a").replace("category: process_creation", "service: auditd"),
-        &selecting("windows", "User: a").replace("linux", "windows"),
-        &selecting("company", "Company: a"),
+        &process_rule("audit", "User: a").replace("category: process_creation", "service: auditd"),
+        &process_rule("windows", "User: a").replace("linux", "windows"),
+        &process_rule("company", "Company: a"),
         "- {rule: raised, priority: ERROR, override: {priority: replace}}\n- {rule: same, priority: INFO, override: {priority: replace}}",
     ];
     let (mut engine, report) = load_with(
-        &texts,
+        &files,
         LoadOptions {
             minimum_sigma_level: Priority::Warning,
             ..LoadOptions::default()
@@ -422,7 +415,7 @@ fn report_says_what_has_become_of_each_rule() {
         "an unsupported rule must not prevent reloads"
     );
     assert_eq!(
-        names(&mut engine, &json!({"User": "a"})),
+        fired_rules(&mut engine, &json!({"User": "a"})),
         ["same", "same (other)", "raised"]
     );
     expect![[r#"
@@ -437,12 +430,13 @@ fn report_says_what_has_become_of_each_rule() {
         LOAD_UNKNOWN_FILTER (Unknown field or event-type in condition or output): unsupported field 'Company'
         hint: supported: Image, ParentImage, CommandLine, ParentCommandLine, CurrentDirectory, User, LogonId, ProcessId, ParentProcessId, ProcessGuid, ParentProcessGuid, Hashes, sha256
         7.yml: Ok
-        Sigma: 3 loaded, 1 rejected, 1 below the minimum level, 2 skipped for their log source (auditd 1, windows 1)
+        Sigma: 3 loaded, 1 rejected, 1 below the minimum level, 2 skipped due to unsupported log sources (auditd 1, windows 1)
         3 rules loaded, 3 enabled"#]].assert_eq(&report.to_string());
 }
 
-fn correlation(keys: &str) -> String {
-    let rules = ["a", "b", "c"].map(|letter| selecting(letter, &format!("CommandLine: {letter}")));
+fn correlation_file(keys: &str) -> String {
+    let rules =
+        ["a", "b", "c"].map(|letter| process_rule(letter, &format!("CommandLine: {letter}")));
     format!(
         "title: together\nauthor: Bob\ncorrelation: {{{keys}}}\n---\n{}",
         rules.join("---\n")
@@ -450,11 +444,11 @@ fn correlation(keys: &str) -> String {
 }
 
 #[test]
-fn rules_of_a_correlation_are_quiet_unless_it_generates_them() {
+fn correlated_rules_only_alert_with_generate() {
     let keys = "type: temporal_ordered, rules: [a, id-b], timespan: 1m, group-by: [p],
         aliases: {p: {a: ProcessId, id-b: ParentProcessId}}";
     for (generate, expected) in [(false, "together"), (true, "a b together")] {
-        let mut engine = engine(&[&correlation(&format!("{keys}, generate: {generate}"))]);
+        let mut engine = engine(&[&correlation_file(&format!("{keys}, generate: {generate}"))]);
         let events = [
             json!({"CommandLine": "a", "ProcessId": 7}),
             json!({"CommandLine": "b", "ParentProcessId": 7}),
@@ -475,10 +469,8 @@ fn rules_of_a_correlation_are_quiet_unless_it_generates_them() {
 }
 
 #[test]
-fn mistakes_have_a_position_and_a_hint() {
-    // Each entry of these three lists has one mistake, and is loaded as a file of its own.
-    // `selecting` and `rule` wrap a selection or a detection in a rule for `process_creation`.
-    // `correlation` wraps the keys of a correlation, and adds the rules `a`, `b` and `c`.
+fn errors_include_position_and_hint() {
+    // Each entry contains one error and is loaded as a separate file.
     let selections = [
         "Imag: a",
         "TargetFilename: a",
@@ -513,26 +505,25 @@ fn mistakes_have_a_position_and_a_hint() {
         "type: value_count, rules: [a], timespan: 1m, condition: {gte: 5}",
         "type: temporal, rules: [a, b], timespan: 1m, group-by: [Usr]",
     ];
-    let texts = selections
-        .map(|it| selecting("r", it))
+    let files = selections
+        .map(|selection| process_rule("r", selection))
         .into_iter()
-        .chain(detections.map(|it| rule("r", "process_creation", it)));
-    let texts = texts
-        .chain(correlations.map(correlation))
+        .chain(detections.map(|detection| rule("r", "process_creation", detection)));
+    let files = files
+        .chain(correlations.map(correlation_file))
         .chain(["title: f\nfilter: {rules: [a]}".to_owned()]);
 
-    // The snapshot has one line per file, in the same order: the severity, the first 10 characters
-    // at the reported position, the message, and the start of the hint. A feature that is valid but
-    // unsupported may be only a warning, so that it does not prevent a reload of the other rules.
+    // One snapshot line per file. Valid but unsupported features may be only warnings, so that they
+    // don't block reloading the other rules.
     let describe = |text: String| {
         let (_, report) = load_with(&[&text], LoadOptions::default());
         assert_eq!(report.sigma.rejected, 1, "{text}");
-        let found = report.errors().chain(report.warnings()).next().unwrap();
-        let at: String = text[found.locations.last().unwrap().position.offset..]
+        let diagnostic = report.errors().chain(report.warnings()).next().unwrap();
+        let excerpt: String = text[diagnostic.locations.last().unwrap().position.offset..]
             .chars()
             .take(10)
             .collect();
-        let hint: String = found
+        let hint: String = diagnostic
             .hint
             .as_deref()
             .unwrap_or("-")
@@ -540,7 +531,12 @@ fn mistakes_have_a_position_and_a_hint() {
             .take(60)
             .collect();
         let kind = if report.is_ok() { "warning" } else { "error" };
-        format!("{kind} at {} | {} | {hint}", at.trim_end(), found.message).replace('\n', " ")
+        format!(
+            "{kind} at {} | {} | {hint}",
+            excerpt.trim_end(),
+            diagnostic.message
+        )
+        .replace('\n', " ")
             + "\n"
     };
     expect![[r#"
@@ -549,61 +545,60 @@ fn mistakes_have_a_position_and_a_hint() {
         warning at Company: a | unsupported field 'Company' | supported: Image, ParentImage, CommandLine, ParentCommandLin
         error at Image|cont | unknown modifier 'contain' | did you mean 'contains'?
         warning at Image|base | unsupported modifier 'base64' | supported: contains, startswith, endswith, re, cidr, exists,
-        error at Image|cont | modifier 're' does not fit the others | a field has one comparison, and i, m and s belong to re
-        error at Image|i: a | modifier 'i' does not fit the others | a field has one comparison, and i, m and s belong to re
-        warning at '(?=a)'}, | invalid regex: regex parse error:     (?=a)     ^^^ error: look-around, including look-ahead and look-behind, is not supported | Image|re is proc.exepath here
-        error at 10.0.0.0/8 | expected a field with an address for cidr | check the modifiers and the type of the field
-        error at 1}, condit | expected a field with a number for this comparison | check the modifiers and the type of the field
-        error at x]}, condi | 'x' is not a decimal number | LogonId is user.loginuid here
+        error at Image|cont | modifier 're' is not valid in this combination | use one comparison per field; i, m and s only apply to re
+        error at Image|i: a | modifier 'i' is not valid in this combination | use one comparison per field; i, m and s only apply to re
+        warning at '(?=a)'}, | invalid regex: regex parse error:     (?=a)     ^^^ error: look-around, including look-ahead and look-behind, is not supported | Image|re maps to proc.exepath
+        error at 10.0.0.0/8 | expected an IP address field for cidr | check the field's type and modifiers
+        error at 1}, condit | expected a numeric field for this comparison | check the field's type and modifiers
+        error at x]}, condi | 'x' is not a decimal number | LogonId maps to user.loginuid
         error at []}, condi | the list is empty | remove it, or add a value
-        error at null}, con | expected a text or a number | check the modifiers and the type of the field
-        warning at keyword], | expected fields with values | keywords need a text log; name a field
-        error at {s: {User: | 'detection' has no 'condition' | write 'condition: selection'
-        error at t} | expected a selection, found 't' | the rule has s
-        error at (s} | expected ')' | a parenthesis is not closed
-        error at AND s} | expected 'and' or 'or', found 'AND' | keywords are in lower case
-        error at | count() | aggregations in conditions are obsolete | write a correlation rule
-        error at t*} | expected a selection, found 't*' | the rule has s
+        error at null}, con | expected a string or a number | check the field's type and modifiers
+        warning at keyword], | expected a map of fields to values | keyword searches only apply to text logs; specify a field
+        error at {s: {User: | 'detection' is missing 'condition' | add a condition, such as 'condition: selection'
+        error at t} | expected a selection, found 't' | available selections: s
+        error at (s} | expected ')' | check for an unclosed parenthesis
+        error at AND s} | expected 'and' or 'or', found 'AND' | keywords must be lowercase
+        error at | count() | aggregations in conditions are obsolete | use a correlation rule instead
+        error at t*} | expected a selection, found 't*' | available selections: s
         error at value_sum, | unsupported type 'value_sum' | supported: event_count, value_count, temporal, temporal_orde
-        error at x], timesp | no Sigma rule has this 'name' or 'id' | load its file too
-        error at [a], times | wrong number of rules | a temporal correlation has 2 to 8 rules, and the others at l
-        error at 2d} --- ti | the time must be 10ms to 24h | it is the time from the first event to the last
-        error at {lt: 5}} - | expected 'gt' or 'gte' with a number, for 1 to 1000 events | too few events are never detected
-        error at {gte: 2, l | expected 'gt' or 'gte' with a number, for 1 to 1000 events | too few events are never detected
+        error at x], timesp | no Sigma rule has this 'name' or 'id' | load the file that defines the rule
+        error at [a], times | wrong number of rules | temporal correlations need 2 to 8 rules; other types need at
+        error at 2d} --- ti | the time window must be between 10ms and 24h | the window is the maximum time between the first and last ev
+        error at {lt: 5}} - | expected 'gt' or 'gte' with a threshold of 1 to 1000 events | alerting when a count falls below a threshold is not support
+        error at {gte: 2, l | expected 'gt' or 'gte' with a threshold of 1 to 1000 events | alerting when a count falls below a threshold is not support
         error at {gte: 5}} | Item has no mapping for key 'field' | -
         error at Usr]} --- | unknown field 'Usr' | did you mean 'User'?
         error at {rules: [a | Sigma filters are not supported | add 'exceptions' with an override
-    "#]].assert_eq(&texts.map(describe).collect::<String>());
+    "#]].assert_eq(&files.map(describe).collect::<String>());
 }
 
-fn texts_below(directory: &Path) -> Vec<String> {
+fn read_rules_recursively(directory: &Path) -> Vec<String> {
     let paths: BTreeSet<_> = std::fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .collect();
-    let texts = paths.into_iter().flat_map(|path| match path.extension() {
-        _ if path.is_dir() => texts_below(&path),
+    let files = paths.into_iter().flat_map(|path| match path.extension() {
+        _ if path.is_dir() => read_rules_recursively(&path),
         Some(extension) if extension == "yml" => vec![std::fs::read_to_string(&path).unwrap()],
         _ => Vec::new(),
     });
-    texts.collect()
+    files.collect()
 }
 
 #[test]
 #[ignore = "needs private data"]
-fn rules_of_sigmahq_have_the_matches_of_pysigma() {
-    // The test data has the public rules of SigmaHQ, and the recorded results of pySigma, the
-    // reference implementation. The test is skipped without it.
+fn sigmahq_results_match_pysigma() {
+    // Requires the public SigmaHQ rules and recorded results from pySigma, the reference
+    // implementation.
     let Some(directory) = directory("correlation") else {
         return;
     };
-    let texts = texts_below(&directory.join("sigmahq"));
+    let files = read_rules_recursively(&directory.join("sigmahq"));
     let (mut engine, report) = load_with(
-        &texts.iter().map(String::as_str).collect::<Vec<_>>(),
+        &files.iter().map(String::as_str).collect::<Vec<_>>(),
         LoadOptions::default(),
     );
 
-    // Of the rules of SigmaHQ, 167 are loaded, 81 have other log sources, and none is rejected.
     let skipped: usize = report.sigma.other_sources.values().sum();
     assert_eq!(
         (
@@ -616,7 +611,7 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
         "{report}"
     );
 
-    // Each line has an event, and the IDs of the rules that match it according to pySigma.
+    // Each line holds an event and the IDs of the rules that pySigma matched.
     let cases = std::fs::read_to_string(directory.join("sigma-events.jsonl")).unwrap();
     let mut matches = 0;
     for line in cases.lines() {
@@ -626,17 +621,17 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
             case["category"].as_str().unwrap(),
             &case["event"],
         );
-        let found: BTreeSet<_> = alerts
+        let matched_ids: BTreeSet<_> = alerts
             .iter()
             .map(|alert| alert.field("sigma.id").unwrap().to_string())
             .collect();
         assert_eq!(
-            found,
+            matched_ids,
             serde_json::from_value(case["matches"].clone()).unwrap(),
             "{line}"
         );
 
-        // Each alert names the author of its rule.
+        // Every alert credits the rule's author.
         assert!(
             alerts
                 .iter()
@@ -645,22 +640,21 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
         matches += alerts.len();
     }
 
-    // The totals of events and alerts show that the file of cases is complete.
+    // Guard against a truncated test data file.
     assert_eq!((cases.lines().count(), matches), (2_083, 1_738));
 }
 
 #[test]
 #[ignore = "needs private data"]
-fn correlations_have_the_first_alerts_of_pysigma() {
-    // The test data has the recorded results of pySigma, the reference implementation. The test is
-    // skipped without it.
+fn first_correlation_alerts_match_pysigma() {
+    // Requires recorded results from pySigma, the reference implementation.
     let Some(directory) = directory("correlation") else {
         return;
     };
 
-    // Each line has a correlation and a series of events. `n` is the threshold of a counting
-    // correlation, or the number of rules of a temporal one. `first` maps each PID to the second of
-    // its first alert in pySigma.
+    // Each line holds a correlation and a sequence of events. `n` is the threshold for a count
+    // correlation, or the number of rules for a temporal one. `first` maps each PID to the time of
+    // its first pySigma alert, in seconds.
     let cases = std::fs::read_to_string(directory.join("sigma-correlations.jsonl")).unwrap();
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
@@ -670,19 +664,17 @@ fn correlations_have_the_first_alerts_of_pysigma() {
             "value_count" => format!("rules: [a], condition: {{gte: {n}, field: ParentProcessId}}"),
             _ => format!("rules: [a, b{}]", if n == 3 { ", c" } else { "" }),
         };
-        let mut engine = engine(&[&correlation(&format!(
+        let mut engine = engine(&[&correlation_file(&format!(
             "type: {kind}, group-by: [ProcessId], timespan: {}s, {rest}",
             case["within"]
         ))]);
 
-        // An event is `[second, command line, PID, parent PID]`. The rules `a`, `b` and `c` match
-        // the command line that is their name, and the correlation is named "together". `names`
-        // returns the rules that fire for an event.
+        // Each event is `[seconds, command line, PID, parent PID]`.
         let mut first = BTreeMap::new();
         for event in case["events"].as_array().unwrap() {
             let time = event[0].as_u64().unwrap() * 1_000_000_000;
             let fields = json!({"evt.rawtime": time, "CommandLine": event[1], "ProcessId": event[2], "ParentProcessId": event[3]});
-            if names(&mut engine, &fields).contains(&"together".to_owned()) {
+            if fired_rules(&mut engine, &fields).contains(&"together".to_owned()) {
                 first
                     .entry(event[2].to_string())
                     .or_insert(event[0].clone());

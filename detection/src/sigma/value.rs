@@ -24,11 +24,11 @@ const COMPARISONS: [&str; 10] = [
 ];
 /// The modifiers that can accompany a comparison.
 const OPTIONS: [&str; 7] = ["all", "cased", "neq", "fieldref", "i", "m", "s"];
-/// The other modifiers of Sigma's specification.
+/// The remaining modifiers in the Sigma specification.
 const UNSUPPORTED: &str =
     "base64 base64offset day expand hour minute month utf16 utf16be utf16le week wide windash year";
 
-/// The kernel cuts the name of a process to this length.
+/// The kernel truncates process names to this length.
 const NAME_BYTES_MAX: usize = 15;
 
 /// A field with its modifiers.
@@ -39,11 +39,11 @@ struct Field<'a> {
     /// One of [`COMPARISONS`]; empty for equality.
     comparison: &'a str,
     modifiers: Vec<&'a str>,
-    /// Whether a match of the values counts against the rule, because of `not` or `neq`.
+    /// Whether the match is inverted by `not` or `neq`.
     is_negated: bool,
 }
 
-/// A part of a value with wildcards.
+/// One element of a wildcard pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Glob {
     Character(char),
@@ -53,7 +53,7 @@ enum Glob {
     Any,
 }
 
-/// One comparison in our language of conditions, as text.
+/// A comparison in native condition syntax.
 #[derive(Clone)]
 struct Comparison {
     left: String,
@@ -71,9 +71,9 @@ impl Comparison {
     }
 }
 
-/// Returns the condition for one entry of a selection, such as `Image|endswith: [/sh, /bash]`.
-/// `is_negated` says whether the selection is below `not`.
-pub(super) fn test(
+/// Translates one selection entry, such as `Image|endswith: [/sh, /bash]`. `is_negated` is true if
+/// the selection is inside a `not`.
+pub(super) fn translate_entry(
     category: Category,
     key: &Node,
     values: &Node,
@@ -83,7 +83,7 @@ pub(super) fn test(
 
     let mut per_value = Vec::new();
     for value in items(values)? {
-        if field.kind == Type::Hash && is_of_other_algorithm(value) {
+        if field.kind == Type::Hash && is_unsupported_hash(value) {
             continue;
         }
         let alternatives = field.alternatives(value)?;
@@ -96,14 +96,14 @@ pub(super) fn test(
             is_unsupported: true,
             ..SigmaError::invalid(
                 values,
-                "no hash is a SHA-256",
-                "the agent computes no other hashes",
+                "none of the hashes are SHA-256",
+                "the agent only computes SHA-256 hashes",
             )
         });
     }
 
-    // One matching value is enough, unless the modifier `all` requires each of them. The modifier
-    // `neq` negates the result, but never matches a missing field.
+    // Any value may match, unless the `all` modifier is set. `neq` negates the result but never
+    // matches a missing field.
     let test = if field.has("all") {
         join(per_value.into_iter().map(any_of).collect(), "and")
     } else {
@@ -116,13 +116,13 @@ pub(super) fn test(
     })
 }
 
-/// Returns whether a value of `Hashes` is not a SHA-256, such as `MD5=...`.
-fn is_of_other_algorithm(value: &Node) -> bool {
-    let named = value.scalar().and_then(|value| value.split_once('='));
-    named.is_some_and(|(algorithm, _)| !algorithm.eq_ignore_ascii_case("sha256"))
+/// Returns whether a `Hashes` value uses an algorithm other than SHA-256, such as `MD5=...`.
+fn is_unsupported_hash(value: &Node) -> bool {
+    let prefixed = value.scalar().and_then(|value| value.split_once('='));
+    prefixed.is_some_and(|(algorithm, _)| !algorithm.eq_ignore_ascii_case("sha256"))
 }
 
-/// Returns the items of a list, or else the node itself.
+/// Returns a list's items, treating any other node as a one-item list.
 pub(super) fn items(node: &Node) -> Result<&[Node], SigmaError> {
     let items = node.sequence().unwrap_or(std::slice::from_ref(node));
     if items.is_empty() {
@@ -144,8 +144,8 @@ pub(super) fn join(mut parts: Vec<String>, keyword: &str) -> String {
     }
 }
 
-/// Joins comparisons with `or`. Comparisons with the same left side and operator become one test
-/// with a list, where the operator allows that.
+/// Joins comparisons with `or`. Where possible, comparisons with the same left-hand side and
+/// operator are merged into one list test.
 fn any_of(comparisons: Vec<Comparison>) -> String {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for Comparison {
@@ -158,20 +158,17 @@ fn any_of(comparisons: Vec<Comparison>) -> String {
     }
 
     let mut tests = Vec::new();
-    for ((left, operator), rights) in groups {
-        // A constant is quoted. Any other right side refers to a field, or is empty.
-        let are_several_constants =
-            rights.len() > 1 && rights.iter().all(|right| right.starts_with('"'));
+    for ((left, operator), operands) in groups {
+        // Constants are quoted. Any other operand is a field reference or empty.
+        let can_merge = operands.len() > 1 && operands.iter().all(|right| right.starts_with('"'));
         match operator {
-            "=" if are_several_constants => {
-                tests.push(format!("{left} in ({})", rights.join(", ")))
-            }
-            "contains" | "startswith" | "endswith" if are_several_constants => {
-                tests.push(format!("{left} {operator} anyof ({})", rights.join(", ")));
+            "=" if can_merge => tests.push(format!("{left} in ({})", operands.join(", "))),
+            "contains" | "startswith" | "endswith" if can_merge => {
+                tests.push(format!("{left} {operator} anyof ({})", operands.join(", ")));
             }
             _ => {
-                for right in rights {
-                    // The right side of `exists` is empty.
+                for right in operands {
+                    // `exists` has no right-hand side.
                     tests.push(format!("{left} {operator} {right}").trim_end().to_owned());
                 }
             }
@@ -181,14 +178,12 @@ fn any_of(comparisons: Vec<Comparison>) -> String {
 }
 
 impl<'a> Field<'a> {
-    /// Parses `Name|modifier|modifier`, and checks that the modifiers fit together.
+    /// Parses `Name|modifier|modifier` and checks that the modifiers are compatible.
     fn parse(category: Category, key: &'a Node, is_negated: bool) -> Result<Self, SigmaError> {
         let mut words = key.scalar().unwrap_or_default().split('|');
         let (name, kind) = category.field(words.next().unwrap_or_default(), key)?;
         let modifiers: Vec<_> = words.collect();
 
-        // A modifier is a comparison such as `contains`, or an option such as `all`. `UNSUPPORTED`
-        // has the other modifiers of Sigma, which get another message than a misspelled one.
         let supported = [&COMPARISONS[..], &OPTIONS].concat();
         if let Some(word) = modifiers.iter().find(|word| !supported.contains(word)) {
             return Err(SigmaError::unknown(
@@ -206,8 +201,7 @@ impl<'a> Field<'a> {
             .filter(|word| COMPARISONS.contains(word));
         let comparison = comparisons.next().unwrap_or_default();
 
-        // `i`, `m` and `s` are flags of a regular expression. `fieldref` makes the value the name
-        // of another field.
+        // `i`, `m` and `s` are regex flags. `fieldref` treats the value as a field name.
         let incompatible_modifiers: &[&str] = match comparison {
             "re" => &["fieldref"],
             "cidr" | "exists" => &["fieldref", "i", "m", "s"],
@@ -219,15 +213,15 @@ impl<'a> Field<'a> {
             .copied()
             .find(|word| incompatible_modifiers.contains(word));
         if let Some(word) = second_comparison.or(incompatible) {
-            let hint = "a field has one comparison, and i, m and s belong to re";
+            let hint = "use one comparison per field; i, m and s only apply to re";
             return Err(SigmaError::invalid(
                 key,
-                format!("modifier '{word}' does not fit the others"),
+                format!("modifier '{word}' is not valid in this combination"),
                 hint,
             ));
         }
 
-        // `neq` is a negation too, and two negations cancel each other.
+        // `neq` is also a negation, and two negations cancel out.
         let is_negated = is_negated != modifiers.contains(&"neq");
         Ok(Self {
             category,
@@ -243,9 +237,8 @@ impl<'a> Field<'a> {
         self.modifiers.contains(&modifier)
     }
 
-    /// Compiles the comparisons of one value only to check them, so that an error points at that
-    /// value. If the error appeared later, in the whole condition, it would point at the title of
-    /// the rule.
+    /// Validates one value's comparisons by compiling them, so that an error points at the value.
+    /// An error from compiling the whole condition later would only point at the rule title.
     fn check_compiles(
         &self,
         alternatives: &[Comparison],
@@ -258,17 +251,15 @@ impl<'a> Field<'a> {
         };
 
         let message = error.message.trim_start_matches("filter error: ");
-        let hint = format!("{} is {} here", key.scalar().unwrap_or_default(), self.name);
+        let hint = format!("{} maps to {}", key.scalar().unwrap_or_default(), self.name);
         Err(SigmaError {
-            // The regex crate ends its errors about look-around and backreferences like this.
+            // This is how the regex crate's look-around and backreference errors end.
             is_unsupported: error.message.ends_with("not supported"),
             ..SigmaError::invalid(value, message, hint)
         })
     }
 
-    /// Translates one value of this Sigma field. The value matches if any of the returned
-    /// comparisons is true. `self.comparison` is the modifier that selects the comparison, and is
-    /// empty for equality. With the modifier `fieldref`, the value names another field.
+    /// Translates one value into alternative comparisons. The value matches if any of them is true.
     fn alternatives(&self, node: &Node) -> Result<Vec<Comparison>, SigmaError> {
         let value = match &node.value {
             NodeValue::Scalar(value) => value,
@@ -277,22 +268,21 @@ impl<'a> Field<'a> {
                 return Ok(vec![self.exists(false)]);
             }
             NodeValue::Null | NodeValue::Sequence(_) | NodeValue::Mapping(_) => {
-                return Err(wrong_value(node, "a text or a number"));
+                return Err(invalid_value(node, "a string or a number"));
             }
         };
         let is_plain = !value.contains(['*', '?']) && !self.has("fieldref");
 
         let comparison = match (self.comparison, self.kind) {
-            // A field of `Type::True`, such as `Initiated`, is true for all our events. It is
-            // mapped to a field that always exists.
-            ("exists", _) | (_, Type::True) => {
-                let wanted = value.to_ascii_lowercase().parse();
-                self.exists(wanted.map_err(|_| wrong_value(node, "true or false"))?)
+            // An always-true field such as `Initiated` is mapped to a field that always exists.
+            ("exists", _) | (_, Type::AlwaysTrue) => {
+                let should_exist = value.to_ascii_lowercase().parse();
+                self.exists(should_exist.map_err(|_| invalid_value(node, "true or false"))?)
             }
 
-            // The only field with an address is the destination, whose network is `fd.snet`.
+            // The destination is the only address field, and its network is `fd.snet`.
             ("cidr", Type::Address) => Comparison::new("fd.snet", "=", quote(value)),
-            ("cidr", _) => return Err(wrong_value(node, "a field with an address for cidr")),
+            ("cidr", _) => return Err(invalid_value(node, "an IP address field for cidr")),
             ("lt", _) => self.number_comparison("<", value, node)?,
             ("lte", _) => self.number_comparison("<=", value, node)?,
             ("gt", _) => self.number_comparison(">", value, node)?,
@@ -303,8 +293,8 @@ impl<'a> Field<'a> {
             }
             ("re", _) => self.regex_comparison(value),
             (_, Type::Hash) if is_plain => {
-                let digits = value.rsplit('=').next().unwrap_or_default();
-                return Ok(self.text_alternatives(digits));
+                let hash = value.rsplit('=').next().unwrap_or_default();
+                return Ok(self.text_alternatives(hash));
             }
             _ if self.has("fieldref") => self.field_comparison(value, node)?,
             _ => return Ok(self.text_alternatives(value)),
@@ -312,9 +302,8 @@ impl<'a> Field<'a> {
         Ok(vec![comparison])
     }
 
-    /// Returns the test that the field exists or, if not `wanted`, that it is missing.
-    fn exists(&self, wanted: bool) -> Comparison {
-        let negation = if wanted { "" } else { "not " };
+    fn exists(&self, should_exist: bool) -> Comparison {
+        let negation = if should_exist { "" } else { "not " };
         Comparison::new(format!("{negation}{}", self.name), "exists", String::new())
     }
 
@@ -326,10 +315,7 @@ impl<'a> Field<'a> {
         node: &Node,
     ) -> Result<Comparison, SigmaError> {
         if self.kind != Type::Number {
-            return Err(wrong_value(
-                node,
-                "a field with a number for this comparison",
-            ));
+            return Err(invalid_value(node, "a numeric field for this comparison"));
         }
 
         let right = if self.has("fieldref") {
@@ -338,13 +324,13 @@ impl<'a> Field<'a> {
         } else {
             let number: i64 = value
                 .parse()
-                .map_err(|_| wrong_value(node, "a whole number"))?;
+                .map_err(|_| invalid_value(node, "an integer"))?;
             number.to_string()
         };
         Ok(Comparison::new(self.name, operator, right))
     }
 
-    /// Translates `re`, with the modifiers `i`, `m` and `s` as flags of the regular expression.
+    /// Translates `re`, using the `i`, `m` and `s` modifiers as regex flags.
     fn regex_comparison(&self, pattern: &str) -> Comparison {
         let flags: String = ["i", "m", "s"]
             .into_iter()
@@ -358,14 +344,14 @@ impl<'a> Field<'a> {
         Comparison::new(as_text(self.name, self.kind), "rcontains", quote(&regex))
     }
 
-    /// Translates `fieldref`, which compares the text of this field with the text of another one.
+    /// Translates `fieldref`, which compares this field with another field as strings.
     fn field_comparison(&self, other: &str, node: &Node) -> Result<Comparison, SigmaError> {
         let operator = COMPARISONS
             .into_iter()
             .find(|modifier| *modifier == self.comparison)
             .unwrap_or("=");
 
-        // On the right side, a field needs `val()` unless it is inside a transformer.
+        // A field on the right-hand side needs `val()` unless it's inside a transformer.
         let (other, other_kind) = self.category.field(other, node)?;
         let mut right = self.lowercase_unless_cased(as_text(other, other_kind));
         if !right.ends_with(')') {
@@ -379,33 +365,32 @@ impl<'a> Field<'a> {
         ))
     }
 
-    /// Translates a text value of this Sigma field, which may contain wildcards, into comparisons
-    /// of which one must be true. Both sides are put in lower case unless the modifier `cased` is
-    /// set.
+    /// Translates a string value, which may contain wildcards, into alternative comparisons. Both
+    /// sides are lowercased unless the `cased` modifier is set.
     fn text_alternatives(&self, value: &str) -> Vec<Comparison> {
         let left = self.lowercase_unless_cased(as_text(self.name, self.kind));
         let glob = if self.has("cased") {
-            wildcards(value)
+            parse_glob(value)
         } else {
-            wildcards(&value.to_ascii_lowercase())
+            parse_glob(&value.to_ascii_lowercase())
         };
 
-        // A `*` at the start or the end means the same as `endswith`, `startswith` or `contains`.
-        let is_open_start =
+        // Leading and trailing `*` wildcards reduce to `endswith`, `startswith` or `contains`.
+        let has_leading_wildcard =
             ["contains", "endswith"].contains(&self.comparison) || glob.first() == Some(&Glob::Any);
-        let is_open_end = ["contains", "startswith"].contains(&self.comparison)
+        let has_trailing_wildcard = ["contains", "startswith"].contains(&self.comparison)
             || glob.last() == Some(&Glob::Any);
         let glob = without_outer_stars(&glob);
 
         // Wildcards in the middle of the value need a regular expression.
-        let Some(text) = plain_text(glob) else {
-            let start = if is_open_start { "" } else { "^" };
-            let end = if is_open_end { "" } else { "$" };
+        let Some(text) = to_literal(glob) else {
+            let start = if has_leading_wildcard { "" } else { "^" };
+            let end = if has_trailing_wildcard { "" } else { "$" };
             let regex = format!("(?s){start}{}{end}", to_regex(glob));
             return vec![Comparison::new(left, "rcontains", quote(&regex))];
         };
 
-        let operator = match (is_open_start, is_open_end) {
+        let operator = match (has_leading_wildcard, has_trailing_wildcard) {
             (true, true) => "contains",
             (true, false) => "endswith",
             (false, true) => "startswith",
@@ -413,18 +398,15 @@ impl<'a> Field<'a> {
         };
         let mut alternatives = vec![Comparison::new(left, operator, quote(&text))];
 
-        // `Image|endswith: /sh` also matches a process with the name `sh`, because the path of the
-        // executable has its links resolved.
         if operator == "endswith" {
             alternatives.extend(self.process_name_comparison(&text));
         }
         alternatives
     }
 
-    /// Returns an additional comparison of the process name for `Image|endswith: /name`. The path
-    /// of the executable has its links resolved, so a rule for `/sh` would otherwise miss
-    /// `/usr/bin/dash`. Negated tests get no such comparison: a process can choose its name, and
-    /// could thereby exempt itself from the rule.
+    /// Returns an extra process name comparison for `Image|endswith: /name`. Symlinks are resolved
+    /// in the executable path, so a rule for `/sh` would otherwise miss `/usr/bin/dash`. Negated
+    /// tests are excluded because a process could rename itself to evade the rule.
     fn process_name_comparison(&self, suffix: &str) -> Option<Comparison> {
         let Type::Image(name_field) = self.kind else {
             return None;
@@ -442,9 +424,9 @@ impl<'a> Field<'a> {
         ))
     }
 
-    /// Wraps an operand in `tolower()`, unless the field has the modifier `cased`.
+    /// Wraps an operand in `tolower()`, unless the field is a hostname or has the `cased` modifier.
     fn lowercase_unless_cased(&self, operand: String) -> String {
-        if self.has("cased") || self.kind == Type::HostName {
+        if self.has("cased") || self.kind == Type::Hostname {
             operand
         } else {
             format!("tolower({operand})")
@@ -452,15 +434,15 @@ impl<'a> Field<'a> {
     }
 }
 
-fn wrong_value(node: &Node, expected: &str) -> SigmaError {
+fn invalid_value(node: &Node, expected: &str) -> SigmaError {
     SigmaError::invalid(
         node,
         format!("expected {expected}"),
-        "check the modifiers and the type of the field",
+        "check the field's type and modifiers",
     )
 }
 
-/// Returns an operand with the text of a field. `join` converts a number or an address to text.
+/// Returns the field as a string operand, using `join` to convert numbers and addresses.
 fn as_text(field: &str, kind: Type) -> String {
     if matches!(kind, Type::Number | Type::Address) {
         format!("join(\"\", ({field}))")
@@ -470,8 +452,8 @@ fn as_text(field: &str, kind: Type) -> String {
 }
 
 /// Splits a value into characters and wildcards. A backslash escapes `*`, `?` and itself, and is
-/// an ordinary character otherwise.
-fn wildcards(value: &str) -> Vec<Glob> {
+/// otherwise literal.
+fn parse_glob(value: &str) -> Vec<Glob> {
     let mut glob = Vec::new();
     let mut characters = value.chars().peekable();
     while let Some(character) = characters.next() {
@@ -495,8 +477,8 @@ fn without_outer_stars(mut glob: &[Glob]) -> &[Glob] {
     glob
 }
 
-/// Returns the characters of a value, or `None` if it contains a wildcard.
-fn plain_text(glob: &[Glob]) -> Option<String> {
+/// Returns the pattern as a literal string, or `None` if it contains a wildcard.
+fn to_literal(glob: &[Glob]) -> Option<String> {
     glob.iter()
         .map(|part| match part {
             Glob::Character(character) => Some(*character),
@@ -515,17 +497,17 @@ fn to_regex(glob: &[Glob]) -> String {
         .collect()
 }
 
-/// Quotes a text as a constant of a condition. As in Falco, a quote after a backslash never ends a
-/// constant, so a final backslash is written as `\x5c`. Quotes and control characters are written
-/// in hexadecimal too.
+/// Quotes a string for use in a condition. As in Falco, a quote that follows a backslash never ends
+/// a string, so a trailing backslash is written as `\x5c`. Quotes and control characters are
+/// hex-escaped too.
 fn quote(text: &str) -> String {
     let mut quoted = String::from('"');
-    for (at, character) in text.char_indices() {
+    for (index, character) in text.char_indices() {
         match character {
-            '\\' if at + 1 < text.len() => quoted.push_str("\\\\"),
+            '\\' if index + 1 < text.len() => quoted.push_str("\\\\"),
             '\\' | '"' | '\0'..' ' => {
                 write!(quoted, "\\x{:02x}", u32::from(character))
-                    .expect("writing to a string does not fail");
+                    .expect("writing to a string cannot fail");
             }
             other => quoted.push(other),
         }

@@ -1,4 +1,4 @@
-//! Events by their names in the test cases.
+//! Maps the event names used in the test cases to fixtures.
 
 use tiercel_alert::Timestamp;
 use tiercel_detection::field::{EventView, FieldRef, Fields, Value};
@@ -6,15 +6,14 @@ use tiercel_detection::{Event, EventKind, FieldMap, OutputContext};
 
 use crate::events;
 
-/// An event, with fields that events of this crate cannot contain.
+/// An event, plus extra fields that an `Event` can't represent.
 pub(crate) struct Context {
     event: Event,
     output: OutputContext,
-    given: FieldMap,
+    extra_fields: FieldMap,
 }
 
-/// Pairs of a field that exists only in Falco's tests, and a real field of the same type that
-/// replaces it.
+/// Maps each mock field from Falco's tests to a real field of the same type.
 const MOCKS: [(&str, &str); 5] = [
     ("c.true", "proc.env[true]"),
     ("c.false", "proc.env[false]"),
@@ -24,28 +23,31 @@ const MOCKS: [(&str, &str); 5] = [
 ];
 
 /// Replaces the fields that exist only in Falco's tests.
-pub(crate) fn without_mocks(condition: &str) -> String {
+pub(crate) fn replace_mock_fields(condition: &str) -> String {
     let mut text = condition.to_owned();
-    for (mock, ours) in MOCKS {
+    for (mock, real) in MOCKS {
         let mut from = 0;
         while let Some(at) = text[from..].find(mock).map(|at| from + at) {
             let is_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_');
-            let inside =
+            let is_inside_word =
                 text[..at].ends_with(is_word) || text[at + mock.len()..].starts_with(is_word);
-            from = at + if inside { mock.len() } else { ours.len() };
-            if !inside {
-                text.replace_range(at..at + mock.len(), ours);
+            from = at
+                + if is_inside_word {
+                    mock.len()
+                } else {
+                    real.len()
+                };
+            if !is_inside_word {
+                text.replace_range(at..at + mock.len(), real);
             }
         }
     }
     text
 }
 
-/// Returns the event that the test cases refer to by this name, such as `E4`. The names are
-/// arbitrary labels from the files of cases. The arguments of `execve` are the name of the process
-/// and its ancestors, and those of `open` are the returned descriptor and the path. U+FFFD stands
-/// for a byte that is not UTF-8; `given` supplies the fields with the real bytes.
-pub(crate) fn named(name: &str) -> Option<Context> {
+/// Returns the fixture for an event name from the test case files, such as `E4`. U+FFFD stands in
+/// for an invalid UTF-8 byte; `extra_fields_json` supplies the real bytes.
+pub(crate) fn by_name(name: &str) -> Option<Context> {
     let event = match name {
         "E0" | "E17" => events::execve("myexe", &["bash", "init"]),
         "E1" => events::getcwd(),
@@ -69,18 +71,18 @@ pub(crate) fn named(name: &str) -> Option<Context> {
         "E16" => events::chdir("/tmp/c\u{fffd}"),
         _ => return None,
     };
-    let given = FieldMap::parse(given(name)).expect("the fields are in the catalogue");
+    let extra_fields = FieldMap::parse(extra_fields_json(name)).expect("fields are in the catalog");
     let output = OutputContext::new("test".into(), jiff::tz::TimeZone::UTC);
     Some(Context {
         event,
         output,
-        given,
+        extra_fields,
     })
 }
 
-/// Returns, as JSON, the additional fields of the test event with this name. An `Event` cannot hold
-/// them: they exist only in Falco's tests, or have bytes that are not UTF-8 (`ff` in `hex`).
-fn given(name: &str) -> &'static str {
+/// Returns the fields that an `Event` can't hold because they exist only in Falco's tests or
+/// contain invalid UTF-8 (`ff` in `hex`).
+fn extra_fields_json(name: &str) -> &'static str {
     match name {
         "E0" => {
             r#"{"proc.env[true]": "1", "proc.env[false]": "0", "proc.env[singlequote]": "hello 'quoted'",
@@ -117,14 +119,14 @@ fn given(name: &str) -> &'static str {
 impl Fields for Context {
     fn value(&self, field: &FieldRef) -> Option<Value<'_>> {
         let view = EventView::new(&self.event, &self.output);
-        self.given
+        self.extra_fields
             .value(field)
             .or_else(|| view.value(field).map(Value::into_owned))
     }
 
     fn any_value(&self, field: &FieldRef, test: impl FnMut(&Value<'_>) -> bool) -> bool {
-        match self.given.value(field) {
-            Some(_) => self.given.any_value(field, test),
+        match self.extra_fields.value(field) {
+            Some(_) => self.extra_fields.any_value(field, test),
             None => EventView::new(&self.event, &self.output).any_value(field, test),
         }
     }

@@ -1,9 +1,9 @@
-//! Descriptions of loaded rules in Falco's format.
+//! Tests for Falco-format rule descriptions.
 
 use serde_json::{Value as Json, json};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-fn described(yaml: &str) -> Json {
+fn describe(yaml: &str) -> Json {
     let files = [RuleFile {
         name: "rules.yaml".into(),
         text: yaml.into(),
@@ -48,21 +48,17 @@ const RULES: &str = "
 ";
 
 #[test]
-fn compat_description_of_rules() {
-    // `described` loads a rule file and returns its description in the JSON format of Falco.
-    // `RULES` has two required versions and two rules. The first rule uses the macro
-    // `spawned_process` and the list `known_procs`, and has an exception `e`. It needs the plugin
-    // `container` for the field `container.id`.
-    let all = described(RULES);
-    assert_eq!(all["required_engine_version"], "0.26.0");
+fn compat_describes_rules() {
+    let description = describe(RULES);
+    assert_eq!(description["required_engine_version"], "0.26.0");
     assert_eq!(
-        all["required_plugin_versions"],
+        description["required_plugin_versions"],
         json!([{"name": "container", "version": "0.4.0"}])
     );
 
-    // `info` repeats the first rule as written. `details` has what the rule uses, and its condition
-    // with the macros, lists and exceptions put in.
-    let rule = &all["rules"][0];
+    // `info` is the rule as written. `details` lists its dependencies and its fully expanded
+    // condition. The `container` plugin is required for `container.id`.
+    let rule = &description["rules"][0];
     assert_eq!(
         rule["info"],
         json!({
@@ -91,8 +87,8 @@ fn compat_description_of_rules() {
         })
     );
 
-    // The second rule has fields within transformers and `val`, which are listed too.
-    let details = &all["rules"][1]["details"];
+    // Fields inside transformers and `val` are listed too.
+    let details = &description["rules"][1]["details"];
     assert_eq!(
         details["condition_fields"],
         json!(["evt.type", "proc.aname[2]", "proc.exe", "proc.pname"])
@@ -101,13 +97,10 @@ fn compat_description_of_rules() {
 }
 
 #[test]
-fn compat_description_of_macros_and_lists() {
-    // `described` loads a rule file and returns its description in the JSON format of Falco.
-    // `RULES` defines one macro and two lists. `info` repeats each as written. `details` has what
-    // it uses, and its content with the lists put in.
-    let all = described(RULES);
+fn compat_describes_macros_and_lists() {
+    let description = describe(RULES);
     assert_eq!(
-        all["macros"],
+        description["macros"],
         json!([{
             "info": {"name": "spawned_process", "condition": "(evt.type in (execve, execveat))"},
             "details": {
@@ -117,7 +110,7 @@ fn compat_description_of_macros_and_lists() {
         }])
     );
     assert_eq!(
-        all["lists"],
+        description["lists"],
         json!([
             {
                 "info": {"name": "known_procs", "items": ["nginx", "escaped val"]},

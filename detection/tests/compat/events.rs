@@ -1,4 +1,4 @@
-//! Events for the test cases.
+//! Event fixtures.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ fn process(pid: i64, name: &str) -> Arc<Process> {
     })
 }
 
-/// Returns an event of the init process.
+/// Returns an event from the init process.
 fn event(kind: EventKind, result: i64, parameters: Vec<(&'static str, ParameterValue)>) -> Event {
     let parameters: Parameters = parameters
         .into_iter()
@@ -88,7 +88,7 @@ pub(crate) fn getcwd() -> Event {
 }
 
 pub(crate) fn read(data: &[u8]) -> Event {
-    let length = i64::try_from(data.len()).expect("a few bytes");
+    let length = i64::try_from(data.len()).expect("length fits in i64");
     let parameters = vec![
         ("res", ParameterValue::Errno(length)),
         ("data", ParameterValue::Bytes(data.into())),
@@ -111,7 +111,7 @@ fn file(number: i64, name: &str) -> FileDescriptor {
     }
 }
 
-/// Returns an open with `O_RDWR` and `O_CREAT`.
+/// Returns an `open` event with `O_RDWR | O_CREAT`.
 pub(crate) fn open(number: i64, name: &str) -> Event {
     let flags = ppm_open_flags(0o102, false, false, false);
     let parameters = vec![
@@ -129,16 +129,16 @@ pub(crate) fn open(number: i64, name: &str) -> Event {
 /// Returns a connection from port 54321 to port 443. Neither address is local, so Falco treats the
 /// server as the local end.
 pub(crate) fn connect(client: &str, server: &str) -> Event {
-    let end = |address: &str, port| Endpoint {
-        address: address.parse::<IpAddr>().expect("an address"),
+    let endpoint = |address: &str, port| Endpoint {
+        address: address.parse::<IpAddr>().expect("valid IP address"),
         port,
     };
     let name = format!("{client}:54321->{server}:443");
     let socket = Socket {
         protocol: L4Protocol::Tcp,
         role: Role::Server,
-        local: Some(end(server, 443)),
-        remote: Some(end(client, 54321)),
+        local: Some(endpoint(server, 443)),
+        remote: Some(endpoint(client, 54321)),
         remote_name: None,
         server_is_local: Some(false),
         connected: true,

@@ -1,7 +1,8 @@
-//! Runs the test cases in `$TIERCEL_COMPAT_DIR/cases/*.jsonl`: conditions with Falco's results.
+//! Runs the test cases in `$TIERCEL_COMPAT_DIR/cases/*.jsonl`, which pair conditions with Falco's
+//! results.
 //!
-//! The keys of a line determine what is tested. New files in the same format are found
-//! automatically. The other modules contain tests for behaviour that the files do not cover.
+//! Each line's keys determine what is tested, and new files are picked up automatically. The
+//! submodules test behavior that these files don't cover.
 
 #![expect(clippy::unwrap_used, reason = "invalid test data fails the test")]
 #![expect(clippy::print_stdout, reason = "the tests print their results")]
@@ -22,121 +23,122 @@ use serde_json::Value as Json;
 use tiercel_detection::condition::{Condition, parse, required_kinds};
 use tiercel_detection::{EventKind, KindSet};
 
-/// Maximum depth of conditions outside rules in Falco.
+/// Falco's nesting limit for conditions outside of rules.
 const DEPTH_MAX: usize = 100;
 
-/// A test case.
 #[derive(Debug, Deserialize)]
 struct Case {
     /// The condition.
     input: String,
     /// The expected result.
     expect: Json,
-    /// The tested operation; without it the condition is only parsed.
+    /// The operation under test. If absent, the condition is only parsed.
     kind: Option<String>,
-    /// The event for the evaluation.
+    /// The name of the event to evaluate against.
     ctx: Option<String>,
-    /// Part of the expected error message.
+    /// A substring of the expected error message.
     msg: Option<String>,
     /// Expected number of warnings.
     warnings: Option<usize>,
 }
 
 impl Case {
-    /// Returns an error if the result differs.
+    /// Returns an error if the result differs from Falco's.
     fn run(&self) -> Result<(), String> {
-        let input = context::without_mocks(&self.input);
+        let input = context::replace_mock_fields(&self.input);
         match self.kind.as_deref() {
-            None => self.parsing(),
-            Some("compile") => self.compilation(&input),
-            Some("eval") => self.evaluation(&input),
-            Some("evttype_set") => self.event_types(&input),
-            Some(other) => Err(format!("cases of kind '{other}' are not known here")),
+            None => self.check_parse(),
+            Some("compile") => self.check_compile(&input),
+            Some("eval") => self.check_eval(&input),
+            Some("evttype_set") => self.check_event_types(&input),
+            Some(other) => Err(format!("unknown case kind '{other}'")),
         }
     }
 
-    fn parsing(&self) -> Result<(), String> {
+    fn check_parse(&self) -> Result<(), String> {
         let parsed = parse(&self.input, DEPTH_MAX);
-        self.outcome(
+        self.check_outcome(
             parsed.map(drop).map_err(|error| error.message),
             "accept",
             "reject",
         )
     }
 
-    fn compilation(&self, input: &str) -> Result<(), String> {
+    fn check_compile(&self, input: &str) -> Result<(), String> {
         let compiled = Condition::compile(input, DEPTH_MAX);
-        if let (Ok(condition), Some(wanted)) = (&compiled, self.warnings)
-            && condition.warnings().len() != wanted
+        if let (Ok(condition), Some(expected)) = (&compiled, self.warnings)
+            && condition.warnings().len() != expected
         {
             return Err(format!(
-                "expected {wanted} warnings, found {:?}",
+                "expected {expected} warnings, found {:?}",
                 condition.warnings()
             ));
         }
-        self.outcome(
+        self.check_outcome(
             compiled.map(drop).map_err(|error| error.message),
             "ok",
             "error",
         )
     }
 
-    fn outcome(&self, found: Result<(), String>, good: &str, bad: &str) -> Result<(), String> {
-        let wanted = self
+    fn check_outcome(
+        &self,
+        actual: Result<(), String>,
+        success: &str,
+        failure: &str,
+    ) -> Result<(), String> {
+        let expected = self
             .expect
             .as_str()
-            .ok_or_else(|| format!("expected {}, which is no outcome", self.expect))?;
-        match found {
-            Ok(()) if wanted == good => Ok(()),
-            Ok(()) => Err(format!("expected {wanted}, found {good}")),
-            Err(message) if wanted != bad => {
-                Err(format!("expected {wanted}, found {bad}: {message}"))
+            .ok_or_else(|| format!("`expect` must be a string, found {}", self.expect))?;
+        match actual {
+            Ok(()) if expected == success => Ok(()),
+            Ok(()) => Err(format!("expected {expected}, found {success}")),
+            Err(message) if expected != failure => {
+                Err(format!("expected {expected}, found {failure}: {message}"))
             }
             Err(message) => match &self.msg {
-                Some(part) if !message.contains(part.as_str()) => {
-                    Err(format!("expected the message '{part}', found '{message}'"))
-                }
+                Some(substring) if !message.contains(substring.as_str()) => Err(format!(
+                    "expected the message '{substring}', found '{message}'"
+                )),
                 Some(_) | None => Ok(()),
             },
         }
     }
 
-    fn evaluation(&self, input: &str) -> Result<(), String> {
-        let name = self.ctx.as_deref().ok_or("no event is named")?;
-        let event =
-            context::named(name).ok_or_else(|| format!("event {name} is not known here"))?;
-        let wanted = self
+    fn check_eval(&self, input: &str) -> Result<(), String> {
+        let name = self.ctx.as_deref().ok_or("missing `ctx`")?;
+        let event = context::by_name(name).ok_or_else(|| format!("unknown event {name}"))?;
+        let expected = self
             .expect
             .as_bool()
-            .ok_or_else(|| format!("expected {}, which is no boolean", self.expect))?;
+            .ok_or_else(|| format!("`expect` must be a boolean, found {}", self.expect))?;
         let mut condition = Condition::compile(input, DEPTH_MAX).map_err(|error| error.message)?;
-        match condition.holds(&event) == wanted {
+        match condition.holds(&event) == expected {
             true => Ok(()),
-            false => Err(format!("expected {wanted} for event {name}")),
+            false => Err(format!("expected {expected} for event {name}")),
         }
     }
 
-    fn event_types(&self, input: &str) -> Result<(), String> {
-        let wanted = self.expect.as_str().unwrap_or_default();
-        let found = event_types(input);
-        let expected = match wanted.strip_prefix("= ") {
-            Some(other) => event_types(&context::without_mocks(other))?,
-            None if wanted == "error" => {
-                return found
+    fn check_event_types(&self, input: &str) -> Result<(), String> {
+        let spec = self.expect.as_str().unwrap_or_default();
+        let actual = event_types(input);
+        let expected = match spec.strip_prefix("= ") {
+            Some(other) => event_types(&context::replace_mock_fields(other))?,
+            None if spec == "error" => {
+                return actual
                     .err()
                     .map(drop)
                     .ok_or_else(|| "expected an error".to_owned());
             }
-            None => {
-                set_of(wanted).ok_or_else(|| format!("the set '{wanted}' is not known here"))?
-            }
+            None => parse_set_name(spec).ok_or_else(|| format!("unknown event set '{spec}'"))?,
         };
-        let found = found?;
-        match found == expected {
+        let actual = actual?;
+        match actual == expected {
             true => Ok(()),
             false => Err(format!(
-                "expected {wanted}, found {} of {} types",
-                found.len(),
+                "expected {spec}, found {} of {} types",
+                actual.len(),
                 KindSet::all().len()
             )),
         }
@@ -148,32 +150,32 @@ fn event_types(condition: &str) -> Result<KindSet, String> {
     required_kinds(&parsed).map_err(|error| error.message)
 }
 
-/// Returns the set with this name: `all_events`, `openat_close_only`, `not_openat`.
-fn set_of(name: &str) -> Option<KindSet> {
+/// Parses a set name such as `all_events`, `openat_close_only` or `not_openat`.
+fn parse_set_name(name: &str) -> Option<KindSet> {
     match name {
         "all_events" => Some(KindSet::all()),
         "no_events" => Some(KindSet::EMPTY),
         _ => match name.strip_prefix("not_") {
-            Some(types) => types_of(types).map(KindSet::complement),
-            None => types_of(name.strip_suffix("_only")?),
+            Some(types) => parse_type_list(types).map(KindSet::complement),
+            None => parse_type_list(name.strip_suffix("_only")?),
         },
     }
 }
 
-/// Parses a list of event types that is separated by underscores. The name of an event type may
-/// contain underscores too.
-fn types_of(names: &str) -> Option<KindSet> {
+/// Parses an underscore-separated list of event types, whose names may themselves contain
+/// underscores.
+fn parse_type_list(names: &str) -> Option<KindSet> {
     if let Some(kind) = EventKind::from_name(names) {
         return Some([kind].into_iter().collect());
     }
     names.match_indices('_').find_map(|(at, _)| {
         let first: KindSet = [EventKind::from_name(&names[..at])?].into_iter().collect();
-        types_of(&names[at + 1..]).map(|rest| first.union(rest))
+        parse_type_list(&names[at + 1..]).map(|rest| first.union(rest))
     })
 }
 
-/// Returns the failed cases of a file and the number of all cases.
-fn misses_of(path: &Path) -> (Vec<String>, usize) {
+/// Runs a file's cases and returns the failures and the total number of cases.
+fn run_file(path: &Path) -> (Vec<String>, usize) {
     let file = path.file_name().unwrap_or_default().to_string_lossy();
     let text = std::fs::read_to_string(path).unwrap();
     let lines: Vec<(usize, &str)> = text
@@ -181,26 +183,26 @@ fn misses_of(path: &Path) -> (Vec<String>, usize) {
         .enumerate()
         .filter(|(_, line)| !line.trim().is_empty())
         .collect();
-    let misses = lines.iter().filter_map(|(number, line)| {
-        let place = format!("{file}:{}", number + 1);
+    let failures = lines.iter().filter_map(|(number, line)| {
+        let location = format!("{file}:{}", number + 1);
         match serde_json::from_str::<Case>(line) {
             Ok(case) => case
                 .run()
                 .err()
-                .map(|reason| format!("{place}: {:?}: {reason}", case.input)),
-            Err(error) => Some(format!("{place}: not a case: {error}")),
+                .map(|reason| format!("{location}: {:?}: {reason}", case.input)),
+            Err(error) => Some(format!("{location}: invalid test case: {error}")),
         }
     });
-    (misses.collect(), lines.len())
+    (failures.collect(), lines.len())
 }
 
 #[test]
 #[ignore = "needs private data"]
-fn compat_every_case_has_the_result_of_falco() {
-    let Some(folder) = test_data::directory("cases") else {
+fn compat_all_cases_match_falco() {
+    let Some(cases_dir) = test_data::directory("cases") else {
         return;
     };
-    let mut paths: Vec<_> = std::fs::read_dir(&folder)
+    let mut paths: Vec<_> = std::fs::read_dir(&cases_dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .collect();
@@ -209,15 +211,21 @@ fn compat_every_case_has_the_result_of_falco() {
             .is_some_and(|extension| extension == "jsonl")
     });
     paths.sort();
-    let (mut misses, mut total) = (Vec::new(), 0);
+    let (mut failures, mut total) = (Vec::new(), 0);
     for path in &paths {
-        let (missed, count) = misses_of(path);
-        println!("{}: {} of {count}", path.display(), count - missed.len());
+        let (file_failures, count) = run_file(path);
+        println!(
+            "{}: {} of {count}",
+            path.display(),
+            count - file_failures.len()
+        );
         total += count;
-        misses.extend(missed);
+        failures.extend(file_failures);
     }
-    misses.iter().for_each(|miss| println!("missed {miss}"));
-    println!("agreed {} of {total}", total - misses.len());
-    assert!(total > 0, "{} has no cases", folder.display());
-    assert!(misses.is_empty(), "{}", misses.join("\n"));
+    failures
+        .iter()
+        .for_each(|failure| println!("failed: {failure}"));
+    println!("passed {} of {total}", total - failures.len());
+    assert!(total > 0, "{} has no cases", cases_dir.display());
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -1,8 +1,8 @@
-//! Positions of errors.
+//! Tests for error positions.
 
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-/// Checks that the caret is below the first letter of `wrong`, which is the error in each file.
+/// Checks that the error points at the start of the word `wrong`.
 #[track_caller]
 fn check(yaml: &str) {
     let files = [RuleFile {
@@ -10,22 +10,22 @@ fn check(yaml: &str) {
         text: yaml.into(),
     }];
     let (_, report) = RuleSet::load(&files, &LoadOptions::default());
-    let found = report
+    let error = report
         .errors()
         .next()
-        .unwrap_or_else(|| panic!("no mistake was found in\n{yaml}"));
-    let place = &found.locations.last().unwrap().position;
-    let at = yaml.find("wrong").unwrap();
-    let line = yaml[..at].matches('\n').count() + 1;
-    let column = yaml[..at].lines().last().unwrap().chars().count() + 1;
+        .unwrap_or_else(|| panic!("expected an error in\n{yaml}"));
+    let position = &error.locations.last().unwrap().position;
+    let offset = yaml.find("wrong").unwrap();
+    let line = yaml[..offset].matches('\n').count() + 1;
+    let column = yaml[..offset].lines().last().unwrap().chars().count() + 1;
     assert_eq!(
-        (place.line, place.column),
+        (position.line, position.column),
         (line, column),
         "{report}\n{yaml}"
     );
-    let (text, caret) = found.snippet.trim_end().split_once('\n').unwrap();
-    let below = caret.find('^').unwrap();
-    let marked: String = text.chars().skip(below).take(5).collect();
+    let (text, caret) = error.snippet.trim_end().split_once('\n').unwrap();
+    let caret_column = caret.find('^').unwrap();
+    let marked: String = text.chars().skip(caret_column).take(5).collect();
     assert_eq!(marked, "wrong", "{report}");
 }
 
@@ -37,7 +37,7 @@ fn rule(condition: &str) -> String {
 }
 
 #[test]
-fn compat_errors_have_their_original_position() {
+fn compat_errors_point_at_source() {
     for condition in [
         "evt.type = open and wrong.field = x",
         "evt.type = open and wrong",
@@ -62,22 +62,24 @@ fn compat_errors_have_their_original_position() {
 }
 
 #[test]
-fn compat_errors_in_macros_have_a_position_in_the_macro() {
-    let uses = rule("evt.type = open and m and proc.name = x");
+fn compat_macro_errors_point_into_macro() {
+    let rule_using_macro = rule("evt.type = open and m and proc.name = x");
     for condition in [
         "proc.name = a and wrong.field = x",
         ">\n    proc.name = a\n    and wrong.field = x",
         "wrong",
     ] {
-        check(&format!("- macro: m\n  condition: {condition}\n{uses}"));
+        check(&format!(
+            "- macro: m\n  condition: {condition}\n{rule_using_macro}"
+        ));
     }
     // The error is in a nested macro.
     let inner = "- macro: n\n  condition: proc.name = a and wrong.field = x\n- macro: m\n  condition: (n or proc.name = b)\n";
-    check(&format!("{inner}{uses}"));
+    check(&format!("{inner}{rule_using_macro}"));
 }
 
 #[test]
-fn compat_errors_after_lists_appends_and_exceptions_have_their_original_position() {
+fn compat_error_positions_survive_lists_appends_and_exceptions() {
     let list = "- list: names\n  items: [a, b, c, d, e, f, g]\n";
     check(&format!(
         "{list}{}",
@@ -85,9 +87,9 @@ fn compat_errors_after_lists_appends_and_exceptions_have_their_original_position
     ));
     let append = "- rule: r\n  condition: and wrong.field = x\n  override: {condition: append}\n";
     check(&format!("{}{append}", rule("evt.type = open")));
-    let excepted = rule("evt.type = open and wrong.field = x").replace(
+    let with_exception = rule("evt.type = open and wrong.field = x").replace(
         "  priority: INFO\n",
         "  priority: INFO\n  exceptions:\n    - {name: e, fields: [proc.name], values: [[a]]}\n",
     );
-    check(&excepted);
+    check(&with_exception);
 }

@@ -1,4 +1,5 @@
-//! Semantics of conditions: types, operators, modifiers, missing values, transformers and names.
+//! Tests for condition semantics: types, operators, modifiers, missing values, transformers and
+//! names.
 
 use tiercel_detection::FieldMap;
 use tiercel_detection::condition::{Condition, DEPTH_MAX, parse};
@@ -15,54 +16,49 @@ const EVENT: &str = r#"{
     "proc.env[PATH]": "L2Jpbi9zaA==", "proc.exepath": "/usr/bin/myexe/", "thread.cpu": 12.0
 }"#;
 
-/// Checks whether the event matches the conditions.
+/// Evaluates each condition against `EVENT` and checks the result.
 #[track_caller]
 fn check(cases: &[(&str, bool)]) {
     let event = FieldMap::parse(EVENT).unwrap();
-    let wrong: Vec<String> = cases
+    let failures: Vec<String> = cases
         .iter()
-        .filter_map(|(text, wanted)| {
-            let found =
+        .filter_map(|(text, expected)| {
+            let result =
                 Condition::compile(text, DEPTH_MAX).map(|mut condition| condition.holds(&event));
-            match found {
-                Ok(holds) if holds == *wanted => None,
-                Ok(_) => Some(format!("{text}: expected {wanted}")),
+            match result {
+                Ok(actual) if actual == *expected => None,
+                Ok(_) => Some(format!("{text}: expected {expected}")),
                 Err(error) => Some(format!("{text}: {error}")),
             }
         })
         .collect();
-    println!("agreed {} of {}", cases.len() - wrong.len(), cases.len());
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    println!("passed {} of {}", cases.len() - failures.len(), cases.len());
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// Checks that the conditions are invalid, with a part of the error message.
+/// Checks that each condition fails to compile with an error containing the given substring.
 #[track_caller]
 fn check_invalid(cases: &[(&str, &str)]) {
-    let wrong: Vec<String> = cases
+    let failures: Vec<String> = cases
         .iter()
         .filter_map(|(text, reason)| match Condition::compile(text, DEPTH_MAX) {
-            Ok(_) => Some(format!("{text}: is accepted")),
+            Ok(_) => Some(format!("{text}: unexpectedly compiled")),
             Err(error) if error.message.contains(reason) => None,
             Err(error) => Some(format!("{text}: expected '{reason}', found '{error}'")),
         })
         .collect();
-    println!("agreed {} of {}", cases.len() - wrong.len(), cases.len());
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    println!("passed {} of {}", cases.len() - failures.len(), cases.len());
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]
 fn compat_constants_are_parsed_by_field_type() {
-    // Each condition is paired with its result for `EVENT`, which connects 192.168.0.7:50000 with
-    // the server 10.1.2.3:443. `fd.ip`, `fd.net` and `fd.port` have the values of both ends. The
-    // result of the call is -2, the user ID is 2^32 - 1, and the buffer has the bytes `00 ff 10`.
-    // All other fields have the value that their first condition compares them with, or one just
-    // above it for `>`.
     check(&[
         ("fd.num = -1", true),
         ("evt.rawres < 0", true),
         ("evt.rawres in (-1, -2)", true),
         ("user.uid = 4294967295", true),
-        // A user ID has 32 bits, so -1 is the same as 2^32 - 1.
+        // User IDs are 32 bits wide, so -1 equals 2^32 - 1.
         ("user.uid = -1", true),
         ("user.loginuid = -1", true),
         ("proc.tty = 0", true),
@@ -72,7 +68,7 @@ fn compat_constants_are_parsed_by_field_type() {
         ("evt.is_open_read in (false, true)", true),
         ("fd.sport = https", true),
         ("fd.sport in (http, 443)", true),
-        // `=` needs one end that matches, and `!=` needs both ends to differ.
+        // `=` matches if either endpoint matches, while `!=` requires both to differ.
         ("fd.port = 50000", true),
         ("fd.port != 443", false),
         ("fd.port != 1", true),
@@ -87,19 +83,18 @@ fn compat_constants_are_parsed_by_field_type() {
         ("fd.snet != 10.0.0.0/8", false),
         ("fd.snet = fe80::/10", false),
         ("fd.snet != fe80::/10", true),
-        // As in Falco, only the first network of a list is used for this field.
+        // As in Falco, this field is only compared with the first network in a list.
         ("fd.net in (1.0.0.0/8, 10.0.0.0/8)", false),
         ("fd.net in (10.0.0.0/8, 1.0.0.0/8)", true),
         ("evt.buffer = \"\\x00\\xff\\x10\"", true),
         ("evt.buffer bcontains ff10", true),
         ("evt.buffer bstartswith 00FF", true),
         ("evt.buffer startswith \"\\x00\"", true),
-        // The escapes are the letters `m` and `y` of `myexe`.
+        // The escapes spell `my`.
         ("proc.name = \"\\x6d\\x79exe\"", true),
         ("thread.cpu > 11", true),
     ]);
 
-    // These conditions do not compile. Each is paired with a part of its error message.
     check_invalid(&[
         ("proc.pid = 0x2a", "is not a decimal number"),
         ("proc.pid = 1.5", "is not a decimal number"),
@@ -135,7 +130,6 @@ fn compat_operators_depend_on_the_type() {
     let address = "operator not supported for ip address and network filters";
     let list = "operator not supported for list filters";
 
-    // These conditions do not compile. Each is paired with its error message.
     check_invalid(&[
         ("proc.pid contains 1", numeric),
         ("proc.pid startswith 1", numeric),
@@ -166,16 +160,15 @@ fn compat_operators_depend_on_the_type() {
         ("fd.types pmatch (file)", list),
     ]);
 
-    // These conditions compile, and each is paired with its result for `EVENT`. There, `fd.types`
-    // is `[file, ipv4]` and `proc.name` is `myexe`. For a list, `in` needs all of its items among
-    // the values, and `intersects` needs one.
+    // For a list field, `in` requires every item to be in the set, while `intersects` requires at
+    // least one.
     check(&[
         ("fd.types in (file, ipv4, ipv6)", true),
         ("fd.types in (file)", false),
         ("fd.types intersects (file)", true),
         ("fd.types intersects (ipv6)", false),
         ("fd.types exists", true),
-        // Texts are ordered by their bytes, and letters come after digits.
+        // Strings are compared bytewise, so letters sort after digits.
         ("proc.name < 9", false),
         ("proc.name > 9", true),
         ("proc.name >= 9", true),
@@ -183,10 +176,8 @@ fn compat_operators_depend_on_the_type() {
 }
 
 #[test]
-fn compat_text_operators_compare_bytes() {
-    // Each condition is paired with its result for `EVENT`. Its `proc.name` is `myexe`, its
-    // `fd.name` is `/var/run/docker.sock`, and its `proc.cmdline` has the two lines `myexe -a b`
-    // and `second line`. `glob` and `regex` must match the whole text.
+fn compat_string_operators_compare_bytes() {
+    // `glob` and `regex` must match the entire string.
     check(&[
         ("proc.name == myexe", true),
         ("proc.name = MYEXE", false),
@@ -217,7 +208,7 @@ fn compat_text_operators_compare_bytes() {
         ("proc.name in ()", false),
         ("not proc.name in ()", true),
         ("proc.name intersects (a, myexe)", true),
-        // `pmatch` matches a path by its leading names, which must be complete and can be globs.
+        // `pmatch` matches whole leading path components, which may be globs.
         ("fd.name pmatch (/var/run)", true),
         ("fd.name pmatch (/var/run/)", true),
         ("fd.name pmatch (/var/ru)", false),
@@ -228,7 +219,6 @@ fn compat_text_operators_compare_bytes() {
         ("fd.name pmatch (/v*/x, /va*/run)", true),
     ]);
 
-    // These conditions do not compile. Each is paired with a part of its error message.
     check_invalid(&[
         ("proc.name regex '\\\\d+'", "is not POSIX syntax"),
         ("proc.name regex '(?i)a'", "is not POSIX syntax"),
@@ -283,11 +273,8 @@ fn compat_missing_values_match_nothing() {
 }
 
 #[test]
-fn compat_transformers_return_the_values_of_falco() {
-    // Each condition is paired with its result for `EVENT`. Its `proc.name` is `myexe`, its
-    // `proc.pname` is `MyExe`, its `proc.pid` is 42, its `proc.exepath` ends with a slash, and its
-    // `PATH` is `/bin/sh` in Base64. `fd.name` is `/var/run/docker.sock`, `fd.types` is `[file,
-    // ipv4]`, and `evt.buffer` has three bytes. `val` stands for the value of a field.
+fn compat_transformers_match_falco() {
+    // The `PATH` in `EVENT` is `/bin/sh`, Base64-encoded.
     check(&[
         ("toupper(proc.name) = MYEXE", true),
         ("tolower(proc.pname) = val(proc.name)", true),
@@ -325,7 +312,6 @@ fn compat_transformers_return_the_values_of_falco() {
         ("proc.name in val(proc.name)", true),
     ]);
 
-    // These conditions do not compile. Each is paired with a part of its error message.
     check_invalid(&[
         ("toupper(proc.pid) = 1", "does not support these arguments"),
         ("b64(evt.rawres) = 1", "does not support these arguments"),
@@ -342,11 +328,11 @@ fn compat_transformers_return_the_values_of_falco() {
         ("proc.name = val(proc.pid)", "different types"),
         (
             "proc.name regex val(proc.pname)",
-            "does not compare with another field",
+            "cannot be used to compare two fields",
         ),
         (
             "fd.name pmatch val(fd.directory)",
-            "does not compare with another field",
+            "cannot be used to compare two fields",
         ),
         (
             "fd.ip = val(fd.sip)",
@@ -382,9 +368,8 @@ fn compat_names_are_resolved_as_in_falco() {
     ]);
 }
 
-/// Each case has a condition as written, and as displayed after parsing. Each `and` and `or` gets
-/// parentheses, and a value gets double quotes only if it needs them. The parser does not look up
-/// fields, so made-up names such as `a.b` are valid.
+/// Every `and` and `or` is parenthesized, and values are quoted only when necessary. The parser
+/// doesn't look up fields, so made-up names such as `a.b` are valid.
 #[test]
 fn compat_conditions_are_displayed_as_in_falco() {
     for (text, printed) in [

@@ -9,21 +9,21 @@ use crate::condition::transform::Source;
 use crate::event::EventKind;
 use crate::field::{Argument, FieldId, FieldRef, FieldType, Value};
 
-/// A test that must match, or must not match, for the condition to match.
+/// A test that must be true (or false, if negated) for the condition to match.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Requirement<'a> {
     check: &'a Check,
     negated: bool,
-    /// Whether the test is written in a macro, so that its offset refers to the macro's text.
+    /// Whether the test is in a macro, in which case its offset is relative to the macro's source.
     in_macro: bool,
 }
 
-/// Two requirements that exclude each other.
+/// Two mutually exclusive requirements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Contradiction {
     /// The offset of one of the two requirements; `None` if both are in macros.
     pub(crate) offset: Option<usize>,
-    /// Both requirements as text.
+    /// A message that quotes both requirements.
     pub(crate) message: String,
 }
 
@@ -57,21 +57,24 @@ fn collect<'a>(
     }
 }
 
-/// Returns the first two requirements that cannot both hold, such as `proc.name = a` and
-/// `proc.name = b`. At least one of the two is from `new`: contradictions within `known` are
-/// ignored. A requirement is a test that must be true for its condition to match.
-pub(crate) fn contradiction(
+/// Returns the first pair of requirements that can't both hold, such as `proc.name = a` and
+/// `proc.name = b`. Ignores contradictions that lie entirely within `known`.
+pub(crate) fn find_contradiction(
     known: &[Requirement<'_>],
     new: &[Requirement<'_>],
 ) -> Option<Contradiction> {
-    let all: Vec<Prepared<'_>> = new.iter().chain(known).filter_map(Prepared::new).collect();
-    let is_new = |prepared: &Prepared<'_>| {
+    let all: Vec<CompiledRequirement<'_>> = new
+        .iter()
+        .chain(known)
+        .filter_map(CompiledRequirement::new)
+        .collect();
+    let is_new = |compiled: &CompiledRequirement<'_>| {
         new.iter()
-            .any(|new| std::ptr::eq(new.check, prepared.requirement.check))
+            .any(|new| std::ptr::eq(new.check, compiled.requirement.check))
     };
 
-    // A contradiction can be proved only for a requirement that lists all its possible values.
-    let mut with_constants = all.iter().filter(|one| !one.constants.is_empty());
+    // We can only prove a contradiction if one requirement enumerates its possible values.
+    let mut with_constants = all.iter().filter(|compiled| !compiled.constants.is_empty());
     let (one, other) = with_constants.find_map(|one| {
         let other = all
             .iter()
@@ -79,17 +82,17 @@ pub(crate) fn contradiction(
         Some((one, other))
     })?;
 
-    // Report the offset of a requirement that is written in the condition itself, not in a macro.
+    // Prefer an offset in the condition itself over one in a macro.
     let offset = [other.requirement, one.requirement]
         .into_iter()
         .find(|requirement| !requirement.in_macro)
         .map(|requirement| requirement.check.offset);
-    let message = format!("'{one}' and '{other}' exclude each other");
+    let message = format!("'{one}' and '{other}' are mutually exclusive");
     Some(Contradiction { offset, message })
 }
 
-/// A requirement for a text field.
-struct Prepared<'a> {
+/// A compiled requirement on a string field.
+struct CompiledRequirement<'a> {
     requirement: Requirement<'a>,
     field: FieldRef,
     predicate: Predicate,
@@ -97,16 +100,14 @@ struct Prepared<'a> {
     constants: Vec<Text>,
 }
 
-impl<'a> Prepared<'a> {
-    /// Compiles a requirement, which is a test that must be true for its condition to match, for
-    /// the search for contradictions. Returns `None` unless the test compares a field with
-    /// constants, and the field has a single text as its value.
+impl<'a> CompiledRequirement<'a> {
+    /// Returns `None` unless the requirement compares a single-valued string field with constants.
     fn new(requirement: &Requirement<'a>) -> Option<Self> {
         let predicate = predicate(requirement.check).ok()?;
         let Source::Field(field) = &predicate.source else {
             return None;
         };
-        if !has_one_text(field) {
+        if !is_single_string(field) {
             return None;
         }
         let field = field.clone();
@@ -122,8 +123,7 @@ impl<'a> Prepared<'a> {
             return None;
         }
 
-        // Only `=` and `in` list all values that the field can have. For other tests, and for
-        // negated ones, `constants` is empty.
+        // Only non-negated `=` and `in` enumerate the field's possible values.
         let lists_values =
             matches!(operator, Operator::Equal | Operator::In) && !requirement.negated;
         let literals = if lists_values { right.literals() } else { &[] };
@@ -150,17 +150,17 @@ impl<'a> Prepared<'a> {
     }
 }
 
-impl std::fmt::Display for Prepared<'_> {
+impl std::fmt::Display for CompiledRequirement<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let negation = if self.requirement.negated { "not " } else { "" };
         write!(f, "{negation}{}", self.requirement.check)
     }
 }
 
-/// Returns whether the field has exactly one text. `proc.aname` without an index has several, so
-/// two different tests can both match, each for a different ancestor.
-fn has_one_text(field: &FieldRef) -> bool {
-    let several = matches!(
+/// Returns whether a field is a single-valued string. Without an index, `proc.aname` and similar
+/// fields are multivalued: two tests can each match a different ancestor.
+fn is_single_string(field: &FieldRef) -> bool {
+    let is_multivalued = matches!(
         (field.id, &field.argument),
         (
             FieldId::ProcAname
@@ -171,13 +171,13 @@ fn has_one_text(field: &FieldRef) -> bool {
             Argument::None
         )
     );
-    !several
-        && !field.id.is_host_name()
+    !is_multivalued
+        && !field.id.is_hostname()
         && !field.is_list()
         && field.value_type() == Some(FieldType::Text)
 }
 
-/// Returns whether the test compares the event type and matches no event type.
+/// Returns whether `check` is an `evt.type` comparison that can never match.
 pub(crate) fn matches_no_event_type(check: &Check) -> bool {
     let Ok(predicate) = predicate(check) else {
         return false;
@@ -189,6 +189,6 @@ pub(crate) fn matches_no_event_type(check: &Check) -> bool {
     else {
         return false;
     };
-    let compares = matches!(predicate.check, predicate::Check::Single(_));
-    compares && !EventKind::all().any(|kind| predicate.holds_for(&Value::text(kind.name())))
+    let is_comparison = matches!(predicate.check, predicate::Check::Single(_));
+    is_comparison && !EventKind::all().any(|kind| predicate.holds_for(&Value::text(kind.name())))
 }

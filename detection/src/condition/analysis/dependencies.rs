@@ -28,25 +28,25 @@ pub(crate) enum DependencyTarget {
 /// Returns the fields and event types in a condition, in order. Event types that the condition
 /// excludes are omitted.
 pub(crate) fn dependencies(expression: &Expression) -> Vec<Dependency> {
-    let mut walk = Walk {
+    let mut visitor = Visitor {
         macro_name: None,
         found: Vec::new(),
     };
-    walk.expression(expression, false);
-    walk.found
+    visitor.expression(expression, false);
+    visitor.found
 }
 
-/// Returns the host names that a condition compares with fields like `fd.sip.name`.
-pub(crate) fn host_names(expression: &Expression) -> Vec<String> {
+/// Returns the hostnames that a condition compares with fields like `fd.sip.name`.
+pub(crate) fn hostnames(expression: &Expression) -> Vec<String> {
     match expression {
         Expression::And(parts) | Expression::Or(parts) => {
-            parts.iter().flat_map(host_names).collect()
+            parts.iter().flat_map(hostnames).collect()
         }
-        Expression::Not(part) => host_names(part),
-        Expression::Expanded(_, body) => host_names(body),
+        Expression::Not(part) => hostnames(part),
+        Expression::Expanded(_, body) => hostnames(body),
         Expression::Macro(..) => Vec::new(),
         Expression::Check(check) => match (&check.left, &check.test) {
-            (Operand::Field(field), Test::Compare { right, .. }) if is_host_name(field) => {
+            (Operand::Field(field), Test::Compare { right, .. }) if is_hostname_field(field) => {
                 let names = right
                     .literals()
                     .iter()
@@ -60,17 +60,17 @@ pub(crate) fn host_names(expression: &Expression) -> Vec<String> {
     }
 }
 
-fn is_host_name(field: &FieldName) -> bool {
+fn is_hostname_field(field: &FieldName) -> bool {
     FieldRef::find(&field.name, field.argument.as_deref())
-        .is_ok_and(|found| found.id.is_host_name())
+        .is_ok_and(|resolved| resolved.id.is_hostname())
 }
 
-struct Walk {
+struct Visitor {
     macro_name: Option<Arc<str>>,
     found: Vec<Dependency>,
 }
 
-impl Walk {
+impl Visitor {
     fn expression(&mut self, expression: &Expression, negated: bool) {
         match expression {
             Expression::And(parts) | Expression::Or(parts) => {
@@ -87,7 +87,7 @@ impl Walk {
         }
     }
 
-    /// Records the fields that one test reads, and the event types that it asks for.
+    /// Records the fields that a test reads and the event types that it selects.
     fn check(&mut self, check: &Check, negated: bool) {
         match &check.left {
             Operand::Field(field) => self.field(field),
@@ -105,8 +105,7 @@ impl Walk {
             Right::Literal(_) | Right::List(_) => {}
         }
 
-        // Only `=` and `in` ask for the event types that they name. `negated` means that the test
-        // is below `not`, and so excludes these types.
+        // Only non-negated `=` and `in` select the listed event types.
         let is_event_type = matches!(&check.left, Operand::Field(field) if matches!(&*field.name, "evt.type" | "syscall.type"));
         if is_event_type && matches!(operator, Operator::Equal | Operator::In) && !negated {
             for literal in right.literals() {
@@ -134,8 +133,8 @@ impl Walk {
     }
 
     fn field(&mut self, field: &FieldName) {
-        if let Ok(found) = FieldRef::find(&field.name, field.argument.as_deref()) {
-            self.add(field.offset, DependencyTarget::Field(found.id));
+        if let Ok(resolved) = FieldRef::find(&field.name, field.argument.as_deref()) {
+            self.add(field.offset, DependencyTarget::Field(resolved.id));
         }
     }
 

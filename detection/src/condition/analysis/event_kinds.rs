@@ -1,5 +1,5 @@
-//! The kinds of events that can match a condition. They determine the index of rules and what is
-//! captured.
+//! Determines which event kinds can match a condition. This drives both the rule index and event
+//! capture.
 
 use crate::condition::CompileError;
 use crate::condition::ast::{
@@ -7,8 +7,8 @@ use crate::condition::ast::{
 };
 use crate::event::{EventKind, KindSet};
 
-/// Returns the kinds of events that can match. The result is a superset: only tests of `evt.type`
-/// and `syscall.type`, and tests of `evt.num` that are always true or always false, are considered.
+/// Returns a superset of the event kinds that can match. Only considers tests on `evt.type` and
+/// `syscall.type`, and tests on `evt.num` that are always true or always false.
 pub fn required_kinds(expression: &Expression) -> Result<KindSet, CompileError> {
     kinds(expression, false)
 }
@@ -30,14 +30,14 @@ fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError
         (Expression::Not(part), _) => kinds(part, !negated),
         (Expression::Macro(..), _) => Ok(KindSet::all()),
         (Expression::Expanded(name, body), _) => {
-            kinds(body, negated).map_err(|error| error.inside(name))
+            kinds(body, negated).map_err(|error| error.in_macro(name))
         }
         (Expression::Check(check), _) => leaf(check, negated),
     }
 }
 
-/// Returns the kinds of events that can match one test, or its negation. Rules are indexed by these
-/// kinds, so it is an error to compare `evt.type` through a transformer or with another field.
+/// Returns the event kinds that can match a test or its negation. Rules are indexed by kind, so it
+/// is an error to transform `evt.type` or compare it with another field.
 fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
     // Only a plain field that is compared with constants can exclude kinds.
     let field = match &check.left {
@@ -64,7 +64,7 @@ fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
         ("evt.type" | "syscall.type", Right::Literal(_) | Right::List(_)) if indexable => {
             Ok(event_types(check, operator, right, negated))
         }
-        // Rules write `evt.num = 0` to match no event at all.
+        // By convention, rules use `evt.num = 0` to match nothing.
         ("evt.num", Right::Literal(_) | Right::List(_)) => {
             Ok(event_numbers(operator, right, negated))
         }
@@ -91,9 +91,9 @@ fn mentions_event_type(transformer: &Transformer) -> bool {
     transformer.arguments.iter().any(mentions)
 }
 
-/// Returns the kinds that can match a comparison of the event type with names.
+/// Returns the kinds that can match an event type comparison.
 fn event_types(check: &Check, operator: Operator, right: &Right, negated: bool) -> KindSet {
-    let named: KindSet = right
+    let named_kinds: KindSet = right
         .literals()
         .iter()
         .filter_map(|name| EventKind::from_name(&name.text()))
@@ -108,16 +108,16 @@ fn event_types(check: &Check, operator: Operator, right: &Right, negated: bool) 
     let excludes_names = (operator == Operator::NotEqual) != negated;
 
     match (has_modifier, excludes_names) {
-        (false, false) => named,
-        (false, true) => named.complement(),
-        // With a modifier, the names limit the result only in tests for equality.
-        (true, false) if !negated => named,
+        (false, false) => named_kinds,
+        (false, true) => named_kinds.complement(),
+        // With a modifier, only equality tests narrow the result.
+        (true, false) if !negated => named_kinds,
         (true, _) => KindSet::all(),
     }
 }
 
-/// Returns the kinds that can match a comparison of `evt.num`. Event numbers start at 1, so a test
-/// such as `evt.num = 0` matches no kind.
+/// Returns the kinds that can match an `evt.num` comparison. Event numbers start at 1, so a test
+/// such as `evt.num = 0` never matches.
 fn event_numbers(operator: Operator, right: &Right, negated: bool) -> KindSet {
     let numbers: Option<Vec<u64>> = right
         .literals()
@@ -128,7 +128,7 @@ fn event_numbers(operator: Operator, right: &Right, negated: bool) -> KindSet {
         return KindSet::all();
     };
 
-    let always = match (operator, numbers.as_slice()) {
+    let constant_result = match (operator, numbers.as_slice()) {
         (Operator::Equal | Operator::LessEqual, [0]) | (Operator::Less, [0 | 1]) => Some(false),
         (Operator::In, items) if items.iter().all(|number| *number == 0) => Some(false),
         (Operator::NotEqual | Operator::Greater | Operator::GreaterEqual, [0])
@@ -136,7 +136,7 @@ fn event_numbers(operator: Operator, right: &Right, negated: bool) -> KindSet {
         _ => None,
     };
 
-    match always {
+    match constant_result {
         Some(holds) if holds == negated => KindSet::EMPTY,
         _ => KindSet::all(),
     }

@@ -1,5 +1,6 @@
-//! Converts a condition to tests for the BPF programs. The tests are necessary but not sufficient:
-//! every event that can match the condition passes them.
+//! Lowers a condition to tests for the BPF programs. The tests are necessary but not sufficient:
+//! every event that can match the condition passes them. Anything the kernel can't evaluate becomes
+//! `Terms::all()`, which passes every event.
 
 use tiercel_alert::Text;
 
@@ -18,10 +19,10 @@ use crate::kernel_filter::{
     DESCRIPTOR_KINDS, KernelTest, PROTOCOLS, PathPatterns, PathSubject, Quantity, Ranges, Terms,
 };
 
-/// The result of a system call that fails with the highest error number of Linux, `EHWPOISON`.
+/// The syscall return value for the highest Linux errno, `EHWPOISON`.
 const ERRNO_MIN: i64 = -133;
 
-/// A constant part of a glob counts as selective enough from this length on.
+/// The length at which a glob literal is considered selective enough.
 const LITERAL_BYTES_MIN: usize = 4;
 
 /// Parameters that contain a path.
@@ -29,16 +30,16 @@ const PATH_PARAMETERS: [&str; 8] = [
     "path", "name", "filename", "pathname", "oldpath", "newpath", "linkpath", "target",
 ];
 
-/// Returns terms of which at least one is true for every matching event of the kind.
+/// Returns terms such that every matching event of this kind satisfies at least one.
 pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -> Terms {
     let negated = link.is_negated();
     match program.operation(link) {
         Operation::Always if negated => Terms::none(),
         Operation::Always => Terms::all(),
         Operation::All(..) if negated => {
-            let opposites = program.opposites_of_alternatives(link).iter();
-            opposites.fold(Terms::none(), |terms, opposite| {
-                terms.or(kernel_prefilter(program, kind, opposite.not()))
+            let negated_alternatives = program.negated_alternatives(link).iter();
+            negated_alternatives.fold(Terms::none(), |terms, part| {
+                terms.or(kernel_prefilter(program, kind, part.not()))
             })
         }
         Operation::All(..) => {
@@ -47,46 +48,44 @@ pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -
                 terms.and(&kernel_prefilter(program, kind, *part))
             })
         }
-        Operation::Test(test) => of_predicate(kind, program.plan.test(test), negated),
+        Operation::Test(test) => lower_predicate(kind, program.plan.test(test), negated),
         // `Any` does not occur here: only programs that evaluate events batch their tests.
         Operation::Any(..) => Terms::all(),
     }
 }
 
-/// Returns the kernel tests for one test of a condition, or for its negation. Every event that can
-/// match must pass them. `Terms::all()` lets every event pass, and is the answer if the kernel
-/// cannot decide. `Terms::none()` lets no event pass.
-fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms {
+/// Lowers a single predicate or its negation.
+fn lower_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms {
     let Source::Field(field) = &predicate.source else {
         return Terms::all();
     };
-    let of_one = |quantified: &Quantified| of_quantified(kind, field, quantified, negated);
+    let lower = |quantified: &Quantified| lower_quantified(kind, field, quantified, negated);
 
     match &predicate.check {
-        Check::Single(quantified) => of_one(quantified),
-        // `list` has one comparison for each constant. "Exactly one of" implies "any of", so it
-        // gets the same tests. A negation turns "any of" into "all of", and the reverse.
+        Check::Single(quantified) => lower(quantified),
+        // "Exactly one of" implies "any of", so both lower to the same tests. Negation swaps "any
+        // of" and "all of".
         Check::Each(modifier, list) => match (modifier, negated) {
             (Modifier::AnyOf | Modifier::OneOf, false) | (Modifier::AllOf, true)
                 if !list.is_empty() =>
             {
                 list.iter().fold(Terms::none(), |terms, quantified| {
-                    terms.or(of_one(quantified))
+                    terms.or(lower(quantified))
                 })
             }
             (Modifier::AllOf, false) | (Modifier::AnyOf, true) => {
                 list.iter().fold(Terms::all(), |terms, quantified| {
-                    terms.and(&of_one(quantified))
+                    terms.and(&lower(quantified))
                 })
             }
-            // What remains is an empty list, or the negation of "exactly one of".
+            // Either an empty list or a negated "exactly one of".
             (Modifier::AnyOf | Modifier::OneOf | Modifier::AllOf, _) => Terms::all(),
         },
         Check::Exists | Check::Values(..) => Terms::all(),
     }
 }
 
-fn of_quantified(
+fn lower_quantified(
     kind: EventKind,
     field: &FieldRef,
     quantified: &Quantified,
@@ -96,49 +95,46 @@ fn of_quantified(
     if quantified.every {
         return Terms::all();
     }
-    of_comparison(kind, field, &quantified.comparison, negated)
+    lower_comparison(kind, field, &quantified.comparison, negated)
 }
 
-/// Returns the kernel tests for the comparison of a field with constants. For a field with few
-/// possible values, the comparison is tried with each of them. `Terms::all()` lets every event
-/// pass, which is the result if the kernel cannot decide.
+/// Lowers a comparison between a field and constants. For fields with few possible values,
+/// evaluates the comparison against each one.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the BPF programs cannot test the other fields"
 )]
-fn of_comparison(
+fn lower_comparison(
     kind: EventKind,
     field: &FieldRef,
     comparison: &Comparison,
     negated: bool,
 ) -> Terms {
-    // `number` builds the test that a quantity of the event is in a set. `results` and
-    // `matching_indexes` build that set from the possible values for which `holds` is true.
     let holds = |value: &Value<'_>| comparison.holds(value) != negated;
 
-    // For a quantity that is true or false, the kernel uses 1 and 0.
+    // The kernel represents booleans as 0 and 1.
     let only_true = || Ranges::new([(1, 1)]);
 
     match field.id {
-        FieldId::EvtRawres => of_numbers(Quantity::Result, comparison, negated),
-        FieldId::EvtRes => number(
+        FieldId::EvtRawres => lower_integer(Quantity::Result, comparison, negated),
+        FieldId::EvtRes => range_test(
             Quantity::Result,
-            results(|result| holds(&result_text(result))),
+            matching_results(|result| holds(&result_text(result))),
         ),
-        FieldId::EvtFailed => number(
+        FieldId::EvtFailed => range_test(
             Quantity::Result,
-            results(|result| holds(&Value::Bool(result < 0))),
+            matching_results(|result| holds(&Value::Bool(result < 0))),
         ),
-        FieldId::FdNum => of_numbers(Quantity::Descriptor, comparison, negated),
-        FieldId::FdType => number(
+        FieldId::FdNum => lower_integer(Quantity::Descriptor, comparison, negated),
+        FieldId::FdType => range_test(
             Quantity::DescriptorKind,
             matching_indexes(&DESCRIPTOR_KINDS, |fd| holds(&Value::text(fd.name()))),
         ),
-        FieldId::FdTypechar => number(
+        FieldId::FdTypechar => range_test(
             Quantity::DescriptorKind,
-            matching_indexes(&DESCRIPTOR_KINDS, |fd| holds(&Value::text(fd.character()))),
+            matching_indexes(&DESCRIPTOR_KINDS, |fd| holds(&Value::text(fd.type_char()))),
         ),
-        FieldId::FdL4proto => number(
+        FieldId::FdL4proto => range_test(
             Quantity::Protocol,
             matching_indexes(&PROTOCOLS, |protocol| holds(&Value::text(protocol.name()))),
         ),
@@ -150,47 +146,46 @@ fn of_comparison(
         | FieldId::FdRport
             if !negated =>
         {
-            of_numbers(Quantity::Port, comparison, negated)
+            lower_integer(Quantity::Port, comparison, negated)
         }
         // If the comparison fails for `false`, only events that change the name can match.
         FieldId::FdNameChanged if !negated && !holds(&Value::Bool(false)) => {
-            number(Quantity::Renamed, only_true())
+            range_test(Quantity::NameChanged, only_true())
         }
-        FieldId::UserUid => of_numbers(Quantity::User, comparison, negated),
-        // The kernel knows only whether a process is in a container. Processes outside containers
-        // have the ID `host`. If the comparison fails for that ID, the kernel can require a
-        // container.
+        FieldId::UserUid => lower_integer(Quantity::User, comparison, negated),
+        // The kernel only knows whether a process is in a container. Host processes have the
+        // container ID `host`, so if that ID doesn't match, the kernel can require a container.
         FieldId::ContainerId if !holds(&Value::text("host")) => {
-            number(Quantity::Contained, only_true())
+            range_test(Quantity::InContainer, only_true())
         }
         FieldId::EvtIsOpenRead
         | FieldId::EvtIsOpenWrite
         | FieldId::EvtIsOpenExec
-        | FieldId::EvtIsOpenCreate => of_access(
+        | FieldId::EvtIsOpenCreate => lower_access(
             kind,
             field.id,
             holds(&Value::Bool(true)),
             holds(&Value::Bool(false)),
         ),
-        // The kernel can require that a path matches a pattern, but not that it does not match.
-        FieldId::FdName if !negated => of_path(PathSubject::Descriptor, comparison),
-        // For an open, the written path is the path of the descriptor.
+        // The kernel doesn't support negated path patterns.
+        FieldId::FdName if !negated => lower_path(PathSubject::Descriptor, comparison),
+        // For opens, the written path is the file descriptor's path.
         FieldId::FsPathWritten
             if !negated && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2) =>
         {
-            of_path(PathSubject::Descriptor, comparison)
+            lower_path(PathSubject::Descriptor, comparison)
         }
-        FieldId::FdNameraw if !negated => of_path(PathSubject::Given, comparison),
-        FieldId::FdDirectory if !negated => of_directory(comparison),
-        FieldId::FdFilename if !negated => of_file_name(comparison),
-        FieldId::EvtArg => of_argument(kind, &field.argument, comparison, negated),
-        FieldId::EvtRawarg => of_raw_argument(kind, &field.argument, comparison, negated),
+        FieldId::FdNameraw if !negated => lower_path(PathSubject::Given, comparison),
+        FieldId::FdDirectory if !negated => lower_directory(comparison),
+        FieldId::FdFilename if !negated => lower_filename(comparison),
+        FieldId::EvtArg => lower_argument(kind, &field.argument, comparison, negated),
+        FieldId::EvtRawarg => lower_raw_argument(kind, &field.argument, comparison, negated),
         _ => Terms::all(),
     }
 }
 
-/// Returns the test that a quantity is in the ranges, or no test if the ranges contain everything.
-fn number(quantity: Quantity, ranges: Ranges) -> Terms {
+/// Tests that `quantity` is within `ranges`. Omits the test if the ranges cover every value.
+fn range_test(quantity: Quantity, ranges: Ranges) -> Terms {
     if ranges == Ranges::all() {
         Terms::all()
     } else {
@@ -198,9 +193,9 @@ fn number(quantity: Quantity, ranges: Ranges) -> Terms {
     }
 }
 
-/// Returns the system call results for which `holds` is true. Success is tested once, with the
-/// result 0. Unknown error numbers are always included.
-fn results(holds: impl Fn(i64) -> bool) -> Ranges {
+/// Returns the syscall results for which `holds` is true. The result 0 stands in for all successes,
+/// and unknown errnos are always included.
+fn matching_results(holds: impl Fn(i64) -> bool) -> Ranges {
     let successes = holds(0).then_some((0, i64::MAX));
     let failures = (ERRNO_MIN..0)
         .filter(|result| holds(*result))
@@ -208,40 +203,40 @@ fn results(holds: impl Fn(i64) -> bool) -> Ranges {
     Ranges::new(failures.chain(successes).chain([(i64::MIN, ERRNO_MIN - 1)]))
 }
 
-/// Returns the indexes of the items for which the test is true.
+/// Returns the indexes of the items for which `holds` is true.
 fn matching_indexes<T>(items: &[T], holds: impl Fn(&T) -> bool) -> Ranges {
-    let found = (0..).zip(items).filter(|(_, item)| holds(item));
-    Ranges::new(found.map(|(place, _)| (place, place)))
+    let matching = (0..).zip(items).filter(|(_, item)| holds(item));
+    Ranges::new(matching.map(|(index, _)| (index, index)))
 }
 
-/// Returns the kernel test for the comparison of a quantity with integers. A quantity is a number
-/// that the kernel knows about an event, and the test is the ranges in which that number must be.
-/// `Terms::all()` is no test: it lets every event pass.
-fn of_numbers(quantity: Quantity, comparison: &Comparison, negated: bool) -> Terms {
+/// Lowers an integer comparison to a range test on `quantity`.
+fn lower_integer(quantity: Quantity, comparison: &Comparison, negated: bool) -> Terms {
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the other comparisons are not for integers"
+        reason = "the other comparisons don't apply to integers"
     )]
     let ranges = match comparison {
-        Comparison::Signed(relation, constant) => Some(related(*relation, *constant, negated)),
-        Comparison::SignedIn(set) => Some(listed(set.iter().copied(), negated)),
-        // The ranges are signed. A large unsigned value is negative there, so all negative numbers
-        // pass. A constant that does not fit into `i64` gives no test.
+        Comparison::Signed(relation, constant) => {
+            Some(relation_ranges(*relation, *constant, negated))
+        }
+        Comparison::SignedIn(set) => Some(set_ranges(set.iter().copied(), negated)),
+        // Ranges are signed, so large unsigned values appear negative and must all pass. Constants
+        // that overflow `i64` aren't filtered.
         Comparison::Unsigned(relation, constant) => i64::try_from(*constant)
             .ok()
-            .map(|constant| with_negatives(&related(*relation, constant, negated))),
+            .map(|constant| with_negatives(&relation_ranges(*relation, constant, negated))),
         Comparison::UnsignedIn(set) => {
             let numbers: Result<Vec<i64>, _> =
                 set.iter().map(|number| i64::try_from(*number)).collect();
             numbers
                 .ok()
-                .map(|numbers| with_negatives(&listed(numbers.into_iter(), negated)))
+                .map(|numbers| with_negatives(&set_ranges(numbers.into_iter(), negated)))
         }
         _ => None,
     };
 
     match ranges {
-        Some(ranges) => number(quantity, ranges),
+        Some(ranges) => range_test(quantity, ranges),
         None => Terms::all(),
     }
 }
@@ -251,7 +246,7 @@ fn with_negatives(ranges: &Ranges) -> Ranges {
     ranges.union(&Ranges::new([(i64::MIN, -1)]))
 }
 
-fn listed(numbers: impl Iterator<Item = i64>, negated: bool) -> Ranges {
+fn set_ranges(numbers: impl Iterator<Item = i64>, negated: bool) -> Ranges {
     if negated {
         Ranges::all_but(numbers)
     } else {
@@ -259,17 +254,13 @@ fn listed(numbers: impl Iterator<Item = i64>, negated: bool) -> Ranges {
     }
 }
 
-/// Returns the numbers that are in this relation to the constant, or all others if `negated`.
-fn related(relation: Relation, constant: i64, negated: bool) -> Ranges {
+/// Returns the numbers that satisfy `relation` with `constant`, or their complement if `negated`.
+fn relation_ranges(relation: Relation, constant: i64, negated: bool) -> Ranges {
     let below = constant.checked_sub(1).map(|last| (i64::MIN, last));
     let above = constant.checked_add(1).map(|first| (first, i64::MAX));
     let equal = Some((constant, constant));
 
-    let relation = if negated {
-        relation.opposite()
-    } else {
-        relation
-    };
+    let relation = if negated { relation.negate() } else { relation };
     let parts = match relation {
         Relation::Equal => [equal, None],
         Relation::NotEqual => [below, above],
@@ -281,9 +272,8 @@ fn related(relation: Relation, constant: i64, negated: bool) -> Ranges {
     Ranges::new(parts.into_iter().flatten())
 }
 
-/// Returns the terms for the `evt.is_open_*` fields, which are false for other kinds of events.
-/// The two flags say whether the comparison holds if the field is true, and if it is false.
-fn of_access(kind: EventKind, id: FieldId, holds_if_true: bool, holds_if_false: bool) -> Terms {
+/// Lowers a test on one of the `evt.is_open_*` fields, which are false for events other than opens.
+fn lower_access(kind: EventKind, id: FieldId, holds_if_true: bool, holds_if_false: bool) -> Terms {
     if holds_if_false {
         return Terms::all();
     }
@@ -309,7 +299,7 @@ fn of_access(kind: EventKind, id: FieldId, holds_if_true: bool, holds_if_false: 
     }
 }
 
-/// Returns the test that a numeric parameter has one of the bits.
+/// Tests that a numeric parameter has any of the given bits set.
 fn any_bit(parameter: &'static str, any: u64) -> Terms {
     Terms::test(KernelTest::Bits {
         parameter,
@@ -318,113 +308,113 @@ fn any_bit(parameter: &'static str, any: u64) -> Terms {
     })
 }
 
-/// Returns the test that a path matches the patterns, or no test if there are none or too many.
-fn paths(subject: PathSubject, patterns: Option<PathPatterns>) -> Terms {
-    let small = patterns.filter(PathPatterns::is_small);
-    small.map_or_else(Terms::all, |patterns| {
+/// Tests that a path matches `patterns`. Omits the test if the patterns are missing or too large.
+fn path_test(subject: PathSubject, patterns: Option<PathPatterns>) -> Terms {
+    let usable = patterns.filter(PathPatterns::is_within_limits);
+    usable.map_or_else(Terms::all, |patterns| {
         Terms::test(KernelTest::Path(subject, patterns))
     })
 }
 
-fn text(bytes: &[u8]) -> Option<Text> {
+fn decode(bytes: &[u8]) -> Option<Text> {
     std::str::from_utf8(bytes).ok().map(Into::into)
 }
 
-/// Converts the texts. Returns `None` if one of them is not UTF-8, or if there are too many.
-fn texts<'a>(set: impl Iterator<Item = &'a [u8]>) -> Option<Vec<Text>> {
+/// Returns `None` if there are too many items or any of them isn't valid UTF-8.
+fn decode_all<'a>(set: impl Iterator<Item = &'a [u8]>) -> Option<Vec<Text>> {
     set.enumerate()
-        .map(|(index, item)| text(item).filter(|_| index < COPIED_ITEMS_MAX))
+        .map(|(index, item)| decode(item).filter(|_| index < COPIED_ITEMS_MAX))
         .collect()
 }
 
-/// Returns the kernel test for the comparison of a path with constants. `subject` says which path
-/// of the event is meant. If the comparison gives no patterns that the path must match,
-/// `Terms::all()` lets every event pass.
-fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
+/// Lowers a string comparison on the path selected by `subject`.
+fn lower_path(subject: PathSubject, comparison: &Comparison) -> Terms {
     let Comparison::Text(test) = comparison else {
         return Terms::all();
     };
 
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the other tests do not require a certain text"
+        reason = "the other tests don't require a specific substring"
     )]
     let patterns = match test {
         TextTest::Order(Relation::Equal, path) => {
-            text(path).map(|path| PathPatterns::exact([path]))
+            decode(path).map(|path| PathPatterns::exact([path]))
         }
-        TextTest::In(set) => texts(set.iter()).map(PathPatterns::exact),
-        TextTest::StartsWith(start) => text(start).map(|start| PathPatterns::prefixes([start])),
-        TextTest::EndsWith(end) => text(end).map(|end| PathPatterns::suffixes([end])),
-        TextTest::Contains(finder) => text(finder.needle()).map(PathPatterns::part),
+        TextTest::In(set) => decode_all(set.iter()).map(PathPatterns::exact),
+        TextTest::StartsWith(start) => {
+            decode(start).map(|start| PathPatterns::from_prefixes([start]))
+        }
+        TextTest::EndsWith(end) => decode(end).map(|end| PathPatterns::from_suffixes([end])),
+        TextTest::Contains(finder) => decode(finder.needle()).map(PathPatterns::from_substring),
         TextTest::Glob(glob) => {
-            // Require one literal part of the glob. All parts of at least `LITERAL_BYTES_MIN` bytes
-            // tie, and `max_by_key` then takes the last: the end of a path is more selective than
-            // its start.
+            // Require one of the glob's literals. All literals of at least `LITERAL_BYTES_MIN`
+            // bytes tie, so `max_by_key` picks the last one. The end of a path is more selective
+            // than the start.
             let literal = glob
                 .literals()
                 .into_iter()
                 .max_by_key(|literal| literal.len().min(LITERAL_BYTES_MIN));
 
-            // A part of a single byte, such as `/`, would let almost every path pass.
+            // A single byte, such as `/`, would match almost every path.
             literal
-                .and_then(|literal| text(&literal))
+                .and_then(|literal| decode(&literal))
                 .filter(|literal| literal.len() > 1)
-                .map(PathPatterns::part)
+                .map(PathPatterns::from_substring)
         }
-        // `pmatch` treats `/a//b` like `/a/b`, so a prefix test works only on the normalised path.
+        // `pmatch` treats `/a//b` like `/a/b`, so a prefix test only works on normalized paths.
         TextTest::PathMatch(set) if subject == PathSubject::Descriptor => path_prefixes(set),
         _ => None,
     };
 
-    paths(subject, patterns)
+    path_test(subject, patterns)
 }
 
-/// Returns the beginnings of all matching paths; `None` if they are not restricted.
+/// Returns prefixes that cover all matching paths, or `None` if they wouldn't be selective.
 fn path_prefixes(set: &PrefixSet) -> Option<PathPatterns> {
-    let beginnings = set.literal_beginnings();
-    let starts = texts(beginnings.iter().map(Vec::as_slice))?;
-    starts
+    let literals = set.literal_prefixes();
+    let prefixes = decode_all(literals.iter().map(Vec::as_slice))?;
+    prefixes
         .iter()
-        .all(|start| start.len() > 1)
-        .then(|| PathPatterns::prefixes(starts))
+        .all(|prefix| prefix.len() > 1)
+        .then(|| PathPatterns::from_prefixes(prefixes))
 }
 
-/// Returns the terms for `fd.directory`. As in Falco, the directory of names without a slash is the
-/// root; these are not filtered.
-fn of_directory(comparison: &Comparison) -> Terms {
+/// Lowers a test on `fd.directory`. As in Falco, names without a slash belong to the root
+/// directory. These names aren't filtered.
+fn lower_directory(comparison: &Comparison) -> Terms {
     let Comparison::Text(test) = comparison else {
         return Terms::all();
     };
 
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the other tests do not require a certain start"
+        reason = "the other tests don't require a specific prefix"
     )]
     let patterns = match test {
         TextTest::Order(Relation::Equal, path) => {
-            texts([&**path].into_iter()).and_then(directories)
+            decode_all([&**path].into_iter()).and_then(directory_patterns)
         }
-        TextTest::In(set) => texts(set.iter()).and_then(directories),
-        TextTest::StartsWith(start) => text(start)
+        TextTest::In(set) => decode_all(set.iter()).and_then(directory_patterns),
+        TextTest::StartsWith(start) => decode(start)
             .filter(|start| start.len() > 1)
-            .map(|start| PathPatterns::prefixes([start])),
+            .map(|start| PathPatterns::from_prefixes([start])),
         TextTest::PathMatch(set) => path_prefixes(set),
         _ => None,
     };
 
-    paths(PathSubject::Descriptor, patterns)
+    path_test(PathSubject::Descriptor, patterns)
 }
 
-/// Returns patterns for the paths of the files in these directories.
-fn directories(directories: Vec<Text>) -> Option<PathPatterns> {
+/// Returns patterns that match the files in `directories`.
+fn directory_patterns(directories: Vec<Text>) -> Option<PathPatterns> {
     let (root, others): (Vec<Text>, Vec<Text>) = directories
         .into_iter()
         .partition(|directory| &**directory == "/");
     if others.iter().any(|directory| directory.is_empty()) {
         return None;
     }
-    let others = PathPatterns::prefixes(others);
+    let others = PathPatterns::from_prefixes(others);
     if root.is_empty() {
         Some(others)
     } else {
@@ -432,37 +422,44 @@ fn directories(directories: Vec<Text>) -> Option<PathPatterns> {
     }
 }
 
-/// Returns the terms for `fd.filename`: the path must end with the name.
-fn of_file_name(comparison: &Comparison) -> Terms {
+/// Lowers a test on `fd.filename` to a path suffix test.
+fn lower_filename(comparison: &Comparison) -> Terms {
     let Comparison::Text(test) = comparison else {
         return Terms::all();
     };
 
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the other tests do not require a certain end"
+        reason = "the other tests don't require a specific suffix"
     )]
-    let ends = match test {
-        TextTest::Order(Relation::Equal, name) => texts([&**name].into_iter()),
-        TextTest::In(set) => texts(set.iter()),
-        TextTest::EndsWith(end) => texts([&**end].into_iter()),
+    let suffixes = match test {
+        TextTest::Order(Relation::Equal, name) => decode_all([&**name].into_iter()),
+        TextTest::In(set) => decode_all(set.iter()),
+        TextTest::EndsWith(end) => decode_all([&**end].into_iter()),
         _ => None,
     };
 
-    let plain = ends.filter(|ends| ends.iter().all(|end| !end.is_empty() && !end.contains('/')));
-    paths(PathSubject::Descriptor, plain.map(PathPatterns::suffixes))
+    let plain = suffixes.filter(|suffixes| {
+        suffixes
+            .iter()
+            .all(|suffix| !suffix.is_empty() && !suffix.contains('/'))
+    });
+    path_test(
+        PathSubject::Descriptor,
+        plain.map(PathPatterns::from_suffixes),
+    )
 }
 
-/// How the text of a parameter is derived from its number.
+/// How a numeric parameter is rendered as a string.
 enum Encoding {
     /// The names of the set bits.
     Bits(&'static FlagTable),
     /// The name of the value.
-    Choice(&'static FlagTable),
+    Enum(&'static FlagTable),
 }
 
-/// Returns the encoding of parameters that are common in rules. Other parameters, and those whose
-/// events use a different encoding, are not filtered.
+/// Returns the encoding for parameters commonly used in rules. Other parameters, and events that
+/// encode them differently, aren't filtered.
 fn encoding(kind: EventKind, parameter: &str) -> Option<Encoding> {
     Some(match (kind, parameter) {
         (kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT, "flags") => {
@@ -471,15 +468,15 @@ fn encoding(kind: EventKind, parameter: &str) -> Option<Encoding> {
         (kinds::CHMOD | kinds::FCHMOD | kinds::FCHMODAT, "mode") => Encoding::Bits(CHMOD_MODE),
         (kinds::CLONE | kinds::CLONE3 | kinds::FORK | kinds::VFORK | kinds::UNSHARE, "flags")
         | (kinds::SETNS, "nstype") => Encoding::Bits(CLONE_FLAGS),
-        (kinds::SOCKET, "domain") => Encoding::Choice(SOCKET_FAMILIES),
-        (kinds::PTRACE, "request") => Encoding::Choice(PTRACE_REQUESTS),
-        (kinds::BPF, "cmd") => Encoding::Choice(BPF_COMMANDS),
+        (kinds::SOCKET, "domain") => Encoding::Enum(SOCKET_FAMILIES),
+        (kinds::PTRACE, "request") => Encoding::Enum(PTRACE_REQUESTS),
+        (kinds::BPF, "cmd") => Encoding::Enum(BPF_COMMANDS),
         _ => return None,
     })
 }
 
-/// Returns the kernel test for a comparison of `evt.arg`, the text of a parameter.
-fn of_argument(
+/// Lowers a test on `evt.arg`, the string form of a parameter.
+fn lower_argument(
     kind: EventKind,
     argument: &Argument,
     comparison: &Comparison,
@@ -492,19 +489,17 @@ fn of_argument(
         return Terms::all();
     };
 
-    // The text of a parameter is the names of its set bits (`Bits`), or the name of its value
-    // (`Choice`). `table` has the numbers for these names, which is what the kernel sees.
+    // Rules compare names, but the kernel only sees numbers. `table` maps between the two.
     match encoding(kind, name) {
-        // The kernel can require a set bit or a matching path, but not the opposite. For a negated
-        // test, `Terms::all()` therefore lets every event pass.
-        Some(Encoding::Bits(table)) if !negated => of_bits(name, table, test),
+        // The kernel doesn't support negated bit or path tests.
+        Some(Encoding::Bits(table)) if !negated => lower_bits(name, table, test),
         Some(Encoding::Bits(_)) => Terms::all(),
-        Some(Encoding::Choice(table)) => number(
-            Quantity::Choice(name, table),
-            choices(table, comparison, negated),
+        Some(Encoding::Enum(table)) => range_test(
+            Quantity::EnumParameter(name, table),
+            matching_enum_values(table, comparison, negated),
         ),
         None if PATH_PARAMETERS.contains(&name) && !negated => {
-            of_path(PathSubject::Parameter(name), comparison)
+            lower_path(PathSubject::Parameter(name), comparison)
         }
         None => Terms::all(),
     }
@@ -518,36 +513,35 @@ fn schema_parameter(kind: EventKind, argument: &Argument) -> Option<&'static str
     }
 }
 
-/// Returns the numbers whose names match, and all numbers without a name.
-fn choices(table: &FlagTable, comparison: &Comparison, negated: bool) -> Ranges {
+/// Returns the values whose names match, plus all unnamed values.
+fn matching_enum_values(table: &FlagTable, comparison: &Comparison, negated: bool) -> Ranges {
     let values = table
         .rows
         .iter()
         .filter_map(|(value, _)| i64::try_from(*value).ok());
     let excluded = values.filter(|value| {
-        let text = Value::owned(names_of(table, *value));
+        let text = Value::owned(value_names(table, *value));
         comparison.holds(&text) == negated
     });
     Ranges::all_but(excluded)
 }
 
 /// Returns the names of a value in the table, joined with `|`.
-fn names_of(table: &FlagTable, value: i64) -> String {
+fn value_names(table: &FlagTable, value: i64) -> String {
     let names = table
         .rows
         .iter()
-        .filter(|(row, _)| i64::try_from(*row) == Ok(value))
+        .filter(|(candidate, _)| i64::try_from(*candidate) == Ok(value))
         .map(|(_, name)| *name);
     names.collect::<Vec<_>>().join("|")
 }
 
-/// Returns the kernel test for a parameter whose text is the names of its set bits, such as
-/// `O_CREAT|O_WRONLY`. The text can only match if a bit is set whose name contains one of the
-/// constants. If that is not certain, `Terms::all()` lets every event pass.
-fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Terms {
+/// Lowers a test on a flag string such as `O_CREAT|O_WRONLY`, by requiring a flag whose name
+/// contains one of the constants. Omits the test if the string could match without such a flag.
+fn lower_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Terms {
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the other tests do not require a certain flag"
+        reason = "the other tests don't require a specific flag"
     )]
     let needles: Vec<&[u8]> = match test {
         TextTest::Contains(finder) => vec![finder.needle()],
@@ -557,11 +551,9 @@ fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Te
         _ => return Terms::all(),
     };
 
-    // `mask` returns the bits whose names contain a constant. It returns `None` if the constant
-    // could also match without these bits, for example across two names.
     let masks: Option<Vec<u64>> = needles
         .into_iter()
-        .map(|needle| mask(table, needle))
+        .map(|needle| flag_mask(table, needle))
         .collect();
     let Some(masks) = masks else {
         return Terms::all();
@@ -578,7 +570,7 @@ fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Te
 /// Returns the mask of the flags whose names contain `needle`. Returns `None` if `needle` could
 /// match with none of these flags set: across two names, in a number, or in the name of a flag
 /// whose value is 0.
-fn mask(table: &FlagTable, needle: &[u8]) -> Option<u64> {
+fn flag_mask(table: &FlagTable, needle: &[u8]) -> Option<u64> {
     let needle = std::str::from_utf8(needle).ok()?;
     let can_match_without_name = needle.is_empty()
         || needle.contains('|')
@@ -587,18 +579,18 @@ fn mask(table: &FlagTable, needle: &[u8]) -> Option<u64> {
         return None;
     }
 
-    let mut rows = table.rows.iter().filter(|(_, name)| name.contains(needle));
-    rows.try_fold(0, |all, (bits, _)| (*bits != 0).then_some(all | bits))
+    let mut flags = table.rows.iter().filter(|(_, name)| name.contains(needle));
+    flags.try_fold(0, |all, (bits, _)| (*bits != 0).then_some(all | bits))
 }
 
-fn of_raw_argument(
+fn lower_raw_argument(
     kind: EventKind,
     argument: &Argument,
     comparison: &Comparison,
     negated: bool,
 ) -> Terms {
     match schema_parameter(kind, argument) {
-        Some(name) => of_numbers(Quantity::Parameter(name), comparison, negated),
+        Some(name) => lower_integer(Quantity::Parameter(name), comparison, negated),
         None => Terms::all(),
     }
 }

@@ -25,29 +25,29 @@ pub(crate) enum LintWarningKind {
     Other,
 }
 
-/// Checks the text of a condition. Macros are checked separately.
+/// Lints a condition without descending into macros, which are linted separately.
 pub(crate) fn lint_warnings(expression: &Expression) -> Vec<LintWarning> {
-    let mut found = Vec::new();
-    expression_warnings(expression, &mut found);
-    found
+    let mut warnings = Vec::new();
+    expression_warnings(expression, &mut warnings);
+    warnings
 }
 
-fn expression_warnings(expression: &Expression, found: &mut Vec<LintWarning>) {
+fn expression_warnings(expression: &Expression, warnings: &mut Vec<LintWarning>) {
     match expression {
         Expression::And(parts) | Expression::Or(parts) => parts
             .iter()
-            .for_each(|part| expression_warnings(part, found)),
-        Expression::Not(part) => expression_warnings(part, found),
+            .for_each(|part| expression_warnings(part, warnings)),
+        Expression::Not(part) => expression_warnings(part, warnings),
         Expression::Macro(..) | Expression::Expanded(..) => {}
-        Expression::Check(check) => check_warnings(check, found),
+        Expression::Check(check) => check_warnings(check, warnings),
     }
 }
 
-/// Adds the warnings about one test: deprecated fields, `<NA>`, and suspicious constants.
-fn check_warnings(check: &Check, found: &mut Vec<LintWarning>) {
+/// Checks a single test for deprecated fields, `<NA>` and suspicious constants.
+fn check_warnings(check: &Check, warnings: &mut Vec<LintWarning>) {
     match &check.left {
-        Operand::Field(field) => deprecated(&field.name, field.offset, found),
-        Operand::Transformer(transformer) => deprecated_arguments(transformer, found),
+        Operand::Field(field) => warn_if_deprecated(&field.name, field.offset, warnings),
+        Operand::Transformer(transformer) => warn_deprecated_arguments(transformer, warnings),
     }
 
     let Test::Compare {
@@ -56,30 +56,30 @@ fn check_warnings(check: &Check, found: &mut Vec<LintWarning>) {
     else {
         return;
     };
-    if let Some(name) = compares_with_missing(&check.left, *operator, right) {
-        found.push(LintWarning {
+    if let Some(name) = field_compared_with_na(&check.left, *operator, right) {
+        warnings.push(LintWarning {
             offset: check.offset,
             message: format!(
-                "comparing the field '{name}' with <NA> is unsafe: it has no value where it is missing; use 'exists'"
+                "comparing field '{name}' with <NA> is unsafe because missing fields have no \
+                 value; use 'exists' instead"
             ),
             kind: LintWarningKind::UnsafeMissing,
         });
     }
 
     match right {
-        Right::Literal(literal) => literal_warnings(*operator, literal, found),
+        Right::Literal(literal) => literal_warnings(*operator, literal, warnings),
         Right::List(items) => items
             .iter()
-            .for_each(|item| literal_warnings(*operator, item, found)),
-        Right::Field(field) => deprecated(&field.name, field.offset, found),
-        Right::Transformer(transformer) => deprecated_arguments(transformer, found),
+            .for_each(|item| literal_warnings(*operator, item, warnings)),
+        Right::Field(field) => warn_if_deprecated(&field.name, field.offset, warnings),
+        Right::Transformer(transformer) => warn_deprecated_arguments(transformer, warnings),
     }
 }
 
-/// Returns the name of the field if the test compares a field of Kubernetes audit events with
-/// `<NA>`. Such a test is unsafe: old Falco releases gave missing fields this text, but now they
-/// have no value.
-fn compares_with_missing<'a>(
+/// Returns the field name if the test compares a Kubernetes audit field with `<NA>`. Old Falco
+/// releases used this string for missing fields, which now have no value.
+fn field_compared_with_na<'a>(
     left: &'a Operand,
     operator: Operator,
     right: &Right,
@@ -122,7 +122,7 @@ fn is_audit_field(name: &str) -> bool {
     name.starts_with("ka.") || name.starts_with("jevt.")
 }
 
-/// Returns the tests of the event type in the text of the condition that match no event type.
+/// Returns the event type tests that can never match. Doesn't descend into macros.
 pub(crate) fn impossible_event_types(expression: &Expression) -> Vec<&Check> {
     match expression {
         Expression::And(parts) | Expression::Or(parts) => {
@@ -135,17 +135,17 @@ pub(crate) fn impossible_event_types(expression: &Expression) -> Vec<&Check> {
     }
 }
 
-fn deprecated_arguments(transformer: &Transformer, found: &mut Vec<LintWarning>) {
+fn warn_deprecated_arguments(transformer: &Transformer, warnings: &mut Vec<LintWarning>) {
     for argument in &transformer.arguments {
         match argument {
-            Argument::Field(field) => deprecated(&field.name, field.offset, found),
-            Argument::Transformer(inner) => deprecated_arguments(inner, found),
+            Argument::Field(field) => warn_if_deprecated(&field.name, field.offset, warnings),
+            Argument::Transformer(inner) => warn_deprecated_arguments(inner, warnings),
             Argument::Literal(_) | Argument::List(_) => {}
         }
     }
 }
 
-fn deprecated(name: &str, offset: usize, found: &mut Vec<LintWarning>) {
+fn warn_if_deprecated(name: &str, offset: usize, warnings: &mut Vec<LintWarning>) {
     let Ok(field) = FieldRef::find(name, None) else {
         return;
     };
@@ -155,7 +155,7 @@ fn deprecated(name: &str, offset: usize, found: &mut Vec<LintWarning>) {
             "usage of deprecated field '{}' has been detected in the rule condition",
             field.name
         );
-        found.push(LintWarning {
+        warnings.push(LintWarning {
             offset,
             message,
             kind: LintWarningKind::DeprecatedField,
@@ -163,15 +163,16 @@ fn deprecated(name: &str, offset: usize, found: &mut Vec<LintWarning>) {
     }
 }
 
-/// Warns about a constant that looks like a field or a transformer or is not UTF-8, and about a
-/// regular expression that a faster operator can replace.
-fn literal_warnings(operator: Operator, literal: &Literal, found: &mut Vec<LintWarning>) {
+/// Warns about constants that look like fields or transformers, constants that aren't valid UTF-8,
+/// and regexes that could use a faster operator.
+fn literal_warnings(operator: Operator, literal: &Literal, warnings: &mut Vec<LintWarning>) {
     let text = literal.text();
     let mut messages = Vec::new();
 
     if FieldRef::parse(text.trim()).is_ok() {
         messages.push(format!(
-            "'{text}' may be a valid field misused as a const string value; a field on the right side is written val({})",
+            "'{text}' may be a valid field misused as a const string value; to compare with a \
+             field, use val({})",
             text.trim()
         ));
     } else if is_transformed_field(&text) {
@@ -181,25 +182,26 @@ fn literal_warnings(operator: Operator, literal: &Literal, found: &mut Vec<LintW
     }
     if std::str::from_utf8(&literal.bytes).is_err() {
         messages.push(format!(
-            "'{text}' has bytes that are not UTF-8; unlike Falco 0.45, the agent replaces such bytes in names, paths and arguments with U+FFFD, so compare with that character"
+            "'{text}' contains invalid UTF-8; unlike Falco 0.45, the agent replaces invalid bytes \
+             in names, paths and arguments with U+FFFD, so match that character instead"
         ));
     }
     if operator == Operator::Regex
-        && let Some(better) = simpler_than_regex(&text)
+        && let Some(faster_operator) = regex_alternative(&text)
     {
         messages.push(format!(
-            "regex '{text}' can be replaced by the faster operator '{better}'"
+            "regex '{text}' can be replaced with the faster '{faster_operator}' operator"
         ));
     }
 
-    found.extend(messages.into_iter().map(|message| LintWarning {
+    warnings.extend(messages.into_iter().map(|message| LintWarning {
         offset: literal.offset,
         message,
         kind: LintWarningKind::Other,
     }));
 }
 
-/// Returns whether the text is a transformer with a field as argument. Spaces are ignored.
+/// Returns whether `text` is a transformer applied to a field, ignoring whitespace.
 fn is_transformed_field(text: &str) -> bool {
     let compact: String = text.chars().filter(|c| !c.is_whitespace()).collect();
     let Some((Operand::Transformer(transformer), length)) =
@@ -217,8 +219,8 @@ fn is_transformed_field(text: &str) -> bool {
         })
 }
 
-/// Returns a faster operator for a regular expression that only matches a literal text.
-fn simpler_than_regex(pattern: &str) -> Option<&'static str> {
+/// Suggests a faster operator for a regex that only searches for a literal.
+fn regex_alternative(pattern: &str) -> Option<&'static str> {
     const LEADING: [&str; 4] = [".*", ".+", ".?", "^"];
     const TRAILING: [&str; 4] = [".*", ".+", ".?", "$"];
     let start = LEADING.iter().find_map(|open| pattern.strip_prefix(open));
@@ -228,10 +230,10 @@ fn simpler_than_regex(pattern: &str) -> Option<&'static str> {
 
     let open_start = start.is_some() && !pattern.starts_with('^');
     let open_end = end.is_some() && !pattern.ends_with('$');
-    let literal = !inner.contains([
+    let is_literal = !inner.contains([
         '\\', '.', '+', '*', '?', '(', ')', '[', ']', '{', '}', '|', '^', '$',
     ]);
-    literal.then_some(match (open_start, open_end) {
+    is_literal.then_some(match (open_start, open_end) {
         (false, false) => "=",
         (false, true) => "startswith",
         (true, false) => "endswith",

@@ -1,5 +1,4 @@
-//! Analyses a condition without an event: finds its event types, its necessary tests, its kernel
-//! filter and probable mistakes.
+//! Static analysis of conditions: event types, necessary tests, kernel filters and lints.
 
 pub(super) mod contradiction;
 pub(super) mod dependencies;

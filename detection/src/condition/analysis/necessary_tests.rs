@@ -1,5 +1,5 @@
-//! Finds tests without which a condition cannot match. If none of them matches, the rule is not
-//! evaluated.
+//! Finds the tests that a condition needs in order to match, so the rule can be skipped when they
+//! all fail.
 
 use std::rc::Rc;
 
@@ -7,15 +7,15 @@ use rustc_hash::FxHashMap;
 
 use crate::condition::plan::TestId;
 use crate::condition::program::{Link, NecessaryTest, Operation};
-use crate::condition::specialise::Compiler;
+use crate::condition::specialize::Compiler;
 
-/// Limit for the probability that one of the necessary tests matches. Above this limit, a lookup in
-/// the index would exclude too few events.
+/// Maximum probability that any of the necessary tests matches. Above this, an index lookup would
+/// rule out too few events.
 const PROBABILITY_MAX: f64 = 0.3;
 /// Maximum number of tests. Conditions with more alternatives are always evaluated.
 const TESTS_MAX: usize = 64;
 
-/// Tests of which at least one matches if the condition matches.
+/// A set of tests, at least one of which matches whenever the condition does.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct NecessaryTests {
     pub(crate) tests: Vec<NecessaryTest>,
@@ -23,7 +23,7 @@ pub(crate) struct NecessaryTests {
     probability: f64,
 }
 
-/// Finds the necessary tests of conditions, and caches the results for the parts that they share.
+/// Finds necessary tests, caching the results for shared subexpressions.
 #[derive(Debug, Default)]
 pub(crate) struct NecessaryTestsCache(FxHashMap<Link, Option<Rc<NecessaryTests>>>);
 
@@ -34,19 +34,17 @@ impl NecessaryTestsCache {
             .filter(|necessary| necessary.probability <= PROBABILITY_MAX)
     }
 
-    /// Returns a set of tests such that the condition `link` can only match if one of them does.
-    /// Returns `None` if there is no such set that the rule index supports. A `Link` refers to an
-    /// operation of the compiled program, or to its negation.
+    /// Returns the necessary tests for `link`, or `None` if there is no set that the rule index
+    /// supports.
     fn find(&mut self, compiler: &Compiler, link: Link) -> Option<Rc<NecessaryTests>> {
-        // Conditions share their parts, so the result for each part is cached.
-        if let Some(known) = self.0.get(&link) {
-            return known.clone();
+        if let Some(cached) = self.0.get(&link) {
+            return cached.clone();
         }
 
         let program = compiler.program();
-        let found = match (program.operation(link), link.is_negated()) {
+        let result = match (program.operation(link), link.is_negated()) {
             (Operation::Test(test), false) => indexable(compiler, link, &[test]),
-            // `Any` is a disjunction of tests of one field, so one of these tests must match.
+            // `Any` is a disjunction of tests on one field.
             (Operation::Any(first, end), false) => indexable(
                 compiler,
                 link,
@@ -60,48 +58,49 @@ impl NecessaryTestsCache {
                     .filter_map(|part| self.find(compiler, *part));
                 necessary.min_by(|left, right| left.probability.total_cmp(&right.probability))
             }
-            // A negated conjunction is a disjunction, which needs the tests of all alternatives.
-            // `union` gets the parts of the conjunction, which are the negated alternatives.
-            (Operation::All(..), true) => {
-                self.union(compiler, program.opposites_of_alternatives(link))
-            }
-            // The index finds rules by texts that an event has, not by texts that it lacks.
+            // A negated conjunction is a disjunction, which needs tests from every alternative.
+            (Operation::All(..), true) => self.union(compiler, program.negated_alternatives(link)),
+            // The index can only look up the presence of a string, not its absence.
             (Operation::Test(_) | Operation::Any(..), true) | (Operation::Always, _) => None,
         };
 
-        self.0.insert(link, found.clone());
-        found
+        self.0.insert(link, result.clone());
+        result
     }
 
     /// Returns the necessary tests of a disjunction, given the negations of its alternatives.
-    fn union(&mut self, compiler: &Compiler, opposites: &[Link]) -> Option<Rc<NecessaryTests>> {
-        let mut all = NecessaryTests {
+    fn union(
+        &mut self,
+        compiler: &Compiler,
+        negated_alternatives: &[Link],
+    ) -> Option<Rc<NecessaryTests>> {
+        let mut combined = NecessaryTests {
             tests: Vec::new(),
             probability: 0.0,
         };
-        for opposite in opposites {
-            let necessary = self.find(compiler, opposite.not())?;
+        for part in negated_alternatives {
+            let necessary = self.find(compiler, part.not())?;
             let new_tests = necessary
                 .tests
                 .iter()
-                .filter(|test| !all.tests.contains(test));
+                .filter(|test| !combined.tests.contains(test));
             let new_tests: Vec<_> = new_tests.copied().collect();
-            all.tests.extend(new_tests);
-            all.probability += necessary.probability;
-            if all.tests.len() > TESTS_MAX {
+            combined.tests.extend(new_tests);
+            combined.probability += necessary.probability;
+            if combined.tests.len() > TESTS_MAX {
                 return None;
             }
         }
-        Some(Rc::new(all))
+        Some(Rc::new(combined))
     }
 }
 
-/// Returns `tests` as the necessary tests of the condition `link`, if the index can look up each.
+/// Returns `tests` as the necessary tests for `link` if all of them can be indexed.
 fn indexable(compiler: &Compiler, link: Link, tests: &[TestId]) -> Option<Rc<NecessaryTests>> {
     let tests: Vec<_> = tests.iter().copied().map(NecessaryTest).collect();
-    let have_patterns = tests
+    let all_have_patterns = tests
         .iter()
         .all(|test| compiler.program().patterns(*test).is_some());
     let probability = compiler.cost(link).probability;
-    have_patterns.then(|| Rc::new(NecessaryTests { tests, probability }))
+    all_have_patterns.then(|| Rc::new(NecessaryTests { tests, probability }))
 }

@@ -1,12 +1,12 @@
-//! Rejects fields that the event source of a rule does not have.
+//! Rejects fields that aren't available for a rule's event source.
 
 use crate::condition::CompileError;
 use crate::condition::ast::{Argument, Check, Expression, FieldName, Operand, Right, Test};
 use crate::event::EventSource;
 use crate::field::FieldRef;
 
-/// Returns an error if the condition uses a field of another source. As in Falco, such a field does
-/// not exist.
+/// Fails if the condition uses a field from another source. As in Falco, the field is reported as
+/// nonexistent.
 pub(crate) fn reject_unavailable_fields(
     expression: &Expression,
     source: EventSource,
@@ -18,16 +18,16 @@ pub(crate) fn reject_unavailable_fields(
         Expression::Not(part) => reject_unavailable_fields(part, source),
         Expression::Macro(..) => Ok(()),
         Expression::Expanded(name, body) => {
-            reject_unavailable_fields(body, source).map_err(|error| error.inside(name))
+            reject_unavailable_fields(body, source).map_err(|error| error.in_macro(name))
         }
-        Expression::Check(check) => of_check(check, source),
+        Expression::Check(check) => validate_check(check, source),
     }
 }
 
-fn of_check(check: &Check, source: EventSource) -> Result<(), CompileError> {
+fn validate_check(check: &Check, source: EventSource) -> Result<(), CompileError> {
     match &check.left {
-        Operand::Field(name) => of_field(name, source)?,
-        Operand::Transformer(transformer) => of_arguments(&transformer.arguments, source)?,
+        Operand::Field(name) => validate_field(name, source)?,
+        Operand::Transformer(transformer) => validate_arguments(&transformer.arguments, source)?,
     }
 
     let Test::Compare { right, .. } = &check.test else {
@@ -35,26 +35,26 @@ fn of_check(check: &Check, source: EventSource) -> Result<(), CompileError> {
     };
     match right {
         Right::Literal(_) | Right::List(_) => Ok(()),
-        Right::Field(name) => of_field(name, source),
-        Right::Transformer(transformer) => of_arguments(&transformer.arguments, source),
+        Right::Field(name) => validate_field(name, source),
+        Right::Transformer(transformer) => validate_arguments(&transformer.arguments, source),
     }
 }
 
-fn of_arguments(arguments: &[Argument], source: EventSource) -> Result<(), CompileError> {
+fn validate_arguments(arguments: &[Argument], source: EventSource) -> Result<(), CompileError> {
     arguments.iter().try_for_each(|argument| match argument {
-        Argument::Field(name) => of_field(name, source),
-        Argument::Transformer(transformer) => of_arguments(&transformer.arguments, source),
-        Argument::List(items) => of_arguments(items, source),
+        Argument::Field(name) => validate_field(name, source),
+        Argument::Transformer(transformer) => validate_arguments(&transformer.arguments, source),
+        Argument::List(items) => validate_arguments(items, source),
         Argument::Literal(_) => Ok(()),
     })
 }
 
-fn of_field(name: &FieldName, source: EventSource) -> Result<(), CompileError> {
+fn validate_field(name: &FieldName, source: EventSource) -> Result<(), CompileError> {
     // Unknown fields are reported later by the compiler, with a suggestion.
     let Ok(field) = FieldRef::find(&name.name, name.argument.as_deref()) else {
         return Ok(());
     };
-    if field.id.is_of(source) {
+    if field.id.is_supported_by(source) {
         return Ok(());
     }
 
@@ -65,10 +65,10 @@ fn of_field(name: &FieldName, source: EventSource) -> Result<(), CompileError> {
     })
 }
 
-/// Returns the hint for fields of another source.
+/// Returns the hint for a field that belongs to another source.
 pub(crate) fn unavailable_field_hint(source: EventSource) -> String {
     format!(
-        "events of the source '{}' have no such field; is the `source` of the rule right?",
+        "this field is not available for '{}' events; check the rule's `source`",
         source.name()
     )
 }

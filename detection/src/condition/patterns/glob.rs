@@ -6,16 +6,16 @@ use super::Pattern;
 /// A compiled pattern.
 #[derive(Debug, Clone)]
 pub(crate) struct Glob {
-    shape: Shape,
+    strategy: Strategy,
     fold_case: bool,
 }
 
-/// The form of a pattern. Most patterns are constants with stars, which can be matched faster than
-/// general patterns.
+/// How a pattern is matched. Most patterns consist only of literals and stars, and have a fast
+/// path.
 #[derive(Debug, Clone)]
-enum Shape {
+enum Strategy {
     Exact(Vec<u8>),
-    /// Constants separated by stars. `first` and `last` may be empty.
+    /// Literals separated by stars. `first` and `last` may be empty.
     Pieces {
         first: Vec<u8>,
         middle: Vec<memchr::memmem::Finder<'static>>,
@@ -24,20 +24,19 @@ enum Shape {
     General(Vec<Token>),
 }
 
-/// A character, or a byte that is not part of valid UTF-8. Such a byte has a value above all
-/// characters.
+/// A code point or an invalid UTF-8 byte. Invalid bytes are mapped above the Unicode range.
 type Unit = u32;
 
-/// The unit for an invalid byte is this value plus the byte.
-const BYTES: Unit = 0x11_0000;
+/// Added to an invalid byte to get its [`Unit`].
+const INVALID_BYTE_BASE: Unit = 0x11_0000;
 
 #[derive(Debug, Clone)]
 enum Token {
     Unit(Unit),
     /// `?`
-    One,
+    AnyChar,
     /// `*`
-    Many,
+    Star,
     Class {
         negated: bool,
         members: Vec<Member>,
@@ -60,7 +59,7 @@ impl Glob {
             pattern.to_owned()
         };
         Self {
-            shape: shape(tokens(&pattern), fold_case),
+            strategy: choose_strategy(tokenize(&pattern), fold_case),
             fold_case,
         }
     }
@@ -70,12 +69,12 @@ impl Glob {
         pattern.contains(['*', '?', '['])
     }
 
-    /// Returns the constants between the wildcards, all of which every matching text contains. The
-    /// result is empty if case is ignored.
+    /// Returns the literals between wildcards. Every match contains all of them. Empty for
+    /// case-insensitive globs.
     pub(crate) fn literals(&self) -> Vec<Vec<u8>> {
-        match &self.shape {
-            Shape::Exact(text) => vec![text.clone()],
-            Shape::Pieces {
+        match &self.strategy {
+            Strategy::Exact(text) => vec![text.clone()],
+            Strategy::Pieces {
                 first,
                 middle,
                 last,
@@ -86,42 +85,44 @@ impl Glob {
                     .chain([last.clone()])
                     .collect()
             }
-            Shape::General(_) if self.fold_case => Vec::new(),
-            Shape::General(tokens) => tokens
+            Strategy::General(_) if self.fold_case => Vec::new(),
+            Strategy::General(tokens) => tokens
                 .split(|token| !matches!(token, Token::Unit(_)))
                 .filter_map(literal)
                 .collect(),
         }
     }
 
-    /// Returns a literal that every matching text contains. It is the prefix of the glob if that is
-    /// more than a slash, and otherwise the longest literal part.
+    /// Returns a literal that every match contains: the prefix if it is longer than one byte, or
+    /// else the longest literal.
     pub(crate) fn pattern(&self) -> Option<Pattern<'_>> {
-        match &self.shape {
-            Shape::Exact(text) => Some(Pattern::Exact(text)),
-            Shape::Pieces { first, .. } if first.len() > 1 => Some(Pattern::Prefix(first)),
-            Shape::Pieces { middle, last, .. } => {
+        match &self.strategy {
+            Strategy::Exact(text) => Some(Pattern::Exact(text)),
+            Strategy::Pieces { first, .. } if first.len() > 1 => Some(Pattern::Prefix(first)),
+            Strategy::Pieces { middle, last, .. } => {
                 let longest = middle
                     .iter()
                     .map(|text| text.needle())
                     .chain([&last[..]])
                     .max_by_key(|text| text.len());
-                longest.filter(|text| !text.is_empty()).map(Pattern::Within)
+                longest
+                    .filter(|text| !text.is_empty())
+                    .map(Pattern::Substring)
             }
-            Shape::General(_) => None,
+            Strategy::General(_) => None,
         }
     }
 
     pub(crate) fn is_match(&self, text: &[u8]) -> bool {
-        match &self.shape {
-            Shape::Exact(bytes) => text == bytes,
-            Shape::Pieces {
+        match &self.strategy {
+            Strategy::Exact(bytes) => text == bytes,
+            Strategy::Pieces {
                 first,
                 middle,
                 last,
             } => {
-                // Empty constants are not compared: with AVX-512, `memcmp` is many times slower for
-                // the dangling pointer of an empty vector.
+                // Skip empty literals: with AVX-512, `memcmp` is many times slower on an empty
+                // vector's dangling pointer.
                 let rest = if first.is_empty() {
                     Some(text)
                 } else {
@@ -132,24 +133,24 @@ impl Glob {
                 } else {
                     rest.and_then(|rest| rest.strip_suffix(&**last))
                 };
-                inner.is_some_and(|inner| in_order(middle, inner))
+                inner.is_some_and(|inner| contains_in_order(middle, inner))
             }
-            Shape::General(tokens) => matches_with_backtracking(tokens, text, self.fold_case),
+            Strategy::General(tokens) => matches_with_backtracking(tokens, text, self.fold_case),
         }
     }
 }
 
-/// Returns whether the texts occur in this order. Taking the first occurrence of each is enough,
-/// because it leaves the most room for the following texts.
-fn in_order(texts: &[memchr::memmem::Finder<'static>], mut rest: &[u8]) -> bool {
-    texts.iter().all(|text| {
-        let found = text.find(rest);
-        rest = found.map_or(&[], |at| &rest[at + text.needle().len()..]);
+/// Returns whether the needles occur in order. Taking the first occurrence of each is enough,
+/// because it leaves the most room for the rest.
+fn contains_in_order(finders: &[memchr::memmem::Finder<'static>], mut rest: &[u8]) -> bool {
+    finders.iter().all(|finder| {
+        let found = finder.find(rest);
+        rest = found.map_or(&[], |at| &rest[at + finder.needle().len()..]);
         found.is_some()
     })
 }
 
-/// Returns the text of tokens without wildcards.
+/// Returns the bytes that `tokens` match, or `None` if there are wildcards.
 fn literal(tokens: &[Token]) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     for token in tokens {
@@ -160,34 +161,34 @@ fn literal(tokens: &[Token]) -> Option<Vec<u8>> {
             Some(character) => {
                 text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes())
             }
-            None => text.push(u8::try_from(unit - BYTES).ok()?),
+            None => text.push(u8::try_from(unit - INVALID_BYTE_BASE).ok()?),
         }
     }
     Some(text)
 }
 
-/// Chooses the fastest form in which the tokens can be matched.
-fn shape(tokens: Vec<Token>, fold_case: bool) -> Shape {
+/// Chooses the fastest way to match `tokens`.
+fn choose_strategy(tokens: Vec<Token>, fold_case: bool) -> Strategy {
     let pieces: Option<Vec<Vec<u8>>> = tokens
-        .split(|token| matches!(token, Token::Many))
+        .split(|token| matches!(token, Token::Star))
         .map(literal)
         .collect();
     match pieces.as_deref() {
-        Some([only]) if !fold_case => Shape::Exact(only.clone()),
+        Some([only]) if !fold_case => Strategy::Exact(only.clone()),
         Some([first, middle @ .., last]) if !fold_case => {
             let finder = |text: &Vec<u8>| memchr::memmem::Finder::new(text).into_owned();
-            Shape::Pieces {
+            Strategy::Pieces {
                 first: first.clone(),
                 middle: middle.iter().map(finder).collect(),
                 last: last.clone(),
             }
         }
-        Some(_) | None => Shape::General(tokens),
+        Some(_) | None => Strategy::General(tokens),
     }
 }
 
-/// Returns the first unit of a text and its length.
-fn unit(text: &[u8]) -> Option<(Unit, usize)> {
+/// Decodes the first unit in `text` and returns it with its length in bytes.
+fn decode_unit(text: &[u8]) -> Option<(Unit, usize)> {
     let first = *text.first()?;
     let length = match first {
         0..0x80 => return Some((first.into(), 1)),
@@ -202,31 +203,30 @@ fn unit(text: &[u8]) -> Option<(Unit, usize)> {
         .and_then(|valid| valid.chars().next());
     Some(match character {
         Some(character) => (character.into(), length),
-        None => (BYTES + Unit::from(first), 1),
+        None => (INVALID_BYTE_BASE + Unit::from(first), 1),
     })
 }
 
 fn units(mut text: &[u8]) -> Vec<Unit> {
     let mut units = Vec::new();
-    while let Some((unit, length)) = unit(text) {
+    while let Some((unit, length)) = decode_unit(text) {
         units.push(unit);
         text = &text[length..];
     }
     units
 }
 
-/// Splits a pattern into characters, wildcards and bracket expressions. A unit is one character, or
-/// one byte that is not valid UTF-8.
-fn tokens(pattern: &[u8]) -> Vec<Token> {
+/// Splits a pattern into characters, wildcards and bracket expressions.
+fn tokenize(pattern: &[u8]) -> Vec<Token> {
     let units = units(pattern);
     let mut tokens = Vec::new();
     let mut at = 0;
     while at < units.len() {
         let (token, length) = match char::from_u32(units[at]) {
-            Some('*') => (Token::Many, 1),
-            Some('?') => (Token::One, 1),
-            // A bracket that is never closed is an ordinary character.
-            Some('[') => class(&units[at..]).unwrap_or((Token::Unit(units[at]), 1)),
+            Some('*') => (Token::Star, 1),
+            Some('?') => (Token::AnyChar, 1),
+            // An unclosed bracket is a literal.
+            Some('[') => parse_class(&units[at..]).unwrap_or((Token::Unit(units[at]), 1)),
             Some('\\') => match units.get(at + 1) {
                 Some(escaped) => (Token::Unit(*escaped), 2),
                 // A pattern with a trailing backslash matches nothing.
@@ -242,7 +242,7 @@ fn tokens(pattern: &[u8]) -> Vec<Token> {
         };
 
         // Consecutive stars are equivalent to one.
-        if !matches!((&token, tokens.last()), (Token::Many, Some(Token::Many))) {
+        if !matches!((&token, tokens.last()), (Token::Star, Some(Token::Star))) {
             tokens.push(token);
         }
         at += length;
@@ -252,24 +252,25 @@ fn tokens(pattern: &[u8]) -> Vec<Token> {
 
 /// Parses a bracket expression such as `[!a-z]` at the start of `units`, and returns it with its
 /// length. Returns `None` if the bracket is not closed and therefore a literal.
-fn class(units: &[Unit]) -> Option<(Token, usize)> {
-    let is = |at: usize, wanted: char| units.get(at) == Some(&Unit::from(wanted));
-    let negated = is(1, '!') || is(1, '^');
+fn parse_class(units: &[Unit]) -> Option<(Token, usize)> {
+    let is_char_at = |at: usize, expected: char| units.get(at) == Some(&Unit::from(expected));
+    let negated = is_char_at(1, '!') || is_char_at(1, '^');
     let first = 1 + usize::from(negated);
 
     let mut members = Vec::new();
     let mut at = first;
-    // A closing bracket at the first position is a member.
-    while at == first || !is(at, ']') {
-        if let Some((member, length)) = named_class(&units[at..]) {
+    // A leading `]` is a literal.
+    while at == first || !is_char_at(at, ']') {
+        if let Some((member, length)) = parse_named_class(&units[at..]) {
             members.push(member);
             at += length;
             continue;
         }
 
         let (low, after_low) = unescaped(units, at)?;
-        let is_range =
-            is(after_low, '-') && units.get(after_low + 1).is_some() && !is(after_low + 1, ']');
+        let is_range = is_char_at(after_low, '-')
+            && units.get(after_low + 1).is_some()
+            && !is_char_at(after_low + 1, ']');
         let (high, after) = if is_range {
             unescaped(units, after_low + 1)?
         } else {
@@ -282,15 +283,15 @@ fn class(units: &[Unit]) -> Option<(Token, usize)> {
     Some((Token::Class { negated, members }, at + 1))
 }
 
-/// Returns the unit at `at`, or the one after it if that is a backslash, and the next position.
+/// Returns the unit at `at`, skipping an escaping backslash, along with the next position.
 fn unescaped(units: &[Unit], at: usize) -> Option<(Unit, usize)> {
     let is_escape = units.get(at) == Some(&Unit::from('\\'));
     let at = at + usize::from(is_escape);
     Some((*units.get(at)?, at + 1))
 }
 
-/// Parses a class like `[:alpha:]` inside a bracket expression and returns its length.
-fn named_class(units: &[Unit]) -> Option<(Member, usize)> {
+/// Parses a class like `[:alpha:]` inside a bracket expression, and returns it with its length.
+fn parse_named_class(units: &[Unit]) -> Option<(Member, usize)> {
     /// Length of the longest class, including brackets and colons.
     const LENGTH_MAX: usize = 10;
     let text: String = units
@@ -318,12 +319,10 @@ fn named_class(units: &[Unit]) -> Option<(Member, usize)> {
     Some((Member::Named(test), name.len() + "[::]".len()))
 }
 
-/// Returns whether the text matches the tokens. After a mismatch, the most recent star consumes one
-/// more character and matching resumes. Earlier stars never need to be retried. `Token::Many` is a
-/// star, and every other token matches one unit: a character, or a byte that is not valid UTF-8.
+/// Returns whether `text` matches `tokens`. After a mismatch, the most recent star consumes one
+/// more character and matching resumes. Earlier stars never need to be retried.
 fn matches_with_backtracking(tokens: &[Token], text: &[u8], fold_case: bool) -> bool {
-    // `next` returns the unit at a position of the text, and its length in bytes.
-    let next = |at: usize| unit(&text[at..]);
+    let unit_at = |at: usize| decode_unit(&text[at..]);
     let fold = |unit: Unit| match char::from_u32(unit) {
         Some(character) if fold_case => character.to_ascii_lowercase().into(),
         Some(_) | None => unit,
@@ -334,9 +333,9 @@ fn matches_with_backtracking(tokens: &[Token], text: &[u8], fold_case: bool) -> 
     // The index of the token after the last star, and the position in the text where it was tried.
     let mut retry = None;
     loop {
-        match (tokens.get(token), next(at)) {
+        match (tokens.get(token), unit_at(at)) {
             (None, None) => return true,
-            (Some(Token::Many), _) => {
+            (Some(Token::Star), _) => {
                 retry = Some((token + 1, at));
                 token += 1;
             }
@@ -348,7 +347,7 @@ fn matches_with_backtracking(tokens: &[Token], text: &[u8], fold_case: bool) -> 
                 let Some((after_star, tried_at)) = retry else {
                     return false;
                 };
-                let Some((_, length)) = next(tried_at) else {
+                let Some((_, length)) = unit_at(tried_at) else {
                     return false;
                 };
                 token = after_star;
@@ -362,8 +361,8 @@ fn matches_with_backtracking(tokens: &[Token], text: &[u8], fold_case: bool) -> 
 fn matches_one(token: &Token, unit: Unit) -> bool {
     match token {
         Token::Unit(expected) => *expected == unit,
-        Token::One => true,
-        Token::Many => false,
+        Token::AnyChar => true,
+        Token::Star => false,
         Token::Class { negated, members } => {
             let is_member = members.iter().any(|member| match member {
                 Member::Range(low, high) => (*low..=*high).contains(&unit),
@@ -379,12 +378,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_as_in_fnmatch() {
+    fn matches_like_fnmatch() {
         let fold_case = false;
 
-        // The expected results are those of `fnmatch` without flags, so `*` also matches `/`. An
-        // unclosed `[` is an ordinary character, a `]` directly after `[` is a member of the class,
-        // and a pattern that ends in a backslash matches nothing.
+        // Expected results follow `fnmatch` without flags.
         for (pattern, text, expected) in [
             ("/etc/*", "/etc/a/b", true),
             ("*.log", ".log", true),
@@ -421,12 +418,10 @@ mod tests {
             );
         }
 
-        // A byte that is not valid UTF-8 is one character, and differs from the replacement
-        // character.
+        // An invalid UTF-8 byte counts as one character and is distinct from U+FFFD.
         assert!(Glob::new(b"/p\xff*q?", fold_case).is_match(b"/p\xff/q\xfe"));
         assert!(!Glob::new(b"/p\xff*", fold_case).is_match("/p\u{fffd}".as_bytes()));
 
-        // With `fold_case`, the case of letters is ignored.
         let fold_case = true;
         assert!(Glob::new("MY*", fold_case).is_match(b"myexe"));
         assert!(Glob::new("my*[x]E", fold_case).is_match(b"MYEXE"));

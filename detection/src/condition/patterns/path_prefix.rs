@@ -1,4 +1,4 @@
-//! `pmatch`: tests whether a path equals a listed path or is below it.
+//! `pmatch`: tests whether a path is at or under one of the listed paths.
 
 use std::borrow::Cow;
 
@@ -6,8 +6,8 @@ use rustc_hash::FxHashMap;
 
 use super::glob::Glob;
 
-/// A set of paths as a tree of components. The cost of a lookup depends on the length of the path,
-/// not on the number of listed paths. Components may be patterns.
+/// A trie of path components, which may be globs. Lookup cost depends on the path length, not on
+/// the number of listed paths.
 #[derive(Debug, Clone)]
 pub(crate) struct PrefixSet {
     /// The first node is the root.
@@ -17,11 +17,11 @@ pub(crate) struct PrefixSet {
 /// A component of a listed path.
 #[derive(Debug, Clone, Default)]
 struct Node {
-    /// A listed path ends here, so all paths below it match.
+    /// A listed path ends here, so everything under it matches.
     is_end: bool,
-    /// The index of the child for each component without wildcards.
+    /// Child indexes for literal components.
     exact: FxHashMap<Box<[u8]>, usize>,
-    /// Patterns with their text and the index of the child. Several patterns may match a component.
+    /// The source, compiled glob and child index for wildcard components. More than one may match.
     patterns: Vec<(Box<str>, Glob, usize)>,
 }
 
@@ -35,19 +35,18 @@ impl PrefixSet {
     }
 
     pub(crate) fn is_match(&self, path: &[u8]) -> bool {
-        self.matches_below(0, path)
+        self.matches_from(0, path)
     }
 
-    /// Returns the literal beginnings of matching paths: the components of each listed path before
-    /// the first pattern.
-    pub(crate) fn literal_beginnings(&self) -> Vec<Vec<u8>> {
-        let mut found = Vec::new();
-        self.visit_beginnings(0, &[], &mut found);
-        found
+    /// Returns each listed path's prefix up to its first wildcard component.
+    pub(crate) fn literal_prefixes(&self) -> Vec<Vec<u8>> {
+        let mut prefixes = Vec::new();
+        self.collect_prefixes(0, &[], &mut prefixes);
+        prefixes
     }
 
-    /// Returns the last component of each listed path, so every matching path contains one of these
-    /// texts. Returns `None` if a listed path ends with a pattern, or is the root.
+    /// Returns the last component of each listed path. Every matching path contains one of them.
+    /// Returns `None` if a listed path is the root or ends with a glob.
     pub(crate) fn last_components(&self) -> Option<Vec<&[u8]>> {
         let is_end = |child: &usize| self.nodes[*child].is_end;
         let ends_with_pattern = self
@@ -71,13 +70,13 @@ impl PrefixSet {
         self.nodes[at].is_end = true;
     }
 
-    /// Returns the index of the child of a node for a component, and adds the child if it is new.
+    /// Returns the index of `parent`'s child for `component`, inserting it if needed.
     fn child(&mut self, parent: usize, component: &str) -> usize {
         let new = self.nodes.len();
         let node = &mut self.nodes[parent];
         let child = if Glob::has_wildcards(component) {
             match node.patterns.iter().find(|(text, ..)| **text == *component) {
-                Some((_, _, known)) => *known,
+                Some((_, _, existing)) => *existing,
                 None => {
                     node.patterns
                         .push((component.into(), Glob::new(component, false), new));
@@ -93,7 +92,7 @@ impl PrefixSet {
         child
     }
 
-    fn matches_below(&self, at: usize, path: &[u8]) -> bool {
+    fn matches_from(&self, at: usize, path: &[u8]) -> bool {
         let node = &self.nodes[at];
         if node.is_end {
             return true;
@@ -103,25 +102,26 @@ impl PrefixSet {
         };
 
         let exact_child = node.exact.get(component);
-        exact_child.is_some_and(|child| self.matches_below(*child, rest))
-            || node.patterns.iter().any(|(_, glob, child)| {
-                glob.is_match(component) && self.matches_below(*child, rest)
-            })
+        exact_child.is_some_and(|child| self.matches_from(*child, rest))
+            || node
+                .patterns
+                .iter()
+                .any(|(_, glob, child)| glob.is_match(component) && self.matches_from(*child, rest))
     }
 
-    fn visit_beginnings(&self, at: usize, beginning: &[u8], found: &mut Vec<Vec<u8>>) {
+    fn collect_prefixes(&self, at: usize, prefix: &[u8], prefixes: &mut Vec<Vec<u8>>) {
         let node = &self.nodes[at];
         if node.is_end || !node.patterns.is_empty() {
-            found.push(beginning.to_vec());
+            prefixes.push(prefix.to_vec());
             return;
         }
         for (component, child) in &node.exact {
-            self.visit_beginnings(*child, &[beginning, b"/", component].concat(), found);
+            self.collect_prefixes(*child, &[prefix, b"/", component].concat(), prefixes);
         }
     }
 }
 
-/// Returns the first component that is not empty, and the rest.
+/// Splits off the first non-empty component.
 fn first_component(path: &[u8]) -> Option<(&[u8], &[u8])> {
     let start = path.iter().position(|byte| *byte != b'/')?;
     let path = &path[start..];
@@ -169,10 +169,10 @@ mod tests {
     }
 
     #[test]
-    fn literal_beginnings_end_before_patterns() {
-        let mut found = set(&["/etc/ssl", "/home/*/.ssh", "/etc"]).literal_beginnings();
-        found.sort();
-        assert_eq!(found, [b"/etc".to_vec(), b"/home".to_vec()]);
-        assert_eq!(set(&["/a", "/*/b"]).literal_beginnings(), [b"".to_vec()]);
+    fn literal_prefixes_stop_at_wildcards() {
+        let mut prefixes = set(&["/etc/ssl", "/home/*/.ssh", "/etc"]).literal_prefixes();
+        prefixes.sort();
+        assert_eq!(prefixes, [b"/etc".to_vec(), b"/home".to_vec()]);
+        assert_eq!(set(&["/a", "/*/b"]).literal_prefixes(), [b"".to_vec()]);
     }
 }

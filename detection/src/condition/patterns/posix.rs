@@ -1,8 +1,8 @@
-//! Translates regular expressions from the POSIX syntax of RE2 to the syntax of the `regex` crate.
+//! Translates regexes from RE2's POSIX syntax to the `regex` crate's syntax.
 //!
-//! Both match the same texts, but the syntax differs: in this mode RE2 rejects Perl extensions, and
-//! some sequences that are special in the `regex` crate are literals (`&&` in brackets, `\<`, a
-//! brace without numbers). Grammar: <https://github.com/google/re2/wiki/Syntax>
+//! The engines match the same strings, but their syntax differs. In POSIX mode, RE2 rejects Perl
+//! extensions and treats some of the `regex` crate's special sequences as literals (`&&` in
+//! brackets, `\<`, braces without numbers). Grammar: <https://github.com/google/re2/wiki/Syntax>
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -10,11 +10,11 @@ use std::str::Chars;
 /// Maximum repetition count in RE2.
 const REPETITIONS_MAX: u32 = 1000;
 
-/// RE2 rejects the pattern.
+/// A pattern that RE2 would reject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PatternError {
     pub(crate) message: String,
-    /// What to write instead.
+    /// A suggested fix.
     pub(crate) hint: Option<&'static str>,
 }
 
@@ -36,24 +36,24 @@ impl PatternError {
 
 /// Translates a pattern. Errors that both engines detect are left to the `regex` crate.
 pub(crate) fn translate(pattern: &str) -> Result<String, PatternError> {
-    let mut translation = Translation {
+    let mut translator = Translator {
         rest: pattern.chars().peekable(),
-        written: String::new(),
+        output: String::new(),
     };
-    let mut repeats = false;
-    while let Some(next) = translation.rest.next() {
-        repeats = translation.token(next, repeats)?;
+    let mut after_repetition = false;
+    while let Some(next) = translator.rest.next() {
+        after_repetition = translator.token(next, after_repetition)?;
     }
-    Ok(translation.written)
+    Ok(translator.output)
 }
 
-struct Translation<'a> {
+struct Translator<'a> {
     rest: Peekable<Chars<'a>>,
-    written: String,
+    output: String,
 }
 
-impl Translation<'_> {
-    /// Translates the token that starts with this character. Returns whether it is a repetition.
+impl Translator<'_> {
+    /// Translates the token that starts with `next`. Returns whether it is a repetition.
     fn token(&mut self, next: char, after_repetition: bool) -> Result<bool, PatternError> {
         match next {
             '\\' => {
@@ -62,20 +62,21 @@ impl Translation<'_> {
             }
             '[' => self.class()?,
             '(' if self.rest.peek() == Some(&'?') => {
-                let hint = "POSIX has only plain groups '(...)'; to ignore case, write '[aA]'";
+                let hint = "POSIX only supports plain groups '(...)'; to ignore case, use '[aA]'";
                 return Err(PatternError::new("'(?' is not POSIX syntax").hint(hint));
             }
-            // After another repetition, `?` means "optional" in POSIX, but "lazy" in the crate.
+            // After another repetition, `?` means "optional" in POSIX but "lazy" in the `regex`
+            // crate.
             '?' if after_repetition => {
-                self.written.push_str("{0,1}");
+                self.output.push_str("{0,1}");
                 return Ok(true);
             }
             '*' | '+' | '?' => {
-                self.written.push(next);
+                self.output.push(next);
                 return Ok(true);
             }
             '{' => return self.braces(),
-            other => self.written.push(other),
+            other => self.output.push(other),
         }
         Ok(false)
     }
@@ -86,11 +87,11 @@ impl Translation<'_> {
         } else {
             regex::escape(character.encode_utf8(&mut [0; 4]))
         };
-        self.written.push_str(&escaped);
+        self.output.push_str(&escaped);
     }
 
-    /// Translates what follows an opening brace: a repetition with numbers, or else a literal
-    /// brace. Returns whether it was a repetition.
+    /// Translates a `{` as either a counted repetition or a literal. Returns whether it was a
+    /// repetition.
     fn braces(&mut self) -> Result<bool, PatternError> {
         let inner: String = self
             .rest
@@ -106,12 +107,12 @@ impl Translation<'_> {
 
         for number in [low, high].into_iter().filter(|number| !number.is_empty()) {
             if !matches!(number.parse::<u32>(), Ok(0..=REPETITIONS_MAX)) {
-                let message = format!("more than {REPETITIONS_MAX} repetitions");
+                let message = format!("repetition count exceeds {REPETITIONS_MAX}");
                 return Err(PatternError::new(message));
             }
         }
 
-        self.written.push_str(&format!("{{{inner}}}"));
+        self.output.push_str(&format!("{{{inner}}}"));
         self.rest.nth(inner.len());
         Ok(true)
     }
@@ -133,7 +134,7 @@ impl Translation<'_> {
             _ if next.is_ascii() && !next.is_ascii_alphanumeric() && next != '_' => next,
             _ => {
                 let error = PatternError::new(format!("'\\{next}' is not POSIX syntax"));
-                return Err(match alternative_to(next) {
+                return Err(match posix_alternative(next) {
                     Some(hint) => error.hint(hint),
                     None => error,
                 });
@@ -141,19 +142,19 @@ impl Translation<'_> {
         })
     }
 
-    /// Parses what follows `\x`: two digits, or any number of digits in braces.
+    /// Parses the rest of a `\x` escape: two digits, or any number of digits in braces.
     fn hexadecimal(&mut self) -> Result<char, PatternError> {
-        let (digits, enough): (String, usize) = match self.rest.next_if_eq(&'{') {
+        let (digits, digits_min): (String, usize) = match self.rest.next_if_eq(&'{') {
             Some(_) => (self.rest.by_ref().take_while(|c| *c != '}').collect(), 1),
             None => (self.rest.by_ref().take(2).collect(), 2),
         };
 
         let is_number =
-            digits.len() >= enough && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+            digits.len() >= digits_min && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         let number = u32::from_str_radix(&digits, 16).ok().filter(|_| is_number);
         number
             .and_then(char::from_u32)
-            .ok_or_else(|| PatternError::new(format!("'\\x{digits}' is not a character")))
+            .ok_or_else(|| PatternError::new(format!("invalid hex escape '\\x{digits}'")))
     }
 
     /// Parses up to three octal digits. A single digit other than zero would be a backreference.
@@ -162,7 +163,7 @@ impl Translation<'_> {
         let mut value = first.to_digit(8).unwrap_or_default();
         if first != '0' && !self.rest.peek().is_some_and(digit) {
             return Err(PatternError::new(format!(
-                "'\\{first}' is a backreference, which is not supported"
+                "backreference '\\{first}' is not supported"
             )));
         }
 
@@ -177,19 +178,19 @@ impl Translation<'_> {
 
     /// Translates a bracket expression after its opening bracket.
     fn class(&mut self) -> Result<(), PatternError> {
-        let open = || PatternError::new("unclosed '['");
-        self.written.push('[');
+        let unclosed = || PatternError::new("unclosed '['");
+        self.output.push('[');
         if self.rest.next_if_eq(&'^').is_some() {
-            self.written.push('^');
+            self.output.push('^');
         }
 
         let mut is_first = true;
         loop {
-            let next = self.rest.next().ok_or_else(open)?;
+            let next = self.rest.next().ok_or_else(unclosed)?;
             match next {
                 ']' if !is_first => break,
                 '-' if !is_first && self.rest.peek() != Some(&']') => {
-                    let hint = "write a literal '-' first or last";
+                    let hint = "put a literal '-' first or last in the brackets";
                     return Err(PatternError::new("invalid range in brackets").hint(hint));
                 }
                 '[' if self.named_class() => {}
@@ -198,7 +199,7 @@ impl Translation<'_> {
             is_first = false;
         }
 
-        self.written.push(']');
+        self.output.push(']');
         Ok(())
     }
 
@@ -209,8 +210,8 @@ impl Translation<'_> {
             return false;
         };
         let name: String = rest.chars().take(length + 3).collect();
-        self.written.push('[');
-        self.written.push_str(&name);
+        self.output.push('[');
+        self.output.push_str(&name);
         self.rest.nth(name.chars().count() - 1);
         true
     }
@@ -228,25 +229,25 @@ impl Translation<'_> {
         self.rest.next();
         let high = self.rest.next().unwrap_or_default();
         let high = if high == '\\' { self.escape()? } else { high };
-        self.written.push('-');
+        self.output.push('-');
         self.literal(high);
         Ok(())
     }
 }
 
-/// Returns the POSIX equivalent of a Perl escape.
-fn alternative_to(escape: char) -> Option<&'static str> {
+/// Returns a hint on how to replace a Perl escape with POSIX syntax.
+fn posix_alternative(escape: char) -> Option<&'static str> {
     Some(match escape {
-        'd' => "write '[0-9]'",
-        'D' => "write '[^0-9]'",
-        'w' => "write '[0-9A-Za-z_]'",
-        'W' => "write '[^0-9A-Za-z_]'",
-        's' => "write '[[:space:]]'",
-        'S' => "write '[^[:space:]]'",
+        'd' => "use '[0-9]'",
+        'D' => "use '[^0-9]'",
+        'w' => "use '[0-9A-Za-z_]'",
+        'W' => "use '[^0-9A-Za-z_]'",
+        's' => "use '[[:space:]]'",
+        'S' => "use '[^[:space:]]'",
         'b' | 'B' | 'A' | 'z' | 'Z' => {
-            "the whole text must match; write the surrounding characters"
+            "patterns always match the entire string; match the surrounding characters explicitly"
         }
-        'p' | 'P' => "write a POSIX class like '[[:alpha:]]' or a character range",
+        'p' | 'P' => "use a POSIX class like '[[:alpha:]]' or a character range",
         _ => return None,
     })
 }
@@ -278,8 +279,8 @@ mod tests {
     #[test]
     fn perl_extensions_are_rejected() {
         let hint = |pattern: &str| translate(pattern).unwrap_err().hint;
-        assert_eq!(hint("\\d+"), Some("write '[0-9]'"));
-        assert_eq!(hint("[\\w]"), Some("write '[0-9A-Za-z_]'"));
+        assert_eq!(hint("\\d+"), Some("use '[0-9]'"));
+        assert_eq!(hint("[\\w]"), Some("use '[0-9A-Za-z_]'"));
         for pattern in [
             "(?i)a",
             "(?:a)",
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn special_sequences_of_the_regex_crate_are_escaped() {
+    fn escapes_regex_crate_extensions() {
         check("a{,2}", "a\\{,2}");
         check("a{x", "a\\{x");
         check("\\<b\\>", "<b>");

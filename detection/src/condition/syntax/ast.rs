@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 /// Byte offset in the condition text.
 pub type Offset = usize;
 
-/// A condition or a part of it.
+/// A condition or subexpression.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Expression {
     /// All parts must match.
@@ -18,18 +18,18 @@ pub enum Expression {
     Not(Box<Expression>),
     /// A reference to a macro.
     Macro(String, Offset),
-    /// A macro with its condition. Offsets in the condition refer to the text of the macro.
+    /// An expanded macro's name and body. Offsets in the body are relative to the macro's source.
     Expanded(Arc<str>, Arc<Expression>),
-    /// A test of one value.
+    /// A test on a single value.
     Check(Box<Check>),
 }
 
-/// A test of one value.
+/// A test on a single value, such as `proc.name = sh`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Check {
     /// Byte offset of the test.
     pub offset: Offset,
-    /// The tested value.
+    /// The value being tested.
     pub left: Operand,
     pub test: Test,
 }
@@ -77,21 +77,21 @@ pub enum Argument {
 /// The transformer functions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Function {
-    /// Converts to ASCII lower case.
+    /// Converts to ASCII lowercase.
     ToLower,
-    /// Converts to ASCII upper case.
+    /// Converts to ASCII uppercase.
     ToUpper,
     /// Decodes Base64.
     Base64,
     /// Returns the text after the last slash.
     BaseName,
-    /// Returns the length of a text in bytes, or of a list in items.
+    /// Returns the number of bytes in a string or items in a list.
     Length,
     /// Joins the items of a list with a separator.
     Join,
-    /// Concatenates texts.
+    /// Concatenates strings.
     Concatenate,
-    /// Returns the options of a command line.
+    /// Parses command-line options.
     GetOption,
 }
 
@@ -107,7 +107,7 @@ impl Function {
         Self::GetOption,
     ];
 
-    /// Returns Falco's name of the function.
+    /// Returns the function's name in Falco.
     pub fn name(self) -> &'static str {
         match self {
             Self::ToLower => "tolower",
@@ -125,17 +125,16 @@ impl Function {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Test {
     Exists,
-    /// The value is compared with the right side.
+    /// A comparison with the right-hand side.
     Compare {
         operator: Operator,
-        /// How many values of the right side must match.
+        /// How many values on the right must match.
         modifier: Option<Modifier>,
-        /// The right side.
         right: Right,
     },
 }
 
-/// The right side of a comparison.
+/// The right-hand side of a comparison.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Right {
     /// One constant.
@@ -158,13 +157,13 @@ impl Right {
     }
 }
 
-/// A constant. It can contain any bytes, because of `\xHH`.
+/// A constant. `\xHH` escapes allow it to contain arbitrary bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Literal {
     /// Byte offset of the constant.
     pub offset: Offset,
-    /// The value without quotes and escapes. Up to 16 bytes are stored inline, so that the many
-    /// IPv4 addresses of a threat feed need no allocations.
+    /// The unquoted, unescaped value. Up to 16 bytes are stored inline, which avoids an allocation
+    /// for every IPv4 address in a threat feed.
     pub bytes: SmallVec<[u8; 16]>,
 }
 
@@ -192,11 +191,10 @@ pub enum Operator {
     Glob,
     IgnoreCaseGlob,
     Regex,
-    /// `regex` in searches and routes, where `.` also matches a line break. Otherwise an attacker
-    /// could escape from a pattern with a line break in a command line.
-    RegexAcrossLines,
-    /// `rcontains`: a part of the text matches a regular expression in the syntax of Perl. Falco
-    /// does not have it.
+    /// `regex` in searches and routes, where `.` also matches a newline, so that an attacker can't
+    /// evade a pattern with a multiline command.
+    RegexDotAll,
+    /// `rcontains`: an unanchored Perl-style regex. Not available in Falco.
     RegexContains,
     In,
     Intersects,
@@ -220,7 +218,7 @@ impl Operator {
             Self::EndsWith => "endswith",
             Self::Glob => "glob",
             Self::IgnoreCaseGlob => "iglob",
-            Self::Regex | Self::RegexAcrossLines => "regex",
+            Self::Regex | Self::RegexDotAll => "regex",
             Self::RegexContains => "rcontains",
             Self::In => "in",
             Self::Intersects => "intersects",
@@ -228,13 +226,13 @@ impl Operator {
         }
     }
 
-    /// Returns whether the right side is a list.
+    /// Returns whether the right-hand side is a list.
     pub fn takes_list(self) -> bool {
         matches!(self, Self::In | Self::Intersects | Self::PathMatch)
     }
 
-    /// Returns whether the operator requires an order of values.
-    pub fn orders(self) -> bool {
+    /// Returns whether this is `<`, `<=`, `>` or `>=`.
+    pub fn is_ordering(self) -> bool {
         matches!(
             self,
             Self::Less | Self::LessEqual | Self::Greater | Self::GreaterEqual
@@ -242,21 +240,21 @@ impl Operator {
     }
 }
 
-/// How many values of the right side must match.
+/// How many values on the right-hand side must match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Modifier {
     /// Exactly one value.
     OneOf,
     /// At least one value.
     AnyOf,
-    /// All values, and at least one.
+    /// All values. An empty list never matches.
     AllOf,
 }
 
 impl Modifier {
     pub const ALL: [Self; 3] = [Self::OneOf, Self::AnyOf, Self::AllOf];
 
-    /// Returns Falco's name of the modifier.
+    /// Returns the modifier's name in Falco.
     pub fn name(self) -> &'static str {
         match self {
             Self::OneOf => "oneof",

@@ -1,4 +1,4 @@
-//! The grammar of conditions: from text to a syntax tree, and back.
+//! Parsing and printing of conditions.
 
 pub mod ast;
 pub(crate) mod parser;

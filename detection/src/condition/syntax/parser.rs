@@ -1,15 +1,15 @@
-//! The parser for conditions.
+//! The condition parser.
 
 use super::ast::{
     Argument, Check, Expression, FieldName, Function, Literal, Modifier, Operand, Operator, Right,
     Test, Transformer,
 };
-use super::scanner::{Scanner, is_blank};
+use super::scanner::{Scanner, is_whitespace};
 use crate::condition::ParseError;
 use crate::field::FieldId;
 use crate::field::properties::{is_known, is_property};
 
-/// Operators made of symbols. Longer ones come first, because the first match is used.
+/// Symbolic operators, longest first because the first match wins.
 const SYMBOLS: [(&str, Operator); 7] = [
     ("<=", Operator::LessEqual),
     (">=", Operator::GreaterEqual),
@@ -34,7 +34,7 @@ const WORDS: [(&str, Operator); 10] = [
     ("rcontains", Operator::RegexContains),
 ];
 
-/// Operators with a list on the right side. A space after them is optional.
+/// Operators that take a list. The trailing space is optional.
 const LIST_WORDS: [(&str, Operator); 3] = [
     ("intersects", Operator::Intersects),
     ("in", Operator::In),
@@ -43,14 +43,14 @@ const LIST_WORDS: [(&str, Operator); 3] = [
 
 /// Maximum nesting depth of transformers, as in Falco. The limit is low because transformers,
 /// unlike groups, are parsed, compiled and evaluated recursively.
-const TRANSFORMERS_MAX: usize = 100;
+const TRANSFORMER_DEPTH_MAX: usize = 100;
 
 /// Parses a condition. `depth_max` is the maximum nesting depth of groups.
 pub fn parse(text: &str, depth_max: usize) -> Result<Expression, ParseError> {
     parse_all(text, Parser::new(text, depth_max))
 }
 
-/// Parses the condition of a search.
+/// Parses a search query.
 pub(crate) fn parse_search(text: &str, depth_max: usize) -> Result<Expression, ParseError> {
     parse_all(
         text,
@@ -72,7 +72,7 @@ fn parse_all(text: &str, mut parser: Parser<'_>) -> Result<Expression, ParseErro
     Ok(expression)
 }
 
-/// Returns the last word or symbol of a text.
+/// Returns the last word or symbol in `text`.
 fn last_token(text: &str) -> &str {
     let text = text.trim_end();
     let start = text
@@ -89,13 +89,10 @@ fn last_token(text: &str) -> &str {
 
 struct Parser<'a> {
     scanner: Scanner<'a>,
-    /// Number of open groups.
-    groups: usize,
-    groups_max: usize,
-    /// Number of open transformers.
-    transformers: usize,
-    /// Whether this is a search, which may contain properties of alerts and text without a field,
-    /// but no macros.
+    group_depth: usize,
+    group_depth_max: usize,
+    transformer_depth: usize,
+    /// Whether this is a search query, which allows alert properties and free text but not macros.
     is_search: bool,
 }
 
@@ -114,8 +111,8 @@ struct Group {
     parts: Vec<Expression>,
     /// Whether the whole group is negated.
     negated: bool,
-    /// Whether the group follows `or` without a space, as in `or(...)`. `and` is then not allowed
-    /// after the group.
+    /// Whether the group follows `or` without a space, as in `or(...)`. If so, it can't be followed
+    /// by `and`.
     is_alternative: bool,
 }
 
@@ -154,39 +151,38 @@ impl Group {
     }
 }
 
-/// What the parser finds where an operand of `and` or `or` begins.
-enum Opening {
-    /// A whole test or macro name, with its negation.
+/// The start of an `and` or `or` operand.
+enum OperandStart {
+    /// A complete test or macro name, possibly negated.
     Part(Expression),
-    /// An opening parenthesis, with the negation of its group.
+    /// An opening parenthesis.
     Group { negated: bool },
 }
 
 impl<'a> Parser<'a> {
-    fn new(text: &'a str, groups_max: usize) -> Self {
+    fn new(text: &'a str, group_depth_max: usize) -> Self {
         Self {
             scanner: Scanner::new(text),
-            groups: 0,
-            groups_max,
-            transformers: 0,
+            group_depth: 0,
+            group_depth_max,
+            transformer_depth: 0,
             is_search: false,
         }
     }
 
-    /// Parses a whole condition. The groups around the current one are kept in a vector and not on
-    /// the call stack, so that the stack of the thread does not limit the nesting depth.
+    /// Parses an entire condition. Uses an explicit stack of enclosing groups, so nesting depth
+    /// isn't limited by the thread's stack size.
     ///
     /// A group is a list of alternatives joined by `or`, and each alternative is a list of parts
-    /// joined by `and`. `is_alternative` marks a group that follows `or` without a space, as in
-    /// `a or(b)`. Such a group is a whole alternative, so `and` may not follow it.
+    /// joined by `and`.
     fn expression(&mut self) -> Result<Expression, ParseError> {
         let mut outer: Vec<Group> = Vec::new();
         let mut group = Group::default();
         'part: loop {
             // Read the next part. An opening parenthesis starts a new group instead.
-            let mut part = match self.opening()? {
-                Opening::Part(part) => part,
-                Opening::Group { negated } => {
+            let mut part = match self.operand_start()? {
+                OperandStart::Part(part) => part,
+                OperandStart::Group { negated } => {
                     let is_alternative = false;
                     let inner = self.open(negated, is_alternative)?;
                     outer.push(std::mem::replace(&mut group, inner));
@@ -194,8 +190,8 @@ impl<'a> Parser<'a> {
                 }
             };
 
-            // Add the part to its group. If the group ends there, it is in turn added as a part to
-            // the group around it.
+            // Add the part to its group. If that ends the group, add the group to its parent, and
+            // so on.
             let mut is_alternative = false;
             loop {
                 let and_may_follow = group.push(part, is_alternative);
@@ -215,79 +211,77 @@ impl<'a> Parser<'a> {
                     continue 'part;
                 }
 
-                let Some(around) = outer.pop() else {
+                let Some(parent) = outer.pop() else {
                     return Ok(group.close());
                 };
-                if !self.scanner.token(")") {
+                if !self.scanner.eat(")") {
                     return Err(self.scanner.error("expected a ')' token"));
                 }
-                self.groups -= 1;
+                self.group_depth -= 1;
                 is_alternative = group.is_alternative;
-                part = std::mem::replace(&mut group, around).close();
+                part = std::mem::replace(&mut group, parent).close();
             }
         }
     }
 
     fn connective(&mut self, and_may_follow: bool) -> Option<Connective> {
-        self.scanner.blank();
-        if and_may_follow && self.scanner.token("and") {
+        self.scanner.skip_whitespace();
+        if and_may_follow && self.scanner.eat("and") {
             return Some(Connective::And);
         }
-        self.scanner.token("or").then_some(Connective::Or)
+        self.scanner.eat("or").then_some(Connective::Or)
     }
 
     /// Reads the space or the opening parenthesis that must follow `and` and `or`, and returns
     /// whether it was a parenthesis.
     fn parenthesis_follows(&mut self) -> Result<bool, ParseError> {
-        if self.scanner.blank() {
+        if self.scanner.skip_whitespace() {
             return Ok(false);
         }
-        if self.scanner.token("(") {
+        if self.scanner.eat("(") {
             return Ok(true);
         }
         Err(self
             .scanner
-            .error("expected a blank or '(' after 'and', 'or'"))
+            .error("expected whitespace or '(' after 'and' or 'or'"))
     }
 
-    /// Parses any number of `not`, and then either one test or the parenthesis that opens a group.
-    /// `scanner.blank` skips white space and `scanner.token` skips the given text; both return
-    /// whether they have found it.
-    fn opening(&mut self) -> Result<Opening, ParseError> {
+    /// Parses any leading `not` keywords, followed by a test or an opening parenthesis.
+    fn operand_start(&mut self) -> Result<OperandStart, ParseError> {
         let mut negated = false;
         loop {
-            self.scanner.blank();
+            self.scanner.skip_whitespace();
             let start = self.scanner.offset();
-            if !self.scanner.token("not") {
+            if !self.scanner.eat("not") {
                 break;
             }
-            if self.scanner.token("(") {
-                return Ok(Opening::Group { negated: !negated });
+            if self.scanner.eat("(") {
+                return Ok(OperandStart::Group { negated: !negated });
             }
-            if !self.scanner.blank() {
-                // This is not the keyword, but a name that begins with "not".
+            if !self.scanner.skip_whitespace() {
+                // This is an identifier that starts with "not", rather than the keyword.
                 self.scanner.rewind(start);
                 break;
             }
             negated = !negated;
         }
 
-        if self.scanner.token("(") {
-            return Ok(Opening::Group { negated });
+        if self.scanner.eat("(") {
+            return Ok(OperandStart::Group { negated });
         }
         let check = if self.is_search {
-            self.search_part()?
+            self.search_term()?
         } else {
             self.check()?
         };
-        Ok(Opening::Part(negate(check, negated)))
+        Ok(OperandStart::Part(negate(check, negated)))
     }
 
     /// Opens a group after its parenthesis.
     fn open(&mut self, negated: bool, is_alternative: bool) -> Result<Group, ParseError> {
-        self.groups += 1;
-        if self.groups > self.groups_max {
-            let message = format!("exceeded max depth limit of {}", self.groups_max);
+        self.group_depth += 1;
+        if self.group_depth > self.group_depth_max {
+            let message = format!("exceeded max depth limit of {}", self.group_depth_max);
             return Err(self.scanner.error(message));
         }
         Ok(Group {
@@ -297,7 +291,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Parses a test, or the name of a macro.
+    /// Parses a test or a macro name.
     fn check(&mut self) -> Result<Expression, ParseError> {
         let offset = self.scanner.offset();
         let left = match self.field()? {
@@ -320,16 +314,16 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses one part of a search for alerts: a test such as `proc.name = sh`, or free text that
-    /// the alert must contain. A quoted string is free text, and so is a word that is not a known
-    /// field and has no operator after it.
-    fn search_part(&mut self) -> Result<Expression, ParseError> {
+    /// Parses a search term: either a test such as `proc.name = sh`, or free text that the alert
+    /// must contain. Quoted strings are free text, as are words that aren't known fields and aren't
+    /// followed by an operator.
+    fn search_term(&mut self) -> Result<Expression, ParseError> {
         let offset = self.scanner.offset();
         if let Some(text) = self.scanner.quoted()? {
-            return Ok(contains(offset, &text));
+            return Ok(free_text_check(offset, &text));
         }
 
-        // Try to read the left side of a test. A name that is not a known field may still be text.
+        // Try to parse a test first. An unknown field name may turn out to be free text.
         let left = match self.transformer()? {
             Some(transformer) => Some(Operand::Transformer(transformer)),
             None => self
@@ -339,10 +333,10 @@ impl<'a> Parser<'a> {
         };
         if let Some(left) = left {
             let may_be_text = matches!(&left, Operand::Field(name) if !is_known(&name.name));
-            self.scanner.blank();
+            self.scanner.skip_whitespace();
             let operator_offset = self.scanner.offset();
             match self.operator_and_right_side() {
-                // No operator follows, so the word is read again below as text.
+                // There is no operator, so reparse the word as free text.
                 Err(error) if may_be_text && error.offset == operator_offset => {
                     self.scanner.rewind(offset)
                 }
@@ -357,7 +351,7 @@ impl<'a> Parser<'a> {
         }
 
         match self.scanner.bare() {
-            Some(word) => Ok(contains(offset, word.as_bytes())),
+            Some(word) => Ok(free_text_check(offset, word.as_bytes())),
             None => Err(self
                 .scanner
                 .error("expected a field, a word, a quoted string or '('")),
@@ -373,40 +367,39 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Parses what follows the left side of a test: `exists`, or an operator and its right side.
+    /// Parses the rest of a test: `exists`, or an operator and its right-hand side.
     fn operator_and_right_side(&mut self) -> Result<Test, ParseError> {
-        self.scanner.blank();
-        if self.scanner.token("exists") {
+        self.scanner.skip_whitespace();
+        if self.scanner.eat("exists") {
             return Ok(Test::Exists);
         }
 
-        // `<`, `<=`, `>` and `>=` order numbers. `text_test` needs to know about white space after
-        // the operator, because only then can a modifier such as `anyof` follow.
+        // A modifier such as `anyof` is only recognized if whitespace follows the operator.
         for (symbol, operator) in SYMBOLS {
-            if self.scanner.token(symbol) {
-                let blank_follows = self.scanner.blank();
-                return if operator.orders() {
+            if self.scanner.eat(symbol) {
+                let has_whitespace = self.scanner.skip_whitespace();
+                return if operator.is_ordering() {
                     self.number_test(operator)
                 } else {
-                    self.text_test(operator, blank_follows)
+                    self.text_test(operator, has_whitespace)
                 };
             }
         }
 
         for (word, operator) in LIST_WORDS {
-            if self.scanner.token(word) {
-                self.scanner.blank();
+            if self.scanner.eat(word) {
+                self.scanner.skip_whitespace();
                 return self.list_test(operator);
             }
         }
 
-        // A word such as `contains` is an operator only if white space follows it.
+        // A word such as `contains` is only an operator if whitespace follows it.
         for (word, operator) in WORDS {
             let start = self.scanner.offset();
-            if self.scanner.token(word) {
-                let blank_follows = self.scanner.blank();
-                if blank_follows {
-                    return self.text_test(operator, blank_follows);
+            if self.scanner.eat(word) {
+                let has_whitespace = self.scanner.skip_whitespace();
+                if has_whitespace {
+                    return self.text_test(operator, has_whitespace);
                 }
                 self.scanner.rewind(start);
             }
@@ -417,7 +410,7 @@ impl<'a> Parser<'a> {
         ))
     }
 
-    /// Parses the right side of `<`, `<=`, `>` or `>=`.
+    /// Parses the right-hand side of `<`, `<=`, `>` or `>=`.
     fn number_test(&mut self, operator: Operator) -> Result<Test, ParseError> {
         let right = match self.right_operand()? {
             Some(right) => right,
@@ -433,7 +426,7 @@ impl<'a> Parser<'a> {
     fn number(&mut self) -> Result<Literal, ParseError> {
         let offset = self.scanner.offset();
         let mut number = self.scanner.number();
-        // A search can also order priorities by their names, as in `priority <= warning`.
+        // Searches can also compare priorities by name, as in `priority <= warning`.
         if number.is_none() && self.is_search {
             number = self.scanner.bare();
         }
@@ -445,8 +438,12 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn text_test(&mut self, operator: Operator, blank_before: bool) -> Result<Test, ParseError> {
-        if blank_before && let Some(modifier) = self.modifier() {
+    fn text_test(
+        &mut self,
+        operator: Operator,
+        after_whitespace: bool,
+    ) -> Result<Test, ParseError> {
+        if after_whitespace && let Some(modifier) = self.modifier() {
             let right = self.list()?;
             return Ok(Test::Compare {
                 operator,
@@ -477,11 +474,15 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Parses a modifier such as `anyof`. If no list follows, the word is a value and is not read.
+    /// Parses a modifier such as `anyof`. If no list follows, the word is a value and isn't
+    /// consumed.
     fn modifier(&mut self) -> Option<Modifier> {
         let start = self.scanner.offset();
         for modifier in Modifier::ALL {
-            if self.scanner.token(modifier.name()) && self.scanner.blank() && self.list_follows() {
+            if self.scanner.eat(modifier.name())
+                && self.scanner.skip_whitespace()
+                && self.list_follows()
+            {
                 return Some(modifier);
             }
             self.scanner.rewind(start);
@@ -496,8 +497,7 @@ impl<'a> Parser<'a> {
         self.scanner.peek() == Some('(') || name.is_some_and(|name| !matches!(name, "and" | "or"))
     }
 
-    /// Parses values in parentheses. A single identifier without parentheses is a list of one
-    /// value.
+    /// Parses a parenthesized list. A bare identifier is treated as a single-item list.
     fn list(&mut self) -> Result<Right, ParseError> {
         let offset = self.scanner.offset();
         if let Some(name) = self.scanner.identifier() {
@@ -506,24 +506,24 @@ impl<'a> Parser<'a> {
                 bytes: name.as_bytes().into(),
             }]));
         }
-        if !self.scanner.token("(") {
+        if !self.scanner.eat("(") {
             return Err(self.scanner.error("expected a list: '(' value, ... ')'"));
         }
 
-        self.scanner.blank();
+        self.scanner.skip_whitespace();
         let mut items = Vec::new();
-        if self.scanner.token(")") {
+        if self.scanner.eat(")") {
             return Ok(Right::List(items));
         }
 
         loop {
-            self.scanner.blank();
+            self.scanner.skip_whitespace();
             items.push(self.literal()?);
-            self.scanner.blank();
-            if self.scanner.token(")") {
+            self.scanner.skip_whitespace();
+            if self.scanner.eat(")") {
                 return Ok(Right::List(items));
             }
-            if !self.scanner.token(",") {
+            if !self.scanner.eat(",") {
                 return Err(self.scanner.error("expected ',' or ')' in a list"));
             }
         }
@@ -548,18 +548,18 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses `val(field)` or a transformer on the right side.
+    /// Parses `val(field)` or a transformer on the right-hand side.
     fn right_operand(&mut self) -> Result<Option<Right>, ParseError> {
-        if !self.scanner.token("val(") {
+        if !self.scanner.eat("val(") {
             return Ok(self.transformer()?.map(Right::Transformer));
         }
 
-        self.scanner.blank();
+        self.scanner.skip_whitespace();
         let Some(field) = self.field()? else {
             return Err(self.scanner.error("expected a field in 'val'"));
         };
-        self.scanner.blank();
-        if !self.scanner.token(")") {
+        self.scanner.skip_whitespace();
+        if !self.scanner.eat(")") {
             return Err(self.scanner.error("expected a ')' token"));
         }
         if self.scanner.peek() == Some('[') {
@@ -582,7 +582,7 @@ impl<'a> Parser<'a> {
         }))
     }
 
-    /// Parses the name of a property of alerts.
+    /// Parses an alert property name.
     fn property(&mut self) -> Option<&'a str> {
         let offset = self.scanner.offset();
         let name = self
@@ -597,7 +597,7 @@ impl<'a> Parser<'a> {
 
     /// Parses the argument in brackets, as in `proc.aname[2]`, if there is one.
     fn bracketed(&mut self) -> Result<Option<String>, ParseError> {
-        if !self.scanner.token("[") {
+        if !self.scanner.eat("[") {
             return Ok(None);
         }
         let argument = match self.scanner.quoted()? {
@@ -612,34 +612,32 @@ impl<'a> Parser<'a> {
             },
         };
 
-        if !self.scanner.token("]") {
+        if !self.scanner.eat("]") {
             return Err(self.scanner.error("expected a ']' token"));
         }
         Ok(Some(argument))
     }
 
-    /// Parses a call such as `tolower(proc.name)`. Reads nothing if no such call is next.
+    /// Parses a call such as `tolower(proc.name)`. Consumes nothing if there isn't one.
     fn transformer(&mut self) -> Result<Option<Transformer>, ParseError> {
         let offset = self.scanner.offset();
         let name = self.scanner.identifier();
         let function = Function::ALL
             .into_iter()
             .find(|function| name == Some(function.name()));
-        let Some(function) = function.filter(|_| self.scanner.token("(")) else {
+        let Some(function) = function.filter(|_| self.scanner.eat("(")) else {
             self.scanner.rewind(offset);
             return Ok(None);
         };
 
-        // `self.transformers` is the current depth of nested calls. A selector, as in
-        // `getopt(...)[c]`, can follow the arguments.
-        self.transformers += 1;
-        if self.transformers > TRANSFORMERS_MAX {
-            return Err(self
-                .scanner
-                .error(format!("exceeded max depth limit of {TRANSFORMERS_MAX}")));
+        self.transformer_depth += 1;
+        if self.transformer_depth > TRANSFORMER_DEPTH_MAX {
+            return Err(self.scanner.error(format!(
+                "exceeded max depth limit of {TRANSFORMER_DEPTH_MAX}"
+            )));
         }
         let arguments = self.arguments()?;
-        self.transformers -= 1;
+        self.transformer_depth -= 1;
         let selector = self.selector(function)?;
 
         Ok(Some(Transformer {
@@ -664,21 +662,21 @@ impl<'a> Parser<'a> {
     fn arguments(&mut self) -> Result<Vec<Argument>, ParseError> {
         let mut arguments = Vec::new();
         loop {
-            self.scanner.blank();
-            let argument = if self.scanner.token("(") {
+            self.scanner.skip_whitespace();
+            let argument = if self.scanner.eat("(") {
                 Argument::List(self.items()?)
             } else {
                 self.item()?
             };
             arguments.push(argument);
-            self.scanner.blank();
-            if self.scanner.token(")") {
+            self.scanner.skip_whitespace();
+            if self.scanner.eat(")") {
                 return Ok(arguments);
             }
-            if !self.scanner.token(",") {
+            if !self.scanner.eat(",") {
                 return Err(self
                     .scanner
-                    .error("expected ',' or ')' in the arguments of a transformer"));
+                    .error("expected ',' or ')' in transformer arguments"));
             }
         }
     }
@@ -686,18 +684,18 @@ impl<'a> Parser<'a> {
     /// Parses the items of a list argument up to the closing parenthesis.
     fn items(&mut self) -> Result<Vec<Argument>, ParseError> {
         let mut items = Vec::new();
-        self.scanner.blank();
-        if self.scanner.token(")") {
+        self.scanner.skip_whitespace();
+        if self.scanner.eat(")") {
             return Ok(items);
         }
         loop {
-            self.scanner.blank();
+            self.scanner.skip_whitespace();
             items.push(self.item()?);
-            self.scanner.blank();
-            if self.scanner.token(")") {
+            self.scanner.skip_whitespace();
+            if self.scanner.eat(")") {
                 return Ok(items);
             }
-            if !self.scanner.token(",") {
+            if !self.scanner.eat(",") {
                 return Err(self.scanner.error("expected ',' or ')' in a list argument"));
             }
         }
@@ -743,9 +741,10 @@ pub fn is_identifier(text: &str) -> bool {
     scanner.identifier().is_some() && scanner.at_end()
 }
 
-/// Parses a field or a transformer, for exceptions and outputs. Returns it with its length.
+/// Parses a field or transformer in an exception or output. Also returns the number of bytes
+/// consumed.
 pub fn parse_operand(text: &str) -> Option<(Operand, usize)> {
-    let mut parser = Parser::new(text, TRANSFORMERS_MAX);
+    let mut parser = Parser::new(text, TRANSFORMER_DEPTH_MAX);
     let operand = match parser.field().ok()? {
         Some(field) => Operand::Field(field),
         None => Operand::Transformer(parser.transformer().ok()??),
@@ -755,7 +754,7 @@ pub fn parse_operand(text: &str) -> Option<(Operand, usize)> {
 
 /// Parses an operator with an optional modifier.
 pub fn parse_operator(text: &str) -> Option<(Operator, Option<Modifier>)> {
-    let mut words = text.split(is_blank).filter(|word| !word.is_empty());
+    let mut words = text.split(is_whitespace).filter(|word| !word.is_empty());
     let word = words.next()?;
     let all = SYMBOLS.iter().chain(&WORDS).chain(&LIST_WORDS);
     let operator = all.into_iter().find(|(symbol, _)| *symbol == word)?.1;
@@ -769,15 +768,15 @@ pub fn parse_operator(text: &str) -> Option<(Operator, Option<Modifier>)> {
         ),
     };
 
-    let rejects_modifier = operator.takes_list() || operator.orders();
+    let rejects_modifier = operator.takes_list() || operator.is_ordering();
     if words.next().is_some() || (modifier.is_some() && rejects_modifier) {
         return None;
     }
     Some((operator, modifier))
 }
 
-/// Returns a test of whether the alert contains a text.
-fn contains(offset: usize, text: &[u8]) -> Expression {
+/// Builds a test for whether the alert contains `text`.
+fn free_text_check(offset: usize, text: &[u8]) -> Expression {
     let argument = Some(String::from_utf8_lossy(text).into_owned());
     let left = Operand::Field(FieldName {
         offset,

@@ -9,8 +9,8 @@ use super::ast::{
 impl Display for Expression {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
-            Self::And(parts) => group(f, parts, " and "),
-            Self::Or(parts) => group(f, parts, " or "),
+            Self::And(parts) => write_group(f, parts, " and "),
+            Self::Or(parts) => write_group(f, parts, " or "),
             Self::Not(part) => write!(f, "not {part}"),
             Self::Macro(name, _) => f.write_str(name),
             Self::Expanded(_, body) => body.fmt(f),
@@ -50,16 +50,16 @@ impl Display for Operand {
 impl Display for FieldName {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.write_str(&self.name)?;
-        bracketed(f, self.argument.as_deref())
+        write_bracketed(f, self.argument.as_deref())
     }
 }
 
 impl Display for Transformer {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         write!(f, "{}(", self.function.name())?;
-        separated(f, &self.arguments, ", ")?;
+        write_separated(f, &self.arguments, ", ")?;
         f.write_str(")")?;
-        bracketed(f, self.selector.as_deref())
+        write_bracketed(f, self.selector.as_deref())
     }
 }
 
@@ -71,7 +71,7 @@ impl Display for Argument {
             Self::Literal(literal) => write!(f, "\"{}\"", escape(&literal.text())),
             Self::List(items) => {
                 f.write_str("(")?;
-                separated(f, items, ", ")?;
+                write_separated(f, items, ", ")?;
                 f.write_str(")")
             }
         }
@@ -84,7 +84,7 @@ impl Display for Right {
             Self::Literal(literal) => literal.fmt(f),
             Self::List(items) => {
                 f.write_str("(")?;
-                separated(f, items, ", ")?;
+                write_separated(f, items, ", ")?;
                 f.write_str(")")
             }
             Self::Field(field) => write!(f, "val({field})"),
@@ -95,17 +95,17 @@ impl Display for Right {
 
 impl Display for Literal {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        quoted_if_needed(f, &self.text())
+        write_maybe_quoted(f, &self.text())
     }
 }
 
-fn group(f: &mut Formatter<'_>, parts: &[Expression], connective: &str) -> Result {
+fn write_group(f: &mut Formatter<'_>, parts: &[Expression], connective: &str) -> Result {
     f.write_str("(")?;
-    separated(f, parts, connective)?;
+    write_separated(f, parts, connective)?;
     f.write_str(")")
 }
 
-fn separated(f: &mut Formatter<'_>, items: &[impl Display], separator: &str) -> Result {
+fn write_separated(f: &mut Formatter<'_>, items: &[impl Display], separator: &str) -> Result {
     for (index, item) in items.iter().enumerate() {
         if index > 0 {
             f.write_str(separator)?;
@@ -115,7 +115,7 @@ fn separated(f: &mut Formatter<'_>, items: &[impl Display], separator: &str) -> 
     Ok(())
 }
 
-fn bracketed(f: &mut Formatter<'_>, argument: Option<&str>) -> Result {
+fn write_bracketed(f: &mut Formatter<'_>, argument: Option<&str>) -> Result {
     let Some(argument) = argument else {
         return Ok(());
     };
@@ -123,16 +123,16 @@ fn bracketed(f: &mut Formatter<'_>, argument: Option<&str>) -> Result {
     if argument.is_empty() {
         f.write_str("\"\"")?;
     } else {
-        quoted_if_needed(f, argument)?;
+        write_maybe_quoted(f, argument)?;
     }
     f.write_str("]")
 }
 
-fn quoted_if_needed(f: &mut Formatter<'_>, text: &str) -> Result {
-    const QUOTED: [char; 10] = [
+fn write_maybe_quoted(f: &mut Formatter<'_>, text: &str) -> Result {
+    const SPECIAL_CHARS: [char; 10] = [
         ' ', '=', '"', '\'', '\\', '\u{8}', '\u{c}', '\n', '\r', '\t',
     ];
-    if text.contains(QUOTED) || text.contains('\0') || text.is_empty() {
+    if text.contains(SPECIAL_CHARS) || text.contains('\0') || text.is_empty() {
         write!(f, "\"{}\"", escape(text))
     } else {
         f.write_str(text)

@@ -1,54 +1,54 @@
-//! The scanner for conditions. Tokens depend on the context, so the parser requests the token that
-//! it expects.
+//! The condition scanner. Tokens are context-sensitive, so the parser requests the token it
+//! expects.
 
 use super::ast::Offset;
 use crate::condition::ParseError;
 
-/// A position in the text of a condition.
+/// A cursor over a condition's source text.
 #[derive(Debug, Clone)]
 pub(crate) struct Scanner<'a> {
     text: &'a str,
-    at: Offset,
+    offset: Offset,
 }
 
 impl<'a> Scanner<'a> {
     pub(crate) fn new(text: &'a str) -> Self {
-        Self { text, at: 0 }
+        Self { text, offset: 0 }
     }
 
     pub(crate) fn offset(&self) -> Offset {
-        self.at
+        self.offset
     }
 
     pub(crate) fn rewind(&mut self, to: Offset) {
-        self.at = to;
+        self.offset = to;
     }
 
     pub(crate) fn at_end(&self) -> bool {
-        self.at == self.text.len()
+        self.offset == self.text.len()
     }
 
     pub(crate) fn error(&self, message: impl Into<String>) -> ParseError {
         ParseError {
-            offset: self.at,
+            offset: self.offset,
             message: message.into(),
         }
     }
 
     fn rest(&self) -> &'a str {
-        &self.text[self.at..]
+        &self.text[self.offset..]
     }
 
-    /// Skips white space. Returns whether there was any.
-    pub(crate) fn blank(&mut self) -> bool {
-        self.take_while(is_blank).is_some()
+    /// Returns whether any whitespace was skipped.
+    pub(crate) fn skip_whitespace(&mut self) -> bool {
+        self.take_while(is_whitespace).is_some()
     }
 
-    /// Consumes this text if it comes next.
-    pub(crate) fn token(&mut self, token: &str) -> bool {
+    /// Consumes `token` if it is next in the input.
+    pub(crate) fn eat(&mut self, token: &str) -> bool {
         let found = self.rest().starts_with(token);
         if found {
-            self.at += token.len();
+            self.offset += token.len();
         }
         found
     }
@@ -69,8 +69,7 @@ impl<'a> Scanner<'a> {
         let rest = self.rest();
         let mut length = identifier_length(rest)?;
         let mut dots = 0;
-        // After the first dot, parts may begin with a digit or an underscore
-        // (`container.image.x_1`).
+        // After the first dot, parts may start with a digit or an underscore.
         while let Some(part) = rest[length..]
             .strip_prefix('.')
             .map(part_length)
@@ -82,15 +81,15 @@ impl<'a> Scanner<'a> {
         (dots > 0).then(|| self.advance(length))
     }
 
-    /// Consumes a number that is followed by white space, a closing parenthesis or the end.
+    /// Consumes a number followed by whitespace, a closing parenthesis or the end of input.
     pub(crate) fn number(&mut self) -> Option<&'a str> {
         let length = number_length(self.rest())?;
         let next = self.rest()[length..].chars().next();
-        next.is_none_or(|next| is_blank(next) || next == ')')
+        next.is_none_or(|next| is_whitespace(next) || next == ')')
             .then(|| self.advance(length))
     }
 
-    /// Consumes a number, whatever follows it.
+    /// Consumes a number regardless of what follows it.
     pub(crate) fn number_prefix(&mut self) -> Option<&'a str> {
         let length = number_length(self.rest())?;
         Some(self.advance(length))
@@ -116,30 +115,30 @@ impl<'a> Scanner<'a> {
         Ok(Some(bytes))
     }
 
-    /// Consumes a string without quotes.
+    /// Consumes an unquoted string.
     pub(crate) fn bare(&mut self) -> Option<&'a str> {
-        self.take_while(|c| !is_blank(c) && !matches!(c, '(' | ')' | ',' | '=' | '"' | '\''))
+        self.take_while(|c| !is_whitespace(c) && !matches!(c, '(' | ')' | ',' | '=' | '"' | '\''))
     }
 
-    /// Consumes a bracketed argument without quotes.
+    /// Consumes an unquoted field argument.
     pub(crate) fn bare_argument(&mut self) -> Option<&'a str> {
-        self.take_while(|c| !is_blank(c) && !matches!(c, '[' | ']' | '"' | '\''))
+        self.take_while(|c| !is_whitespace(c) && !matches!(c, '[' | ']' | '"' | '\''))
     }
 
-    fn take_while(&mut self, wanted: impl Fn(char) -> bool) -> Option<&'a str> {
+    fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> Option<&'a str> {
         let rest = self.rest();
-        let length = rest.find(|c| !wanted(c)).unwrap_or(rest.len());
+        let length = rest.find(|c| !predicate(c)).unwrap_or(rest.len());
         (length > 0).then(|| self.advance(length))
     }
 
     fn advance(&mut self, length: usize) -> &'a str {
-        let taken = &self.text[self.at..self.at + length];
-        self.at += length;
+        let taken = &self.text[self.offset..self.offset + length];
+        self.offset += length;
         taken
     }
 }
 
-pub(crate) fn is_blank(c: char) -> bool {
+pub(crate) fn is_whitespace(c: char) -> bool {
     matches!(c, ' ' | '\u{8}' | '\t' | '\n' | '\r')
 }
 
@@ -153,7 +152,7 @@ fn part_length(text: &str) -> usize {
         .unwrap_or(text.len())
 }
 
-/// Returns the length of the number at the start of a text: hexadecimal, or decimal with an
+/// Returns the length of the number at the start of `text`: hexadecimal, or decimal with an
 /// optional sign, fraction and exponent.
 fn number_length(text: &str) -> Option<usize> {
     if let Some(digits) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
@@ -185,7 +184,7 @@ fn number_length(text: &str) -> Option<usize> {
     Some(length)
 }
 
-/// Resolves the escape sequences of a quoted string.
+/// Decodes the escape sequences in a quoted string.
 fn unescape(text: &str, quote: char) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut characters = text.chars();
@@ -215,8 +214,8 @@ fn hexadecimal(characters: &mut std::str::Chars<'_>) -> Result<u8, String> {
     let mut digit = || characters.next().and_then(|c| c.to_digit(16));
     match (digit(), digit()) {
         (Some(high), Some(low)) => {
-            Ok(u8::try_from(high * 16 + low).expect("two hexadecimal digits fit a byte"))
+            Ok(u8::try_from(high * 16 + low).expect("two hex digits should fit in a byte"))
         }
-        _ => Err("invalid escape sequence: '\\x' needs two hexadecimal digits".to_owned()),
+        _ => Err("invalid escape sequence: '\\x' must be followed by two hex digits".to_owned()),
     }
 }

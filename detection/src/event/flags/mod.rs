@@ -1,11 +1,11 @@
-//! Flags and enumerations: Falco's tables of names, and the conversion of Linux (x86-64) values to
-//! Falco's portable ones. The BPF programs report these values on arm64 too.
+//! Falco's flag and enum name tables, and conversions from Linux x86-64 values to Falco's portable
+//! encoding. The BPF programs report x86-64 values even on arm64.
 
 mod tables;
 
 pub use tables::*;
 
-/// Pairs of Linux value and portable value.
+/// Maps Linux values to portable values.
 type Conversion = &'static [(u64, u64)];
 
 const OPEN: Conversion = &[
@@ -129,8 +129,8 @@ const FCNTL: Conversion = &[
     (1032, 29),
 ];
 
-/// Converts open flags to Falco's encoding. Also sets Falco's flags for what the kernel has
-/// observed: whether the call created the file, and which overlay layer the file is in.
+/// Converts open flags to Falco's encoding. Also sets the Falco-specific flags that indicate
+/// whether the file was created and which overlay layer it is in.
 pub fn ppm_open_flags(
     linux_flags: u32,
     created: bool,
@@ -143,23 +143,23 @@ pub fn ppm_open_flags(
         2 => 3,
         _ => 0,
     };
-    let kernel = [
+    let falco_flags = [
         (created, 0x4000),
         (upper_layer, 0x8000),
         (lower_layer, 0x1_0000),
     ];
-    access | bits(u64::from(linux_flags), OPEN) | chosen(&kernel)
+    access | convert_bits(u64::from(linux_flags), OPEN) | pack_flags(&falco_flags)
 }
 
-/// Converts the descriptor flags of calls without an access mode (`SOCK_CLOEXEC`, `O_NONBLOCK`) to
-/// Falco's encoding.
+/// Converts descriptor flags (`SOCK_CLOEXEC`, `O_NONBLOCK`) to Falco's encoding, for syscalls that
+/// have no access mode.
 pub fn ppm_descriptor_flags(linux_flags: u32) -> u64 {
-    bits(u64::from(linux_flags), OPEN)
+    convert_bits(u64::from(linux_flags), OPEN)
 }
 
-/// Returns the overlay flags of `creat`.
+/// Returns the overlay flags for `creat`.
 pub fn ppm_creat_flags(upper_layer: bool, lower_layer: bool) -> u64 {
-    chosen(&[(upper_layer, 1), (lower_layer, 2)])
+    pack_flags(&[(upper_layer, 1), (lower_layer, 2)])
 }
 
 /// Returns the `execve` flags, which describe the executable.
@@ -169,7 +169,7 @@ pub fn ppm_execve_flags(
     from_memfd: bool,
     lower_layer: bool,
 ) -> u64 {
-    chosen(&[
+    pack_flags(&[
         (writable, 1),
         (upper_layer, 2),
         (from_memfd, 4),
@@ -179,56 +179,56 @@ pub fn ppm_execve_flags(
 
 /// Converts `CLONE_*` flags to Falco's encoding.
 pub fn ppm_clone_flags(linux_flags: u64) -> u64 {
-    bits(linux_flags, CLONE)
+    convert_bits(linux_flags, CLONE)
 }
 
-/// Converts the resolve flags of `openat2` to Falco's encoding.
+/// Converts `openat2` resolve flags to Falco's encoding.
 pub fn ppm_openat2_resolve(linux_flags: u64) -> u64 {
-    bits(linux_flags, RESOLVE)
+    convert_bits(linux_flags, RESOLVE)
 }
 
-/// Converts the flags of `fchownat` to Falco's encoding.
+/// Converts `fchownat` flags to Falco's encoding.
 pub fn ppm_fchownat_flags(linux_flags: u64) -> u64 {
-    bits(linux_flags, FCHOWNAT)
+    convert_bits(linux_flags, FCHOWNAT)
 }
 
-/// Converts the flags of `delete_module` to Falco's encoding.
+/// Converts `delete_module` flags to Falco's encoding.
 pub fn ppm_delete_module_flags(linux_flags: u64) -> u64 {
-    bits(linux_flags, DELETE_MODULE)
+    convert_bits(linux_flags, DELETE_MODULE)
 }
 
 /// Converts a `ptrace` request to Falco's encoding; unknown requests are 0.
 pub fn ppm_ptrace_request(linux_request: u64) -> u64 {
-    value(linux_request, PTRACE)
+    convert_value(linux_request, PTRACE)
 }
 
 /// Converts an `fcntl` command to Falco's encoding; unknown commands are 0.
 pub fn ppm_fcntl_command(linux_command: u64) -> u64 {
-    value(linux_command, FCNTL)
+    convert_value(linux_command, FCNTL)
 }
 
-/// Removes the bits that are not in `table`, for flags with the same values on Linux and in Falco's
-/// encoding (`unlinkat`, `linkat`, `renameat2`, `mount`, `umount2`, `memfd_create`,
+/// Masks out the bits that aren't in `table`. Use this for flags that Linux and Falco encode
+/// identically (`unlinkat`, `linkat`, `renameat2`, `mount`, `umount2`, `memfd_create`,
 /// `finit_module`).
-pub fn ppm_same_flags(linux_flags: u64, table: &super::FlagTable) -> u64 {
+pub fn ppm_masked_flags(linux_flags: u64, table: &super::FlagTable) -> u64 {
     linux_flags & table.rows.iter().fold(0, |mask, (bit, _)| mask | bit)
 }
 
-fn bits(linux: u64, conversion: Conversion) -> u64 {
+fn convert_bits(linux: u64, conversion: Conversion) -> u64 {
     conversion
         .iter()
         .filter(|(bits, _)| linux & bits == *bits)
         .fold(0, |portable, (_, bit)| portable | bit)
 }
 
-fn value(linux: u64, conversion: Conversion) -> u64 {
+fn convert_value(linux: u64, conversion: Conversion) -> u64 {
     conversion
         .iter()
         .find(|(from, _)| *from == linux)
         .map_or(0, |(_, to)| *to)
 }
 
-fn chosen(flags: &[(bool, u64)]) -> u64 {
+fn pack_flags(flags: &[(bool, u64)]) -> u64 {
     flags
         .iter()
         .filter(|(set, _)| *set)
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn write_create_truncate_has_falcos_bits() {
+    fn converts_write_create_truncate() {
         let linux = 0o1 | 0o100 | 0o1000;
         assert_eq!(
             ppm_open_flags(linux, true, false, false),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_flag_alone_is_not_a_temporary_file() {
+    fn o_directory_does_not_imply_o_tmpfile() {
         assert_eq!(ppm_open_flags(0o200000, false, false, false), 1 | 0x400);
         assert_eq!(
             ppm_open_flags(0o20200002, false, false, true),
@@ -283,7 +283,7 @@ mod tests {
             for (_, portable) in conversion {
                 assert!(
                     table.rows.iter().any(|(value, _)| value == portable),
-                    "{} lacks {portable}",
+                    "{} is missing {portable}",
                     table.name
                 );
             }

@@ -1,4 +1,4 @@
-//! Tables of (value, name), in the order in which Falco prints the names.
+//! `(value, name)` tables, in Falco's print order.
 
 use super::super::FlagTable;
 
@@ -29,7 +29,7 @@ pub const FILE_FLAGS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Overlay flags of `creat`.
+/// `creat` overlay flags.
 pub const CREAT_FLAGS: &FlagTable = &FlagTable {
     name: "creat_flags",
     rows: &[(1, "FD_UPPER_LAYER_CREAT"), (2, "FD_LOWER_LAYER_CREAT")],
@@ -82,7 +82,7 @@ pub const SOCKET_FAMILIES: &FlagTable = &FlagTable {
     ],
 };
 
-/// Requests of `ptrace`.
+/// `ptrace` requests.
 pub const PTRACE_REQUESTS: &FlagTable = &FlagTable {
     name: "ptrace_requests",
     rows: &[
@@ -128,7 +128,7 @@ pub const PTRACE_REQUESTS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Commands of `bpf`.
+/// `bpf` commands.
 pub const BPF_COMMANDS: &FlagTable = &FlagTable {
     name: "bpf_commands",
     rows: &[
@@ -172,7 +172,7 @@ pub const BPF_COMMANDS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Flags of `clone`, `unshare` and `setns`.
+/// `clone`, `unshare` and `setns` flags.
 pub const CLONE_FLAGS: &FlagTable = &FlagTable {
     name: "clone_flags",
     rows: &[
@@ -217,25 +217,25 @@ pub const EXECVE_FLAGS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Flags of `execveat`.
+/// `execveat` flags.
 pub const EXECVEAT_FLAGS: &FlagTable = &FlagTable {
     name: "execveat_flags",
     rows: &[(1, "AT_EMPTY_PATH"), (2, "AT_SYMLINK_NOFOLLOW")],
 };
 
-/// Flags of `unlinkat`.
+/// `unlinkat` flags.
 pub const UNLINKAT_FLAGS: &FlagTable = &FlagTable {
     name: "unlinkat_flags",
     rows: &[(512, "AT_REMOVEDIR")],
 };
 
-/// Flags of `linkat`.
+/// `linkat` flags.
 pub const LINKAT_FLAGS: &FlagTable = &FlagTable {
     name: "linkat_flags",
     rows: &[(1024, "AT_SYMLINK_FOLLOW"), (4096, "AT_EMPTY_PATH")],
 };
 
-/// Flags of `renameat2`.
+/// `renameat2` flags.
 pub const RENAMEAT2_FLAGS: &FlagTable = &FlagTable {
     name: "renameat2_flags",
     rows: &[
@@ -245,7 +245,7 @@ pub const RENAMEAT2_FLAGS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Resolve flags of `openat2`.
+/// `openat2` resolve flags.
 pub const OPENAT2_FLAGS: &FlagTable = &FlagTable {
     name: "openat2_flags",
     rows: &[
@@ -258,7 +258,7 @@ pub const OPENAT2_FLAGS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Flags of `fchownat`.
+/// `fchownat` flags.
 pub const FCHOWNAT_FLAGS: &FlagTable = &FlagTable {
     name: "fchownat_flags",
     rows: &[(1024, "AT_SYMLINK_NOFOLLOW"), (4096, "AT_EMPTY_PATH")],
@@ -283,7 +283,7 @@ pub const CHMOD_MODE: &FlagTable = &FlagTable {
     ],
 };
 
-/// Permission and type bits of `mknod`.
+/// `mknod` permission and file type bits.
 pub const MKNOD_MODE: &FlagTable = &FlagTable {
     name: "mknod_mode",
     rows: &[
@@ -307,7 +307,7 @@ pub const MKNOD_MODE: &FlagTable = &FlagTable {
     ],
 };
 
-/// Flags of `mount`.
+/// `mount` flags.
 pub const MOUNT_FLAGS: &FlagTable = &FlagTable {
     name: "mount_flags",
     rows: &[
@@ -342,13 +342,13 @@ pub const MOUNT_FLAGS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Flags of `umount2`.
+/// `umount2` flags.
 pub const UMOUNT_FLAGS: &FlagTable = &FlagTable {
     name: "umount_flags",
     rows: &[(1, "FORCE"), (2, "DETACH"), (4, "EXPIRE"), (8, "NOFOLLOW")],
 };
 
-/// Flags of `memfd_create`.
+/// `memfd_create` flags.
 pub const MEMFD_CREATE_FLAGS: &FlagTable = &FlagTable {
     name: "memfd_create_flags",
     rows: &[
@@ -358,7 +358,7 @@ pub const MEMFD_CREATE_FLAGS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Flags of `finit_module`.
+/// `finit_module` flags.
 pub const FINIT_MODULE_FLAGS: &FlagTable = &FlagTable {
     name: "finit_module_flags",
     rows: &[
@@ -368,13 +368,13 @@ pub const FINIT_MODULE_FLAGS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Flags of `delete_module`.
+/// `delete_module` flags.
 pub const DELETE_MODULE_FLAGS: &FlagTable = &FlagTable {
     name: "delete_module_flags",
     rows: &[(2, "O_NONBLOCK"), (1, "O_TRUNC")],
 };
 
-/// Options of `prctl`.
+/// `prctl` options.
 pub const PRCTL_OPTIONS: &FlagTable = &FlagTable {
     name: "prctl_options",
     rows: &[
@@ -404,7 +404,7 @@ pub const PRCTL_OPTIONS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Commands of `fcntl`.
+/// `fcntl` commands.
 pub const FCNTL_COMMANDS: &FlagTable = &FlagTable {
     name: "fcntl_commands",
     rows: &[
@@ -439,19 +439,19 @@ pub const FCNTL_COMMANDS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Flags of `pidfd_open`.
+/// `pidfd_open` flags.
 pub const PIDFD_OPEN_FLAGS: &FlagTable = &FlagTable {
     name: "pidfd_open_flags",
     rows: &[(1, "PIDFD_NONBLOCK")],
 };
 
-/// Flags of `close_range`.
+/// `close_range` flags.
 pub const CLOSE_RANGE_FLAGS: &FlagTable = &FlagTable {
     name: "close_range_flags",
     rows: &[(2, "CLOSE_RANGE_UNSHARE"), (4, "CLOSE_RANGE_CLOEXEC")],
 };
 
-/// Flags of `io_uring_setup`.
+/// `io_uring_setup` flags.
 pub const IO_URING_SETUP_FLAGS: &FlagTable = &FlagTable {
     name: "io_uring_setup_flags",
     rows: &[
@@ -477,7 +477,7 @@ pub const SHUTDOWN_HOW: &FlagTable = &FlagTable {
     ],
 };
 
-/// Modes of `access`.
+/// `access` modes.
 pub const ACCESS_FLAGS: &FlagTable = &FlagTable {
     name: "access_flags",
     rows: &[(0, "F_OK"), (4, "R_OK"), (2, "W_OK"), (1, "X_OK")],
@@ -520,7 +520,7 @@ pub const SIGNALS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Flags of `splice`, with Linux values.
+/// `splice` flags (Linux values).
 pub const SPLICE_FLAGS: &FlagTable = &FlagTable {
     name: "splice_flags",
     rows: &[
@@ -531,7 +531,7 @@ pub const SPLICE_FLAGS: &FlagTable = &FlagTable {
     ],
 };
 
-/// Commands of `fsconfig`, with Linux values.
+/// `fsconfig` commands (Linux values).
 pub const FSCONFIG_CMDS: &FlagTable = &FlagTable {
     name: "fsconfig_cmds",
     rows: &[

@@ -1,4 +1,4 @@
-//! `ka.*`: fields of a request in a Kubernetes audit event (`audit.k8s.io/v1`).
+//! The `ka.*` fields, which describe the request in a Kubernetes audit event (`audit.k8s.io/v1`).
 
 use std::borrow::Cow;
 
@@ -7,17 +7,16 @@ use serde_json::Value as Json;
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::json::text;
 
-/// Where the value of a field is found.
+/// Where a field's value comes from.
 enum FieldSource {
     /// The value at a path.
     One(&'static [&'static str]),
-    /// The items of the list at a path.
+    /// The items in the array at a path.
     Items(&'static [&'static str]),
-    /// `Each(list, member)` collects the value at the path `member` from each item of the list at
-    /// the path `list`. If the field has an index, only that item is used. Nested lists are
-    /// flattened.
+    /// `Each(list, member)` collects `member` from each item in the array at `list`, or from a
+    /// single item if the field has an index. Nested arrays are flattened.
     Each(&'static [&'static str], &'static [&'static str]),
-    /// Calculated from several values.
+    /// Computed from multiple values.
     Computed,
 }
 
@@ -32,46 +31,44 @@ const HOST_NETWORK: &[&str] = &["requestObject", "spec", "hostNetwork"];
 const TARGET_NAME: &[&str] = &["objectRef", "name"];
 const RESPONSE_NAME: &[&str] = &["responseObject", "metadata", "name"];
 
-/// Returns the value of a field; `None` if the JSON object is not an audit event.
+/// Extracts a field's value. Returns `None` if the JSON object isn't an audit event.
 pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
     event.get("auditID")?;
 
-    // The fields `ka.req.pod.<list>.<attribute>` are alike for the three lists of containers.
-    let in_pod = field.field().name.strip_prefix("ka.req.pod.");
-    if let Some((list, attribute)) = in_pod.and_then(|rest| rest.split_once('.'))
+    // All three container lists share the same `ka.req.pod.<list>.<attribute>` fields.
+    let pod_field = field.field().name.strip_prefix("ka.req.pod.");
+    if let Some((list, attribute)) = pod_field.and_then(|rest| rest.split_once('.'))
         && list != "volumes"
     {
         let containers = items(event, &["requestObject", "spec", list], &field.argument)?;
-        return of_containers(event, containers, attribute);
+        return container_attribute(event, containers, attribute);
     }
 
-    match source_of(field.id) {
-        One(path) => at(event, path).map(|found| Value::Text(text(found))),
-        Items(path) => list(at(event, path)?.as_array()?.iter().map(text)),
+    match field_source(field.id) {
+        One(path) => get_path(event, path).map(|json| Value::Text(text(json))),
+        Items(path) => list(get_path(event, path)?.as_array()?.iter().map(text)),
         Each(path, inner) => {
-            let found = items(event, path, &field.argument)?.filter_map(|item| at(item, inner));
-            list(found.flat_map(flat).map(text))
+            let values =
+                items(event, path, &field.argument)?.filter_map(|item| get_path(item, inner));
+            list(values.flat_map(flatten_array).map(text))
         }
         Computed => computed(event, field),
     }
 }
 
-/// Returns the list of the values that the containers of a pod have for an attribute. `event` is
-/// the Kubernetes audit event with the pod, and `attribute` is the end of the field's name, such as
+/// Collects one attribute from each container. `attribute` is the field name's suffix, such as
 /// `privileged`.
-fn of_containers<'a>(
+fn container_attribute<'a>(
     event: &'a Json,
     containers: std::slice::Iter<'a, Json>,
     attribute: &str,
 ) -> Option<Value<'a>> {
-    // Some attributes are computed. The others are found at a path in the JSON of each container.
-    // An effective (`eff_`) ID is that of the container, or else that of the pod, or else 0.
     let path: &[&str] = match attribute {
         "image" => return list(images(containers)?.into_iter()),
         "image.repository" => return list(images(containers)?.into_iter().map(repository)),
         "host_port" => return list(host_ports(containers)),
-        "eff_run_as_user" => return effective(event, containers, "runAsUser"),
-        "eff_run_as_group" => return effective(event, containers, "runAsGroup"),
+        "eff_run_as_user" => return effective_ids(event, containers, "runAsUser"),
+        "eff_run_as_group" => return effective_ids(event, containers, "runAsGroup"),
         "privileged" => &["securityContext", "privileged"],
         "allow_privilege_escalation" => &["securityContext", "allowPrivilegeEscalation"],
         "read_only_fs" => &["securityContext", "readOnlyRootFilesystem"],
@@ -84,20 +81,17 @@ fn of_containers<'a>(
 
     list(
         containers
-            .filter_map(|container| at(container, path))
-            .flat_map(flat)
+            .filter_map(|container| get_path(container, path))
+            .flat_map(flatten_array)
             .map(text),
     )
 }
 
-/// Returns where in an audit event the value of a field is found. `One` is the value at a path, and
-/// `Items` is the list at a path. `Each` takes the list at the first path, and collects the value
-/// at the second path from each of its items.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other fields of the class are calculated"
+    reason = "the other fields in this class are computed"
 )]
-fn source_of(id: FieldId) -> FieldSource {
+fn field_source(id: FieldId) -> FieldSource {
     match id {
         FieldId::KaAuditid => One(&["auditID"]),
         FieldId::KaStage => One(&["stage"]),
@@ -162,7 +156,7 @@ fn source_of(id: FieldId) -> FieldSource {
     }
 }
 
-/// Returns the value of a field that is not simply found at a path in the event.
+/// Extracts a field that needs more than a path lookup.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields have a path or are never set"
@@ -174,7 +168,7 @@ fn computed<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
             query_parameter(event.get("requestURI")?.as_str()?, key(argument)?).map(Value::owned)
         }
         FieldId::KaTargetPodName => pod_name(event).map(|name| Value::Text(text(name))),
-        // This field exists only for old rules, and is always true.
+        // Always true. Kept for compatibility with legacy rules.
         FieldId::KaReqBindingSubjectHasName => Some(Value::text("true")),
         FieldId::KaReqBindingSubjectsUserNames => list(subjects(event, "User")?.filter_map(name)),
         FieldId::KaReqBindingSubjectsGroupNames => list(subjects(event, "Group")?.filter_map(name)),
@@ -182,15 +176,15 @@ fn computed<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
             list(subjects(event, "ServiceAccount")?.filter_map(name))
         }
         FieldId::KaReqBindingSubjectsServiceaccountNsNames => {
-            list(subjects(event, "ServiceAccount")?.filter_map(name_in_namespace))
+            list(subjects(event, "ServiceAccount")?.filter_map(namespaced_name))
         }
         FieldId::KaReqContainerImage => first_image(event).map(Value::Text),
         FieldId::KaReqContainerImageRepository => {
             first_image(event).map(|image| Value::Text(repository(image)))
         }
-        FieldId::KaReqContainerPrivileged => any_privileged(event).map(truth),
+        FieldId::KaReqContainerPrivileged => any_privileged(event).map(bool_text),
         FieldId::KaReqPodVolumesVolumeType => {
-            // A volume has the key `name`, and a key for its type such as `hostPath`.
+            // Besides `name`, a volume has one key that names its type, such as `hostPath`.
             let keys = items(event, VOLUMES, argument)?
                 .filter_map(Json::as_object)
                 .flat_map(|volume| volume.keys());
@@ -199,22 +193,22 @@ fn computed<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
                     .map(|key| Cow::Borrowed(key.as_str())),
             )
         }
-        FieldId::KaReqVolumeHostpath => has_host_path(event, key(argument)?).map(truth),
+        FieldId::KaReqVolumeHostpath => has_host_path(event, key(argument)?).map(bool_text),
         _ => None,
     }
 }
 
-fn at<'a>(value: &'a Json, path: &[&str]) -> Option<&'a Json> {
+fn get_path<'a>(value: &'a Json, path: &[&str]) -> Option<&'a Json> {
     path.iter().try_fold(value, |value, key| value.get(key))
 }
 
-/// Returns the items of the list at a path, or the item that the argument selects.
+/// Iterates over the array at `path`, or over the single item that `argument` selects.
 fn items<'a>(
     event: &'a Json,
     path: &[&str],
     argument: &Argument,
 ) -> Option<std::slice::Iter<'a, Json>> {
-    let all = at(event, path)?.as_array()?;
+    let all = get_path(event, path)?.as_array()?;
     match argument {
         Argument::Index(index) => {
             let index = usize::try_from(*index).ok()?;
@@ -224,21 +218,21 @@ fn items<'a>(
     }
 }
 
-/// Returns the items of a list, or the value itself.
-fn flat(value: &Json) -> std::slice::Iter<'_, Json> {
+/// Iterates over an array's items, or over the value itself if it isn't an array.
+fn flatten_array(value: &Json) -> std::slice::Iter<'_, Json> {
     value
         .as_array()
         .map_or(std::slice::from_ref(value), Vec::as_slice)
         .iter()
 }
 
-/// Returns the texts as a list. As in Falco, an empty list counts as a missing field.
-fn list<'a>(texts: impl Iterator<Item = Cow<'a, str>>) -> Option<Value<'a>> {
-    let items: Vec<Value<'a>> = texts.map(Value::Text).collect();
+/// Collects strings into a list. As in Falco, an empty list is treated as a missing field.
+fn list<'a>(strings: impl Iterator<Item = Cow<'a, str>>) -> Option<Value<'a>> {
+    let items: Vec<Value<'a>> = strings.map(Value::Text).collect();
     Some(Value::List(items)).filter(|list| *list != Value::List(Vec::new()))
 }
 
-fn truth<'a>(value: bool) -> Value<'a> {
+fn bool_text<'a>(value: bool) -> Value<'a> {
     Value::text(if value { "true" } else { "false" })
 }
 
@@ -250,7 +244,7 @@ fn key(argument: &Argument) -> Option<&str> {
 }
 
 /// Returns the first value of a query parameter. A `+` is decoded as a space.
-fn query_parameter(uri: &str, wanted: &str) -> Option<String> {
+fn query_parameter(uri: &str, parameter: &str) -> Option<String> {
     let query = uri.split_once('?')?.1;
     let query = query.split_once('#').map_or(query, |(query, _)| query);
     let parameters = query
@@ -258,12 +252,12 @@ fn query_parameter(uri: &str, wanted: &str) -> Option<String> {
         .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     parameters
         .into_iter()
-        .find(|(name, _)| unescaped(name) == wanted)
-        .map(|(_, value)| unescaped(value))
+        .find(|(name, _)| url_decode(name) == parameter)
+        .map(|(_, value)| url_decode(value))
 }
 
-/// Decodes `%XX` and `+` in a part of a query.
-fn unescaped(text: &str) -> String {
+/// Decodes `%XX` and `+` in a query string component.
+fn url_decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, tail)) = rest.split_first() {
@@ -284,29 +278,29 @@ fn unescaped(text: &str) -> String {
 
 /// Returns the pod name from the request, or from the response if the server generated it.
 fn pod_name(event: &Json) -> Option<&Json> {
-    let is_pod = at(event, &["objectRef", "resource"])? == "pods";
-    let name = || at(event, TARGET_NAME).or_else(|| at(event, RESPONSE_NAME));
+    let is_pod = get_path(event, &["objectRef", "resource"])? == "pods";
+    let name = || get_path(event, TARGET_NAME).or_else(|| get_path(event, RESPONSE_NAME));
     is_pod.then(name).flatten()
 }
 
 fn subjects<'a>(event: &'a Json, kind: &'static str) -> Option<impl Iterator<Item = &'a Json>> {
-    let all = at(event, SUBJECTS)?.as_array()?;
-    Some(
-        all.iter()
-            .filter(move |subject| subject.get("kind").is_some_and(|found| found == kind)),
-    )
+    let all = get_path(event, SUBJECTS)?.as_array()?;
+    Some(all.iter().filter(move |subject| {
+        subject
+            .get("kind")
+            .is_some_and(|subject_kind| subject_kind == kind)
+    }))
 }
 
 fn name(object: &Json) -> Option<Cow<'_, str>> {
     object.get("name").map(text)
 }
 
-fn name_in_namespace(object: &Json) -> Option<Cow<'_, str>> {
+fn namespaced_name(object: &Json) -> Option<Cow<'_, str>> {
     Some(format!("{}:{}", object.get("namespace").map(text)?, name(object)?).into())
 }
 
-/// Returns the images of the containers. As in Falco, the result is `None` if any container lacks
-/// an image.
+/// Returns the container images. As in Falco, returns `None` if any container is missing its image.
 fn images(containers: std::slice::Iter<'_, Json>) -> Option<Vec<Cow<'_, str>>> {
     containers
         .map(|container| container.get("image").map(text))
@@ -317,12 +311,14 @@ fn first_image(event: &Json) -> Option<Cow<'_, str>> {
     images(items(event, CONTAINERS, &Argument::Index(0))?)?.pop()
 }
 
-/// Returns the image without tag and digest. A colon before a slash separates the port of the
-/// registry.
+/// Strips the tag and digest from an image reference. A colon before a slash introduces the
+/// registry port, not a tag.
 fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
     let end = image.find('@').unwrap_or(image.len());
-    let name = image[..end].rfind('/').map_or(0, |slash| slash + 1);
-    let end = image[name..end].find(':').map_or(end, |colon| name + colon);
+    let name_start = image[..end].rfind('/').map_or(0, |slash| slash + 1);
+    let end = image[name_start..end]
+        .find(':')
+        .map_or(end, |colon| name_start + colon);
     match image {
         Cow::Borrowed(image) => Cow::Borrowed(&image[..end]),
         Cow::Owned(image) => Cow::Owned(image[..end].to_owned()),
@@ -332,16 +328,16 @@ fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
 fn any_privileged(event: &Json) -> Option<bool> {
     let mut containers = items(event, CONTAINERS, &Argument::None)?;
     Some(containers.any(|container| {
-        at(container, &["securityContext", "privileged"]) == Some(&Json::Bool(true))
+        get_path(container, &["securityContext", "privileged"]) == Some(&Json::Bool(true))
     }))
 }
 
-/// Returns the host ports of the containers. A port without a host port counts with its container
-/// port, which is the host port if the pod uses the network of the host.
+/// Returns the containers' host ports. Falls back to `containerPort`, which is the host port when
+/// the pod uses host networking.
 fn host_ports(containers: std::slice::Iter<'_, Json>) -> impl Iterator<Item = Cow<'_, str>> {
     let ports = containers
         .filter_map(|container| container.get("ports"))
-        .flat_map(flat);
+        .flat_map(flatten_array);
     ports.filter_map(|port| {
         port.get("hostPort")
             .or_else(|| port.get("containerPort"))
@@ -349,24 +345,25 @@ fn host_ports(containers: std::slice::Iter<'_, Json>) -> impl Iterator<Item = Co
     })
 }
 
-/// Returns the effective user or group ID of each container: the container's own setting, or else
-/// the pod's setting, or else 0.
-fn effective<'a>(
+/// Returns each container's effective UID or GID, falling back to the pod's setting and then to 0.
+fn effective_ids<'a>(
     event: &'a Json,
     containers: std::slice::Iter<'a, Json>,
     id: &str,
 ) -> Option<Value<'a>> {
-    let of = |object: &'a Json| at(object, &["securityContext", id]).map(text);
-    let of_pod = at(event, SPEC).and_then(of).unwrap_or(Cow::Borrowed("0"));
-    list(containers.map(|container| of(container).unwrap_or_else(|| of_pod.clone())))
+    let get_id = |object: &'a Json| get_path(object, &["securityContext", id]).map(text);
+    let pod_default = get_path(event, SPEC)
+        .and_then(get_id)
+        .unwrap_or(Cow::Borrowed("0"));
+    list(containers.map(|container| get_id(container).unwrap_or_else(|| pod_default.clone())))
 }
 
-fn has_host_path(event: &Json, wanted: &str) -> Option<bool> {
+fn has_host_path(event: &Json, pattern: &str) -> Option<bool> {
     let mut paths = items(event, VOLUMES, &Argument::None)?
-        .filter_map(|volume| at(volume, &["hostPath", "path"]))
+        .filter_map(|volume| get_path(volume, &["hostPath", "path"]))
         .filter_map(Json::as_str);
-    Some(match wanted.strip_suffix('*') {
+    Some(match pattern.strip_suffix('*') {
         Some(prefix) => paths.any(|path| path.starts_with(prefix)),
-        None => paths.any(|path| path == wanted),
+        None => paths.any(|path| path == pattern),
     })
 }

@@ -1,4 +1,4 @@
-//! `jevt.*` and `json.*`: values in the JSON object of an event.
+//! The `jevt.*` and `json.*` fields, which expose an event's raw JSON.
 
 use std::borrow::Cow;
 
@@ -18,10 +18,11 @@ pub(super) fn value<'a>(
             Value::Text(text(find(&event.value, pointer)?))
         }
         (FieldId::JevtObj | FieldId::JsonObj, _) => Value::owned(
-            serde_json::to_string_pretty(&event.value).expect("a JSON value has a text"),
+            serde_json::to_string_pretty(&event.value)
+                .expect("serializing a JSON value cannot fail"),
         ),
         (FieldId::JevtRawtime | FieldId::JsonRawtime, _) => Value::owned(event.time.0.to_string()),
-        (FieldId::JevtTime, _) => Value::owned(time::of_day(event.time, &context.time_zone)),
+        (FieldId::JevtTime, _) => Value::owned(time::time_of_day(event.time, &context.time_zone)),
         (FieldId::JevtTimeIso8601, _) => Value::owned(time::iso8601(event.time)),
         _ => return None,
     })

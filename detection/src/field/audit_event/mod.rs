@@ -1,4 +1,4 @@
-//! Fields of Kubernetes audit events.
+//! Kubernetes audit event fields.
 
 mod audit;
 mod json;
@@ -14,7 +14,7 @@ use crate::output_context::{OutputContext, time};
 /// Falco's plugin for Kubernetes audit events.
 const PLUGIN: &str = "k8saudit";
 
-/// An audit event with access to its fields.
+/// Provides access to an audit event's fields.
 #[derive(Debug, Clone, Copy)]
 pub struct AuditEventView<'a> {
     event: &'a AuditEvent,
@@ -29,21 +29,21 @@ impl<'a> AuditEventView<'a> {
     /// Returns the value of an `evt.*` field.
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the other fields belong to system calls"
+        reason = "the other fields only apply to syscalls"
     )]
     fn generic(self, id: FieldId) -> Option<Value<'a>> {
         let Self { event, context } = self;
         let time = event.time;
         Some(match id {
             FieldId::EvtNum => Value::Unsigned(event.number),
-            FieldId::EvtTime => Value::owned(time::of_day(time, &context.time_zone)),
-            FieldId::EvtTimeS => Value::owned(time::of_day_seconds(time, &context.time_zone)),
+            FieldId::EvtTime => Value::owned(time::time_of_day(time, &context.time_zone)),
+            FieldId::EvtTimeS => Value::owned(time::time_of_day_seconds(time, &context.time_zone)),
             FieldId::EvtTimeIso8601 => Value::owned(time::iso8601(time)),
-            FieldId::EvtDatetime => Value::owned(time::date(time, &context.time_zone)),
-            FieldId::EvtDatetimeS => Value::owned(time::date_seconds(time, &context.time_zone)),
+            FieldId::EvtDatetime => Value::owned(time::datetime(time, &context.time_zone)),
+            FieldId::EvtDatetimeS => Value::owned(time::datetime_seconds(time, &context.time_zone)),
             FieldId::EvtRawtime => Value::Unsigned(time.0),
-            FieldId::EvtRawtimeS => Value::Unsigned(time.0 / time::NANOSECONDS),
-            FieldId::EvtRawtimeNs => Value::Unsigned(time.0 % time::NANOSECONDS),
+            FieldId::EvtRawtimeS => Value::Unsigned(time.0 / time::NANOSECONDS_PER_SECOND),
+            FieldId::EvtRawtimeNs => Value::Unsigned(time.0 % time::NANOSECONDS_PER_SECOND),
             FieldId::EvtSource => Value::text(EventSource::KubernetesAudit.name()),
             FieldId::EvtHostname => Value::text(&context.hostname),
             FieldId::EvtPluginname => Value::text(PLUGIN),

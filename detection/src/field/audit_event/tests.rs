@@ -1,4 +1,4 @@
-//! Tests of the fields of audit events.
+//! Tests for audit event fields.
 
 use expect_test::{Expect, expect};
 use serde_json::{Value as Json, json};
@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use super::*;
 use crate::engine::tests::context;
 
-/// A request for a pod with two containers, as the API server logs it.
+/// An audit event for creating a pod with two containers.
 fn pod() -> Json {
     json!({
         "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": "RequestResponse",
@@ -38,7 +38,7 @@ fn pod() -> Json {
     })
 }
 
-/// Checks the values of the fields, one per line.
+/// Compares the fields' values against a snapshot.
 #[track_caller]
 fn check(value: Json, fields: &str, expected: Expect) {
     let event = AuditEvent {
@@ -61,12 +61,8 @@ fn check(value: Json, fields: &str, expected: Expect) {
 }
 
 #[test]
-fn fields_of_a_request() {
-    // `pod` returns the audit event in which the user mallory creates a pod in the namespace
-    // `shop`. The snapshot has each listed field with its value, which is copied from that event.
-    // Lists are in parentheses, an index selects one item, and `<NA>` is a missing value. The
-    // request names no pod, so `ka.target.pod.name` comes from the response. The parameters of the
-    // URI are decoded, from `kubectl+create` and `%41ll`.
+fn request_fields() {
+    // The request has no pod name, so `ka.target.pod.name` comes from the response.
     check(
         pod(),
         "ka.auditid ka.stage ka.verb ka.user.name ka.user.groups ka.impuser.name ka.uri.param[fieldManager]
@@ -103,14 +99,9 @@ fn fields_of_a_request() {
 }
 
 #[test]
-fn fields_of_a_pod() {
-    // The snapshot has each listed field with its value; lists are in parentheses. The pod runs as
-    // user 1000, and has a privileged container `web` and a container `log` with the user 5. An
-    // effective ID is that of the container, or else that of the pod, or else 0. A port without a
-    // host port, here 443, counts with its container port. `<NA>` is a missing value, and an index
-    // selects one container or volume. The fields `ka.req.container.*` have a single value, such as
-    // the first image. The pod has the host path `/etc/kubernetes`, which `/etc*` matches and
-    // `/etc` does not.
+fn pod_fields() {
+    // Effective IDs fall back to the pod's setting and then to 0. Port 443 has no `hostPort`, so
+    // its container port is reported.
     check(
         pod(),
         "ka.req.pod.containers.name ka.req.pod.containers.image ka.req.pod.containers.image[1]
@@ -153,9 +144,7 @@ fn fields_of_a_pod() {
 }
 
 #[test]
-fn fields_of_roles_bindings_services_and_config_maps() {
-    // Each `check` has an audit event, the fields to read, and a snapshot with each field and its
-    // value. Lists are in parentheses. The object of each request is named `it`.
+fn role_binding_service_and_configmap_fields() {
     let event = |object: Json| json!({"auditID": "1", "objectRef": {"name": "it"}, "requestObject": object});
     check(
         event(json!({"roleRef": {"name": "cluster-admin"}, "subjects": [

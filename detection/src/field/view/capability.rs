@@ -1,13 +1,13 @@
-//! Names of capabilities.
+//! Linux capability names.
 
 /// Returns the names of the set bits, separated by spaces.
 pub(super) fn names(set: u64) -> String {
-    let named = NAMES
+    let names = NAMES
         .iter()
         .enumerate()
         .filter(|(bit, _)| set & (1 << bit) != 0)
         .map(|(_, name)| *name);
-    named.collect::<Vec<_>>().join(" ")
+    names.collect::<Vec<_>>().join(" ")
 }
 
 /// Indexed by bit, as in `linux/capability.h`.

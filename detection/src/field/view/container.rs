@@ -1,4 +1,4 @@
-//! Reads the fields `container.*` and `k8s.*`.
+//! Extracts the `container.*` and `k8s.*` fields.
 
 use tiercel_alert::Text;
 
@@ -10,21 +10,23 @@ use crate::event::{Container, Mount};
 pub(super) const HOST: &str = "host";
 
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
-    let started = view.event.process.pid_namespace_started_at.0;
+    let started_at = view.event.process.pid_namespace_started_at.0;
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other fields depend on the container"
     )]
     match field.id {
-        FieldId::ContainerStartTs if started != 0 => return Some(Value::Unsigned(started)),
-        FieldId::ContainerDuration if started != 0 => {
-            return Some(Value::Unsigned(view.event.time.0.saturating_sub(started)));
+        FieldId::ContainerStartTs if started_at != 0 => return Some(Value::Unsigned(started_at)),
+        FieldId::ContainerDuration if started_at != 0 => {
+            return Some(Value::Unsigned(
+                view.event.time.0.saturating_sub(started_at),
+            ));
         }
         _ => {}
     }
     match &view.event.process.container {
-        Some(container) => inside(container, field),
-        None => host(field.id),
+        Some(container) => container_value(container, field),
+        None => host_value(field.id),
     }
 }
 
@@ -33,7 +35,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
     clippy::wildcard_enum_match_arm,
     reason = "the other fields are missing on the host"
 )]
-fn host<'a>(id: FieldId) -> Option<Value<'a>> {
+fn host_value<'a>(id: FieldId) -> Option<Value<'a>> {
     match id {
         FieldId::ContainerId
         | FieldId::ContainerFullId
@@ -61,14 +63,13 @@ fn host<'a>(id: FieldId) -> Option<Value<'a>> {
     }
 }
 
-/// Returns the value of a field for a process in a container. A container is *described* once the
-/// runtime has returned its metadata. Until then the metadata is pending, and its fields are
-/// missing. Afterwards, some fields without a value are empty or false instead.
+/// Extracts a field for a containerized process. Metadata fields are missing until the runtime
+/// responds. After that, some unset fields default to empty or false.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other fields of the class are never set"
+    reason = "the other fields in this class are never set"
 )]
-fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
+fn container_value<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let text = |text: &'a Option<Text>| text.as_deref().map(Value::text);
     match field.id {
         FieldId::ContainerId => Some(Value::text(&container.id)),
@@ -82,14 +83,14 @@ fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
         FieldId::ContainerImageDigest => text(&container.image_digest),
         FieldId::ContainerPrivileged => container.privileged.map(Value::Bool),
         FieldId::ContainerIp => text(&container.ip),
-        FieldId::ContainerCniJson | FieldId::K8sPodCniJson => empty_if_described(container),
-        FieldId::K8sPodIp => text(&container.pod_ip).or_else(|| empty_if_described(container)),
+        FieldId::ContainerCniJson | FieldId::K8sPodCniJson => default_text(container),
+        FieldId::K8sPodIp => text(&container.pod_ip).or_else(|| default_text(container)),
         FieldId::K8sPodFullSandboxId => {
-            text(&container.sandbox_id).or_else(|| empty_if_described(container))
+            text(&container.sandbox_id).or_else(|| default_text(container))
         }
         FieldId::K8sPodSandboxId => match &container.sandbox_id {
             Some(id) => Some(Value::text(short_id(id))),
-            None => empty_if_described(container),
+            None => default_text(container),
         },
         FieldId::ContainerHostPid => flag_or_false(container, container.host_pid),
         FieldId::ContainerHostNetwork => flag_or_false(container, container.host_network),
@@ -99,7 +100,7 @@ fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
                 .mounts
                 .as_deref()?
                 .iter()
-                .map(mount_text)
+                .map(format_mount)
                 .collect();
             Some(Value::owned(mounts.join(",")))
         }
@@ -117,15 +118,15 @@ fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
         FieldId::K8sPodLabel => label(pod_labels(container)?, &field.argument),
         FieldId::K8sPodLabels => match pod_labels(container) {
             Some(pod_labels) => labels(pod_labels),
-            None => empty_if_described(container),
+            None => default_text(container),
         },
         _ => None,
     }
 }
 
-/// Returns the text. An empty text counts as missing until the runtime has returned the metadata.
+/// Treats an empty string as missing until the runtime's metadata arrives.
 fn unless_pending<'a>(container: &Container, text: &'a Text) -> Option<Value<'a>> {
-    (!text.is_empty() || is_described(container)).then(|| Value::text(text))
+    (!text.is_empty() || has_metadata(container)).then(|| Value::text(text))
 }
 
 fn repository_and_tag(container: &Container) -> Option<Value<'_>> {
@@ -138,11 +139,11 @@ fn repository_and_tag(container: &Container) -> Option<Value<'_>> {
     )
 }
 
-/// Returns a mount, which the argument selects by index or by a pattern. The pattern is matched
-/// against the source of each mount, except that `container.mount.source` matches the destination.
+/// Extracts a field from the mount selected by index or pattern. Patterns match the mount source,
+/// except in `container.mount.source`, where they match the destination.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the function is called only for mount fields"
+    reason = "only called for mount fields"
 )]
 fn mount<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let mounts = container.mounts.as_deref()?;
@@ -158,7 +159,7 @@ fn mount<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     };
 
     Some(match field.id {
-        FieldId::ContainerMount => Value::owned(mount_text(mount)),
+        FieldId::ContainerMount => Value::owned(format_mount(mount)),
         FieldId::ContainerMountSource => Value::text(&mount.source),
         FieldId::ContainerMountDest => Value::text(&mount.destination),
         FieldId::ContainerMountMode => Value::text(&mount.mode),
@@ -167,7 +168,7 @@ fn mount<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     })
 }
 
-fn mount_text(mount: &Mount) -> String {
+fn format_mount(mount: &Mount) -> String {
     let Mount {
         source,
         destination,
@@ -196,7 +197,7 @@ fn labels<'a>(labels: &[(Text, Text)]) -> Option<Value<'a>> {
     Some(Value::owned(labels.join(",")))
 }
 
-/// Returns the labels of the pod, or those of the container if the pod labels are unknown.
+/// Returns the pod labels, falling back to the container labels.
 pub(super) fn pod_labels(container: &Container) -> Option<&[(Text, Text)]> {
     container.pod_name.as_ref()?;
     container
@@ -205,21 +206,20 @@ pub(super) fn pod_labels(container: &Container) -> Option<&[(Text, Text)]> {
         .or(container.labels.as_deref())
 }
 
-/// Returns whether the runtime has returned the metadata of the container.
-fn is_described(container: &Container) -> bool {
+fn has_metadata(container: &Container) -> bool {
     container.image_repository.is_some()
 }
 
-/// Returns the default for a text field without a value: `None` until the metadata of the container
-/// has arrived, and an empty text after that.
-fn empty_if_described<'a>(container: &Container) -> Option<Value<'a>> {
-    is_described(container).then(|| Value::text(""))
+/// Returns the default for an unset string field: `None` until the metadata arrives, then an empty
+/// string.
+fn default_text<'a>(container: &Container) -> Option<Value<'a>> {
+    has_metadata(container).then(|| Value::text(""))
 }
 
-/// Returns a flag. If the metadata has arrived without the flag, it is false.
+/// Defaults an unset flag to false once the metadata has arrived.
 fn flag_or_false<'a>(container: &Container, reported: Option<bool>) -> Option<Value<'a>> {
     reported
-        .or_else(|| is_described(container).then_some(false))
+        .or_else(|| has_metadata(container).then_some(false))
         .map(Value::Bool)
 }
 

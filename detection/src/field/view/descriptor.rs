@@ -1,4 +1,4 @@
-//! Reads the fields `fd.*`.
+//! Extracts the `fd.*` fields.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -7,13 +7,13 @@ use super::event_view::EventView;
 use super::on_demand;
 use crate::event::{Endpoint, EventKind, FdKind, FileDescriptor, L4Protocol, Role, Socket, kinds};
 
-/// The descriptor that stands for the current directory.
+/// The special descriptor that refers to the current directory.
 const AT_FDCWD: i64 = -100;
 
-/// Returns the value of a field `fd.*`, or `None` if the event does not have it.
+/// Returns an `fd.*` field's value, or `None` if the event doesn't have it.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other fields of the class are never set"
+    reason = "`endpoint_value` handles the other fields"
 )]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let id = field.id;
@@ -21,24 +21,24 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
     // Most of these fields have a value even if the event has no descriptor.
     match id {
         FieldId::FdCipName | FieldId::FdSipName | FieldId::FdLipName | FieldId::FdRipName => {
-            return on_demand::host_name(view, id);
+            return on_demand::hostname(view, id);
         }
         FieldId::FdTypes => return types(view, &field.argument),
         FieldId::FdName => return name(view).map(Value::text),
         FieldId::FdDirectory => return directory(view).map(Value::text),
-        FieldId::FdTypechar => return type_character(view).map(Value::text),
-        FieldId::FdContainername => return in_container(view, name(view)?),
-        FieldId::FdContainerdirectory => return in_container(view, directory(view)?),
+        FieldId::FdTypechar => return type_char(view).map(Value::text),
+        FieldId::FdContainername => return with_container_prefix(view, name(view)?),
+        FieldId::FdContainerdirectory => return with_container_prefix(view, directory(view)?),
         FieldId::FdNameraw => return raw_name(view).map(Value::text),
         _ => {}
     }
 
-    // These fields need only the number of the descriptor, which a failed call has too.
+    // These fields only need the descriptor number, which is set even if the syscall failed.
     let fd = view.event.fd.as_ref()?;
     let number = number(fd);
     match id {
         FieldId::FdNum => return Some(Value::Signed(number)),
-        // `fd.uid` is no user ID. It identifies the descriptor, together with its thread.
+        // `fd.uid` is a unique ID for the descriptor, not a user ID.
         FieldId::FdUid => return Some(Value::owned(format!("{}{number}", view.event.thread_id))),
         _ => {}
     }
@@ -56,7 +56,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         }
         FieldId::FdNameChanged => Value::Bool(fd.name_changed),
         FieldId::FdDev => Value::owned(format!("{:X}", fd.device)),
-        // These are the macros `major` and `minor` of glibc.
+        // Equivalent to glibc's `major` and `minor` macros.
         FieldId::FdDevMajor => {
             Value::Signed(((fd.device >> 8 & 0xfff) | (fd.device >> 32 & !0xfff)).cast_signed())
         }
@@ -66,17 +66,17 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::FdIno => Value::Signed(fd.inode.cast_signed()),
         FieldId::FdIsUpperLayer => Value::Bool(fd.upper_layer),
         FieldId::FdIsLowerLayer => Value::Bool(fd.lower_layer),
-        // As in Falco, outputs print a placeholder for a network, if the socket has that end.
-        // Conditions get the address from the function `network` instead.
+        // As in Falco, outputs print a placeholder if the endpoint exists. Conditions get the
+        // address from `network` instead.
         FieldId::FdCnet | FieldId::FdSnet | FieldId::FdLnet | FieldId::FdRnet => {
-            value_of_end(fd.socket.as_ref()?, id)?;
+            endpoint_value(fd.socket.as_ref()?, id)?;
             Value::text("<IPNET>")
         }
-        _ => return value_of_end(fd.socket.as_ref()?, id),
+        _ => return endpoint_value(fd.socket.as_ref()?, id),
     })
 }
 
-/// Returns the number of the descriptor. As in Falco, it is -1 for every failed call.
+/// Returns the descriptor number. As in Falco, every failed syscall yields -1.
 pub(super) fn number(fd: &FileDescriptor) -> i64 {
     if fd.number == AT_FDCWD {
         fd.number
@@ -85,10 +85,10 @@ pub(super) fn number(fd: &FileDescriptor) -> i64 {
     }
 }
 
-/// Returns the address for comparisons with networks.
+/// Returns the address to match against a network.
 pub(super) fn network<'a>(view: EventView<'a>, id: FieldId) -> Option<Value<'a>> {
     let fd = view.event.fd.as_ref().filter(|fd| fd.kind.is_some())?;
-    value_of_end(fd.socket.as_ref()?, id)
+    endpoint_value(fd.socket.as_ref()?, id)
 }
 
 /// Returns `0.0.0.0` or `::` for an IP socket that is neither bound nor connected.
@@ -104,49 +104,47 @@ pub(super) fn unspecified_address(view: EventView<'_>) -> Option<IpAddr> {
     }
 }
 
-/// Returns the address, port or service name of the end of a socket that the field is about.
+/// Returns the address, port or service name of the endpoint that the field refers to.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the caller handles the other fields"
 )]
-fn value_of_end<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
+fn endpoint_value<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
     let address = |end: Option<Endpoint>| end.map(|end| Value::Address(end.address));
     let port = |end: Option<Endpoint>| end.map(|end| Value::Unsigned(end.port.into()));
     let service = |end: Option<Endpoint>| end.map(service_name);
 
-    // The letter after `Fd` names the end: client, server, local or remote. The fields for the
-    // local and the remote end are missing unless the socket has a peer and a known role.
-    let known = |end| socket.if_ends_are_known(end);
+    let if_known = |end| socket.if_endpoints_known(end);
 
     match id {
         FieldId::FdCip | FieldId::FdCnet => address(socket.client()),
         FieldId::FdSip | FieldId::FdSnet => address(socket.server()),
-        FieldId::FdLip | FieldId::FdLnet => address(known(socket.local)),
-        FieldId::FdRip | FieldId::FdRnet => address(known(socket.remote)),
+        FieldId::FdLip | FieldId::FdLnet => address(if_known(socket.local)),
+        FieldId::FdRip | FieldId::FdRnet => address(if_known(socket.remote)),
         FieldId::FdCport => port(socket.client()),
         FieldId::FdSport => port(socket.server()),
-        FieldId::FdLport => port(known(socket.local)),
-        FieldId::FdRport => port(known(socket.remote)),
-        // The `proto` fields are names of services. A socket that is neither bound nor connected
-        // has an empty name for the client, provided that its role is known.
+        FieldId::FdLport => port(if_known(socket.local)),
+        FieldId::FdRport => port(if_known(socket.remote)),
+        // The `proto` fields are service names. An unbound, unconnected socket with a known role
+        // has an empty client service name.
         FieldId::FdCproto if socket.local.is_none() && socket.remote.is_none() => {
             (socket.role != Role::Unknown).then(|| Value::text(""))
         }
-        // As in Falco, the service names are empty for a socket that only listens.
+        // As in Falco, service names are empty for listening sockets.
         FieldId::FdCproto | FieldId::FdSproto if socket.remote.is_none() => {
             socket.server().map(|_| Value::text(""))
         }
         FieldId::FdCproto => service(socket.client()),
         FieldId::FdSproto => service(socket.server()),
-        FieldId::FdLproto => service(known(socket.local)),
-        FieldId::FdRproto => service(known(socket.remote)),
+        FieldId::FdLproto => service(if_known(socket.local)),
+        FieldId::FdRproto => service(if_known(socket.remote)),
         _ => None,
     }
 }
 
-/// Returns the port number as the name of its service, as Falco does by default.
-fn service_name<'a>(end: Endpoint) -> Value<'a> {
-    Value::owned(end.port.to_string())
+/// Uses the port number as the service name, as Falco does by default.
+fn service_name<'a>(endpoint: Endpoint) -> Value<'a> {
+    Value::owned(endpoint.port.to_string())
 }
 
 fn is_server(socket: &Socket) -> bool {
@@ -155,7 +153,7 @@ fn is_server(socket: &Socket) -> bool {
         .unwrap_or(socket.role == Role::Server)
 }
 
-/// Returns the types of all open descriptors without duplicates, or the type of one descriptor.
+/// Returns the distinct types of all open descriptors, or the type of the given descriptor.
 fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     if !view.schema().has_fd {
         return None;
@@ -170,15 +168,15 @@ fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
             Some(Value::List(kinds.collect())).filter(|_| !details.fd_kinds.is_empty())
         }
         Argument::Index(fd) => {
-            let (kind, _) = details.standard.get(usize::try_from(*fd).ok()?)?.as_ref()?;
+            let (kind, _) = details.stdio.get(usize::try_from(*fd).ok()?)?.as_ref()?;
             Some(Value::List(vec![Value::text(kind.name())]))
         }
         Argument::Key(_) | Argument::Pattern(_) => None,
     }
 }
 
-/// Returns the name of the descriptor. If the event type normally has a descriptor but this event
-/// has none, the name is empty instead of `None`.
+/// Returns the descriptor's name. If the event type normally has a descriptor but this event
+/// doesn't, returns an empty string rather than `None`.
 #[inline]
 pub(super) fn name(view: EventView<'_>) -> Option<&str> {
     match (&view.event.fd, view.alias) {
@@ -196,8 +194,8 @@ pub(super) fn raw_name(view: EventView<'_>) -> Option<&str> {
     }
 }
 
-/// Returns the path up to the last slash, or `/`. For a directory returns its own path; `None` if
-/// the descriptor is not a file.
+/// Returns a file's parent directory (defaulting to `/`) or a directory's own path. Returns `None`
+/// for other descriptor types.
 #[inline]
 pub(super) fn directory(view: EventView<'_>) -> Option<&str> {
     let name = name(view)?;
@@ -224,7 +222,7 @@ fn last_slash(name: &str) -> Option<usize> {
     memchr::memrchr(b'/', name.as_bytes())
 }
 
-fn in_container<'a>(view: EventView<'_>, text: &str) -> Option<Value<'a>> {
+fn with_container_prefix<'a>(view: EventView<'_>, text: &str) -> Option<Value<'a>> {
     let container = view
         .event
         .process
@@ -235,19 +233,19 @@ fn in_container<'a>(view: EventView<'_>, text: &str) -> Option<Value<'a>> {
 }
 
 #[inline]
-pub(super) fn type_character(view: EventView<'_>) -> Option<&'static str> {
+pub(super) fn type_char(view: EventView<'_>) -> Option<&'static str> {
     match view.event.fd.as_ref().and_then(|fd| fd.kind) {
-        Some(kind) => Some(kind.character()),
+        Some(kind) => Some(kind.type_char()),
         None => view
             .schema()
             .has_fd
-            .then(|| expected_character(view.event.kind)),
+            .then(|| expected_type_char(view.event.kind)),
     }
 }
 
-/// Returns the character of the descriptor that a failed call should have created. As in Falco,
-/// plain `open` is not in this list, and gets the character for "other".
-fn expected_character(kind: EventKind) -> &'static str {
+/// Returns the type code of the descriptor that a failed syscall would have created. As in Falco,
+/// plain `open` falls through to "other".
+fn expected_type_char(kind: EventKind) -> &'static str {
     match kind {
         kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT => "f",
         kinds::SOCKET | kinds::ACCEPT | kinds::ACCEPT4 => "4",

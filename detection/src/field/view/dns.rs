@@ -1,4 +1,4 @@
-//! Reads the fields `dns.*`.
+//! Extracts the `dns.*` fields.
 
 use super::super::{FieldId, Value};
 use crate::event::DnsMessage;
@@ -17,8 +17,8 @@ pub(super) fn value(message: &DnsMessage, id: FieldId) -> Option<Value<'_>> {
         FieldId::DnsIsRepeated => Some(Value::Bool(message.is_repeated)),
         FieldId::DnsServerIsConfigured => Some(Value::Bool(message.is_server_configured)),
         FieldId::DnsAddresses if !message.addresses.is_empty() => {
-            let texts = message.addresses.iter().map(ToString::to_string);
-            Some(Value::List(texts.map(Value::owned).collect()))
+            let addresses = message.addresses.iter().map(ToString::to_string);
+            Some(Value::List(addresses.map(Value::owned).collect()))
         }
         _ => None,
     }

@@ -1,11 +1,11 @@
-//! Names of Linux error numbers.
+//! Linux errno names.
 
-/// Returns the name of an error number; `None` if it is unknown.
+/// Returns the name for an errno value, or `None` if it is unknown.
 pub(super) fn name(number: i64) -> Option<&'static str> {
     NAMES
         .binary_search_by_key(&number, |row| row.0)
         .ok()
-        .map(|row| NAMES[row].1)
+        .map(|index| NAMES[index].1)
 }
 
 const NAMES: &[(i64, &str)] = &[

@@ -1,24 +1,24 @@
-//! One system call event, seen under one name of its file.
+//! A view of a syscall event that uses one particular name for the event's file.
 
 use tiercel_alert::Text;
 
 use crate::event::{CaptureDetails, Event, PathAlias, Process, Schema};
 use crate::output_context::OutputContext;
 
-/// Gives access to the fields of a system call event. A file can have several names, and rules are
-/// evaluated with one view for each of them.
+/// Provides access to a syscall event's fields. A file can have several names, so rules are
+/// evaluated against one view per name.
 #[derive(Debug, Clone, Copy)]
 pub struct EventView<'a> {
     pub(super) event: &'a Event,
     pub(super) context: &'a OutputContext,
-    /// The name that replaces the name of the event's descriptor.
+    /// Overrides the descriptor's name.
     pub(super) alias: Option<&'a Text>,
-    /// The paths that replace the paths of a call that changes files by name.
+    /// Overrides the paths for a syscall that modifies files by name.
     pub(super) path_alias: Option<&'a PathAlias>,
 }
 
 impl<'a> EventView<'a> {
-    /// Creates the view with the path that the program passed.
+    /// Creates a view that uses the path the program passed.
     pub fn new(event: &'a Event, context: &'a OutputContext) -> Self {
         Self {
             event,
@@ -28,19 +28,19 @@ impl<'a> EventView<'a> {
         }
     }
 
-    /// Returns a view for each other name of the file.
+    /// Returns a view for each of the file's aliases.
     pub fn aliases(self) -> impl Iterator<Item = Self> {
         let fd = self.event.fd.as_ref();
         let names = fd.map(|fd| fd.aliases.as_slice()).unwrap_or_default();
-        let of_descriptor = names.iter().map(move |alias| Self {
+        let fd_views = names.iter().map(move |alias| Self {
             alias: Some(alias),
             ..self
         });
-        let of_paths = self.event.path_aliases.iter().map(move |alias| Self {
+        let path_views = self.event.path_aliases.iter().map(move |alias| Self {
             path_alias: Some(alias),
             ..self
         });
-        of_descriptor.chain(of_paths)
+        fd_views.chain(path_views)
     }
 
     /// Returns the process (0) or one of its ancestors (1 is the parent).
@@ -51,12 +51,12 @@ impl<'a> EventView<'a> {
         }
     }
 
-    /// Returns the data that only Falco captures contain.
+    /// Returns the additional event data from a Falco capture.
     pub(super) fn details(self) -> Option<&'a CaptureDetails> {
         self.event.details.as_deref()
     }
 
-    /// Returns Falco's schema of the event.
+    /// Returns Falco's schema for the event.
     pub(super) fn schema(self) -> &'static Schema {
         match self.details() {
             Some(details) if details.generic => Schema::generic(),
@@ -65,7 +65,7 @@ impl<'a> EventView<'a> {
     }
 
     /// Returns the process and its ancestors, nearest first.
-    pub(super) fn family(self) -> impl Iterator<Item = &'a Process> {
+    pub(super) fn process_and_ancestors(self) -> impl Iterator<Item = &'a Process> {
         std::iter::once(&*self.event.process)
             .chain(self.event.lineage.iter().map(|process| &**process))
     }

@@ -1,4 +1,4 @@
-//! Reads the fields `evt.*`.
+//! Extracts the `evt.*` fields.
 
 use super::super::{Argument, FieldId, FieldRef, FieldType, Value};
 use super::event_view::EventView;
@@ -10,84 +10,83 @@ use crate::output_context::time;
 pub(crate) const READ: u64 = 1;
 /// Write access.
 pub(crate) const WRITE: u64 = 1 << 1;
-/// The file should be created if it does not exist.
+/// `O_CREAT`: create the file if it doesn't exist.
 pub(crate) const CREATE: u64 = 1 << 2;
-/// A file without a name should be created.
+/// `O_TMPFILE`: create an unnamed file.
 pub(crate) const TEMPORARY: u64 = 0x2000;
-/// The call has created the file.
+/// The syscall created the file.
 pub(crate) const CREATED: u64 = 0x4000;
 /// Execute permission for any user.
 pub(crate) const MODE_EXECUTE: u64 = 0o111;
 
-/// Returns the value of a field `evt.*`, or `None` if the event does not have it.
+/// Returns an `evt.*` field's value, or `None` if the event doesn't have it.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other fields of the class are never set"
+    reason = "the other fields in this class are never set"
 )]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let event = view.event;
 
-    // The schema has what all events of this type share, such as whether they read or write.
     let schema = view.schema();
     let failed = event.result.is_some_and(|result| result < 0);
 
     Some(match field.id {
         FieldId::EvtNum => Value::Unsigned(event.number),
         FieldId::EvtTime | FieldId::EvtOutputtime => {
-            Value::owned(time::of_day(event.time, &view.context.time_zone))
+            Value::owned(time::time_of_day(event.time, &view.context.time_zone))
         }
-        FieldId::EvtTimeS => {
-            Value::owned(time::of_day_seconds(event.time, &view.context.time_zone))
-        }
+        FieldId::EvtTimeS => Value::owned(time::time_of_day_seconds(
+            event.time,
+            &view.context.time_zone,
+        )),
         FieldId::EvtTimeIso8601 => Value::owned(time::iso8601(event.time)),
-        FieldId::EvtDatetime => Value::owned(time::date(event.time, &view.context.time_zone)),
+        FieldId::EvtDatetime => Value::owned(time::datetime(event.time, &view.context.time_zone)),
         FieldId::EvtDatetimeS => {
-            Value::owned(time::date_seconds(event.time, &view.context.time_zone))
+            Value::owned(time::datetime_seconds(event.time, &view.context.time_zone))
         }
         FieldId::EvtRawtime => Value::Unsigned(event.time.0),
-        FieldId::EvtRawtimeS => Value::Unsigned(event.time.0 / time::NANOSECONDS),
-        FieldId::EvtRawtimeNs => Value::Unsigned(event.time.0 % time::NANOSECONDS),
+        FieldId::EvtRawtimeS => Value::Unsigned(event.time.0 / time::NANOSECONDS_PER_SECOND),
+        FieldId::EvtRawtimeNs => Value::Unsigned(event.time.0 % time::NANOSECONDS_PER_SECOND),
         FieldId::EvtSource => Value::text("syscall"),
         FieldId::EvtIsAsync => Value::Bool(async_event_name(view).is_some()),
         FieldId::EvtAsynctype => Value::text(async_event_name(view)?),
         FieldId::EvtReltime | FieldId::EvtReltimeNs | FieldId::EvtReltimeS => {
-            Value::Unsigned(in_unit_of_field(since_first_ns(view), field.id))
+            Value::Unsigned(to_field_unit(since_first_ns(view), field.id))
         }
         FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS => {
-            // This arm serves only outputs; conditions call `since_previous`. Only the events of a
-            // Falco capture have `details`. For them Falco always prints 0, because it has already
-            // made this event the previous one.
+            // Only outputs use this arm; conditions call `since_previous`. When reading a capture
+            // file, Falco always prints 0 because it has already recorded this event as the
+            // previous one.
             let printed_ns = if view.details().is_some() {
                 0
             } else {
                 since_previous_ns(view)
             };
-            Value::Unsigned(in_unit_of_field(printed_ns, field.id))
+            Value::Unsigned(to_field_unit(printed_ns, field.id))
         }
-        // Only the events of a Falco capture have `details`, and their host name is unknown.
+        // The hostname is unknown for Falco captures.
         FieldId::EvtHostname if event.details.is_some() => Value::text(""),
         FieldId::EvtIsIncomplete => Value::Bool(view.event.context.is_incomplete),
         FieldId::Static => Value::text(view.context.static_field(field.argument.key()?)?),
         FieldId::EvtHostname => Value::text(&view.context.hostname),
-        // As in Falco: `<` for system calls, which are recorded at their end, and `>` for other
-        // events.
+        // As in Falco: `<` for syscalls, which are recorded on exit, and `>` for other events.
         FieldId::EvtDir => Value::text(if schema.syscall { "<" } else { ">" }),
         FieldId::EvtType => Value::text(event.kind.name()),
         FieldId::EvtTypeIs => Value::Unsigned(u64::from(is_kind(event.kind, &field.argument))),
         FieldId::SyscallType if schema.syscall => Value::text(event.kind.name()),
         FieldId::EvtCategory => Value::text(category(view)),
         FieldId::EvtCpu => Value::Signed(event.cpu.into()),
-        // The parameters of generic events are only numbers of system calls.
+        // A generic event's only parameters are syscall numbers.
         FieldId::EvtArgs | FieldId::EvtInfo if schema.is_generic() => Value::text(""),
         FieldId::EvtArgs | FieldId::EvtInfo => Value::owned(render::all(&event.parameters)),
         FieldId::EvtArg => argument_text(view, &field.argument)?,
-        FieldId::EvtRawarg => of_type(
+        FieldId::EvtRawarg => cast_to(
             render::native(&parameter(view, &field.argument)?.value)?,
             field.value_type(),
         ),
         FieldId::EvtAbspath => absolute_path(view, &field.argument)?,
         FieldId::EvtBuffer => Value::Bytes(data(view)?.into()),
-        FieldId::EvtBuflen => Value::Unsigned(transferred(view)?),
+        FieldId::EvtBuflen => Value::Unsigned(bytes_transferred(view)?),
         FieldId::EvtRes => result_text(event.result?),
         FieldId::EvtRawres => Value::Signed(event.result?),
         FieldId::EvtFailed => Value::Bool(event.result? < 0),
@@ -100,7 +99,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::EvtIsSyslog => Value::Bool(
             schema.writes && descriptor::name(view).is_some_and(|name| name.contains("/dev/log")),
         ),
-        // The `evt.count` fields are 1 for an event that they count, and 0 for any other.
+        // The `evt.count` fields are 1 for matching events and 0 otherwise.
         FieldId::EvtCount | FieldId::EvtCountExit => Value::Unsigned(1),
         FieldId::EvtCountError => Value::Unsigned(u64::from(failed)),
         FieldId::EvtCountErrorFile => {
@@ -119,9 +118,9 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::EvtIsOpenWrite => {
             Value::Bool(open_flags(view).is_some_and(|flags| flags & WRITE != 0))
         }
-        FieldId::EvtIsOpenExec => Value::Bool(makes_executable(view)),
+        FieldId::EvtIsOpenExec => Value::Bool(creates_executable(view)),
         FieldId::EvtIsOpenCreate => {
-            Value::Bool(open_flags(view).is_some_and(|flags| creates(flags, failed)))
+            Value::Bool(open_flags(view).is_some_and(|flags| creates_file(flags, failed)))
         }
         FieldId::EvtVia => Value::text(match event.via {
             SyscallInterface::Syscall => "syscall",
@@ -139,17 +138,17 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
 /// Returns the name of an event that is not a system call.
 fn async_event_name(view: EventView<'_>) -> Option<&str> {
     if let Some(details) = view.details() {
-        return details.notice.as_deref();
+        return details.async_type.as_deref();
     }
-    let ParameterValue::Text(name) = &named(view, "name")?.value else {
+    let ParameterValue::Text(name) = &find_parameter(view, "name")?.value else {
         return None;
     };
     (view.event.kind == kinds::ASYNCEVENT).then_some(name)
 }
 
-/// Converts a number to the signed or unsigned type that the rule was compiled for. The type of a
-/// parameter can differ between events.
-fn of_type(value: Value<'_>, kind: Option<FieldType>) -> Value<'_> {
+/// Casts a number to the signedness that the rule was compiled for, since a parameter's type can
+/// vary by event.
+fn cast_to(value: Value<'_>, kind: Option<FieldType>) -> Value<'_> {
     match (kind, value) {
         (Some(FieldType::Signed), Value::Unsigned(number)) => Value::Signed(number.cast_signed()),
         (Some(FieldType::Unsigned), Value::Signed(number)) => {
@@ -175,9 +174,9 @@ fn category(view: EventView<'_>) -> &'static str {
     }
 }
 
-/// Returns the time since the previous event, in the unit of the field.
+/// Returns the time since the previous event, in the field's unit.
 pub(super) fn since_previous(view: EventView<'_>, id: FieldId) -> u64 {
-    in_unit_of_field(since_previous_ns(view), id)
+    to_field_unit(since_previous_ns(view), id)
 }
 
 fn since_first_ns(view: EventView<'_>) -> u64 {
@@ -198,7 +197,8 @@ fn since_previous_ns(view: EventView<'_>) -> u64 {
     }
 }
 
-/// Returns the distance between the event and the time in brackets in milliseconds, rounded up.
+/// Returns the time between the event and the timestamp in `argument`, rounded up to whole
+/// milliseconds.
 pub(super) fn distance_ms<'a>(view: EventView<'_>, argument: &Argument) -> Option<Value<'a>> {
     const NANOSECONDS_PER_MS: u64 = 1_000_000;
     let Argument::Key(text) = argument else {
@@ -214,16 +214,16 @@ pub(super) fn distance_ms<'a>(view: EventView<'_>, argument: &Argument) -> Optio
     ))
 }
 
-/// Converts a duration to the unit of the field: whole seconds for `*.s`, the remaining nanoseconds
-/// for `*.ns`, and otherwise the total in nanoseconds.
+/// Converts a duration to the field's unit: whole seconds for `*.s`, subsecond nanoseconds for
+/// `*.ns`, and total nanoseconds otherwise.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields are in nanoseconds"
 )]
-fn in_unit_of_field(ns: u64, id: FieldId) -> u64 {
+fn to_field_unit(ns: u64, id: FieldId) -> u64 {
     match id {
-        FieldId::EvtReltimeS | FieldId::EvtDeltatimeS => ns / time::NANOSECONDS,
-        FieldId::EvtReltimeNs | FieldId::EvtDeltatimeNs => ns % time::NANOSECONDS,
+        FieldId::EvtReltimeS | FieldId::EvtDeltatimeS => ns / time::NANOSECONDS_PER_SECOND,
+        FieldId::EvtReltimeNs | FieldId::EvtDeltatimeNs => ns % time::NANOSECONDS_PER_SECOND,
         _ => ns,
     }
 }
@@ -235,30 +235,29 @@ fn is_kind(kind: EventKind, argument: &Argument) -> bool {
 fn parameter<'a>(view: EventView<'a>, argument: &Argument) -> Option<&'a Parameter> {
     match argument {
         Argument::Index(index) => view.event.parameters.get(usize::try_from(*index).ok()?),
-        Argument::Key(name) => named(view, name),
+        Argument::Key(name) => find_parameter(view, name),
         Argument::None | Argument::Pattern(_) => None,
     }
 }
 
 #[inline]
-pub(super) fn named<'a>(view: EventView<'a>, name: &str) -> Option<&'a Parameter> {
+pub(super) fn find_parameter<'a>(view: EventView<'a>, name: &str) -> Option<&'a Parameter> {
     view.event
         .parameters
         .iter()
         .find(|parameter| parameter.name == name)
 }
 
-/// Returns the text of a parameter. In a view for an alias of the file, the parameter with the
-/// file's path returns that alias.
+/// Formats a parameter. In an alias view, the alias replaces the file's path.
 fn argument_text<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     let value = &parameter(view, argument)?.value;
     match view.alias {
-        Some(alias) if names_the_file(view, value) => Some(Value::text(alias)),
-        _ => Some(render::compared(value)),
+        Some(alias) if is_fd_path(view, value) => Some(Value::text(alias)),
+        _ => Some(render::to_value(value)),
     }
 }
 
-/// Tests the text of a parameter without a heap allocation.
+/// Tests a parameter's formatted value without allocating.
 pub(super) fn test_argument(
     view: EventView<'_>,
     argument: &Argument,
@@ -268,13 +267,13 @@ pub(super) fn test_argument(
         return false;
     };
     match view.alias {
-        Some(alias) if names_the_file(view, value) => test(&Value::text(alias)),
-        _ => test(&render::compared_in(value, &mut render::Scratch::default())),
+        Some(alias) if is_fd_path(view, value) => test(&Value::text(alias)),
+        _ => test(&render::to_value_in(value, &mut render::Scratch::default())),
     }
 }
 
-/// Returns whether a parameter is the path of the file that the event's descriptor refers to.
-fn names_the_file(view: EventView<'_>, value: &ParameterValue) -> bool {
+/// Returns whether a parameter holds the path of the event's descriptor.
+fn is_fd_path(view: EventView<'_>, value: &ParameterValue) -> bool {
     let ParameterValue::Path { given, resolved } = value else {
         return false;
     };
@@ -284,7 +283,7 @@ fn names_the_file(view: EventView<'_>, value: &ParameterValue) -> bool {
         .is_some_and(|fd| fd.name == *resolved.as_ref().unwrap_or(given))
 }
 
-/// Returns the absolute path of a call that takes a directory descriptor.
+/// Returns the absolute path argument of an `*at` syscall.
 fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     if !matches!(
         view.event.kind,
@@ -300,8 +299,8 @@ fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'
         return None;
     }
 
-    // `evt.abspath.dst` is the second path of the call. `evt.abspath.src` is the first path, and so
-    // is `evt.abspath`, whose key is empty.
+    // `evt.abspath.dst` selects the second path. `evt.abspath.src` and plain `evt.abspath` (an
+    // empty key) select the first.
     let wants_first_path = matches!(argument, Argument::Key(key) if &**key != "dst");
     let mut paths = view.event.parameters.iter().filter_map(|parameter| {
         let ParameterValue::Path { given, resolved } = &parameter.value else {
@@ -313,24 +312,25 @@ fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'
     paths.nth(path_index).map(|path| Value::text(path))
 }
 
-/// Returns the number of transferred bytes if the descriptor is known.
-fn transferred(view: EventView<'_>) -> Option<u64> {
-    let known = view.event.fd.as_ref().is_some_and(|fd| fd.kind.is_some());
-    let transfers = known && view.schema().category.starts_with("IO-");
+/// Returns the number of bytes read or written, or `None` unless the event is a successful I/O
+/// syscall on a known descriptor.
+fn bytes_transferred(view: EventView<'_>) -> Option<u64> {
+    let is_fd_known = view.event.fd.as_ref().is_some_and(|fd| fd.kind.is_some());
+    let is_io = is_fd_known && view.schema().category.starts_with("IO-");
     view.event
         .result
-        .filter(|_| transfers)
+        .filter(|_| is_io)
         .and_then(|result| u64::try_from(result).ok())
 }
 
 fn data(view: EventView<'_>) -> Option<&[u8]> {
-    let ParameterValue::Bytes(bytes) = &named(view, "data")?.value else {
+    let ParameterValue::Bytes(bytes) = &find_parameter(view, "data")?.value else {
         return None;
     };
     Some(bytes)
 }
 
-/// Returns the value of `evt.res` for the result of a call: `SUCCESS`, or the name of the error.
+/// Formats a return value for `evt.res`: `SUCCESS` or the errno name.
 pub(crate) fn result_text<'a>(result: i64) -> Value<'a> {
     if result >= 0 {
         return Value::text("SUCCESS");
@@ -338,20 +338,20 @@ pub(crate) fn result_text<'a>(result: i64) -> Value<'a> {
     errno::name(-result).map_or_else(|| Value::owned(result.to_string()), Value::text)
 }
 
-/// Returns the flags of an open call; `None` for other events.
+/// Returns the open flags, or `None` if the event isn't an open.
 #[inline]
 pub(super) fn open_flags(view: EventView<'_>) -> Option<u64> {
-    let family = matches!(
+    let is_open = matches!(
         view.event.kind,
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT
     );
-    if !family {
+    if !is_open {
         return None;
     }
-    number(named(view, "flags")?)
+    number(find_parameter(view, "flags")?)
 }
 
-fn makes_executable(view: EventView<'_>) -> bool {
+fn creates_executable(view: EventView<'_>) -> bool {
     match view.event.kind {
         kinds::CREAT => has_executable_mode(view),
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 => {
@@ -363,17 +363,17 @@ fn makes_executable(view: EventView<'_>) -> bool {
 }
 
 fn has_executable_mode(view: EventView<'_>) -> bool {
-    let mode = named(view, "mode").and_then(number);
+    let mode = find_parameter(view, "mode").and_then(number);
     mode.is_some_and(|mode| mode & MODE_EXECUTE != 0)
 }
 
-fn creates(flags: u64, failed: bool) -> bool {
+fn creates_file(flags: u64, failed: bool) -> bool {
     flags & CREATED != 0 || (flags & TEMPORARY != 0 && !failed)
 }
 
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other values are no bits"
+    reason = "the other values are not bit masks"
 )]
 fn number(parameter: &Parameter) -> Option<u64> {
     match &parameter.value {

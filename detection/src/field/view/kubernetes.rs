@@ -1,10 +1,10 @@
-//! Reads the fields `k8smeta.*`.
+//! Extracts the `k8smeta.*` fields.
 
 use super::super::{FieldRef, Value};
 use super::container::{label, pod_labels};
 use crate::event::Container;
 
-/// For each `<object>` in a field `k8smeta.<object>.<attribute>`, its kind in the Kubernetes API.
+/// Maps the `<object>` in `k8smeta.<object>.<attribute>` to a Kubernetes API kind.
 const KINDS: [(&str, &str); 9] = [
     ("cronjob", "CronJob"),
     ("daemonset", "DaemonSet"),
@@ -17,7 +17,7 @@ const KINDS: [(&str, &str); 9] = [
     ("statefulset", "StatefulSet"),
 ];
 
-/// Returns the value of a field `k8smeta.OBJECT.ATTRIBUTE`, such as `k8smeta.pod.name`.
+/// Extracts a `k8smeta.<object>.<attribute>` field, such as `k8smeta.pod.name`.
 pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let (short_kind, attribute) = field
         .field()
@@ -25,7 +25,6 @@ pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Va
         .strip_prefix("k8smeta.")?
         .split_once('.')?;
 
-    // `short_kind` is the kind of object as the field spells it, such as `ns`.
     let pod_object = container
         .pod_objects
         .iter()
@@ -38,7 +37,8 @@ pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Va
         None => pod_labels(container).filter(|_| short_kind == "pod"),
     };
 
-    // The container runtime reports the first four fields, so they need no Kubernetes API.
+    // The first four fields come from the container runtime, so they work without the Kubernetes
+    // API.
     Some(Value::text(match (short_kind, attribute) {
         ("ns", "name") => container.pod_namespace.as_deref()?,
         ("pod", "name") => container.pod_name.as_deref()?,

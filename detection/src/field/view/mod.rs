@@ -1,4 +1,4 @@
-//! Fields of system call events.
+//! Syscall event fields.
 
 mod capability;
 mod container;
@@ -25,8 +25,8 @@ use super::{Argument, Class, FieldId, FieldRef, Fields, Value};
 use crate::event::{Endpoint, EventKind};
 
 impl<'a> EventView<'a> {
-    /// Returns whether the class needs a process and the event has none.
-    fn lacks_process(self, class: Class) -> bool {
+    /// Returns whether fields in `class` are unavailable because the event has no process.
+    fn is_missing_process(self, class: Class) -> bool {
         let needs_process = match class {
             Class::Process | Class::User | Class::Group | Class::Origin => true,
             Class::Container => self.event.process.container.is_none(),
@@ -40,29 +40,22 @@ impl<'a> EventView<'a> {
             | Class::Internal => false,
             Class::KubernetesAudit | Class::Json => false,
         };
-        needs_process
-            && self
-                .details()
-                .is_some_and(|details| details.without_process)
+        needs_process && self.details().is_some_and(|details| details.unknown_thread)
     }
 
-    /// A fast path for the fields that conditions use most. If it returns `None`, the caller must
-    /// fall back to the normal lookup by the class of the field.
+    /// Fast path for the fields that conditions use most. On `None`, the caller must fall back to
+    /// the full lookup.
     #[inline(always)]
-    fn frequent_value(&self, id: FieldId) -> Option<Value<'a>> {
-        // A Falco capture can have events of an unknown thread. The normal lookup knows which
-        // fields such an event lacks.
-        if self
-            .details()
-            .is_some_and(|details| details.without_process)
-        {
+    fn fast_path_value(&self, id: FieldId) -> Option<Value<'a>> {
+        // Falco captures can contain events from unknown threads. Leave those to the slow path.
+        if self.details().is_some_and(|details| details.unknown_thread) {
             return None;
         }
 
         let process = &*self.event.process;
         #[expect(
             clippy::wildcard_enum_match_arm,
-            reason = "the other fields are less frequent"
+            reason = "the other fields take the slow path"
         )]
         Some(match id {
             FieldId::ProcName => Value::text(&process.name),
@@ -79,7 +72,7 @@ impl<'a> EventView<'a> {
             FieldId::FdName => Value::text(descriptor::name(*self)?),
             FieldId::FdNameraw => Value::text(descriptor::raw_name(*self)?),
             FieldId::FdDirectory => Value::text(descriptor::directory(*self)?),
-            FieldId::FdTypechar => Value::text(descriptor::type_character(*self)?),
+            FieldId::FdTypechar => Value::text(descriptor::type_char(*self)?),
             FieldId::FdNum => Value::Signed(descriptor::number(self.event.fd.as_ref()?)),
             FieldId::EvtFailed => Value::Bool(self.event.result? < 0),
             FieldId::EvtIsOpenRead => Value::Bool(generic::open_flags(*self)? & READ != 0),
@@ -88,46 +81,44 @@ impl<'a> EventView<'a> {
         })
     }
 
-    /// Returns whether one of the values that a condition sees for the field passes `test`. This is
-    /// the slow path of [`Fields::any_value`]. A field has its own arm if conditions see other
-    /// values than outputs do, or if the arm avoids an allocation. The last arm handles all other
-    /// fields.
-    fn any_other_value(&self, field: &FieldRef, test: &mut dyn FnMut(&Value<'_>) -> bool) -> bool {
+    /// Slow path for [`Fields::any_value`]. A field is special-cased if conditions and outputs see
+    /// different values, or to avoid an allocation.
+    fn any_value_slow(&self, field: &FieldRef, test: &mut dyn FnMut(&Value<'_>) -> bool) -> bool {
         match (field.id, &field.argument) {
-            // For a Falco capture, outputs print 0 here, but conditions see the real time.
+            // For Falco captures, outputs print 0 but conditions see the actual delta.
             (FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS, _) => {
                 test(&Value::Unsigned(generic::since_previous(*self, field.id)))
             }
-            // Conditions compare the distance between the event and the time in the argument.
+            // Conditions compare against the time difference between the event and the argument.
             (FieldId::EvtAround, argument) => {
                 generic::distance_ms(*self, argument).is_some_and(|distance| test(&distance))
             }
-            // In outputs Falco prints networks as `<IPNET>`.
+            // In outputs, Falco prints networks as `<IPNET>`.
             (FieldId::FdCnet | FieldId::FdSnet | FieldId::FdLnet | FieldId::FdRnet, _) => {
                 descriptor::network(*self, field.id).is_some_and(|value| test(&value))
             }
             // Outputs print the device as hexadecimal text, but conditions compare it as a number.
             (FieldId::FdDev, _) => {
-                let known = self.event.fd.as_ref().filter(|fd| fd.kind.is_some());
-                known.is_some_and(|fd| test(&Value::Signed(fd.device.cast_signed())))
+                let known_fd = self.event.fd.as_ref().filter(|fd| fd.kind.is_some());
+                known_fd.is_some_and(|fd| test(&Value::Signed(fd.device.cast_signed())))
             }
             (
                 FieldId::FdCipName | FieldId::FdSipName | FieldId::FdLipName | FieldId::FdRipName,
                 _,
-            ) => on_demand::any_host_name(*self, field.id, test),
-            // These fields have one value for each end of a socket. A socket that is neither bound
-            // nor connected has the address `0.0.0.0` or `::`.
+            ) => on_demand::any_hostname(*self, field.id, test),
+            // These fields have one value per endpoint. An unbound, unconnected socket has the
+            // address `0.0.0.0` or `::`.
             (FieldId::FdIp | FieldId::FdNet, _) => {
                 let mut addresses = self
-                    .socket_ends()
-                    .map(|end| end.address)
+                    .socket_endpoints()
+                    .map(|endpoint| endpoint.address)
                     .chain(descriptor::unspecified_address(*self));
                 addresses.any(|address| test(&Value::Address(address)))
             }
             (FieldId::FdPort | FieldId::FdProto, _) => self
-                .socket_ends()
-                .any(|end| test(&Value::Unsigned(end.port.into()))),
-            // Without an index, each ancestor is tested. `family` begins with the process itself.
+                .socket_endpoints()
+                .any(|endpoint| test(&Value::Unsigned(endpoint.port.into()))),
+            // Without an index, test every ancestor.
             (
                 FieldId::ProcAname
                 | FieldId::ProcAexe
@@ -136,25 +127,25 @@ impl<'a> EventView<'a> {
                 | FieldId::ProcAcmdline
                 | FieldId::ProcApid,
                 Argument::None,
-            ) => self.family().skip(1).any(|ancestor| {
-                process::of_ancestor(ancestor, field.id).is_some_and(|value| test(&value))
+            ) => self.process_and_ancestors().skip(1).any(|ancestor| {
+                process::ancestor_value(ancestor, field.id).is_some_and(|value| test(&value))
             }),
-            // `proc.akey` has the keys of the process and of all its ancestors, also exited ones.
-            (FieldId::ProcAkey, _) if !self.lacks_process(Class::Process) => {
+            // `proc.akey` covers the process and all its ancestors, including exited ones.
+            (FieldId::ProcAkey, _) if !self.is_missing_process(Class::Process) => {
                 std::iter::once(self.event.process.key)
-                    .chain(process::forebears(*self))
+                    .chain(process::fork_chain(*self))
                     .any(|key| test(&process::key(key)))
             }
             (FieldId::EvtArg, argument) => generic::test_argument(*self, argument, test),
-            (FieldId::ProcEnv, Argument::None) if !self.lacks_process(Class::Process) => {
+            (FieldId::ProcEnv, Argument::None) if !self.is_missing_process(Class::Process) => {
                 process::test_environment(&self.event.process, test)
             }
             _ => self.value(field).as_ref().is_some_and(test),
         }
     }
 
-    /// Returns the local and the remote end of the event's socket, as far as they exist.
-    fn socket_ends(self) -> impl Iterator<Item = Endpoint> {
+    /// Returns the socket's local and remote endpoints, skipping any that are unset.
+    fn socket_endpoints(self) -> impl Iterator<Item = Endpoint> {
         let socket = self.event.fd.as_ref().and_then(|fd| fd.socket.as_ref());
         socket
             .into_iter()
@@ -165,7 +156,7 @@ impl<'a> EventView<'a> {
 
 impl Fields for EventView<'_> {
     fn value(&self, field: &FieldRef) -> Option<Value<'_>> {
-        if self.lacks_process(field.field().class) {
+        if self.is_missing_process(field.field().class) {
             return process::without_process(*self, field.id);
         }
         match field.field().class {
@@ -189,9 +180,9 @@ impl Fields for EventView<'_> {
 
     #[inline]
     fn any_value(&self, field: &FieldRef, mut test: impl FnMut(&Value<'_>) -> bool) -> bool {
-        match &self.frequent_value(field.id) {
+        match &self.fast_path_value(field.id) {
             Some(value) => test(value),
-            None => self.any_other_value(field, &mut test),
+            None => self.any_value_slow(field, &mut test),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Fields that are read from the host while an event is evaluated, unless they were captured.
+//! Fields that are read from the host during rule evaluation if they weren't captured with the
+//! event.
 
 use tiercel_alert::Text;
 
@@ -6,8 +7,7 @@ use super::super::{Argument, FieldId, Value};
 use super::event_view::EventView;
 use crate::event::{Descriptors, Endpoint, Event, FdKind, HashedFile, HostState, Socket, kinds};
 
-/// Returns the value of a field about the threads, descriptors, memory, CPU time or hashes of the
-/// process. These are not part of the event, and are read from the host now.
+/// Reads a thread, descriptor, memory, CPU time or hash field from the host.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields are handled elsewhere or never set"
@@ -15,9 +15,9 @@ use crate::event::{Descriptors, Endpoint, Event, FdKind, HashedFile, HostState, 
 pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let event = view.event;
     let resources = || host(event)?.resources(event);
-    // `memory_kib` has the virtual, the resident and the swapped size, in this order.
-    let memory = |which: usize| Some(Value::Unsigned(resources()?.memory_kib?[which]));
-    let cpu = |share: fn([f64; 2]) -> f64| Some(Value::Float(share(resources()?.cpu_percent)));
+    // `memory_kib` is `[virtual, resident, swapped]`.
+    let memory = |index: usize| Some(Value::Unsigned(resources()?.memory_kib?[index]));
+    let cpu = |select: fn([f64; 2]) -> f64| Some(Value::Float(select(resources()?.cpu_percent)));
 
     match id {
         FieldId::ProcNthreads => Some(Value::Unsigned(threads(event)?)),
@@ -29,8 +29,10 @@ pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
             fd_count(event)?,
             resources()?.fd_limit,
         ))),
-        // The memory of a process is reported only for its first thread.
-        FieldId::ThreadVmsize | FieldId::ThreadVmrss if !is_main(event) => Some(Value::Unsigned(0)),
+        // Memory usage is only reported for the main thread.
+        FieldId::ThreadVmsize | FieldId::ThreadVmrss if !is_main_thread(event) => {
+            Some(Value::Unsigned(0))
+        }
         FieldId::ProcVmsize | FieldId::ThreadVmsize => memory(0),
         FieldId::ProcVmrss | FieldId::ThreadVmrss => memory(1),
         FieldId::ProcVmswap => memory(2),
@@ -57,11 +59,11 @@ fn sha256<'a>(event: &Event, file: HashedFile) -> Option<Value<'a>> {
 
 /// Returns the value of `indicator.list` or `indicator.value`.
 pub(super) fn indicator<'a>(event: &Event, id: FieldId) -> Option<Value<'a>> {
-    let found = host(event)?.indicator(event)?;
+    let indicator_match = host(event)?.indicator(event)?;
     Some(Value::owned(if id == FieldId::IndicatorList {
-        found.list.to_string()
+        indicator_match.list.to_string()
     } else {
-        found.value
+        indicator_match.value
     }))
 }
 
@@ -83,23 +85,25 @@ fn fd_count(event: &Event) -> Option<u64> {
 }
 
 fn threads(event: &Event) -> Option<u64> {
-    // An exec ends all other threads.
+    // An exec terminates all other threads.
     if descriptors_at_exec(event).is_some() {
         return Some(1);
     }
     Some(host(event)?.resources(event)?.threads)
 }
 
-/// Returns the types of all open descriptors without duplicates, or the type of one descriptor.
+/// Returns the distinct types of all open descriptors, or the type of the given descriptor.
 pub(super) fn descriptor_kinds<'a>(view: EventView<'_>, argument: &Argument) -> Option<Value<'a>> {
     let event = view.event;
-    let named = |kind: FdKind| Value::text(kind.name());
+    let to_value = |kind: FdKind| Value::text(kind.name());
     match argument {
         Argument::None => {
             let kinds = Some(open_kinds(event)).filter(|kinds| !kinds.is_empty())?;
-            Some(Value::List(kinds.into_iter().map(named).collect()))
+            Some(Value::List(kinds.into_iter().map(to_value).collect()))
         }
-        Argument::Index(number) => Some(Value::List(vec![named(descriptor_kind(event, *number)?)])),
+        Argument::Index(number) => Some(Value::List(vec![to_value(descriptor_kind(
+            event, *number,
+        )?)])),
         Argument::Key(_) | Argument::Pattern(_) => None,
     }
 }
@@ -110,47 +114,47 @@ fn descriptor_kind(event: &Event, number: u32) -> Option<FdKind> {
     }
     inherited_if_exited(event)
         .iter()
-        .find(|(open, _)| u32::from(*open) == number)
+        .find(|(fd, _)| u32::from(*fd) == number)
         .map(|(_, kind)| *kind)
 }
 
-/// Returns the descriptors that the program inherited at its exec. They are a fallback for when the
-/// host can no longer provide the current descriptors.
+/// Returns the descriptors inherited at exec time, as a fallback when the current ones can no
+/// longer be read from the host.
 fn inherited_if_exited(event: &Event) -> &[(u16, FdKind)] {
     let inherited = event
         .process
         .descriptors
         .as_ref()
         .map_or(&[][..], |descriptors| &descriptors.inherited);
-    let open_now = || {
+    let current_fd_count = || {
         host(event)
             .and_then(|host| host.fd_count(event))
             .unwrap_or(0)
     };
-    if inherited.is_empty() || open_now() > 0 {
+    if inherited.is_empty() || current_fd_count() > 0 {
         &[]
     } else {
         inherited
     }
 }
 
-/// Returns the types of the process's descriptors without duplicates: the captured standard
-/// streams, the descriptors that are open now, and the descriptor of the event.
+/// Returns the distinct types among the captured standard streams, the currently open descriptors
+/// and the event's descriptor.
 fn open_kinds(event: &Event) -> Vec<FdKind> {
-    let standard = event
+    let stdio = event
         .process
         .descriptors
         .iter()
-        .flat_map(|descriptors| descriptors.standard.iter().flatten())
+        .flat_map(|descriptors| descriptors.stdio.iter().flatten())
         .map(|(kind, _)| *kind);
     let current = host(event)
         .and_then(|host| host.fd_kinds(event))
         .unwrap_or_default();
     let inherited = inherited_if_exited(event).iter().map(|(_, kind)| *kind);
-    let of_event = event.fd.as_ref().and_then(|fd| fd.kind);
+    let event_fd = event.fd.as_ref().and_then(|fd| fd.kind);
 
     let mut kinds = Vec::new();
-    for kind in standard.chain(current).chain(inherited).chain(of_event) {
+    for kind in stdio.chain(current).chain(inherited).chain(event_fd) {
         if !kinds.contains(&kind) {
             kinds.push(kind);
         }
@@ -158,7 +162,7 @@ fn open_kinds(event: &Event) -> Vec<FdKind> {
     kinds
 }
 
-/// Returns type and name of a descriptor: from the event, from the process, or else from the host.
+/// Returns a descriptor's type and name, trying the event, the process and the host in that order.
 fn descriptor(event: &Event, number: u32) -> Option<(FdKind, Text)> {
     if let Some(fd) = &event.fd
         && fd.number == i64::from(number)
@@ -168,15 +172,15 @@ fn descriptor(event: &Event, number: u32) -> Option<(FdKind, Text)> {
     }
 
     let descriptors = event.process.descriptors.as_ref();
-    match descriptors.and_then(|descriptors| descriptors.standard.get(number as usize)) {
+    match descriptors.and_then(|descriptors| descriptors.stdio.get(number as usize)) {
         Some(captured) => captured.clone(),
         None => host(event)?.descriptor(event, number),
     }
 }
 
-/// Calls `test` with each host name of one end of the socket, until it returns true. If the address
-/// has no name, `test` is called once with an empty text.
-pub(super) fn any_host_name(
+/// Returns whether any of the endpoint's hostnames satisfies `test`. An address with no hostname is
+/// tested as an empty string.
+pub(super) fn any_hostname(
     view: EventView<'_>,
     id: FieldId,
     mut test: impl FnMut(&Value<'_>) -> bool,
@@ -196,8 +200,8 @@ pub(super) fn any_host_name(
     names.any(|name| test(&Value::text(name)))
 }
 
-/// Returns the first host name of one end of the socket, for outputs.
-pub(super) fn host_name(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
+/// Returns the endpoint's first hostname, for use in outputs.
+pub(super) fn hostname(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     if let Some(name) = observed_name(view.event, id) {
         return Some(Value::text(name));
     }
@@ -205,36 +209,35 @@ pub(super) fn host_name(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     Some(Value::owned(resolved.first()?.to_string()))
 }
 
-/// Returns the name from a DNS answer, if the field is about the remote end of the socket.
+/// Returns the name seen in a DNS answer, if the field refers to the remote endpoint.
 fn observed_name(event: &Event, id: FieldId) -> Option<&Text> {
     let socket = event.fd.as_ref()?.socket.as_ref()?;
     let name = socket.remote_name.as_ref()?;
-    (Some(named_end(socket, id)?) == socket.remote).then_some(name)
+    (Some(field_endpoint(socket, id)?) == socket.remote).then_some(name)
 }
 
-/// Returns those host names from the rules that resolve to the address which the field is about.
-/// The agent has looked up these names itself.
+/// Returns the hostnames used in rules that the agent resolved to the endpoint's address.
 fn resolved_names(event: &Event, id: FieldId) -> Option<std::sync::Arc<[Text]>> {
     let socket = event.fd.as_ref()?.socket.as_ref()?;
-    host(event)?.names_of(named_end(socket, id)?.address)
+    host(event)?.hostnames_for(field_endpoint(socket, id)?.address)
 }
 
-/// Returns the end of the socket that a field is about, such as the server for `fd.sip.name`.
+/// Returns the endpoint that a field refers to, such as the server for `fd.sip.name`.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the function is called only for host names"
+    reason = "only called for hostname fields"
 )]
-fn named_end(socket: &Socket, id: FieldId) -> Option<Endpoint> {
+fn field_endpoint(socket: &Socket, id: FieldId) -> Option<Endpoint> {
     match id {
         FieldId::FdCipName => socket.client(),
         FieldId::FdSipName => socket.server(),
-        FieldId::FdLipName => socket.if_ends_are_known(socket.local),
-        FieldId::FdRipName => socket.if_ends_are_known(socket.remote),
+        FieldId::FdLipName => socket.if_endpoints_known(socket.local),
+        FieldId::FdRipName => socket.if_endpoints_known(socket.remote),
         _ => None,
     }
 }
 
-fn is_main(event: &Event) -> bool {
+fn is_main_thread(event: &Event) -> bool {
     event.thread_id == event.process.pid
 }
 
@@ -246,11 +249,11 @@ fn kind<'a>((kind, _): (FdKind, Text)) -> Option<Value<'a>> {
     Some(Value::text(kind.name()))
 }
 
-/// Returns the percentage of the limit, or 0 if there is none.
+/// Returns `count` as a percentage of `limit`, or 0 if there is no limit.
 pub(super) fn percentage(count: u64, limit: i64) -> f64 {
     #[expect(
         clippy::cast_precision_loss,
-        reason = "a percentage needs no more than 52 bits"
+        reason = "52 bits of precision are enough for a percentage"
     )]
     if limit > 0 {
         count as f64 * 100.0 / limit as f64

@@ -1,13 +1,14 @@
-//! Reads the fields `origin.*`.
+//! Extracts the `origin.*` fields.
 
 use super::super::{FieldId, Value};
 use crate::event::cgroup::is_managed_by_user;
 use crate::event::{Origin, Process, User};
 
-/// Returns the value of a field `origin.*`. Processes in containers have none of these fields. The
-/// exception is a container below the service manager of a user, because that user could give its
-/// cgroup the name of any other container. `open_logins` is
+/// Extracts an `origin.*` field. `open_logins` comes from
 /// [`EventContext::open_logins`](crate::event::EventContext::open_logins).
+///
+/// Containerized processes don't have these fields. The exception is a container under a per-user
+/// service manager, because the user could name its cgroup to impersonate any other container.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields belong to other classes"
@@ -32,16 +33,16 @@ pub fn origin_value<'a>(
     }
 }
 
-/// Returns the name of the user of an origin, or the ID of a user without a name.
+/// Returns the origin's username, falling back to the UID.
 fn user_name<'a>(user: &'a User, process: &'a Process) -> Value<'a> {
-    // A user name from LDAP can arrive after the login has begun. The origin then lacks the name,
-    // but the login user or the user of the process may have it.
-    let named = [user, &process.login_user, &process.user]
+    // An LDAP lookup can finish after the login starts. In that case the origin has no username,
+    // but the process's login or effective user might.
+    let resolved = [user, &process.login_user, &process.user]
         .into_iter()
-        .find(|known| known.id == user.id && !matches!(&*known.name, "" | "<NA>"));
+        .find(|candidate| candidate.id == user.id && !matches!(&*candidate.name, "" | "<NA>"));
 
-    match named {
-        Some(named) => Value::text(&named.name),
+    match resolved {
+        Some(resolved) => Value::text(&resolved.name),
         None => Value::owned(user.id.to_string()),
     }
 }

@@ -1,18 +1,16 @@
-//! `fs.path.*`: path arguments of successful system calls.
+//! Extracts the `fs.path.*` fields, which hold the path arguments of successful syscalls.
 
 use super::super::{FieldId, Value};
 use super::event_view::EventView;
 use super::{descriptor, generic};
 use crate::event::{Event, EventKind, ParameterValue, kinds};
 
-/// Returns the value of a field `fs.*`, or `None` if the event does not have it.
+/// Returns an `fs.*` field's value, or `None` if the event doesn't have it.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the class has no other fields"
 )]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
-    // These are the paths that a call has written, removed or linked to, and the identity of a
-    // file. They have functions of their own.
     if id.is_changed_path() {
         return changed_path(view, id);
     }
@@ -20,7 +18,7 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         return key(view);
     }
 
-    // The remaining fields are missing for a call that has failed.
+    // The remaining fields are missing if the syscall failed.
     if !succeeded(view) {
         return None;
     }
@@ -33,8 +31,7 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         return descriptor::name(view).map(Value::text);
     }
 
-    // Find the parameter with the path. A raw path is the one that the program has passed; the
-    // other fields have the resolved path.
+    // Raw fields use the path as the program passed it. The others use the resolved path.
     let (parameter, is_raw) = match id {
         FieldId::FsPathName => (path_parameter(kind)?, false),
         FieldId::FsPathNameraw => (path_parameter(kind)?, true),
@@ -47,7 +44,7 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     path(view, parameter, is_raw)
 }
 
-/// Returns `fs.key`, the identity of the file that the event has executed or opened.
+/// Returns `fs.key`, which uniquely identifies the executed or opened file.
 fn key(view: EventView<'_>) -> Option<Value<'_>> {
     let Event {
         kind,
@@ -71,7 +68,7 @@ fn key(view: EventView<'_>) -> Option<Value<'_>> {
     (device != 0 && inode != 0).then(|| Value::owned(format!("{device}:{inode}:{generation}")))
 }
 
-/// Returns the path that a call has written, removed or linked to, whichever call it is.
+/// Returns the path that was written, removed or linked to, regardless of which syscall was used.
 fn changed_path(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     view.event.result.filter(|result| *result >= 0)?;
     let kind = view.event.kind;
@@ -91,8 +88,8 @@ fn changed_path(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     }
 }
 
-/// Returns the name of the parameter that holds the written, removed or linked path, depending on
-/// the field `id`.
+/// Returns the name of the parameter that holds the written, removed or linked path, as selected by
+/// `id`.
 fn changed_parameter(kind: EventKind, id: FieldId) -> Option<&'static str> {
     use FieldId::{FsPathLinked, FsPathRemoved, FsPathWritten};
     Some(match (id, kind) {
@@ -114,7 +111,8 @@ fn changed_parameter(kind: EventKind, id: FieldId) -> Option<&'static str> {
     })
 }
 
-/// Returns whether the call has succeeded. As in Falco, an open has failed only if it returned -1.
+/// Returns whether the syscall succeeded. As in Falco, an open is only considered failed if it
+/// returned -1.
 fn succeeded(view: EventView<'_>) -> bool {
     match view.event.kind {
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 => view.event.result != Some(-1),
@@ -122,7 +120,7 @@ fn succeeded(view: EventView<'_>) -> bool {
     }
 }
 
-/// Returns the name of the parameter with the path, for a call that has one path.
+/// Returns the path parameter's name for a single-path syscall.
 fn path_parameter(kind: EventKind) -> Option<&'static str> {
     Some(match kind {
         kinds::MKDIR
@@ -155,7 +153,7 @@ fn path_parameter(kind: EventKind) -> Option<&'static str> {
     })
 }
 
-/// Returns the parameters with the source path and the target path.
+/// Returns the names of the source and target path parameters.
 fn source_and_target(kind: EventKind) -> Option<(&'static str, &'static str)> {
     Some(match kind {
         kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2 => ("oldpath", "newpath"),
@@ -171,7 +169,7 @@ fn source_and_target(kind: EventKind) -> Option<(&'static str, &'static str)> {
     reason = "the other values are not paths"
 )]
 fn path<'a>(view: EventView<'a>, parameter: &str, raw: bool) -> Option<Value<'a>> {
-    match &generic::named(view, parameter)?.value {
+    match &generic::find_parameter(view, parameter)?.value {
         ParameterValue::Path { given, resolved } => match (raw, resolved) {
             (false, Some(resolved)) => Some(Value::text(resolved)),
             _ => Some(Value::text(given)),

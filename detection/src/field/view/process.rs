@@ -1,4 +1,4 @@
-//! Reads the fields `proc.*`, `thread.*`, `user.*` and `group.*`.
+//! Extracts the `proc.*`, `thread.*`, `user.*` and `group.*` fields.
 
 use smallvec::SmallVec;
 use tiercel_alert::Timestamp;
@@ -14,10 +14,10 @@ const ARGUMENT_BYTES: usize = 4096;
 /// Maximum size of the stored environment.
 const ENVIRONMENT_BYTES: usize = 4096;
 
-/// Returns the value of a field `proc.*` or `thread.*`, or `None` if it is unknown.
+/// Returns a `proc.*` or `thread.*` field's value, or `None` if it is unknown.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other fields of the class are never set"
+    reason = "`resources` handles the other fields"
 )]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let process = &*view.event.process;
@@ -32,7 +32,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcPexepath => Value::text(&parent()?.exe_path),
         FieldId::ProcCmdline => Value::text(&process.command_line),
         FieldId::ProcPcmdline => Value::text(&parent()?.command_line),
-        // As in Falco, `proc.apid` without an index prints the PID of the process itself.
+        // As in Falco, `proc.apid` without an index prints the process's own PID.
         FieldId::ProcApid if field.argument == Argument::None => {
             Value::Signed(known_id(process.pid)?)
         }
@@ -63,20 +63,18 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
                 .filter(|directory| !directory.is_empty())
                 .unwrap_or(&process.cwd),
         ),
-        // A key identifies a process. The forebears are the process that has forked this one, the
-        // process that has forked that one, and so on.
         FieldId::ProcKey | FieldId::ProcAkey => key(process.key),
-        FieldId::ProcPkey => key(forebears(view).next()?),
+        FieldId::ProcPkey => key(fork_chain(view).next()?),
         FieldId::ProcTree => key(view.event.tree()),
         FieldId::ProcEnv => environment(process, &field.argument)?,
         FieldId::ProcScript => Value::text(process.script.as_deref()?),
         FieldId::ProcProgram => Value::text(process.program()),
         FieldId::ProcExecCount => Value::Unsigned(process.exec_count.into()),
         FieldId::ProcCwd => Value::text(&process.cwd),
-        // The login shell is the oldest of the process and its ancestors whose name ends in `sh`.
+        // The login shell is the oldest process in the lineage whose name ends in `sh`.
         FieldId::ProcLoginshellid => Value::Signed(
-            view.family()
-                .filter(|member| member.name.ends_with("sh"))
+            view.process_and_ancestors()
+                .filter(|candidate| candidate.name.ends_with("sh"))
                 .last()?
                 .pid,
         ),
@@ -88,8 +86,6 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcSid => Value::Signed(process.session_id),
         FieldId::ProcVpgid => Value::Signed(process.virtual_group_id),
         FieldId::ProcPgid => Value::Signed(process.group_id),
-        // These fields describe the leader of the session, or of the process group as it is seen in
-        // the PID namespace (`Virtual`) or on the host.
         FieldId::ProcSname => leader_text(view, Group::Session, |leader| &leader.name),
         FieldId::ProcSidExe => leader_text(view, Group::Session, |leader| &leader.exe),
         FieldId::ProcSidExepath => leader_text(view, Group::Session, |leader| &leader.exe_path),
@@ -118,7 +114,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsExeWritable => Value::Bool(process.exe_writable),
         FieldId::ProcIsExeUpperLayer => Value::Bool(process.exe_upper_layer),
         FieldId::ProcIsExeLowerLayer => Value::Bool(process.exe_lower_layer),
-        // One zero byte terminates the program, and another one the last argument.
+        // Account for the NUL terminators after `argv[0]` and the last argument.
         FieldId::ProcIsArgsTruncated => {
             let terminators = 2;
             let bytes = process.exe.len() + process.arguments_text.len() + terminators;
@@ -145,8 +141,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ThreadVtid => Value::Signed(known_id(view.event.virtual_thread_id)?),
         FieldId::ThreadIsmain => Value::Bool(view.event.thread_id == process.pid),
         FieldId::ThreadNametid => Value::owned(format!("{}{}", process.name, view.event.thread_id)),
-        // The CPU time is not tracked. It is 0 for a Falco capture, which is the only source of
-        // `details`, and missing for other events.
+        // CPU time isn't tracked. It is 0 for Falco captures and missing otherwise.
         FieldId::ThreadExectime | FieldId::ThreadTotexectime => {
             view.details()?;
             Value::Unsigned(0)
@@ -157,7 +152,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
     })
 }
 
-/// Returns the fields that exist for events without a process.
+/// Extracts the few fields that are available when an event has no process.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields need a process"
@@ -170,12 +165,11 @@ pub(super) fn without_process<'a>(view: EventView<'a>, id: FieldId) -> Option<Va
     }
 }
 
-/// Returns the value of a field about the resources or the standard streams of the process. Only
-/// the events of a Falco capture have these values, in `details`. For other events they are read
-/// from the host.
+/// Extracts a resource usage or stdio field. Falco captures include these values; for other events,
+/// they are read from the host.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other fields of the class are never set"
+    reason = "the other fields in this class are never set"
 )]
 fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let Some(details) = view.details() else {
@@ -185,8 +179,8 @@ fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let is_main_thread = view.event.thread_id == view.event.process.pid;
     let if_main_thread = |kib: u64| if is_main_thread { kib } else { 0 };
 
-    // A standard stream is the pair of its type and its name.
-    let stream = |fd: usize| details.standard[fd].as_ref();
+    // Each stream is a `(type, name)` pair.
+    let stream = |fd: usize| details.stdio[fd].as_ref();
 
     Some(match id {
         FieldId::ProcNthreads => Value::Unsigned(details.threads),
@@ -239,9 +233,9 @@ pub(super) fn account(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
 /// Returns the value of a `proc.a*` field for one ancestor.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other fields have no ancestors"
+    reason = "the other fields do not apply to ancestors"
 )]
-pub(super) fn of_ancestor(process: &Process, id: FieldId) -> Option<Value<'_>> {
+pub(super) fn ancestor_value(process: &Process, id: FieldId) -> Option<Value<'_>> {
     Some(match id {
         FieldId::ProcAname => Value::text(&process.name),
         FieldId::ProcAexe => Value::text(&process.exe),
@@ -254,25 +248,24 @@ pub(super) fn of_ancestor(process: &Process, id: FieldId) -> Option<Value<'_>> {
     })
 }
 
-/// Returns a `proc.a*` field for outputs. With an index, this is the value of that ancestor.
-/// Without an index, the values of all ancestors are joined.
+/// Extracts a `proc.a*` field for outputs. Without an index, joins the values from all ancestors.
 fn ancestor<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     if field.argument != Argument::None {
-        return of_ancestor(indexed(view, &field.argument)?, field.id);
+        return ancestor_value(select_ancestor(view, &field.argument)?, field.id);
     }
 
     let values = view
-        .family()
+        .process_and_ancestors()
         .skip(1)
-        .filter_map(|process| of_ancestor(process, field.id));
-    let texts: Vec<String> = values
+        .filter_map(|process| ancestor_value(process, field.id));
+    let strings: Vec<String> = values
         .map(|value| value.to_field_value().to_string())
         .collect();
-    let first = texts.iter().position(|text| !text.is_empty())?;
-    Some(Value::owned(texts[first..].join(" ")))
+    let first = strings.iter().position(|text| !text.is_empty())?;
+    Some(Value::owned(strings[first..].join(" ")))
 }
 
-fn indexed<'a>(view: EventView<'a>, argument: &Argument) -> Option<&'a Process> {
+fn select_ancestor<'a>(view: EventView<'a>, argument: &Argument) -> Option<&'a Process> {
     match argument {
         Argument::Index(index) => view.ancestor(usize::try_from(*index).ok()?),
         Argument::None => view.ancestor(1),
@@ -280,14 +273,14 @@ fn indexed<'a>(view: EventView<'a>, argument: &Argument) -> Option<&'a Process> 
     }
 }
 
-/// Returns all arguments, or one of them. A missing argument is empty.
+/// Returns all arguments, or the one at an index. An out-of-range index yields an empty string.
 fn arguments<'a>(process: &'a Process, argument: &Argument) -> Value<'a> {
     match argument {
         Argument::Index(index) => {
-            let one = usize::try_from(*index)
+            let selected = usize::try_from(*index)
                 .ok()
                 .and_then(|index| process.arguments.get(index));
-            Value::text(one.map(|argument| &**argument).unwrap_or_default())
+            Value::text(selected.map(|argument| &**argument).unwrap_or_default())
         }
         Argument::None | Argument::Key(_) | Argument::Pattern(_) => {
             Value::text(&process.arguments_text)
@@ -295,7 +288,7 @@ fn arguments<'a>(process: &'a Process, argument: &Argument) -> Value<'a> {
     }
 }
 
-/// Returns the environment, or one variable. A missing variable is empty.
+/// Returns the whole environment or one variable. An unset variable yields an empty string.
 fn environment<'a>(process: &'a Process, argument: &Argument) -> Option<Value<'a>> {
     match argument {
         Argument::Key(name) => Some(Value::text(variable(process, name).unwrap_or_default())),
@@ -311,14 +304,14 @@ pub(super) fn test_environment(
     mut test: impl FnMut(&Value<'_>) -> bool,
 ) -> bool {
     let mut text = SmallVec::<[u8; ENVIRONMENT_BYTES]>::new();
-    for (place, pair) in process.environment.iter().enumerate() {
-        if place > 0 {
+    for (index, pair) in process.environment.iter().enumerate() {
+        if index > 0 {
             text.push(b' ');
         }
         text.extend_from_slice(pair.as_bytes());
     }
     test(&Value::text(
-        std::str::from_utf8(&text).expect("it consists of UTF-8 strings"),
+        std::str::from_utf8(&text).expect("concatenated strings are valid UTF-8"),
     ))
 }
 
@@ -330,25 +323,27 @@ fn variable<'a>(process: &'a Process, name: &str) -> Option<&'a str> {
     pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
 }
 
-/// Returns the environment of an ancestor, or a variable of the nearest ancestor that has it.
+/// Returns an ancestor's environment, or a variable from the nearest ancestor that sets it.
 fn ancestor_environment<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     match argument {
         Argument::Key(name) => {
             let found = view
-                .family()
+                .process_and_ancestors()
                 .skip(1)
                 .find_map(|process| variable(process, name));
             Some(Value::text(found.unwrap_or_default()))
         }
-        Argument::Index(_) => Some(Value::owned(indexed(view, argument)?.environment.join(" "))),
+        Argument::Index(_) => Some(Value::owned(
+            select_ancestor(view, argument)?.environment.join(" "),
+        )),
         Argument::None | Argument::Pattern(_) => {
             Some(Value::owned(view.event.process.environment.join(" ")))
         }
     }
 }
 
-/// Returns the first argument and the others. As in Falco, the text ends with a space if there are
-/// no other arguments.
+/// Joins `argv[0]` and the remaining arguments. As in Falco, this leaves a trailing space if there
+/// are no other arguments.
 fn exe_line(process: &Process) -> String {
     [&*process.exe, &*process.arguments_text].join(" ")
 }
@@ -365,9 +360,9 @@ pub(super) fn key(key: ProcessKey) -> Value<'static> {
     Value::owned(key.to_string())
 }
 
-/// Returns the process that has forked the event's process, then the process that has forked that
-/// one, and so on. Falco's captures do not record this, so their current ancestors are used.
-pub(super) fn forebears(view: EventView<'_>) -> impl Iterator<Item = ProcessKey> {
+/// Returns the process's fork chain, nearest first. Falls back to the current ancestors for Falco
+/// captures, which don't record the chain.
+pub(super) fn fork_chain(view: EventView<'_>) -> impl Iterator<Item = ProcessKey> {
     let current = view
         .event
         .lineage
@@ -375,7 +370,7 @@ pub(super) fn forebears(view: EventView<'_>) -> impl Iterator<Item = ProcessKey>
         .filter(move |_| view.details().is_some());
     view.event
         .process
-        .forebears
+        .fork_chain
         .iter()
         .copied()
         .chain(current.map(|process| process.key))
@@ -390,12 +385,13 @@ fn known_time(time: Timestamp) -> Option<u64> {
 }
 
 fn age<'a>(view: EventView<'_>, process: &Process) -> Option<Value<'a>> {
-    let started = known_time(process.started_at)?;
-    Some(Value::Unsigned(view.event.time.0.saturating_sub(started)))
+    let started_at = known_time(process.started_at)?;
+    Some(Value::Unsigned(
+        view.event.time.0.saturating_sub(started_at),
+    ))
 }
 
-/// Returns the home or the shell of a user. As in Falco, it is `<NA>` if the account does not
-/// exist.
+/// Substitutes `<NA>` for the home directory or shell of a nonexistent account, as Falco does.
 fn or_na<'a>(user: &User, text: &'a str) -> &'a str {
     if text.is_empty() && &*user.name == "<NA>" {
         "<NA>"
@@ -406,26 +402,27 @@ fn or_na<'a>(user: &User, text: &'a str) -> &'a str {
 
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the function is called only for fields of the executable"
+    reason = "only called for `proc.exe_ino` fields"
 )]
 fn executable<'a>(process: &Process, id: FieldId) -> Option<Value<'a>> {
     if process.exe_inode == 0 {
         return None;
     }
-    let changed = process.exe_changed_at.0;
+    let ctime = process.exe_changed_at.0;
     Some(match id {
         FieldId::ProcExeIno => Value::Signed(process.exe_inode.cast_signed()),
-        FieldId::ProcExeInoCtime => Value::Unsigned(changed),
+        FieldId::ProcExeInoCtime => Value::Unsigned(ctime),
         FieldId::ProcExeInoMtime => Value::Unsigned(process.exe_modified_at.0),
         // As in Falco, the result wraps around if the process is older than its executable.
         FieldId::ProcExeInoCtimeDurationProcStart => {
-            Value::Unsigned(process.started_at.0.wrapping_sub(changed))
+            Value::Unsigned(process.started_at.0.wrapping_sub(ctime))
         }
-        _ => Value::Unsigned(changed.checked_sub(known_time(process.pid_namespace_started_at)?)?),
+        _ => Value::Unsigned(ctime.checked_sub(known_time(process.pid_namespace_started_at)?)?),
     })
 }
 
-/// The kinds of groups that have a leader, in the order of `CaptureDetails::leaders`.
+/// A session, or a process group as seen in the PID namespace (`Virtual`) or on the host. The order
+/// matches `CaptureDetails::leaders`.
 #[derive(Clone, Copy)]
 enum Group {
     Session,
@@ -443,7 +440,7 @@ impl Group {
     }
 }
 
-/// Returns a text of the leader of a group, which is empty if the leader is unknown.
+/// Returns a string attribute of the group leader, or an empty string if the leader is unknown.
 fn leader_text<'a>(
     view: EventView<'a>,
     group: Group,
@@ -452,9 +449,9 @@ fn leader_text<'a>(
     Value::text(leader(view, group).map(text).unwrap_or_default())
 }
 
-/// Returns the leader of a group: the process whose host PID is the group ID. That lookup fails in
-/// a PID namespace, or if the leader has exited. The fallback walks up the ancestors while they are
-/// in the same group, and returns the last one.
+/// Returns the group leader, which is the process whose host PID equals the group ID. Inside a PID
+/// namespace, or if the leader has exited, falls back to the oldest consecutive ancestor in the
+/// same group.
 fn leader(view: EventView<'_>, group: Group) -> Option<&Process> {
     if let Some(details) = view.details() {
         return details.leaders[group as usize].as_deref();
@@ -467,10 +464,11 @@ fn leader(view: EventView<'_>, group: Group) -> Option<&Process> {
     }
 
     let is_host_id = matches!(group, Group::Host) || process.virtual_pid == process.pid;
-    if is_host_id && let Some(leader) = view.family().find(|member| member.pid == id) {
+    if is_host_id && let Some(leader) = view.process_and_ancestors().find(|member| member.pid == id)
+    {
         return Some(leader);
     }
-    view.family()
+    view.process_and_ancestors()
         .take_while(|member| group.id(member) == id)
         .last()
 }

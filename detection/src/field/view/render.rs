@@ -11,7 +11,7 @@ use super::errno;
 use crate::event::flags::CHMOD_MODE;
 use crate::event::{FlagTable, L4Protocol, Parameter, ParameterValue};
 
-/// Stands for the current directory.
+/// The special descriptor that refers to the current directory.
 const AT_FDCWD: i64 = -100;
 
 /// Formats all parameters as `name=raw(resolved)`.
@@ -26,7 +26,7 @@ pub(super) fn all(parameters: &[Parameter]) -> String {
         text.push('=');
         text.push_str(&raw);
 
-        // For a path, Falco prints the resolved text even if it equals the raw one.
+        // Falco prints a resolved path even if it is the same as the raw path.
         let is_path = matches!(parameter.value, ParameterValue::Path { .. });
         if let Some(resolved) = resolved(&parameter.value)
             && !resolved.is_empty()
@@ -40,15 +40,15 @@ pub(super) fn all(parameters: &[Parameter]) -> String {
     text
 }
 
-/// Returns the resolved text, or the raw text if there is none.
+/// Returns the resolved form, falling back to the raw form.
 fn text(value: &ParameterValue) -> Cow<'_, str> {
     resolved(value)
         .filter(|resolved| !resolved.is_empty())
         .unwrap_or_else(|| raw(value))
 }
 
-/// Returns the value for comparisons and outputs: bytes for data, otherwise text.
-pub(super) fn compared(value: &ParameterValue) -> Value<'_> {
+/// Returns the value used in comparisons and outputs: bytes for data buffers, and text otherwise.
+pub(super) fn to_value(value: &ParameterValue) -> Value<'_> {
     if let ParameterValue::Bytes(bytes) = value {
         Value::Bytes(Cow::Borrowed(bytes))
     } else {
@@ -56,26 +56,25 @@ pub(super) fn compared(value: &ParameterValue) -> Value<'_> {
     }
 }
 
-/// Returns a parameter of an event as conditions see it, which is mostly as text. The result is the
-/// same as that of [`compared`], but frequent texts are formatted in `scratch` to avoid heap
-/// allocations.
-pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratch) -> Value<'a> {
+/// Like [`to_value`], but formats common types into `scratch` to avoid allocating.
+pub(super) fn to_value_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratch) -> Value<'a> {
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other values are already text, or rare in conditions"
     )]
-    let written = match value {
-        // `scratch.names` writes the names, or its first argument if there are none.
-        ParameterValue::Flags(bits, table) => scratch.names(*bits, flag_names_of(*bits, table)),
+    let result = match value {
+        ParameterValue::Flags(bits, table) => {
+            scratch.write_names_or_number(*bits, iter_flag_names(*bits, table))
+        }
         ParameterValue::Enum(number, table) => {
-            scratch.names(*number, enum_names_of(*number, table))
+            scratch.write_names_or_number(*number, iter_enum_names(*number, table))
         }
         ParameterValue::Signed(number) => write!(scratch, "{number}"),
         ParameterValue::Errno(number) if *number >= 0 => write!(scratch, "{number}"),
         ParameterValue::Unsigned(number) => write!(scratch, "{number}"),
         ParameterValue::Hex(number) => write!(scratch, "{number:X}"),
         ParameterValue::Octal(number) => write!(scratch, "{}{number:o}", leading_zero(*number)),
-        // As in Falco, a descriptor of a known type is written like `<f>/etc/passwd`.
+        // As in Falco, a descriptor with a known type is formatted like `<f>/etc/passwd`.
         ParameterValue::Fd {
             number: 0..,
             kind: Some(kind),
@@ -85,8 +84,8 @@ pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratc
             write!(
                 scratch,
                 "<{}{}>{name}",
-                kind.character(),
-                protocol_character(*protocol)
+                kind.type_char(),
+                protocol_char(*protocol)
             )
         }
         ParameterValue::Fd {
@@ -97,28 +96,27 @@ pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratc
         ParameterValue::Pid { id, name } if name.as_deref().is_none_or(str::is_empty) => {
             write!(scratch, "{id}")
         }
-        // A mode with permission bits is printed as their names, so the number 0 is never used. A
-        // mode without them is left to `compared`.
+        // The guard guarantees at least one name, so the numeric fallback is never used.
         ParameterValue::Mode(mode) if mode & 0o7777 != 0 => {
-            scratch.names(0, mode_names_of((*mode).into()))
+            scratch.write_names_or_number(0, iter_mode_names((*mode).into()))
         }
-        _ => return compared(value),
+        _ => return to_value(value),
     };
 
-    written.expect("writing to a scratch buffer does not fail");
+    result.expect("writing to a scratch buffer cannot fail");
     Value::text(scratch.as_str())
 }
 
-/// Buffer for the text of one comparison.
+/// A stack buffer for formatting one value.
 #[derive(Default)]
 pub(super) struct Scratch(SmallVec<[u8; SCRATCH_BYTES]>);
 
-/// Enough for all flag names of a call; longer texts use the heap.
+/// Large enough for all of a syscall's flag names. Longer strings spill to the heap.
 const SCRATCH_BYTES: usize = 256;
 
 impl Scratch {
     /// Writes the names separated by `|`, or the number if there are none.
-    fn names(
+    fn write_names_or_number(
         &mut self,
         number: u64,
         names: impl Iterator<Item = &'static str>,
@@ -137,7 +135,7 @@ impl Scratch {
     }
 
     fn as_str(&self) -> &str {
-        std::str::from_utf8(&self.0).expect("it contains only UTF-8 strings")
+        std::str::from_utf8(&self.0).expect("buffer contains only valid UTF-8")
     }
 }
 
@@ -148,7 +146,7 @@ impl std::fmt::Write for Scratch {
     }
 }
 
-/// Returns the value with its native type; `None` if the type has no comparisons.
+/// Returns the value in its native type, or `None` if that type can't be compared.
 pub(super) fn native(value: &ParameterValue) -> Option<Value<'_>> {
     Some(match value {
         ParameterValue::Signed(number) | ParameterValue::Errno(number) => Value::Signed(*number),
@@ -165,16 +163,16 @@ pub(super) fn native(value: &ParameterValue) -> Option<Value<'_>> {
         }
         ParameterValue::Path { given: text, .. } | ParameterValue::Text(text) => Value::text(text),
         ParameterValue::Bytes(bytes) => Value::Bytes(Cow::Borrowed(bytes)),
-        ParameterValue::Shown { .. } | ParameterValue::Empty => return None,
+        ParameterValue::Preformatted { .. } | ParameterValue::Empty => return None,
     })
 }
 
-/// Octal numbers begin with a zero, as in C.
+/// Octal numbers have a leading zero, as in C.
 fn leading_zero(number: u64) -> &'static str {
     if number == 0 { "" } else { "0" }
 }
 
-/// Returns the text of a parameter as the kernel has it, such as the number of an error.
+/// Formats a parameter's raw kernel value, such as an errno number.
 fn raw(value: &ParameterValue) -> Cow<'_, str> {
     match value {
         ParameterValue::Empty => Cow::Borrowed("<NA>"),
@@ -193,40 +191,34 @@ fn raw(value: &ParameterValue) -> Cow<'_, str> {
         ParameterValue::Octal(number) => format!("{}{number:o}", leading_zero(*number)).into(),
         ParameterValue::Mode(mode) => format!("{mode:o}").into(),
         ParameterValue::Path { given, .. } => Cow::Borrowed(given),
-        ParameterValue::Shown { raw, .. } => Cow::Borrowed(raw),
+        ParameterValue::Preformatted { raw, .. } => Cow::Borrowed(raw),
         ParameterValue::Text(text) => Cow::Borrowed(text),
         ParameterValue::Bytes(bytes) => printable(bytes).into(),
     }
 }
 
-/// Returns the meaning of a parameter as text, such as the name of an error, if it has one.
+/// Formats a parameter's symbolic form, such as an errno name, if it has one.
 fn resolved(value: &ParameterValue) -> Option<Cow<'_, str>> {
     match value {
         ParameterValue::Empty | ParameterValue::Signed(_) | ParameterValue::Unsigned(_) => None,
         ParameterValue::Hex(_) | ParameterValue::Octal(_) => None,
         ParameterValue::Text(_) | ParameterValue::Bytes(_) => None,
-        ParameterValue::Shown { resolved, .. } => Some(Cow::Borrowed(resolved)),
+        ParameterValue::Preformatted { resolved, .. } => Some(Cow::Borrowed(resolved)),
         ParameterValue::Errno(number) => errno_name(*number),
         ParameterValue::Fd {
             number: AT_FDCWD, ..
         } => Some(Cow::Borrowed("AT_FDCWD")),
         ParameterValue::Fd { number, .. } if *number < 0 => errno_name(*number),
-        // As in Falco, a descriptor is written like `<f>/etc/passwd`, with letters for its type.
+        // As in Falco, a descriptor is prefixed with its type code: `<f>/etc/passwd`.
         ParameterValue::Fd {
             kind,
             protocol,
             name,
             ..
-        } => kind.map(|kind| {
-            format!(
-                "<{}{}>{name}",
-                kind.character(),
-                protocol_character(*protocol)
-            )
-            .into()
-        }),
+        } => kind
+            .map(|kind| format!("<{}{}>{name}", kind.type_char(), protocol_char(*protocol)).into()),
         ParameterValue::Pid { name, .. } => name.as_deref().map(Cow::Borrowed),
-        // The ID -1 stands for no user or group.
+        // An ID of -1 means no user or group.
         ParameterValue::Uid { id: u32::MAX, .. } | ParameterValue::Gid { id: u32::MAX, .. } => {
             Some(Cow::Borrowed("<NONE>"))
         }
@@ -247,7 +239,7 @@ fn errno_name<'a>(number: i64) -> Option<Cow<'a, str>> {
     errno::name(-number).map(Cow::Borrowed)
 }
 
-fn protocol_character(protocol: L4Protocol) -> &'static str {
+fn protocol_char(protocol: L4Protocol) -> &'static str {
     match protocol {
         L4Protocol::Tcp => "t",
         L4Protocol::Udp => "u",
@@ -257,50 +249,50 @@ fn protocol_character(protocol: L4Protocol) -> &'static str {
     }
 }
 
-/// Returns the names of the set bits in table order. Each name clears its bits, so that `O_RDWR`
-/// excludes `O_RDONLY`. A name with value 0 is used only for 0.
+/// Returns the names of the set flags in table order. Each match consumes its bits, so `O_RDWR`
+/// suppresses `O_RDONLY`. A zero-valued flag only matches 0.
 fn flag_names(value: u64, table: &FlagTable) -> String {
-    flag_names_of(value, table).collect::<Vec<_>>().join("|")
+    iter_flag_names(value, table).collect::<Vec<_>>().join("|")
 }
 
-fn flag_names_of(value: u64, table: &FlagTable) -> impl Iterator<Item = &'static str> {
-    let mut left = value;
+fn iter_flag_names(value: u64, table: &FlagTable) -> impl Iterator<Item = &'static str> {
+    let mut remaining = value;
     table.rows.iter().filter_map(move |(bits, name)| {
-        let found = if *bits == 0 {
+        let is_set = if *bits == 0 {
             value == 0
         } else {
-            left & bits == *bits
+            remaining & bits == *bits
         };
-        if found {
-            left &= !bits;
+        if is_set {
+            remaining &= !bits;
         }
-        found.then_some(*name)
+        is_set.then_some(*name)
     })
 }
 
 fn enum_names(value: u64, table: &FlagTable) -> String {
-    enum_names_of(value, table).collect::<Vec<_>>().join("|")
+    iter_enum_names(value, table).collect::<Vec<_>>().join("|")
 }
 
-fn enum_names_of(value: u64, table: &FlagTable) -> impl Iterator<Item = &'static str> {
+fn iter_enum_names(value: u64, table: &FlagTable) -> impl Iterator<Item = &'static str> {
     table
         .rows
         .iter()
-        .filter(move |(row, _)| *row == value)
+        .filter(move |(row_value, _)| *row_value == value)
         .map(|(_, name)| *name)
 }
 
 /// Returns the names of the permission bits in table order.
 fn mode_names(mode: u64) -> String {
-    mode_names_of(mode).collect::<Vec<_>>().join("|")
+    iter_mode_names(mode).collect::<Vec<_>>().join("|")
 }
 
-fn mode_names_of(mode: u64) -> impl Iterator<Item = &'static str> {
-    let mut left = mode & 0o7777;
+fn iter_mode_names(mode: u64) -> impl Iterator<Item = &'static str> {
+    let mut remaining = mode & 0o7777;
     CHMOD_MODE.rows.iter().filter_map(move |(bit, name)| {
-        let found = left & bit != 0;
-        left &= !bit;
-        found.then_some(*name)
+        let is_set = remaining & bit != 0;
+        remaining &= !bit;
+        is_set.then_some(*name)
     })
 }
 
@@ -336,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_printed_in_table_order_without_covered_ones() {
+    fn prints_flags_in_table_order_without_overlap() {
         assert_eq!(
             flag_names(0x4106, FILE_FLAGS),
             "O_TRUNC|O_CREAT|O_WRONLY|O_F_CREATED"

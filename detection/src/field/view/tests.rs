@@ -1,4 +1,4 @@
-//! Tests of fields that depend on the event stream and on the host.
+//! Tests for fields that depend on the event stream or host state.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use crate::event::{
 };
 use crate::output::Format;
 
-/// A host that counts its queries.
+/// A fake host that counts queries.
 #[derive(Debug, Default)]
 struct FakeHost {
     queries: AtomicU64,
@@ -22,14 +22,14 @@ struct FakeHost {
 }
 
 impl FakeHost {
-    fn count(&self) {
+    fn record_query(&self) {
         self.queries.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 impl HostState for FakeHost {
     fn resources(&self, _: &Event) -> Option<Resources> {
-        self.count();
+        self.record_query();
         Some(Resources {
             threads: 4,
             memory_kib: Some([3000, 200, 10]),
@@ -40,17 +40,17 @@ impl HostState for FakeHost {
     }
 
     fn fd_count(&self, _: &Event) -> Option<u64> {
-        self.count();
+        self.record_query();
         Some(5)
     }
 
     fn fd_kinds(&self, _: &Event) -> Option<Vec<FdKind>> {
-        self.count();
+        self.record_query();
         Some(vec![FdKind::File, FdKind::Ipv4])
     }
 
     fn descriptor(&self, _: &Event, number: u32) -> Option<(FdKind, Text)> {
-        self.count();
+        self.record_query();
         (number == 0).then(|| (FdKind::Pipe, "pipe:[7]".into()))
     }
 
@@ -62,8 +62,8 @@ impl HostState for FakeHost {
         None
     }
 
-    fn names_of(&self, address: IpAddr) -> Option<std::sync::Arc<[Text]>> {
-        self.count();
+    fn hostnames_for(&self, address: IpAddr) -> Option<std::sync::Arc<[Text]>> {
+        self.record_query();
         self.names
             .iter()
             .find(|(known, _)| *known == address)
@@ -75,8 +75,8 @@ impl HostState for FakeHost {
     }
 }
 
-fn connect(machine: FakeHost) -> Event {
-    let end = |text: &str, port| {
+fn connect_event(host: FakeHost) -> Event {
+    let endpoint = |text: &str, port| {
         Some(Endpoint {
             address: text.parse().unwrap(),
             port,
@@ -84,8 +84,8 @@ fn connect(machine: FakeHost) -> Event {
     };
     let socket = Socket {
         protocol: L4Protocol::Tcp,
-        local: end("10.0.0.1", 40000),
-        remote: end("192.0.2.7", 443),
+        local: endpoint("10.0.0.1", 40000),
+        remote: endpoint("192.0.2.7", 443),
         role: Role::Client,
         ..Socket::default()
     };
@@ -97,7 +97,7 @@ fn connect(machine: FakeHost) -> Event {
     };
     let mut event = event(kinds::CONNECT, Process::unknown(9), &[]);
     event.fd = Some(fd);
-    event.context.host = Some(std::sync::Arc::new(machine));
+    event.context.host = Some(std::sync::Arc::new(host));
     event
 }
 
@@ -122,7 +122,7 @@ fn print(event: &Event, format: &str) -> String {
 }
 
 #[test]
-fn times_are_relative_to_the_first_and_the_previous_event() {
+fn computes_relative_and_delta_times() {
     let mut event = event(kinds::CONNECT, Process::unknown(9), &[]);
     event.context.first = Timestamp(event.time.0 - 3_000_000_007);
     event.context.previous = Timestamp(event.time.0 - 1_000_000_002);
@@ -133,7 +133,7 @@ fn times_are_relative_to_the_first_and_the_previous_event() {
         "evt.deltatime = 1000000002 and evt.reltime.s = 3",
         true,
     );
-    // Events of other CPUs can arrive out of order.
+    // Events from different CPUs can arrive out of order.
     event.context.previous = Timestamp(event.time.0 + 5);
     check(&event, "evt.deltatime = 0", true);
 }
@@ -142,27 +142,20 @@ fn times_are_relative_to_the_first_and_the_previous_event() {
 fn evt_around_compares_the_distance_in_milliseconds() {
     let mut event = event(kinds::CONNECT, Process::unknown(9), &[]);
     event.time = Timestamp(1_000_000_000);
-    for (moment_ns, within) in [
+    for (timestamp_ns, within) in [
         (1_000_000_000, true),
         (1_002_000_000, true),
         (1_002_000_001, false),
         (998_000_000, true),
         (997_999_999, false),
     ] {
-        check(&event, &format!("evt.around[{moment_ns}] = 2"), within);
+        check(&event, &format!("evt.around[{timestamp_ns}] = 2"), within);
     }
 }
 
 #[test]
 fn resources_and_descriptors_are_read_from_the_host() {
-    // `connect` returns an event whose process is described by a fake host. `print` renders an
-    // output format for the event, and `check` asserts the result of a condition.
-    //
-    // The host reports 4 threads, of which `proc.nchilds` omits the main one; 3000, 200 and 10 KiB
-    // of memory; 1 and 70 page faults; 1.5 % of CPU in user space and 0.25 % in the kernel; and 5
-    // of 50 descriptors, which is 10 %. They include an IPv4 socket. Of the standard streams, only
-    // the input is known, and is a pipe.
-    let event = connect(FakeHost::default());
+    let event = connect_event(FakeHost::default());
     let numbers = "%proc.nthreads %proc.nchilds %proc.vmsize %proc.vmrss %proc.vmswap %thread.pfmajor %thread.pfminor";
     assert_eq!(print(&event, numbers), "4 3 3000 200 10 1 70");
     assert_eq!(
@@ -187,11 +180,11 @@ fn resources_and_descriptors_are_read_from_the_host() {
         true,
     );
 
-    // Only the main thread reports the memory of the process. Thread 10 is another thread.
+    // Memory usage is only reported for the main thread.
     check(&event, "thread.vmsize = 3000", true);
     let worker = Event {
         thread_id: 10,
-        ..connect(FakeHost::default())
+        ..connect_event(FakeHost::default())
     };
     check(
         &worker,
@@ -199,22 +192,22 @@ fn resources_and_descriptors_are_read_from_the_host() {
         true,
     );
 
-    // An event without access to a host has none of these fields.
-    let recorded = Event {
+    // These fields are missing without host access.
+    let without_host = Event {
         context: EventContext::default(),
-        ..connect(FakeHost::default())
+        ..connect_event(FakeHost::default())
     };
     check(
-        &recorded,
+        &without_host,
         "proc.nthreads exists or proc.fdopencount exists or proc.stdin.type exists",
         false,
     );
 }
 
 #[test]
-fn host_is_queried_only_after_all_other_tests_have_matched() {
+fn host_is_queried_only_after_other_tests_match() {
     let host = std::sync::Arc::new(FakeHost::default());
-    let mut event = connect(FakeHost::default());
+    let mut event = connect_event(FakeHost::default());
     event.context.host = Some(host.clone());
     check(
         &event,
@@ -227,16 +220,14 @@ fn host_is_queried_only_after_all_other_tests_have_matched() {
 }
 
 #[test]
-fn each_name_of_an_address_is_compared() {
-    // The server of the connection has two names, and the client has none. `=` needs one name to
-    // match, `!=` needs all names to differ, and an output prints the first name. `connect` returns
-    // a connection to 192.0.2.7, so the server (`sip`) is the remote end (`rip`), and the client
-    // (`cip`) is the local end (`lip`). Conditions see an address without names as the empty text.
+fn compares_every_hostname_for_an_address() {
+    // The remote server has two names and the local client has none. `=` requires any name to
+    // match, `!=` requires all names to differ, and outputs print the first name.
     let names = vec![(
         "192.0.2.7".parse().unwrap(),
         vec!["db.example".into(), "www.example".into()],
     )];
-    let event = connect(FakeHost {
+    let event = connect_event(FakeHost {
         names,
         ..FakeHost::default()
     });

@@ -1,10 +1,11 @@
-//! Decodes the keys that only correlations have.
+//! Decodes correlation-specific keys.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::decode::{
-    ItemError, duration_of, optional, required, sequence_of, text_of, truth_of, unknown_keys,
+    ItemError, decode_bool, decode_duration, decode_sequence, decode_string, optional, required,
+    unknown_keys,
 };
 use super::source::{Scalar, SourceText, Subject};
 use crate::correlation::Step;
@@ -13,20 +14,21 @@ use crate::field::{FieldId, FieldRef, closest};
 use crate::rule::report::Code;
 use tiercel_config::yaml::Node;
 
-/// The keys that a correlation has instead of `condition`. An override can only replace them.
+/// The keys that a correlation uses instead of `condition`. Overrides can replace them but can't
+/// append to them.
 pub(super) const KEYS: [&str; 4] = ["within", "steps", "by", "ordered"];
 const STEP_KEYS: [&str; 4] = ["condition", "by", "count", "distinct"];
 
 pub(super) const STEPS_MAX: usize = 8;
 pub(super) const KEY_FIELDS_MAX: usize = 4;
 pub(super) const COUNT_MAX: usize = 1_000;
-const WITHIN: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_hours(24);
+const WITHIN_RANGE: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_hours(24);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CorrelationItem {
     pub(crate) within: Duration,
     pub(crate) is_ordered: bool,
-    /// The `by` of the steps that have no `by` of their own.
+    /// The default for steps that don't set their own `by`.
     pub(super) by: Option<Vec<FieldRef>>,
     pub(crate) steps: Vec<StepItem>,
 }
@@ -39,8 +41,8 @@ pub(crate) struct StepItem {
     pub(super) distinct: Vec<FieldRef>,
 }
 
-/// The reason why the steps of a correlation are invalid.
-struct Objection {
+/// A validation error in a correlation's steps.
+struct StepError {
     /// The index of the invalid step; `None` if the number of steps is wrong.
     step: Option<usize>,
     message: String,
@@ -59,17 +61,17 @@ impl CorrelationItem {
         Ok(correlation)
     }
 
-    /// Overwrites `within`, `ordered`, `by` and `steps` with the values that the YAML item sets,
-    /// and checks that the result is a valid correlation.
+    /// Applies the item's `within`, `ordered`, `by` and `steps` keys, if present, and validates the
+    /// result.
     pub(super) fn replace(&mut self, subject: &Subject<'_>, source: &str) -> Result<(), ItemError> {
         let item = subject.node;
         let source = EventSource::from_name(source);
         if let Some(node) = optional(item, "within") {
-            self.within = within(node)?;
+            self.within = decode_within(node)?;
         }
 
-        // If only `within` changes, skip the check of the steps. The check would wrongly fail for a
-        // Sigma correlation, which has no steps until all files have been read.
+        // Skip step validation if only `within` changes. It would fail spuriously for a Sigma
+        // correlation, which has no steps until all files are read.
         let changes_only_within = KEYS
             .iter()
             .all(|key| *key == "within" || item.get(key).is_none());
@@ -78,47 +80,48 @@ impl CorrelationItem {
         }
 
         if let Some(node) = optional(item, "ordered") {
-            self.is_ordered = truth_of(node)?;
+            self.is_ordered = decode_bool(node)?;
         }
         if let Some(node) = optional(item, "by") {
-            self.by = Some(fields(node, source)?);
+            self.by = Some(decode_key_fields(node, source)?);
         }
-        let step_nodes = optional(item, "steps").map(sequence_of).transpose()?;
+        let step_nodes = optional(item, "steps").map(decode_sequence).transpose()?;
         if let Some(nodes) = step_nodes {
             self.steps = nodes
                 .iter()
-                .map(|node| step(subject, node, source))
+                .map(|node| decode_step(subject, node, source))
                 .collect::<Result<_, _>>()?;
         }
 
-        let Some(Objection {
+        let Some(StepError {
             step,
             message,
             hint,
-        }) = self.objection()
+        }) = self.first_error()
         else {
             return Ok(());
         };
-        // The error points at the invalid step. If there are too many steps, it points at the first
-        // surplus one. If there is no such node, it points at the whole item.
+        // Point at the invalid step or the first step over the limit, falling back to the whole
+        // item.
         let node = step_nodes.and_then(|nodes| nodes.get(step.unwrap_or(STEPS_MAX)));
         Err(ItemError::invalid(node.unwrap_or(item), message, hint))
     }
 
-    /// Returns the first reason why the steps are invalid, if there is one.
-    fn objection(&self) -> Option<Objection> {
+    fn first_error(&self) -> Option<StepError> {
         let count = self.steps.len();
         if !(1..=STEPS_MAX).contains(&count) {
-            return Some(Objection {
+            return Some(StepError {
                 step: None,
-                message: format!("a correlation has 1 to {STEPS_MAX} steps, not {count}"),
-                hint: "each step is an item with a 'condition'",
+                message: format!(
+                    "a correlation must have 1 to {STEPS_MAX} steps, but this one has {count}"
+                ),
+                hint: "each step is a list item with a 'condition'",
             });
         }
 
         self.steps.iter().enumerate().find_map(|(index, step)| {
-            let (message, hint) = self.objection_to(step, index == 0)?;
-            Some(Objection {
+            let (message, hint) = self.step_error(step, index == 0)?;
+            Some(StepError {
                 step: Some(index),
                 message: format!("step {} {message}", index + 1),
                 hint,
@@ -126,24 +129,20 @@ impl CorrelationItem {
         })
     }
 
-    /// Returns a message and a hint if one step of this correlation is invalid. The caller puts
-    /// "step N" before the message. `key_of` returns the `by` of the step, or else that of the
-    /// correlation.
-    fn objection_to(
-        &self,
-        step: &StepItem,
-        is_first: bool,
-    ) -> Option<(&'static str, &'static str)> {
-        let Some(by) = self.key_of(step) else {
+    /// Returns a message and a hint if `step` is invalid. The caller prefixes the message with
+    /// "step N".
+    fn step_error(&self, step: &StepItem, is_first: bool) -> Option<(&'static str, &'static str)> {
+        let Some(by) = self.effective_key(step) else {
             return Some((
-                "has no 'by'",
-                "name the fields that related events share, such as [proc.tree]; [] is the whole node",
+                "is missing 'by'",
+                "list the fields that related events share, such as [proc.tree], or use [] to \
+                 correlate across the whole node",
             ));
         };
-        let first_by = self.key_of(&self.steps[0]);
+        let first_by = self.effective_key(&self.steps[0]);
         if first_by.is_some_and(|first_by| first_by.len() != by.len()) {
             return Some((
-                "has another number of fields in 'by' than step 1",
+                "must have the same number of 'by' fields as step 1",
                 "keys are compared field by field",
             ));
         }
@@ -151,24 +150,24 @@ impl CorrelationItem {
         if step.count.is_some() && !(is_first && self.is_ordered) {
             return Some((
                 "cannot have 'count'",
-                "only the first step of an ordered correlation counts events",
+                "only the first step of an ordered correlation can count events",
             ));
         }
         if step.count.is_none() && !step.distinct.is_empty() {
             return Some((
                 "has 'distinct' without 'count'",
-                "'count' is the number of different values",
+                "set 'count' to the required number of distinct values",
             ));
         }
         if step.count.is_none() && self.steps.len() == 1 {
             return Some((
-                "needs 'count', because it is the only one",
-                "for a single event, write a rule",
+                "needs 'count' because it is the only step",
+                "to match a single event, use a rule instead",
             ));
         }
 
-        // `proc.akey` has one value for each ancestor, and is used to find the ancestor for which
-        // an earlier step has started a match.
+        // `proc.akey` has one value per ancestor. It finds the ancestor for which an earlier step
+        // started a match.
         let ancestor_fields = by
             .iter()
             .chain(&step.distinct)
@@ -178,20 +177,21 @@ impl CorrelationItem {
         if ancestor_fields > ancestor_fields_max {
             return Some((
                 "cannot use proc.akey here",
-                "it is allowed once in 'by', after the first step of an ordered correlation",
+                "proc.akey can appear once in 'by', and only after the first step of an ordered \
+                 correlation",
             ));
         }
         None
     }
 
-    fn key_of<'a>(&'a self, step: &'a StepItem) -> Option<&'a Vec<FieldRef>> {
+    fn effective_key<'a>(&'a self, step: &'a StepItem) -> Option<&'a Vec<FieldRef>> {
         step.by.as_ref().or(self.by.as_ref())
     }
 
-    /// Returns the steps without their conditions and stored fields.
+    /// Returns the steps with their conditions and stored fields left unset.
     pub(crate) fn keyed_steps(&self) -> impl Iterator<Item = Step> {
         self.steps.iter().map(|step| Step {
-            by: self.key_of(step).cloned().unwrap_or_default(),
+            by: self.effective_key(step).cloned().unwrap_or_default(),
             count: step.count,
             distinct: step.distinct.clone(),
             ..Step::default()
@@ -199,21 +199,21 @@ impl CorrelationItem {
     }
 }
 
-/// Decodes the longest time from the first event of a correlation to the last one.
-pub(super) fn within(node: &Node) -> Result<Duration, ItemError> {
-    let within = duration_of(node)?;
-    if !WITHIN.contains(&within) {
+/// Decodes the time window: the maximum time between a correlation's first and last events.
+pub(super) fn decode_within(node: &Node) -> Result<Duration, ItemError> {
+    let within = decode_duration(node)?;
+    if !WITHIN_RANGE.contains(&within) {
         return Err(ItemError::invalid(
             node,
-            "the time must be 10ms to 24h",
-            "it is the time from the first event to the last",
+            "the time window must be between 10ms and 24h",
+            "the window is the maximum time between the first and last events",
         ));
     }
     Ok(within)
 }
 
-/// Fails if a correlation has an unknown key. For a plain rule an unknown key is only a warning,
-/// because Falco accepts such rules.
+/// Fails if a correlation has an unknown key. In a plain rule, an unknown key is only a warning
+/// because Falco accepts it.
 pub(super) fn reject_unknown_keys(node: &Node, known: &[&str]) -> Result<(), ItemError> {
     let Some(warning) = unknown_keys(node, known).into_iter().next() else {
         return Ok(());
@@ -230,42 +230,42 @@ pub(super) fn reject_unknown_keys(node: &Node, known: &[&str]) -> Result<(), Ite
     })
 }
 
-fn step(
+fn decode_step(
     subject: &Subject<'_>,
     node: &Node,
     source: Option<EventSource>,
 ) -> Result<StepItem, ItemError> {
     reject_unknown_keys(node, &STEP_KEYS)?;
     let condition = required(node, "condition")?;
-    text_of(condition)?;
+    decode_string(condition)?;
 
     Ok(StepItem {
         condition: SourceText::new(Scalar::new(subject.file, condition)),
         by: optional(node, "by")
-            .map(|by| fields(by, source))
+            .map(|by| decode_key_fields(by, source))
             .transpose()?,
-        count: optional(node, "count").map(count).transpose()?,
+        count: optional(node, "count").map(decode_count).transpose()?,
         distinct: optional(node, "distinct")
-            .map(|distinct| fields(distinct, source))
+            .map(|distinct| decode_key_fields(distinct, source))
             .transpose()?
             .unwrap_or_default(),
     })
 }
 
-fn count(node: &Node) -> Result<usize, ItemError> {
-    match text_of(node)?.parse() {
+fn decode_count(node: &Node) -> Result<usize, ItemError> {
+    match decode_string(node)?.parse() {
         Ok(count @ 2..=COUNT_MAX) => Ok(count),
         _ => Err(ItemError::invalid(
             node,
-            format!("'count' must be 2 to {COUNT_MAX}"),
-            "leave it out for one event",
+            format!("'count' must be between 2 and {COUNT_MAX}"),
+            "omit 'count' to match a single event",
         )),
     }
 }
 
-/// Decodes the fields of `by` or `distinct`. Returns no fields if the source is unknown, because
-/// such a correlation is skipped later.
-fn fields(node: &Node, source: Option<EventSource>) -> Result<Vec<FieldRef>, ItemError> {
+/// Decodes a `by` or `distinct` list. Returns an empty list for an unknown source, since the
+/// correlation will be skipped anyway.
+fn decode_key_fields(node: &Node, source: Option<EventSource>) -> Result<Vec<FieldRef>, ItemError> {
     let nodes = node
         .sequence()
         .filter(|nodes| nodes.len() <= KEY_FIELDS_MAX)
@@ -273,38 +273,41 @@ fn fields(node: &Node, source: Option<EventSource>) -> Result<Vec<FieldRef>, Ite
             ItemError::invalid(
                 node,
                 format!("expected a list of at most {KEY_FIELDS_MAX} fields"),
-                "write [proc.tree, fd.sip]",
+                "for example, [proc.tree, fd.sip]",
             )
         })?;
     let Some(source) = source else {
         return Ok(Vec::new());
     };
-    nodes.iter().map(|node| key_field(node, source)).collect()
+    nodes
+        .iter()
+        .map(|node| decode_key_field(node, source))
+        .collect()
 }
 
-/// Decodes one field of `by` or `distinct`.
-fn key_field(node: &Node, source: EventSource) -> Result<FieldRef, ItemError> {
-    let name = text_of(node)?;
+fn decode_key_field(node: &Node, source: EventSource) -> Result<FieldRef, ItemError> {
+    let name = decode_string(node)?;
     let field = FieldRef::parse(name).map_err(|error| {
         let hint = match closest(name) {
             Some(name) => format!("did you mean '{name}'?"),
-            None => "'rules list --fields' shows the fields".to_owned(),
+            None => "run 'rules list --fields' to see the available fields".to_owned(),
         };
         ItemError::invalid(node, error.to_string(), &hint)
     })?;
 
-    if !field.id.is_of(source) {
-        let message = format!("events of {} have no field {name}", source.name());
+    if !field.id.is_supported_by(source) {
+        let message = format!("{} events have no {name} field", source.name());
         return Err(ItemError::invalid(
             node,
             message,
-            "all steps have one source",
+            "all steps must use the same source",
         ));
     }
 
-    // `proc.akey` has one value for each ancestor, but the correlator tries them one by one.
-    if !field.has_one_value() && field.id != FieldId::ProcAkey {
-        let message = format!("{name} does not have exactly one value");
+    // `proc.akey` has one value per ancestor, but is allowed because the correlator tries each
+    // value in turn.
+    if !field.is_single_valued() && field.id != FieldId::ProcAkey {
+        let message = format!("{name} is not a single-valued field");
         return Err(ItemError::invalid(
             node,
             message,

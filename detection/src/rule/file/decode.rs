@@ -1,4 +1,4 @@
-//! Decodes values of rule file items, with Falco's error messages.
+//! Decodes YAML values in rule files, using Falco's error messages.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub(crate) struct ItemError {
     pub(crate) offset: usize,
     pub(crate) message: String,
     pub(crate) hint: Option<String>,
-    /// Name of the exception that contains the error; empty if it has no name.
+    /// The name of the enclosing exception, if any. Empty for an unnamed exception.
     pub(crate) exception: Option<String>,
 }
 
@@ -37,21 +37,21 @@ impl ItemError {
         }
     }
 
-    fn structure(node: &Node, message: impl Into<String>) -> Self {
+    fn malformed(node: &Node, message: impl Into<String>) -> Self {
         Self::new(Code::YamlValidate, node, message)
     }
 }
 
 pub(crate) fn required<'a>(item: &'a Node, key: &str) -> Result<&'a Node, ItemError> {
     match item.get(key) {
-        None => Err(ItemError::structure(
+        None => Err(ItemError::malformed(
             item,
             format!("Item has no mapping for key '{key}'"),
         )),
         Some(Node {
             value: NodeValue::Null,
             ..
-        }) => Err(ItemError::structure(
+        }) => Err(ItemError::malformed(
             item,
             format!("Mapping for key '{key}' is empty"),
         )),
@@ -65,64 +65,60 @@ pub(crate) fn optional<'a>(item: &'a Node, key: &str) -> Option<&'a Node> {
         .filter(|value| !matches!(value.value, NodeValue::Null))
 }
 
-/// Returns the text of a scalar.
-pub(crate) fn scalar_of(node: &Node) -> Result<&str, ItemError> {
+pub(crate) fn decode_scalar(node: &Node) -> Result<&str, ItemError> {
     node.scalar()
-        .ok_or_else(|| ItemError::structure(node, "Value is not a scalar value"))
+        .ok_or_else(|| ItemError::malformed(node, "Value is not a scalar value"))
 }
 
-/// Returns the text of a scalar that must not be empty.
-pub(crate) fn text_of(node: &Node) -> Result<&str, ItemError> {
-    let text = scalar_of(node)?.trim();
+/// Decodes and trims a scalar, which must not be empty.
+pub(crate) fn decode_string(node: &Node) -> Result<&str, ItemError> {
+    let text = decode_scalar(node)?.trim();
     if text.is_empty() {
-        Err(ItemError::structure(node, "Value must be non-empty"))
+        Err(ItemError::malformed(node, "Value must be non-empty"))
     } else {
         Ok(text)
     }
 }
 
-pub(crate) fn sequence_of(node: &Node) -> Result<&[Node], ItemError> {
+pub(crate) fn decode_sequence(node: &Node) -> Result<&[Node], ItemError> {
     node.sequence()
-        .ok_or_else(|| ItemError::structure(node, "Value is not a sequence"))
+        .ok_or_else(|| ItemError::malformed(node, "Value is not a sequence"))
 }
 
-/// Returns the texts of a sequence of scalars.
-pub(crate) fn texts_of(node: &Node) -> Result<Vec<String>, ItemError> {
-    Ok(items_of(node)?.iter().map(str::to_owned).collect())
+pub(crate) fn decode_strings(node: &Node) -> Result<Vec<String>, ItemError> {
+    Ok(decode_items(node)?.iter().map(str::to_owned).collect())
 }
 
-/// Returns the items of a list.
-pub(crate) fn items_of(node: &Node) -> Result<Items, ItemError> {
+pub(crate) fn decode_items(node: &Node) -> Result<Items, ItemError> {
     let mut items = Items::default();
-    for item in sequence_of(node)? {
+    for item in decode_sequence(node)? {
         items.push(
             item.scalar()
-                .ok_or_else(|| ItemError::structure(item, "sequence value is not scalar"))?,
+                .ok_or_else(|| ItemError::malformed(item, "sequence value is not scalar"))?,
         );
     }
     Ok(items)
 }
 
-/// Parses a boolean as in YAML 1.1.
-pub(crate) fn truth_of(node: &Node) -> Result<bool, ItemError> {
-    match scalar_of(node)?.to_ascii_lowercase().as_str() {
+/// Decodes a YAML 1.1 boolean.
+pub(crate) fn decode_bool(node: &Node) -> Result<bool, ItemError> {
+    match decode_scalar(node)?.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "y" => Ok(true),
         "false" | "no" | "off" | "n" => Ok(false),
-        _ => Err(ItemError::structure(node, "Can't decode YAML scalar value")),
+        _ => Err(ItemError::malformed(node, "Can't decode YAML scalar value")),
     }
 }
 
-/// Parses a non-negative number.
-pub(crate) fn number_of(node: &Node) -> Result<u64, ItemError> {
-    scalar_of(node)?
+pub(crate) fn decode_u64(node: &Node) -> Result<u64, ItemError> {
+    decode_scalar(node)?
         .parse()
-        .map_err(|_| ItemError::structure(node, "Can't decode YAML scalar value"))
+        .map_err(|_| ItemError::malformed(node, "Can't decode YAML scalar value"))
 }
 
-pub(crate) fn duration_of(node: &Node) -> Result<Duration, ItemError> {
-    TimeSpan::try_from(text_of(node)?.to_owned())
+pub(crate) fn decode_duration(node: &Node) -> Result<Duration, ItemError> {
+    TimeSpan::try_from(decode_string(node)?.to_owned())
         .map(|span| span.0)
-        .map_err(|error| ItemError::structure(node, error.to_string()))
+        .map_err(|error| ItemError::malformed(node, error.to_string()))
 }
 
 /// Returns warnings about unknown keys.

@@ -1,4 +1,4 @@
-//! Decodes the rules of a file: definitions, redefinitions, appends and overrides.
+//! Decodes rule definitions, redefinitions, appends and overrides.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use tiercel_alert::Priority;
 
 use super::correlation::{self, CorrelationItem, reject_unknown_keys};
 use super::decode::{
-    ItemError, duration_of, number_of, optional, required, scalar_of, sequence_of, text_of,
-    texts_of, truth_of, unknown_keys,
+    ItemError, decode_bool, decode_duration, decode_scalar, decode_sequence, decode_string,
+    decode_strings, decode_u64, optional, required, unknown_keys,
 };
 use super::exception::{self, Exception};
 use super::item::{Operation, Order, Overrides, RuleItem, SYSCALL};
@@ -52,8 +52,8 @@ const RULE_REPLACEABLE: [&str; 11] = [
     "skip-if-unknown-filter",
 ];
 
-/// Keys of rules that correlations do not have.
-const ONLY_OF_RULES: [&str; 6] = [
+/// Keys that aren't valid in a correlation.
+const RULE_ONLY_KEYS: [&str; 6] = [
     "rule",
     "condition",
     "append",
@@ -62,14 +62,14 @@ const ONLY_OF_RULES: [&str; 6] = [
     "overlaps",
 ];
 
-/// Limit for `repeat` in an example.
+/// The maximum `repeat` value in an example.
 const REPEAT_MAX: u64 = 10_000;
 
-/// The time between the events of an example, unless `after` sets it.
-const AFTER: Duration = Duration::from_millis(1);
+/// The delay between example events that don't set `after`.
+const DEFAULT_DELAY: Duration = Duration::from_millis(1);
 
 impl MergedItems {
-    /// Adds a rule or a correlation, or changes an existing one. `key` is `rule` or `correlation`.
+    /// Adds a rule or correlation, or modifies an existing one. `key` is `rule` or `correlation`.
     pub(crate) fn add_rule(
         &mut self,
         subject: &Subject<'_>,
@@ -81,51 +81,51 @@ impl MergedItems {
         let mut valid_keys = RULE_KEYS.to_vec();
         let mut replaceable = RULE_REPLACEABLE.to_vec();
         if key == "correlation" {
-            valid_keys.retain(|valid| !ONLY_OF_RULES.contains(valid));
+            valid_keys.retain(|valid| !RULE_ONLY_KEYS.contains(valid));
             valid_keys.push(key);
             valid_keys.extend(correlation::KEYS);
             replaceable.extend(correlation::KEYS);
             reject_unknown_keys(item, &valid_keys)?;
         }
 
-        // An unknown key is an error in a correlation, but only a warning in a rule. `append` is
-        // true if the item has `append: true`.
-        let append = self.check_keys_and_append(subject, &valid_keys)?;
-        let name = text_of(required(item, key)?)?.to_owned();
+        // An unknown key is an error in a correlation, but only a warning in a rule.
+        let append = self.check_keys_and_decode_append(subject, &valid_keys)?;
+        let name = decode_string(required(item, key)?)?.to_owned();
         let existing_index = self.names.rules.get(&name).copied();
 
         // The item can change an existing rule in three ways: `override`, `append` or `enabled`.
         if let Some(index) = existing_index
             && (append || item.get("override").is_some())
         {
-            reject_keys_of_other_kind(&self.rules[index], item, key, &name)?;
+            reject_inapplicable_keys(&self.rules[index], item, key, &name)?;
         }
         if let Some(overrides) = optional(item, "override") {
             let overrides =
                 Overrides::decode(overrides, item, key, &RULE_APPENDABLE, &replaceable)?;
             let index =
-                existing_index.ok_or_else(|| no_rule_to_change(item, overrides.appends()))?;
+                existing_index.ok_or_else(|| undefined_rule_error(item, overrides.appends()))?;
             return self.override_rule(subject, index, order, &overrides);
         }
         if append {
-            let index = existing_index.ok_or_else(|| no_rule_to_change(item, append))?;
+            let index = existing_index.ok_or_else(|| undefined_rule_error(item, append))?;
             return self.append_rule(subject, index, order);
         }
         let has_defining_key = ["condition", "output", "desc", "priority"]
             .iter()
             .any(|key| item.get(key).is_some());
         if !has_defining_key && let Some(enabled) = optional(item, "enabled") {
-            return self.toggle_rule(subject, existing_index, truth_of(enabled)?);
+            return self.toggle_rule(subject, existing_index, decode_bool(enabled)?);
         }
 
-        // Otherwise the item is a whole definition. A redefinition keeps the place of the old one
-        // in the order of rules (`index`). `visibility` is the position of the last definition.
+        // Anything else is a full definition. A redefinition keeps the original's position in the
+        // rule order.
         let rule = self
             .define_rule(subject, key, order)
             .map_err(|error| with_override_hint(error, item, existing_index.is_some()))?;
         match existing_index {
             None => {
-                self.first_files.insert(name.clone(), subject.file.number);
+                self.defining_files
+                    .insert(name.clone(), subject.file.number);
                 self.names.rules.insert(name, self.rules.len());
                 self.rules.push(rule);
             }
@@ -145,10 +145,10 @@ impl MergedItems {
     fn toggle_rule(
         &mut self,
         subject: &Subject<'_>,
-        known: Option<usize>,
+        existing_index: Option<usize>,
         enabled: bool,
     ) -> Result<(), ItemError> {
-        let Some(index) = known else {
+        let Some(index) = existing_index else {
             let message = "Rule has 'enabled' key but no rule by that name already exists";
             return Err(ItemError::new(Code::Validate, subject.node, message));
         };
@@ -169,16 +169,15 @@ impl MergedItems {
         order: Order,
     ) -> Result<RuleItem, ItemError> {
         let item = subject.node;
-        let source = source(item)?.unwrap_or(SYSCALL).to_owned();
+        let source = decode_source(item)?.unwrap_or(SYSCALL).to_owned();
 
-        // The fields of exceptions depend on the source, so they cannot be checked if it is
-        // unknown.
+        // Exception fields depend on the source, so they can't be validated for an unknown source.
         let exceptions = if is_known_source(&source) {
-            self.exceptions(subject)?
+            self.decode_exceptions(subject)?
         } else {
             Vec::new()
         };
-        let flag_or = |key, default| optional(item, key).map_or(Ok(default), truth_of);
+        let flag_or = |key, default| optional(item, key).map_or(Ok(default), decode_bool);
         let correlation = (key == "correlation")
             .then(|| CorrelationItem::define(subject, &source))
             .transpose()?;
@@ -186,34 +185,34 @@ impl MergedItems {
         Ok(RuleItem {
             name: Scalar::new(subject.file, item.get(key).unwrap_or(item)),
             order,
-            description: text_of(required(item, "desc")?)?.to_owned(),
+            description: decode_string(required(item, "desc")?)?.to_owned(),
             condition: if correlation.is_some() {
                 SourceText::default()
             } else {
-                self.text(subject, "condition")?
+                self.source_text(subject, "condition")?
             },
-            output: self.text(subject, "output")?,
-            priority: priority(required(item, "priority")?)?,
+            output: self.source_text(subject, "output")?,
+            priority: decode_priority(required(item, "priority")?)?,
             source,
             tags: optional(item, "tags")
-                .map(texts_of)
+                .map(decode_strings)
                 .transpose()?
                 .unwrap_or_default(),
             enabled: flag_or("enabled", true)?,
             warn_event_types: flag_or("warn_evttypes", true)?,
-            // If a plugin is missing, an unknown field may belong to it. The rule is then skipped
-            // with a warning, as if it had set this key.
+            // An unknown field may belong to a missing plugin, so skip the rule with a warning, as
+            // if it had set this key.
             skip_if_unknown_filter: flag_or("skip-if-unknown-filter", false)?
-                || self.file_lacks_plugins,
+                || self.file_plugins_missing,
             exceptions,
             capture: flag_or("capture", false)?,
             capture_duration_ms: optional(item, "capture_duration")
-                .map(number_of)
+                .map(decode_u64)
                 .transpose()?
                 .unwrap_or_default(),
-            examples: self.examples(subject, correlation.is_some()),
+            examples: self.decode_examples(subject, correlation.is_some()),
             overlaps: optional(item, "overlaps")
-                .map(texts_of)
+                .map(decode_strings)
                 .transpose()?
                 .unwrap_or_default(),
             correlation,
@@ -222,7 +221,7 @@ impl MergedItems {
     }
 
     fn check_same_source(&self, subject: &Subject<'_>, index: usize) -> Result<(), ItemError> {
-        match source(subject.node)? {
+        match decode_source(subject.node)? {
             Some(source) if source != self.rules[index].source => Err(ItemError::new(
                 Code::Validate,
                 subject.node,
@@ -232,7 +231,8 @@ impl MergedItems {
         }
     }
 
-    /// Handles `append: true`, which applies to condition and exceptions. Other keys are ignored.
+    /// Handles `append: true`, which applies to `condition` and `exceptions`. Other keys are
+    /// ignored.
     fn append_rule(
         &mut self,
         subject: &Subject<'_>,
@@ -240,31 +240,30 @@ impl MergedItems {
         order: Order,
     ) -> Result<(), ItemError> {
         self.check_same_source(subject, index)?;
-        let adds = ["condition", "exceptions"]
+        let has_appendable_key = ["condition", "exceptions"]
             .iter()
             .any(|key| optional(subject.node, key).is_some());
-        if !adds {
+        if !has_appendable_key {
             let message = "Appended rule must have exceptions or condition property";
             return Err(ItemError::new(Code::Validate, subject.node, message));
         }
 
         let mut rule = self.rules[index].clone();
         if optional(subject.node, "condition").is_some() {
-            let appended = self.text(subject, "condition")?;
+            let appended = self.source_text(subject, "condition")?;
             self.lint_appended(subject, &appended);
             rule.condition.append(&appended);
         }
         self.append_exceptions(subject, &mut rule)?;
 
-        // The rule keeps its place in the order of rules. `visibility` records the position of its
-        // last change among all items of the files.
+        // The rule keeps its position in the rule order.
         rule.order.visibility = order.visibility;
         self.rules[index] = rule;
         Ok(())
     }
 
-    /// Warns about an appended `or`: it is an alternative to the whole original condition,
-    /// including its event types.
+    /// Warns about an appended `or`, which bypasses the entire original condition, including its
+    /// event types.
     fn lint_appended(&mut self, subject: &Subject<'_>, appended: &SourceText) {
         let first_word = appended.text().split_whitespace().next();
         if !first_word.is_some_and(|word| word.eq_ignore_ascii_case("or")) {
@@ -272,8 +271,9 @@ impl MergedItems {
         }
 
         let node = subject.node.get("condition").unwrap_or(subject.node);
-        let message = "the appended condition begins with 'or': the rule matches even if the original condition does not";
-        let hint = "replace the condition, or append 'and' with the alternatives in parentheses";
+        let message = "the appended condition starts with 'or', so the rule can match even when the \
+             original condition does not";
+        let hint = "replace the condition, or append one of the form 'and (A or B)'";
         let lint = ItemError {
             hint: Some(hint.to_owned()),
             ..ItemError::new(Code::LintAppendOr, node, message)
@@ -281,7 +281,7 @@ impl MergedItems {
         self.report_error(subject, lint);
     }
 
-    /// Applies `override` to the rule with this index. The rule stays unchanged after an error.
+    /// Applies `override` to the rule at `index`. On error, the rule is left unchanged.
     fn override_rule(
         &mut self,
         subject: &Subject<'_>,
@@ -297,66 +297,71 @@ impl MergedItems {
             ("condition", &mut rule.condition),
             ("output", &mut rule.output),
         ] {
-            match overrides.of(key) {
+            match overrides.operation_for(key) {
                 Some(Operation::Append) => {
-                    let appended = self.text(subject, key)?;
+                    let appended = self.source_text(subject, key)?;
                     if key == "condition" {
                         self.lint_appended(subject, &appended);
                     }
                     text.append(&appended);
                 }
-                Some(Operation::Replace) => *text = self.text(subject, key)?,
+                Some(Operation::Replace) => *text = self.source_text(subject, key)?,
                 None => {}
             }
         }
 
-        match overrides.of("desc") {
+        match overrides.operation_for("desc") {
             Some(Operation::Append) => {
-                rule.description =
-                    format!("{} {}", rule.description, text_of(required(item, "desc")?)?)
+                rule.description = format!(
+                    "{} {}",
+                    rule.description,
+                    decode_string(required(item, "desc")?)?
+                )
             }
             Some(Operation::Replace) => {
-                rule.description = text_of(required(item, "desc")?)?.to_owned()
+                rule.description = decode_string(required(item, "desc")?)?.to_owned()
             }
             None => {}
         }
-        match overrides.of("tags") {
-            Some(Operation::Append) => rule.tags.extend(texts_of(required(item, "tags")?)?),
-            Some(Operation::Replace) => rule.tags = texts_of(required(item, "tags")?)?,
+        match overrides.operation_for("tags") {
+            Some(Operation::Append) => rule.tags.extend(decode_strings(required(item, "tags")?)?),
+            Some(Operation::Replace) => rule.tags = decode_strings(required(item, "tags")?)?,
             None => {}
         }
-        match overrides.of("exceptions") {
+        match overrides.operation_for("exceptions") {
             Some(Operation::Append) => self.append_exceptions(subject, &mut rule)?,
-            Some(Operation::Replace) => rule.exceptions = self.exceptions(subject)?,
+            Some(Operation::Replace) => rule.exceptions = self.decode_exceptions(subject)?,
             None => {}
         }
 
         // The remaining keys, such as `priority` and `enabled`, can only be replaced.
-        replace_plain_keys(&mut rule, item, overrides)?;
+        apply_replace_only_keys(&mut rule, item, overrides)?;
 
-        // An item with the key `rule` can also change a correlation, but only an item with the key
-        // `correlation` can replace its steps or its time.
+        // A `rule` item can override a correlation too, but only a `correlation` item can replace
+        // its steps or time window.
         if let Some(correlation) = &mut rule.correlation
             && item.get("correlation").is_some()
         {
             correlation.replace(subject, &rule.source)?;
         }
 
-        // The rule keeps its place in the order of rules. `visibility` records the position of its
-        // last change among all items of the files.
+        // The rule keeps its position in the rule order.
         rule.order.visibility = order.visibility;
         self.rules[index] = rule;
         Ok(())
     }
 
-    fn exceptions(&mut self, subject: &Subject<'_>) -> Result<Vec<Exception>, ItemError> {
+    fn decode_exceptions(&mut self, subject: &Subject<'_>) -> Result<Vec<Exception>, ItemError> {
         let mut exceptions: Vec<Exception> = Vec::new();
         for node in exception_nodes(subject.node)? {
-            self.warn_exception_keys(subject, node);
+            self.warn_unknown_exception_keys(subject, node);
             let exception = exception::decode(subject.file, node)
-                .map_err(|error| name_exception(error, node))?;
+                .map_err(|error| with_exception_name(error, node))?;
 
-            if exceptions.iter().any(|known| known.name == exception.name) {
+            if exceptions
+                .iter()
+                .any(|existing| existing.name == exception.name)
+            {
                 let message = format!(
                     "Multiple definitions of exception '{}' in the same rule",
                     exception.name
@@ -371,31 +376,31 @@ impl MergedItems {
         Ok(exceptions)
     }
 
-    /// Adds the exceptions of the item to a rule. If the rule already has an exception with the
-    /// same name, that exception gets the values.
+    /// Appends the item's exceptions to a rule. If the rule already has an exception with the same
+    /// name, the values are added to it.
     fn append_exceptions(
         &mut self,
         subject: &Subject<'_>,
         rule: &mut RuleItem,
     ) -> Result<(), ItemError> {
-        // The fields of exceptions cannot be checked for an unknown source.
+        // Exception fields can't be validated for an unknown source.
         if !is_known_source(&rule.source) {
             return Ok(());
         }
         for node in exception_nodes(subject.node)? {
-            self.warn_exception_keys(subject, node);
-            let in_exception = |error| name_exception(error, node);
+            self.warn_unknown_exception_keys(subject, node);
+            let add_context = |error| with_exception_name(error, node);
             let name = required(node, "name")
-                .and_then(text_of)
-                .map_err(in_exception)?;
+                .and_then(decode_string)
+                .map_err(add_context)?;
 
             match rule
                 .exceptions
                 .iter_mut()
                 .find(|exception| exception.name == name)
             {
-                Some(known) => {
-                    if let Some(warning) = exception::append(known, node).map_err(in_exception)? {
+                Some(existing) => {
+                    if let Some(warning) = exception::append(existing, node).map_err(add_context)? {
                         self.report_error(subject, warning);
                     }
                 }
@@ -404,25 +409,25 @@ impl MergedItems {
                     if node.get("fields").is_none() {
                         let message =
                             "Rule exception must have fields property with a list of fields";
-                        return Err(in_exception(ItemError::new(Code::Validate, node, message)));
+                        return Err(add_context(ItemError::new(Code::Validate, node, message)));
                     }
-                    required(node, "values").map_err(in_exception)?;
+                    required(node, "values").map_err(add_context)?;
                     rule.exceptions
-                        .push(exception::decode(subject.file, node).map_err(in_exception)?);
+                        .push(exception::decode(subject.file, node).map_err(add_context)?);
                 }
             }
         }
         Ok(())
     }
 
-    fn warn_exception_keys(&mut self, subject: &Subject<'_>, node: &Node) {
+    fn warn_unknown_exception_keys(&mut self, subject: &Subject<'_>, node: &Node) {
         for warning in exception::unknown_keys(node) {
             self.report_error(subject, warning);
         }
     }
 
-    /// Decodes the examples of a rule. Errors in them are reported, but do not disable the rule.
-    fn examples(&mut self, subject: &Subject<'_>, is_correlation: bool) -> Examples {
+    /// Decodes a rule's examples. Invalid examples are reported but don't disable the rule.
+    fn decode_examples(&mut self, subject: &Subject<'_>, is_correlation: bool) -> Examples {
         let mut examples = Examples::default();
         let Some(node) = optional(subject.node, "examples") else {
             return examples;
@@ -438,7 +443,7 @@ impl MergedItems {
             let Some(items) = optional(node, key) else {
                 continue;
             };
-            match example_list(items, is_correlation) {
+            match decode_example_list(items, is_correlation) {
                 Ok(decoded) => *list = decoded,
                 Err(error) => self.report_error(subject, error),
             }
@@ -447,10 +452,9 @@ impl MergedItems {
     }
 }
 
-/// Fails if an item that changes `existing` uses keys of the wrong kind. A plain rule has no keys
-/// such as `steps`, and a correlation has no `condition`. `key` is `rule` or `correlation`, as
-/// written in the item.
-fn reject_keys_of_other_kind(
+/// Fails if `item` sets a correlation key such as `steps` on a plain rule, or `condition` on a
+/// correlation. `key` is `rule` or `correlation`, as written in the item.
+fn reject_inapplicable_keys(
     existing: &RuleItem,
     item: &Node,
     key: &str,
@@ -459,17 +463,19 @@ fn reject_keys_of_other_kind(
     let (forbidden_keys, hint) = match existing.correlation {
         Some(_) => (
             &["condition"][..],
-            "it is a correlation: add 'exceptions', or replace its 'steps'",
+            "this is a correlation; add 'exceptions' or replace its 'steps' instead",
         ),
-        None if key == "correlation" => (&correlation::KEYS[..], "it is a rule"),
+        None if key == "correlation" => {
+            (&correlation::KEYS[..], "this is a rule, not a correlation")
+        }
         None => return Ok(()),
     };
 
-    for misfit in forbidden_keys {
-        if let Some(node) = item.get(misfit) {
+    for forbidden_key in forbidden_keys {
+        if let Some(node) = item.get(forbidden_key) {
             return Err(ItemError::invalid(
                 node,
-                format!("'{name}' has no '{misfit}'"),
+                format!("'{name}' has no '{forbidden_key}'"),
                 hint,
             ));
         }
@@ -477,8 +483,8 @@ fn reject_keys_of_other_kind(
     Ok(())
 }
 
-/// Returns Falco's error for an item that appends to, or replaces keys of, an unknown rule.
-fn no_rule_to_change(item: &Node, appends: bool) -> ItemError {
+/// Returns Falco's error for an append or override that targets an undefined rule.
+fn undefined_rule_error(item: &Node, appends: bool) -> ItemError {
     let message = if appends {
         nothing_to_append_to("Rule", "<key>", "rule")
     } else {
@@ -487,8 +493,8 @@ fn no_rule_to_change(item: &Node, appends: bool) -> ItemError {
     ItemError::new(Code::Validate, item, message)
 }
 
-/// Adds a hint to the error of an incomplete rule that is probably meant to change an existing one,
-/// but lacks `override`. `rule_exists` says whether a rule of that name has been defined.
+/// Adds a hint to `error` if an incomplete rule looks like an attempt to modify an existing rule
+/// without `override`.
 fn with_override_hint(error: ItemError, item: &Node, rule_exists: bool) -> ItemError {
     let has = |key: &&str| item.get(key).is_some();
     let main_key = if has(&"correlation") {
@@ -503,8 +509,7 @@ fn with_override_hint(error: ItemError, item: &Node, rule_exists: bool) -> ItemE
         return error;
     }
 
-    // Suggest an entry of `override` for each key that the item has. A hint that the error already
-    // has is kept.
+    // Suggest an `override` entry for each of the item's keys, unless the error already has a hint.
     let entries = RULE_REPLACEABLE
         .into_iter()
         .chain(correlation::KEYS)
@@ -532,37 +537,40 @@ fn with_override_hint(error: ItemError, item: &Node, rule_exists: bool) -> ItemE
     }
 }
 
-/// Replaces the keys that do not support `append`.
-fn replace_plain_keys(
+fn apply_replace_only_keys(
     rule: &mut RuleItem,
     item: &Node,
     overrides: &Overrides,
 ) -> Result<(), ItemError> {
     // Returns the new value of a key if `override` lists that key.
-    let replaced = |key| overrides.of(key).map(|_| required(item, key)).transpose();
-    if let Some(node) = replaced("priority")? {
-        rule.priority = priority(node)?;
+    let replacement = |key| {
+        overrides
+            .operation_for(key)
+            .map(|_| required(item, key))
+            .transpose()
+    };
+    if let Some(node) = replacement("priority")? {
+        rule.priority = decode_priority(node)?;
     }
-    if let Some(node) = replaced("enabled")? {
-        rule.set_enabled(truth_of(node)?);
+    if let Some(node) = replacement("enabled")? {
+        rule.set_enabled(decode_bool(node)?);
     }
-    if let Some(node) = replaced("capture")? {
-        rule.capture = truth_of(node)?;
+    if let Some(node) = replacement("capture")? {
+        rule.capture = decode_bool(node)?;
     }
-    if let Some(node) = replaced("capture_duration")? {
-        rule.capture_duration_ms = number_of(node)?;
+    if let Some(node) = replacement("capture_duration")? {
+        rule.capture_duration_ms = decode_u64(node)?;
     }
-    if let Some(node) = replaced("warn_evttypes")? {
-        rule.warn_event_types = truth_of(node)?;
+    if let Some(node) = replacement("warn_evttypes")? {
+        rule.warn_event_types = decode_bool(node)?;
     }
-    if let Some(node) = replaced("skip-if-unknown-filter")? {
-        rule.skip_if_unknown_filter = truth_of(node)?;
+    if let Some(node) = replacement("skip-if-unknown-filter")? {
+        rule.skip_if_unknown_filter = decode_bool(node)?;
     }
     Ok(())
 }
 
-/// Adds the name of the exception that contains the error.
-fn name_exception(error: ItemError, exception: &Node) -> ItemError {
+fn with_exception_name(error: ItemError, exception: &Node) -> ItemError {
     let name = exception
         .get("name")
         .and_then(Node::scalar)
@@ -576,57 +584,54 @@ fn name_exception(error: ItemError, exception: &Node) -> ItemError {
 
 fn exception_nodes(item: &Node) -> Result<&[Node], ItemError> {
     optional(item, "exceptions")
-        .map(sequence_of)
+        .map(decode_sequence)
         .transpose()
         .map(Option::unwrap_or_default)
 }
 
-fn example_list(node: &Node, is_correlation: bool) -> Result<Vec<Example>, ItemError> {
-    sequence_of(node)?
+fn decode_example_list(node: &Node, is_correlation: bool) -> Result<Vec<Example>, ItemError> {
+    decode_sequence(node)?
         .iter()
-        .map(|item| example(item, is_correlation))
+        .map(|item| decode_example(item, is_correlation))
         .collect()
 }
 
 /// Decodes an example: one event for a rule, or a list of events for a correlation.
-fn example(node: &Node, is_correlation: bool) -> Result<Example, ItemError> {
+fn decode_example(node: &Node, is_correlation: bool) -> Result<Example, ItemError> {
     let events = if is_correlation {
         node.sequence().ok_or_else(|| {
-            let hint = "write [{evt.type: openat, ...}, {after: 2s, evt.type: execve, ...}]";
-            ItemError::invalid(
-                node,
-                "an example of a correlation must be a list of events",
-                hint,
-            )
+            let hint = "for example, [{evt.type: openat, ...}, {after: 2s, evt.type: execve, ...}]";
+            ItemError::invalid(node, "a correlation example must be a list of events", hint)
         })?
     } else {
         std::slice::from_ref(node)
     };
     events
         .iter()
-        .map(|event| example_event(event, is_correlation))
+        .map(|event| decode_example_event(event, is_correlation))
         .collect::<Result<_, _>>()
         .map(Example)
 }
 
-/// Decodes one event of an example, and checks that its fields and values are valid.
-fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, ItemError> {
+/// Decodes one example event and validates its fields and values.
+fn decode_example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, ItemError> {
     let error = |message: String| ItemError::new(Code::YamlValidate, node, message);
     let serde_json::Value::Object(mut fields) = node.to_json() else {
         return Err(error(
-            "an example must be a map of fields and values".to_owned(),
+            "an example must be a map of field names to values".to_owned(),
         ));
     };
 
-    // In an example of a correlation, `repeat` and `after` are not fields of the event. They say
-    // how often the event occurs, and how long after the previous one, and are removed from
-    // `fields`.
+    // In a correlation example, `repeat` and `after` aren't event fields, so remove them from
+    // `fields`. They set the number of occurrences and the delay since the previous event.
     let mut take_option =
         |key| optional(node, key).filter(|_| is_correlation && fields.remove(key).is_some());
-    let repeat = take_option("repeat").map(number_of).transpose()?;
-    let after = take_option("after").map_or(Ok(AFTER), duration_of)?;
+    let repeat = take_option("repeat").map(decode_u64).transpose()?;
+    let after = take_option("after").map_or(Ok(DEFAULT_DELAY), decode_duration)?;
     if repeat.is_some_and(|repeat| !(1..=REPEAT_MAX).contains(&repeat)) {
-        return Err(error(format!("'repeat' must be 1 to {REPEAT_MAX}")));
+        return Err(error(format!(
+            "'repeat' must be between 1 and {REPEAT_MAX}"
+        )));
     }
     let event = RepeatedEvent {
         json: serde_json::Value::Object(fields).to_string(),
@@ -634,8 +639,8 @@ fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, Ite
         after,
     };
 
-    // Repetitions differ only in their number, which replaces `$n` in the values. So only the first
-    // and the last one are checked.
+    // Repetitions differ only in the number substituted for `$n`, so it's enough to validate the
+    // first and last.
     let invalid = [event.events().next(), event.events().next_back()]
         .into_iter()
         .flatten()
@@ -646,9 +651,9 @@ fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, Ite
     }
 }
 
-fn source(item: &Node) -> Result<Option<&str>, ItemError> {
+fn decode_source(item: &Node) -> Result<Option<&str>, ItemError> {
     Ok(optional(item, "source")
-        .map(scalar_of)
+        .map(decode_scalar)
         .transpose()?
         .filter(|source| !source.is_empty()))
 }
@@ -657,8 +662,8 @@ fn is_known_source(name: &str) -> bool {
     EventSource::from_name(name).is_some()
 }
 
-fn priority(node: &Node) -> Result<Priority, ItemError> {
-    let text = text_of(node)?;
+fn decode_priority(node: &Node) -> Result<Priority, ItemError> {
+    let text = decode_string(node)?;
     Priority::from_name(text).ok_or_else(|| ItemError {
         hint: Some(
             "expected one of EMERGENCY ALERT CRITICAL ERROR WARNING NOTICE INFO DEBUG".to_owned(),

@@ -1,8 +1,10 @@
-//! Exceptions of rules.
+//! Rule exceptions.
 
 use std::sync::Arc;
 
-use super::decode::{ItemError, optional, required, sequence_of, text_of, texts_of};
+use super::decode::{
+    ItemError, decode_sequence, decode_string, decode_strings, optional, required,
+};
 use super::list::quote;
 use super::source::{File, Scalar, SourceText};
 use crate::condition::ast::Operand;
@@ -11,7 +13,7 @@ use crate::field::FieldRef;
 use crate::rule::report::Code;
 use tiercel_config::yaml::{Node, NodeValue};
 
-/// Valid keys of an exception.
+/// The keys allowed in an exception.
 const KEYS: [&str; 4] = ["name", "fields", "comps", "values"];
 
 #[derive(Debug, Clone)]
@@ -19,21 +21,21 @@ pub(crate) struct Exception {
     pub(crate) name: String,
     scalar: Scalar,
     shape: Shape,
-    values: Vec<Vec<Member>>,
+    values: Vec<Vec<Element>>,
 }
 
 /// The fields of an exception.
 #[derive(Debug, Clone)]
 enum Shape {
-    /// Several fields, each with its operator. Each value is a tuple with one member per field.
+    /// Multiple field and operator pairs. Each value is a tuple with one element per field.
     Tuple(Vec<(String, String)>),
-    /// One field and its operator. All values together are one list for that field.
+    /// A single field and operator. The values form one list to compare the field against.
     Single(String, String),
 }
 
-/// A member of a tuple.
+/// One element of a value tuple.
 #[derive(Debug, Clone)]
-enum Member {
+enum Element {
     Scalar(String),
     List(Vec<String>),
 }
@@ -43,13 +45,13 @@ pub(crate) fn decode(file: &Arc<File>, node: &Node) -> Result<Exception, ItemErr
     let fields = required(node, "fields")?;
     let comparisons = optional(node, "comps");
     let shape = match &fields.value {
-        NodeValue::Sequence(_) => tuple(fields, comparisons)?,
+        NodeValue::Sequence(_) => decode_tuple(fields, comparisons)?,
         NodeValue::Null | NodeValue::Scalar(_) | NodeValue::Mapping(_) => {
-            single(fields, comparisons)?
+            decode_single(fields, comparisons)?
         }
     };
     let mut exception = Exception {
-        name: text_of(name)?.to_owned(),
+        name: decode_string(name)?.to_owned(),
         scalar: Scalar::new(file, name),
         shape,
         values: Vec::new(),
@@ -58,8 +60,7 @@ pub(crate) fn decode(file: &Arc<File>, node: &Node) -> Result<Exception, ItemErr
     Ok(exception)
 }
 
-/// Adds the values of `node` to an exception with the same name. Returns a warning if there are
-/// none.
+/// Appends the values in `node` to an existing exception. Returns a warning if there are no values.
 pub(crate) fn append(
     exception: &mut Exception,
     node: &Node,
@@ -95,26 +96,29 @@ impl Exception {
         };
         match &self.shape {
             Shape::Single(..) => {
-                let items = texts_of(values)?;
+                let items = decode_strings(values)?;
                 self.values
-                    .extend(items.into_iter().map(|item| vec![Member::Scalar(item)]));
+                    .extend(items.into_iter().map(|item| vec![Element::Scalar(item)]));
             }
             Shape::Tuple(fields) => {
-                for value in sequence_of(values)? {
-                    let members = sequence_of(value)?;
-                    if members.len() != fields.len() {
+                for value in decode_sequence(values)? {
+                    let elements = decode_sequence(value)?;
+                    if elements.len() != fields.len() {
                         let message = "Fields and values lists must have equal length";
                         return Err(ItemError::new(Code::Validate, value, message));
                     }
-                    let members = members.iter().map(member).collect::<Result<_, _>>()?;
-                    self.values.push(members);
+                    let elements = elements
+                        .iter()
+                        .map(decode_element)
+                        .collect::<Result<_, _>>()?;
+                    self.values.push(elements);
                 }
             }
         }
         Ok(())
     }
 
-    /// Returns the fields with their operators.
+    /// Returns the field and operator pairs.
     pub(crate) fn tests(&self) -> Vec<(String, String)> {
         match &self.shape {
             Shape::Single(field, comparison) => vec![(field.clone(), comparison.clone())],
@@ -124,14 +128,17 @@ impl Exception {
 
     /// Returns a condition for each value.
     pub(crate) fn alternatives(&self) -> Vec<SourceText> {
-        let texts = self.values.iter().map(|members| match &self.shape {
+        let conditions = self.values.iter().map(|elements| match &self.shape {
             Shape::Single(field, comparison) => {
-                let items: Vec<String> = members.iter().map(|member| member.text(false)).collect();
+                let items: Vec<String> = elements
+                    .iter()
+                    .map(|element| element.to_operand(false))
+                    .collect();
                 format!("({field} {comparison} ({}))", items.join(", "))
             }
-            Shape::Tuple(fields) => tuple_text(fields, members),
+            Shape::Tuple(fields) => tuple_condition(fields, elements),
         });
-        texts
+        conditions
             .map(|text| {
                 let mut source = SourceText::default();
                 source.push(&text, &self.scalar);
@@ -140,7 +147,7 @@ impl Exception {
             .collect()
     }
 
-    /// Appends ` and not (...)` to the condition of the rule.
+    /// Appends ` and not (...)` to the rule's condition.
     pub(crate) fn fold_into(&self, condition: &mut SourceText) {
         let test = match &self.shape {
             Shape::Single(field, comparison) => {
@@ -148,7 +155,7 @@ impl Exception {
                     .values
                     .iter()
                     .flatten()
-                    .map(|member| member.text(false))
+                    .map(|element| element.to_operand(false))
                     .collect();
                 format!("({field} {comparison} ({}))", items.join(", "))
             }
@@ -156,7 +163,7 @@ impl Exception {
                 let tuples: Vec<String> = self
                     .values
                     .iter()
-                    .map(|members| tuple_text(fields, members))
+                    .map(|elements| tuple_condition(fields, elements))
                     .collect();
                 format!("({})", tuples.join(" or "))
             }
@@ -165,29 +172,29 @@ impl Exception {
     }
 }
 
-/// Returns whether the right side of an operator is a list, as with `in` or `startswith anyof`.
-fn takes_list(comparison: &str) -> bool {
-    parse_operator(comparison)
+/// Returns whether the operator's right-hand side is a list, as with `in` or `startswith anyof`.
+fn takes_list(operator_text: &str) -> bool {
+    parse_operator(operator_text)
         .is_some_and(|(operator, modifier)| operator.takes_list() || modifier.is_some())
 }
 
-/// Returns the condition for one value of an exception with several fields.
-fn tuple_text(fields: &[(String, String)], members: &[Member]) -> String {
+/// Returns the condition for one value of a multi-field exception.
+fn tuple_condition(fields: &[(String, String)], elements: &[Element]) -> String {
     let tests = fields
         .iter()
-        .zip(members)
-        .map(|((field, comparison), member)| {
+        .zip(elements)
+        .map(|((field, comparison), element)| {
             format!(
                 "{field} {comparison} {}",
-                member.text(takes_list(comparison))
+                element.to_operand(takes_list(comparison))
             )
         });
     format!("({})", tests.collect::<Vec<_>>().join(" and "))
 }
 
-impl Member {
-    /// Writes the member as the right side of a comparison.
-    fn text(&self, wants_list: bool) -> String {
+impl Element {
+    /// Formats the element as the right-hand side of a comparison.
+    fn to_operand(&self, as_list: bool) -> String {
         match self {
             Self::List(items) => format!(
                 "({})",
@@ -197,29 +204,29 @@ impl Member {
                     .collect::<Vec<_>>()
                     .join(", ")
             ),
-            Self::Scalar(text) if wants_list && text.starts_with('(') => text.clone(),
-            Self::Scalar(text) if wants_list => format!("({})", quote(text)),
+            Self::Scalar(text) if as_list && text.starts_with('(') => text.clone(),
+            Self::Scalar(text) if as_list => format!("({})", quote(text)),
             Self::Scalar(text) => quote(text),
         }
     }
 }
 
-fn member(node: &Node) -> Result<Member, ItemError> {
+fn decode_element(node: &Node) -> Result<Element, ItemError> {
     match node.sequence() {
-        Some(_) => texts_of(node).map(Member::List),
-        None => super::decode::scalar_of(node).map(|text| Member::Scalar(text.to_owned())),
+        Some(_) => decode_strings(node).map(Element::List),
+        None => super::decode::decode_scalar(node).map(|text| Element::Scalar(text.to_owned())),
     }
 }
 
-/// Decodes `fields` and `comps` of an exception with a list of fields, and pairs each field with
-/// its comparison operator from `comps`. The default operator is `=`.
-fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> {
-    let names = texts_of(fields)?;
-    let comparisons_texts = match comparisons {
-        Some(node) => texts_of(node)?,
+/// Pairs each field of a multi-field exception with its operator from `comps`, which defaults to
+/// `=`.
+fn decode_tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> {
+    let names = decode_strings(fields)?;
+    let operators = match comparisons {
+        Some(node) => decode_strings(node)?,
         None => vec!["=".to_owned(); names.len()],
     };
-    if names.len() != comparisons_texts.len() {
+    if names.len() != operators.len() {
         let message = "Fields and comps lists must have equal length";
         return Err(ItemError::new(
             Code::Validate,
@@ -229,8 +236,8 @@ fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> 
     }
 
     let mut pairs = Vec::new();
-    for (name, comparison) in names.iter().zip(&comparisons_texts) {
-        let name = field_name(fields, name)?;
+    for (name, comparison) in names.iter().zip(&operators) {
+        let name = validate_field(fields, name)?;
         let comparison = comparison.trim();
         if parse_operator(comparison).is_none() {
             let message = format!("'{comparison}' is not a supported comparison operator");
@@ -245,14 +252,15 @@ fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> 
     Ok(Shape::Tuple(pairs))
 }
 
-/// Decodes `fields` and `comps` of an exception with a single field. `comps` defaults to `in`.
-fn single(field: &Node, comparison: Option<&Node>) -> Result<Shape, ItemError> {
-    let name = field_name(field, text_of(field)?)?;
+/// Pairs the field of a single-field exception with its operator from `comps`, which defaults to
+/// `in`.
+fn decode_single(field: &Node, comparison: Option<&Node>) -> Result<Shape, ItemError> {
+    let name = validate_field(field, decode_string(field)?)?;
     let Some(node) = comparison else {
         return Ok(Shape::Single(name, "in".to_owned()));
     };
 
-    let text = text_of(node)?;
+    let text = decode_string(node)?;
     if !takes_list(text) {
         let message = "When fields is a single value, comps must be one of (in, pmatch, intersects), or a string operator with a modifier";
         return Err(ItemError::new(Code::Validate, node, message));
@@ -260,21 +268,21 @@ fn single(field: &Node, comparison: Option<&Node>) -> Result<Shape, ItemError> {
     Ok(Shape::Single(name, text.to_owned()))
 }
 
-/// Checks a field name or transformer.
-fn field_name(node: &Node, text: &str) -> Result<String, ItemError> {
+/// Validates and trims a field name or transformer.
+fn validate_field(node: &Node, text: &str) -> Result<String, ItemError> {
     let text = text.trim();
-    let known = match parse_operand(text) {
+    let is_valid = match parse_operand(text) {
         Some((Operand::Field(field), length)) => {
             length == text.len() && FieldRef::find(&field.name, field.argument.as_deref()).is_ok()
         }
         Some((Operand::Transformer(transformer), length)) => {
             length == text.len()
-                && crate::condition::source_of(&Operand::Transformer(transformer)).is_ok()
+                && crate::condition::compile_operand(&Operand::Transformer(transformer)).is_ok()
         }
         None => false,
     };
 
-    if !known {
+    if !is_valid {
         let message = format!("'{text}' is not a supported filter field");
         return Err(ItemError {
             hint: crate::field::closest(text).map(|name| format!("did you mean '{name}'?")),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tiercel_alert::Priority;
 
 use super::correlation::CorrelationItem;
-use super::decode::{ItemError, scalar_of};
+use super::decode::{ItemError, decode_scalar};
 use super::exception::Exception;
 use super::list::Items;
 use super::source::{Scalar, SourceText};
@@ -19,12 +19,13 @@ use tiercel_config::yaml::Node;
 /// The default event source of a rule.
 pub(crate) const SYSCALL: &str = "syscall";
 
-/// Position of an item among all items.
+/// An item's position in the load order.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Order {
-    /// Position of the first definition, which determines the order.
+    /// The position of the first definition, by which items are sorted.
     pub(crate) index: usize,
-    /// Position of the last definition. The item can refer only to items defined before that.
+    /// The position of the latest definition. The item can only reference items defined before this
+    /// point.
     pub(crate) visibility: usize,
 }
 
@@ -61,26 +62,26 @@ pub(crate) struct RuleItem {
     pub(crate) capture: bool,
     pub(crate) capture_duration_ms: u64,
     pub(crate) examples: Examples,
-    /// The rules of Falco that report the same thing: see the module `overlaps`.
+    /// The Falco rules that detect the same activity. See the `overlaps` module.
     pub(crate) overlaps: Vec<String>,
     pub(crate) correlation: Option<CorrelationItem>,
     pub(crate) sigma: Option<SigmaItem>,
 }
 
-/// The data that only a rule from a Sigma file has.
+/// Metadata specific to Sigma rules.
 #[derive(Debug, Clone)]
 pub(crate) struct SigmaItem {
     pub(crate) id: String,
-    /// The authors of the document. A correlation also has the authors of its rules.
+    /// The document's authors. For a correlation, this includes the authors of its rules.
     pub(crate) authors: BTreeSet<String>,
-    /// The level in the Sigma file. An override of the priority does not change it.
+    /// The level from the Sigma file, unaffected by priority overrides.
     pub(crate) level: Priority,
-    /// Whether an override has enabled or disabled the rule.
-    pub(super) is_switched: bool,
+    /// Whether an override explicitly enabled or disabled the rule.
+    pub(super) has_enabled_override: bool,
 }
 
 impl RuleItem {
-    /// Returns whether the rule is enabled after the overrides of the configuration.
+    /// Returns whether the rule is enabled once the configured overrides are applied.
     pub(crate) fn is_enabled_with(&self, options: &LoadOptions) -> bool {
         is_enabled(
             &options.overrides,
@@ -94,18 +95,17 @@ impl RuleItem {
         self.name.file.name.starts_with(BUILTIN_DIRECTORY)
     }
 
-    /// Enables or disables the rule for an override. The override wins over a Sigma correlation,
-    /// which otherwise disables the rules that it refers to.
+    /// Applies an `enabled` override. This takes precedence over a Sigma correlation, which
+    /// normally disables the rules it references.
     pub(super) fn set_enabled(&mut self, enabled: bool) {
         self.enabled = enabled;
         if let Some(sigma) = &mut self.sigma {
-            sigma.is_switched = true;
+            sigma.has_enabled_override = true;
         }
     }
 
-    /// Returns the condition of a rule, or the conditions of a correlation's steps. Each is paired
-    /// with whether the exceptions of the rule apply to it. They apply only to the conditions that
-    /// can complete a match.
+    /// Returns a rule's condition or a correlation's step conditions, each paired with whether
+    /// exceptions apply to it. Exceptions only apply to conditions that can complete a match.
     pub(crate) fn conditions(&self) -> Vec<(&SourceText, bool)> {
         let Some(CorrelationItem {
             steps, is_ordered, ..
@@ -119,7 +119,7 @@ impl RuleItem {
             .collect()
     }
 
-    /// Returns `condition` with `and not (...)` for each exception of the rule.
+    /// Returns `condition` with `and not (...)` appended for each of the rule's exceptions.
     pub(crate) fn with_exceptions(&self, condition: &SourceText) -> SourceText {
         let mut condition = condition.clone();
         let exceptions: Vec<_> = self
@@ -128,7 +128,7 @@ impl RuleItem {
             .filter(|exception| exception.has_values())
             .collect();
         if !exceptions.is_empty() {
-            condition.parenthesise();
+            condition.parenthesize();
             for exception in exceptions {
                 exception.fold_into(&mut condition);
             }
@@ -137,21 +137,20 @@ impl RuleItem {
     }
 }
 
-/// The operation of `override` for a key.
+/// How an override modifies a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operation {
     Append,
     Replace,
 }
 
-/// The keys of `override`.
+/// The entries under an item's `override` key.
 #[derive(Debug)]
 pub(crate) struct Overrides(Vec<(String, Operation)>);
 
 impl Overrides {
-    /// Decodes `node`, the value of `override` such as `{condition: append}`, and checks it against
-    /// the keys of the item. `item_key` is the key with the name of the item, such as `rule`.
-    /// `appendable` and `replaceable` are the keys that allow each operation.
+    /// Decodes an `override` mapping such as `{condition: append}` and validates it against the
+    /// item's keys. `item_key` is the key that holds the item's name, such as `rule`.
     pub(crate) fn decode(
         node: &Node,
         item: &Node,
@@ -159,31 +158,31 @@ impl Overrides {
         appendable: &[&str],
         replaceable: &[&str],
     ) -> Result<Self, ItemError> {
-        let wrong =
+        let invalid =
             |node: &Node, message: String| Err(ItemError::new(Code::Validate, node, message));
 
         let mut overrides = Vec::new();
         for (key, value) in node.entries() {
-            let name = scalar_of(key)?;
-            let operation = match scalar_of(value)? {
+            let name = decode_scalar(key)?;
+            let operation = match decode_scalar(value)? {
                 "append" => Operation::Append,
                 "replace" => Operation::Replace,
                 other => {
                     let message = format!(
                         "Invalid override operation for key '{name}': '{other}'. Allowed values are: append replace"
                     );
-                    return wrong(value, message);
+                    return invalid(value, message);
                 }
             };
 
             if operation == Operation::Append && !appendable.contains(&name) {
-                return wrong(
+                return invalid(
                     value,
                     format!("Key '{name}' cannot be appended to, use 'replace' instead"),
                 );
             }
             if operation == Operation::Replace && !replaceable.contains(&name) {
-                return wrong(value, format!("Key '{name}' cannot be replaced"));
+                return invalid(value, format!("Key '{name}' cannot be replaced"));
             }
             if item.get(name).is_none() {
                 let kind = if operation == Operation::Append {
@@ -191,7 +190,7 @@ impl Overrides {
                 } else {
                     "A replace"
                 };
-                return wrong(
+                return invalid(
                     value,
                     format!(
                         "{kind} override for '{name}' was specified but '{name}' is not defined"
@@ -203,12 +202,12 @@ impl Overrides {
         }
         let overrides = Self(overrides);
 
-        // Each key of the item that can be overridden needs an entry in `override`.
+        // Every overridable key in the item needs an entry under `override`.
         for (key, _) in item.entries() {
-            let name = scalar_of(key)?;
+            let name = decode_scalar(key)?;
             let is_overridable = appendable.contains(&name) || replaceable.contains(&name);
-            if name != item_key && is_overridable && overrides.of(name).is_none() {
-                return wrong(
+            if name != item_key && is_overridable && overrides.operation_for(name).is_none() {
+                return invalid(
                     key,
                     format!(
                         "Unexpected key '{name}': no corresponding entry under 'override' is defined."
@@ -219,7 +218,7 @@ impl Overrides {
         Ok(overrides)
     }
 
-    pub(crate) fn of(&self, key: &str) -> Option<Operation> {
+    pub(crate) fn operation_for(&self, key: &str) -> Option<Operation> {
         self.0
             .iter()
             .find(|(name, _)| name == key)

@@ -1,10 +1,10 @@
-//! The items of lists, and their substitution in conditions.
+//! List storage and list substitution in conditions.
 
 use std::ops::Range;
 
 use super::source::SourceText;
 
-/// The items of a list in one buffer, because a threat feed can have a million items.
+/// A list's items, packed into one buffer because a threat feed can have a million of them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Items {
     text: String,
@@ -28,7 +28,7 @@ impl Items {
     }
 }
 
-/// Replaces each standalone occurrence of `name` with the items. For an empty list, an adjacent
+/// Replaces each whole-word occurrence of `name` with the items. For an empty list, an adjacent
 /// comma is removed. Returns `None` if the name does not occur.
 pub(crate) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option<SourceText> {
     let mut ranges = occurrences(text.text(), name);
@@ -76,7 +76,7 @@ fn is_delimiter(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | '\r' | '(' | ')' | ',' | '=')
 }
 
-/// Extends a range over the comma before it, or else over the comma after it.
+/// Extends a range to include the preceding comma or, failing that, the following comma.
 fn with_comma(text: &str, range: Range<usize>) -> Range<usize> {
     let before = text[..range.start].trim_end();
     let after = &text[range.end..];

@@ -1,10 +1,12 @@
-//! Merges the items of all files: definitions, redefinitions, appends and overrides, in order.
+//! Merges the definitions, redefinitions, appends and overrides from all files in load order.
 
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use super::decode::{ItemError, items_of, optional, required, text_of, truth_of, unknown_keys};
+use super::decode::{
+    ItemError, decode_bool, decode_items, decode_string, optional, required, unknown_keys,
+};
 use super::item::{ListItem, MacroItem, Order, Overrides, RuleItem};
 use super::requirement;
 use super::sigma_documents::SigmaItems;
@@ -17,36 +19,37 @@ use tiercel_config::yaml::{self, Node, NodeValue};
 const LIST_KEYS: [&str; 4] = ["list", "items", "append", "override"];
 const MACRO_KEYS: [&str; 4] = ["macro", "condition", "append", "override"];
 
-/// Returns Falco's error message for an append to a missing item.
-pub(crate) fn nothing_to_append_to(kind: &str, key: &str, article: &str) -> String {
+/// Returns Falco's error message for appending to an undefined item.
+pub(crate) fn nothing_to_append_to(kind: &str, key: &str, kind_lowercase: &str) -> String {
     format!(
-        "{kind} uses 'append' or 'override.{key}: append' but no {article} by that name already exists"
+        "{kind} uses 'append' or 'override.{key}: append' but no {kind_lowercase} by that name already exists"
     )
 }
 
-/// The items of all files, with the errors and warnings.
+/// The merged items and diagnostics from all files.
 #[derive(Debug, Default)]
 pub(crate) struct MergedItems {
     pub(crate) reports: Vec<FileReport>,
-    /// Valid items that are probably wrong.
+    /// Diagnostics for items that are valid but suspicious.
     pub(crate) lints: Vec<Diagnostic>,
     pub(crate) lists: Vec<ListItem>,
     pub(crate) macros: Vec<MacroItem>,
     pub(crate) rules: Vec<RuleItem>,
     pub(crate) names: Names,
-    /// For each rule of Falco's format, the index of the file that has defined it first.
-    pub(crate) first_files: FxHashMap<String, usize>,
+    /// The index of the file that first defined each Falco-format rule.
+    pub(crate) defining_files: FxHashMap<String, usize>,
     pub(crate) sigma: SigmaItems,
     /// The last `required_engine_version`.
     pub(crate) engine_version: Option<String>,
     /// The entries of every `required_plugin_versions`.
     pub(crate) plugin_versions: Vec<serde_json::Value>,
-    /// See [`LoadOptions::lacks_plugins`](crate::LoadOptions::lacks_plugins).
-    lacks_plugins: bool,
-    /// Whether `lacks_plugins` is set, or the current file requires a plugin that is not built in.
-    pub(crate) file_lacks_plugins: bool,
-    /// The number of definitions so far, from which each item gets its [`Order`].
-    next: usize,
+    /// See [`LoadOptions::plugins_missing`](crate::LoadOptions::plugins_missing).
+    plugins_missing: bool,
+    /// Whether `plugins_missing` is set or the current file requires a plugin that isn't built in.
+    /// If so, a rule with an unknown field is skipped with a warning instead of an error.
+    pub(crate) file_plugins_missing: bool,
+    /// The number of definitions so far, used to assign each item's [`Order`].
+    definition_count: usize,
 }
 
 /// Index of each item by name.
@@ -58,19 +61,17 @@ pub(crate) struct Names {
 }
 
 impl MergedItems {
-    pub(crate) fn new(lacks_plugins: bool) -> Self {
+    pub(crate) fn new(plugins_missing: bool) -> Self {
         Self {
-            lacks_plugins,
+            plugins_missing,
             ..Self::default()
         }
     }
 
-    /// Adds the items and the Sigma documents of one file. Problems go to the report of the file.
+    /// Adds a file's items and Sigma documents, recording any problems in the file's report.
     pub(crate) fn add_file(&mut self, name: &str, text: &str) {
-        // While `file_lacks_plugins` is set, a rule with an unknown field is skipped with a warning
-        // instead of an error. A file that requires a missing plugin sets the flag only for its own
-        // rules, so each file starts again with the value from the load options.
-        self.file_lacks_plugins = self.lacks_plugins;
+        // An unmet plugin requirement only affects the file that declares it.
+        self.file_plugins_missing = self.plugins_missing;
         let file = Arc::new(File::new(name, text, self.reports.len()));
         self.reports.push(FileReport {
             name: name.to_owned(),
@@ -105,7 +106,7 @@ impl MergedItems {
                         document.offset,
                         Code::YamlValidate,
                         message,
-                        wrapper_hint(document),
+                        wrong_file_type_hint(document),
                         Vec::new(),
                     );
                 }
@@ -113,8 +114,8 @@ impl MergedItems {
         }
     }
 
-    /// Adds a diagnostic to the report of its file. `inner` are the items that contain the problem,
-    /// from the outermost to the innermost.
+    /// Adds a diagnostic to its file's report. `enclosing` lists the items that contain the
+    /// problem, outermost first.
     pub(crate) fn report(
         &mut self,
         file: &File,
@@ -122,14 +123,14 @@ impl MergedItems {
         code: Code,
         message: String,
         hint: Option<String>,
-        inner: Vec<Location>,
+        enclosing: Vec<Location>,
     ) {
-        let whole = Location {
+        let root = Location {
             item_type: "rules content",
             item_name: String::new(),
             position: file.position(0),
         };
-        let locations = std::iter::once(whole).chain(inner).collect();
+        let locations = std::iter::once(root).chain(enclosing).collect();
         let snippet = file.snippet(offset);
 
         self.push(
@@ -145,7 +146,7 @@ impl MergedItems {
         );
     }
 
-    /// Stores a diagnostic as a lint, or as an error or a warning of the file with this index.
+    /// Records a diagnostic as a lint, or as an error or warning for the file at index `file`.
     pub(crate) fn push(&mut self, file: usize, diagnostic: Diagnostic) {
         if diagnostic.code.is_lint() {
             self.lints.push(diagnostic);
@@ -182,7 +183,7 @@ impl MergedItems {
         );
     }
 
-    /// Adds one item of a file, whose kind is recognised by its keys, and reports its errors.
+    /// Adds one item, inferring its kind from its keys, and reports any errors.
     fn add_item(&mut self, file: &Arc<File>, item: &Node) {
         match &item.value {
             NodeValue::Null => return,
@@ -208,8 +209,6 @@ impl MergedItems {
             }
         }
 
-        // A subject is the item with the words that messages use for it: its kind, and its name,
-        // which is the value of `name_key`.
         let subject = |kind, name_key| Subject::new(file, item, kind, name_key);
         let rule_key = ["rule", "correlation"]
             .into_iter()
@@ -242,14 +241,14 @@ impl MergedItems {
         };
 
         if let Err(error) = result {
-            // After a missing plugin, later rules of this file may use fields that are unknown.
-            self.file_lacks_plugins |= error.code == Code::UnknownPlugin;
+            // Later rules in this file may use the missing plugin's fields.
+            self.file_plugins_missing |= error.code == Code::UnknownPlugin;
             self.report_error(&subject, error);
         }
     }
 
-    /// Warns about keys that are not `known`, and returns whether the item has `append: true`.
-    pub(crate) fn check_keys_and_append(
+    /// Warns about unknown keys and returns whether the item has `append: true`.
+    pub(crate) fn check_keys_and_decode_append(
         &mut self,
         subject: &Subject<'_>,
         known: &[&str],
@@ -259,7 +258,7 @@ impl MergedItems {
         }
 
         let append = optional(subject.node, "append")
-            .map(truth_of)
+            .map(decode_bool)
             .transpose()?
             .unwrap_or(false);
         if append {
@@ -275,40 +274,40 @@ impl MergedItems {
     }
 
     pub(crate) fn next_order(&mut self) -> Order {
-        self.next += 1;
+        self.definition_count += 1;
         Order {
-            index: self.next,
-            visibility: self.next,
+            index: self.definition_count,
+            visibility: self.definition_count,
         }
     }
 
-    /// Defines a list, or replaces or extends the existing list of that name.
+    /// Defines, replaces or extends a list.
     fn add_list(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
         let item = subject.node;
         let order = self.next_order();
-        let has_append_key = self.check_keys_and_append(subject, &LIST_KEYS)?;
-        let name = text_of(required(item, "list")?)?.to_owned();
+        let has_append_key = self.check_keys_and_decode_append(subject, &LIST_KEYS)?;
+        let name = decode_string(required(item, "list")?)?.to_owned();
 
         // An invalid name is only a warning, so the list is still defined.
         if name.contains(['(', ')', '"', '\'', '=', ',']) || name.contains(char::is_whitespace) {
-            let message = "List has an invalid name. List names should not contain blanks, quotes, parentheses, '=' or ','";
+            let message = "List has an invalid name. List names should not contain whitespace, quotes, parentheses, '=' or ','";
             self.report_error(
                 subject,
                 ItemError::new(Code::InvalidListName, item, message),
             );
         }
 
-        // The item appends with `override: {items: append}`, or with the older `append: true`.
+        // `append: true` is the legacy form of `override: {items: append}`.
         let append = override_appends(item, "list", "items")? || has_append_key;
-        let items = Arc::new(items_of(required(item, "items")?)?);
+        let items = Arc::new(decode_items(required(item, "items")?)?);
         let located_name = Scalar::new(subject.file, item.get("list").unwrap_or(item));
 
         if !append && let Some(index) = self.names.lists.get(&name) {
-            self.warn_of_name_clash(subject, &self.lists[*index].name.clone());
+            self.warn_on_name_collision(subject, &self.lists[*index].name.clone());
         }
 
-        // A changed list keeps the position of its first definition (`index`). It can refer to the
-        // items that are defined before this change (`visibility`).
+        // A modified list keeps its original position, but can now reference anything defined
+        // before the modification.
         match (self.names.lists.get(&name), append) {
             (Some(index), true) => {
                 let list = &mut self.lists[*index];
@@ -348,12 +347,12 @@ impl MergedItems {
         Ok(())
     }
 
-    /// Defines a macro, or replaces or extends the existing macro of that name.
+    /// Defines, replaces or extends a macro.
     fn add_macro(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
         let item = subject.node;
         let order = self.next_order();
-        let has_append_key = self.check_keys_and_append(subject, &MACRO_KEYS)?;
-        let name = text_of(required(item, "macro")?)?.to_owned();
+        let has_append_key = self.check_keys_and_decode_append(subject, &MACRO_KEYS)?;
+        let name = decode_string(required(item, "macro")?)?.to_owned();
 
         // An invalid name is only a warning, so the macro is still defined.
         if !is_identifier(&name) {
@@ -364,30 +363,30 @@ impl MergedItems {
             );
         }
 
-        // The item appends with `override: {condition: append}`, or with the older `append: true`.
+        // `append: true` is the legacy form of `override: {condition: append}`.
         let append = override_appends(item, "macro", "condition")? || has_append_key;
-        let condition = self.text(subject, "condition")?;
+        let condition = self.source_text(subject, "condition")?;
         let located_name = Scalar::new(subject.file, item.get("macro").unwrap_or(item));
 
         if !append && let Some(index) = self.names.macros.get(&name) {
-            self.warn_of_name_clash(subject, &self.macros[*index].name.clone());
+            self.warn_on_name_collision(subject, &self.macros[*index].name.clone());
         }
 
-        // A changed macro keeps the position of its first definition (`index`). It can refer to the
-        // items that are defined before this change (`visibility`).
+        // A modified macro keeps its original position, but can now reference anything defined
+        // before the modification.
         match (self.names.macros.get(&name), append) {
             (Some(index), true) => {
-                let known = &mut self.macros[*index];
-                known.condition.append(&condition);
-                known.order.visibility = order.visibility;
+                let existing = &mut self.macros[*index];
+                existing.condition.append(&condition);
+                existing.order.visibility = order.visibility;
             }
             (Some(index), false) => {
-                let known = &mut self.macros[*index];
+                let existing = &mut self.macros[*index];
                 let order = Order {
-                    index: known.order.index,
+                    index: existing.order.index,
                     visibility: order.visibility,
                 };
-                *known = MacroItem {
+                *existing = MacroItem {
                     name: located_name,
                     order,
                     condition,
@@ -412,28 +411,33 @@ impl MergedItems {
         Ok(())
     }
 
-    /// Warns if an item replaces a list or a macro of the built-in rules without saying so. Its author
-    /// has probably written it for Falco, and does not know that the name is taken.
-    fn warn_of_name_clash(&mut self, subject: &Subject<'_>, existing: &Scalar) {
+    /// Warns if an item replaces a built-in list or macro without an explicit `override`. The
+    /// author probably wrote it for Falco and doesn't know that the name is taken.
+    fn warn_on_name_collision(&mut self, subject: &Subject<'_>, existing: &Scalar) {
         let (name, file) = (existing.value(), &existing.file.name);
         let is_builtin = file.starts_with(BUILTIN_DIRECTORY) && !file.ends_with(COMMON_MACROS_FILE);
-        // Users are meant to redefine `expected_*`. Redefining `never_true` is
-        // harmless, because Falco's rules define that macro as the built-in rules do.
-        let is_meant_to_be_replaced = name == "never_true" || name.starts_with("expected_");
+        // Users are meant to redefine `expected_*`. Redefining `never_true` is harmless because
+        // Falco's definition is identical to ours.
+        let is_safe_to_replace = name == "never_true" || name.starts_with("expected_");
 
-        if is_builtin && !is_meant_to_be_replaced && subject.node.get("override").is_none() {
+        if is_builtin && !is_safe_to_replace && subject.node.get("override").is_none() {
             let message = format!(
-                "'{name}' is defined in {file}, so this item changes the built-in rules; rename it, or confirm the change with 'override'"
+                "'{name}' is already defined in {file}, so this item changes the built-in rules; \
+                 rename it, or add 'override' if this is intentional"
             );
             let warning = ItemError::new(Code::ReplacesBuiltin, subject.node, message);
             self.report_error(subject, warning);
         }
     }
 
-    /// Returns the text of a required key, with its position in the file.
-    pub(crate) fn text(&self, subject: &Subject<'_>, key: &str) -> Result<SourceText, ItemError> {
+    /// Returns the value of a required key, along with its source position.
+    pub(crate) fn source_text(
+        &self,
+        subject: &Subject<'_>,
+        key: &str,
+    ) -> Result<SourceText, ItemError> {
         let node = required(subject.node, key)?;
-        text_of(node)?;
+        decode_string(node)?;
         Ok(SourceText::new(Scalar::new(subject.file, node)))
     }
 }
@@ -447,16 +451,17 @@ fn override_appends(item: &Node, name_key: &str, value_key: &str) -> Result<bool
     Ok(overrides.appends())
 }
 
-/// Returns a hint if a document is of a kind that people mistake for a rule file, such as the
-/// values of a Helm chart.
-fn wrapper_hint(document: &Node) -> Option<String> {
+/// Returns a hint for documents that are commonly mistaken for rule files, such as Helm values.
+fn wrong_file_type_hint(document: &Node) -> Option<String> {
     let hint = document.entries().iter().find_map(|(key, _)| match key.scalar()? {
         "customRules" => {
-            Some("these are values of a Helm chart; a rule file is the text below a name in 'customRules'")
+            Some("this looks like a Helm values file; save each entry under 'customRules' as its \
+                 own rule file")
         }
-        "apiVersion" => Some("this is a Kubernetes object; a rule file is the text below a name in its 'data'"),
-        "rules_file" | "rules_files" => Some("this is a configuration of Falco; load the files that it names"),
-        "rule" | "macro" | "list" | "correlation" => Some("each item of a rule file begins with '- '"),
+        "apiVersion" => Some("this looks like a Kubernetes manifest; save each entry under 'data' as its own rule \
+             file"),
+        "rules_file" | "rules_files" => Some("this looks like a Falco configuration file; load the rule files it lists instead"),
+        "rule" | "macro" | "list" | "correlation" => Some("each item in a rule file must start with '- '"),
         _ => None,
     });
     hint.map(str::to_owned)

@@ -1,4 +1,4 @@
-//! Reads the items of rule files, and merges those that extend others.
+//! Parses rule files and merges appends and overrides into the items they modify.
 
 pub(super) mod correlation;
 pub(super) mod decode;

@@ -1,13 +1,13 @@
 //! Checks `required_engine_version` and `required_plugin_versions`.
 
-use super::decode::{ItemError, scalar_of, sequence_of};
+use super::decode::{ItemError, decode_scalar, decode_sequence};
 use crate::rule::report::Code;
 use tiercel_config::yaml::Node;
 
-/// The version that `required_engine_version` is compared with. Falco 0.45 has the same one.
+/// The engine version that `required_engine_version` is checked against. Matches Falco 0.45.
 pub const ENGINE_VERSION: &str = "0.63.0";
 
-/// Falco plugins whose functions are built in, with the versions whose fields are supported.
+/// The Falco plugins whose functionality is built in, and the versions whose fields we support.
 const PLUGINS: [(&str, &str); 4] = [
     ("container", "0.7.4"),
     ("json", "0.7.4"),
@@ -15,7 +15,7 @@ const PLUGINS: [(&str, &str); 4] = [
     ("k8smeta", "0.4.1"),
 ];
 
-/// Major, minor and patch number.
+/// A `major.minor.patch` version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Version(u64, u64, u64);
 
@@ -26,7 +26,7 @@ impl Version {
         numbers.next().is_none().then_some(version)
     }
 
-    /// Returns whether the major version is the same and the version is not older.
+    /// Returns whether this version is at least `required` and has the same major version.
     fn satisfies(self, required: Self) -> bool {
         self.0 == required.0 && self >= required
     }
@@ -34,7 +34,7 @@ impl Version {
 
 /// Checks `required_engine_version`.
 pub(crate) fn check_engine(node: &Node) -> Result<(), ItemError> {
-    let text = scalar_of(node)?;
+    let text = decode_scalar(node)?;
     let required = match text.parse::<u64>() {
         Ok(minor) => Some(Version(0, minor, 0)),
         Err(_) => Version::parse(text),
@@ -49,8 +49,8 @@ pub(crate) fn check_engine(node: &Node) -> Result<(), ItemError> {
         ));
     };
 
-    let ours = Version::parse(ENGINE_VERSION).expect("ENGINE_VERSION is valid");
-    if !ours.satisfies(required) {
+    let supported = Version::parse(ENGINE_VERSION).expect("ENGINE_VERSION is valid");
+    if !supported.satisfies(required) {
         let message =
             format!("Rules require engine version {text}, but engine version is {ENGINE_VERSION}");
         return Err(ItemError::new(Code::Validate, node, message));
@@ -58,17 +58,16 @@ pub(crate) fn check_engine(node: &Node) -> Result<(), ItemError> {
     Ok(())
 }
 
-/// Checks `required_plugin_versions`. For each entry, the plugin or one of its alternatives must be
-/// supported. If an entry names only plugins that are not built in, the returned problem is only a
-/// warning.
+/// Checks `required_plugin_versions`. Each entry's plugin, or one of its alternatives, must be
+/// supported. If none of an entry's plugins are built in, the failure is only a warning.
 pub(crate) fn check_plugins(node: &Node) -> Result<(), ItemError> {
-    for entry in sequence_of(node)? {
-        let wanted = plugin_and_alternatives(entry)?;
-        if !wanted
+    for entry in decode_sequence(node)? {
+        let candidates = plugin_and_alternatives(entry)?;
+        if !candidates
             .iter()
-            .any(|(name, version)| is_present(name, version))
+            .any(|(name, version)| is_supported(name, version))
         {
-            return Err(unsatisfied(entry, &wanted));
+            return Err(unsatisfied_error(entry, &candidates));
         }
     }
     Ok(())
@@ -76,22 +75,22 @@ pub(crate) fn check_plugins(node: &Node) -> Result<(), ItemError> {
 
 /// Returns the names and versions of the plugins that would satisfy one entry.
 fn plugin_and_alternatives(entry: &Node) -> Result<Vec<(&str, &str)>, ItemError> {
-    let mut wanted = vec![plugin(entry)?];
-    let alternatives = entry.get("alternatives").map(sequence_of).transpose()?;
+    let mut candidates = vec![decode_plugin(entry)?];
+    let alternatives = entry.get("alternatives").map(decode_sequence).transpose()?;
     for alternative in alternatives.unwrap_or_default() {
-        let (name, version) = plugin(alternative)?;
-        if wanted.iter().any(|(known, _)| *known == name) {
-            let message = format!("Plugin '{name}' occurs twice in one requirement");
+        let (name, version) = decode_plugin(alternative)?;
+        if candidates.iter().any(|(known, _)| *known == name) {
+            let message = format!("Plugin '{name}' is listed twice in the same requirement");
             return Err(ItemError::new(Code::Validate, alternative, message));
         }
-        wanted.push((name, version));
+        candidates.push((name, version));
     }
-    Ok(wanted)
+    Ok(candidates)
 }
 
-/// Returns the error or warning for an entry for which none of the `wanted` plugins is present.
-fn unsatisfied(entry: &Node, wanted: &[(&str, &str)]) -> ItemError {
-    let list: Vec<String> = wanted
+/// Returns the error or warning for an entry with no supported candidate.
+fn unsatisfied_error(entry: &Node, candidates: &[(&str, &str)]) -> ItemError {
+    let list: Vec<String> = candidates
         .iter()
         .map(|(name, version)| format!("{name} (>= {version})"))
         .collect();
@@ -100,24 +99,24 @@ fn unsatisfied(entry: &Node, wanted: &[(&str, &str)]) -> ItemError {
         list.join(", ")
     );
 
-    let is_built_in = wanted
+    let is_builtin = candidates
         .iter()
         .any(|(name, _)| PLUGINS.iter().any(|(known, _)| known == name));
-    if is_built_in {
+    if is_builtin {
         return ItemError::new(Code::Validate, entry, message);
     }
 
-    let hint = "this plugin is not supported: its rules are omitted, all others are loaded";
+    let hint = "this plugin is not supported, so its rules are skipped; all other rules are loaded";
     ItemError {
         hint: Some(hint.to_owned()),
         ..ItemError::new(Code::UnknownPlugin, entry, message)
     }
 }
 
-/// Returns the name and the version of a required plugin.
-fn plugin(node: &Node) -> Result<(&str, &str), ItemError> {
+/// Decodes a required plugin's name and version.
+fn decode_plugin(node: &Node) -> Result<(&str, &str), ItemError> {
     let text = |key| match node.get(key) {
-        Some(value) => scalar_of(value),
+        Some(value) => decode_scalar(value),
         None => Err(ItemError::new(
             Code::YamlValidate,
             node,
@@ -127,12 +126,12 @@ fn plugin(node: &Node) -> Result<(&str, &str), ItemError> {
     Ok((text("name")?, text("version")?))
 }
 
-fn is_present(name: &str, version: &str) -> bool {
+fn is_supported(name: &str, version: &str) -> bool {
     let Some(required) = Version::parse(version) else {
         return false;
     };
-    let present = PLUGINS.iter().filter(|(plugin, _)| *plugin == name);
-    present
-        .filter_map(|(_, ours)| Version::parse(ours))
-        .any(|ours| ours.satisfies(required))
+    let builtin = PLUGINS.iter().filter(|(plugin, _)| *plugin == name);
+    builtin
+        .filter_map(|(_, supported)| Version::parse(supported))
+        .any(|supported| supported.satisfies(required))
 }

@@ -1,4 +1,4 @@
-//! Adds the rules and correlations of Sigma files as items, which other files can override.
+//! Converts Sigma rules and correlations into items that other files can override.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,14 +6,16 @@ use std::sync::Arc;
 use tiercel_alert::Priority;
 
 use super::correlation::{
-    COUNT_MAX, CorrelationItem, KEY_FIELDS_MAX, STEPS_MAX, StepItem, reject_unknown_keys, within,
+    COUNT_MAX, CorrelationItem, KEY_FIELDS_MAX, STEPS_MAX, StepItem, decode_within,
+    reject_unknown_keys,
 };
 use super::decode::{
-    ItemError, optional, required, scalar_of, sequence_of, text_of, texts_of, truth_of,
+    ItemError, decode_bool, decode_scalar, decode_sequence, decode_string, decode_strings,
+    optional, required,
 };
 use super::item::{RuleItem, SYSCALL, SigmaItem};
 use super::merge::MergedItems;
-use super::sigma_documents::{PendingCorrelation, Referred};
+use super::sigma_documents::{DocumentStatus, PendingCorrelation};
 use super::source::{File, Scalar, SourceText, Subject};
 use crate::example::Examples;
 use crate::field::FieldRef;
@@ -33,7 +35,7 @@ const CORRELATION_KEYS: [&str; 7] = [
 ];
 
 /// A rule that a Sigma correlation refers to.
-struct ReferredRule<'a> {
+struct ReferencedRule<'a> {
     /// The name or ID of the rule, as written in the correlation's `rules`.
     name: &'a Node,
     /// The index in [`MergedItems::rules`].
@@ -42,8 +44,8 @@ struct ReferredRule<'a> {
 }
 
 impl From<SigmaError> for ItemError {
-    /// An unsupported rule becomes a warning, not an error. Public collections contain rules that
-    /// need what the agent lacks, and these must not prevent a reload of the other rules.
+    /// An unsupported rule is only a warning. Public collections include rules that need features
+    /// the agent doesn't have, and these must not block reloading the rest.
     fn from(error: SigmaError) -> Self {
         let code = if error.is_unsupported {
             Code::UnknownFilter
@@ -61,13 +63,13 @@ impl From<SigmaError> for ItemError {
 }
 
 impl MergedItems {
-    /// Adds one document of a Sigma file, and registers it under its `id` and its `name`.
+    /// Adds a Sigma document and registers it under its `id` and `name`.
     pub(super) fn add_sigma(&mut self, file: &Arc<File>, document: &Node) {
         self.reports[file.number].is_sigma = true;
         let subject = Subject::sigma(file, document);
-        let referred = self.define_sigma(&subject).unwrap_or_else(|error| {
+        let status = self.define_sigma(&subject).unwrap_or_else(|error| {
             self.reject_sigma(&subject, error);
-            Referred::Rejected
+            DocumentStatus::Rejected
         });
 
         let names: BTreeSet<_> = ["id", "name"]
@@ -77,8 +79,8 @@ impl MergedItems {
         for name in names {
             let entry = self.sigma.documents.entry(name.to_owned());
             entry
-                .and_modify(|known| *known = Referred::Ambiguous)
-                .or_insert_with(|| referred.clone());
+                .and_modify(|existing| *existing = DocumentStatus::Ambiguous)
+                .or_insert_with(|| status.clone());
         }
     }
 
@@ -93,9 +95,9 @@ impl MergedItems {
         *skipped.entry(source.to_owned()).or_default() += 1;
     }
 
-    /// Adds the item for a Sigma rule or correlation, and returns what the document has become.
-    /// Sigma correlations use this result when they refer to the document by its name.
-    fn define_sigma(&mut self, subject: &Subject<'_>) -> Result<Referred, ItemError> {
+    /// Adds the item for a Sigma rule or correlation. The returned status is used to resolve
+    /// references to the document.
+    fn define_sigma(&mut self, subject: &Subject<'_>) -> Result<DocumentStatus, ItemError> {
         let document = subject.node;
         if let Some(filter) = document.get("filter") {
             return Err(ItemError::invalid(
@@ -105,7 +107,8 @@ impl MergedItems {
             ));
         }
 
-        // A correlation gets its steps later, because its rules can be in later files.
+        // A correlation's steps are filled in later because its rules may be in files that aren't
+        // loaded yet.
         if document.get("correlation").is_some() {
             let (condition, output) = (String::new(), "");
             let mut item = self.sigma_item(subject, condition, output)?;
@@ -116,17 +119,16 @@ impl MergedItems {
                 file: subject.file.clone(),
                 document: document.clone(),
             });
-            return Ok(Referred::Correlation);
+            return Ok(DocumentStatus::Correlation);
         }
 
-        // The category is the kind of events, such as `process_creation`. A rule for a log source
-        // that the agent does not have is counted and skipped, which is no error.
-        let category = match Category::of(required(document, "logsource")?) {
+        // An unsupported log source isn't an error. The rule is just counted and skipped.
+        let category = match Category::from_logsource(required(document, "logsource")?) {
             Ok(category) => category,
             Err(unsupported) => {
                 let source = unsupported.to_string();
                 self.skip_sigma(&source);
-                return Ok(Referred::Skipped(source));
+                return Ok(DocumentStatus::Skipped(source));
             }
         };
         let condition = sigma::translate(
@@ -135,7 +137,7 @@ impl MergedItems {
             &subject.file.text,
         )?;
         let item = self.sigma_item(subject, condition, &category.output())?;
-        Ok(Referred::Rule(self.insert_sigma(item), category))
+        Ok(DocumentStatus::Rule(self.insert_sigma(item), category))
     }
 
     /// Creates a rule item from the metadata of a Sigma document and its translated condition.
@@ -146,13 +148,13 @@ impl MergedItems {
         output: &str,
     ) -> Result<RuleItem, ItemError> {
         let document = subject.node;
-        let title = text_of(required(document, "title")?)?;
+        let title = decode_string(required(document, "title")?)?;
         let id = optional_text(document, "id")?.to_owned();
-        let name = self.unused_name(title, &id);
+        let name = self.unique_name(title, &id);
         let name = Scalar::new(subject.file, required(document, "title")?).with_value(&name);
-        let level = optional(document, "level").map_or(Ok(Priority::Warning), level)?;
-        let false_positives = remarks(document, "falsepositives");
-        let authors = remarks(document, "author");
+        let level = optional(document, "level").map_or(Ok(Priority::Warning), decode_level)?;
+        let false_positives = metadata_values(document, "falsepositives");
+        let authors = metadata_values(document, "author");
         let order = self.next_order();
 
         let mut description = optional_text(document, "description")?.to_owned();
@@ -160,8 +162,8 @@ impl MergedItems {
             description.push_str(" False positives: ");
             description.push_str(&false_positives.join("; "));
         }
-        // An output format cannot contain a literal `%`, so the title gets the full-width Unicode
-        // percent sign instead.
+        // An output format can't contain a literal `%`, so substitute the full-width Unicode
+        // percent sign.
         let output = format!("{} | {output}", title.replace('%', "％"));
 
         Ok(RuleItem {
@@ -190,13 +192,13 @@ impl MergedItems {
                 id,
                 authors: authors.into_iter().collect(),
                 level,
-                is_switched: false,
+                has_enabled_override: false,
             }),
         })
     }
 
-    /// Returns a name that no rule has yet: the title, or else the title with the ID or a number.
-    fn unused_name(&self, title: &str, id: &str) -> String {
+    /// Returns a unique rule name: the title, suffixed with the ID or a number if necessary.
+    fn unique_name(&self, title: &str, id: &str) -> String {
         let with_id = (!id.is_empty()).then(|| format!("{title} ({id})"));
         let numbered = (2_u32..).map(|number| format!("{title} ({number})"));
         std::iter::once(title.to_owned())
@@ -214,25 +216,28 @@ impl MergedItems {
         self.rules.len() - 1
     }
 
-    /// Gives the Sigma correlations their steps, after all files have been added. A correlation
-    /// that gets no steps is removed.
+    /// Fills in the steps of Sigma correlations once all files are loaded. Correlations left
+    /// without steps are removed.
     pub(crate) fn resolve_sigma_correlations(&mut self) {
-        let mut silent = BTreeSet::new();
-        let mut generated = BTreeSet::new();
+        let mut correlation_only = BTreeSet::new();
+        let mut standalone = BTreeSet::new();
         for pending in std::mem::take(&mut self.sigma.correlations) {
             let subject = Subject::sigma(&pending.file, &pending.document);
             match self.resolve_sigma(pending.index, &subject) {
-                Ok((rules, true)) => generated.extend(rules),
-                Ok((rules, false)) => silent.extend(rules),
+                Ok((rules, true)) => standalone.extend(rules),
+                Ok((rules, false)) => correlation_only.extend(rules),
                 Err(error) => self.reject_sigma(&subject, error),
             }
         }
 
-        // In Sigma, the rules of a correlation raise no alerts of their own, unless a correlation
-        // has `generate: true`. An override that enables such a rule wins.
-        for index in silent.difference(&generated) {
+        // In Sigma, rules used by a correlation don't alert on their own unless a correlation sets
+        // `generate: true`. An override that enables the rule takes precedence.
+        for index in correlation_only.difference(&standalone) {
             let rule = &mut self.rules[*index];
-            rule.enabled &= rule.sigma.as_ref().is_none_or(|sigma| sigma.is_switched);
+            rule.enabled &= rule
+                .sigma
+                .as_ref()
+                .is_none_or(|sigma| sigma.has_enabled_override);
         }
 
         self.rules.retain(|item| {
@@ -242,8 +247,8 @@ impl MergedItems {
         });
     }
 
-    /// Gives the correlation with this index its steps. Returns the indexes of the rules that it
-    /// refers to, and whether these rules also raise alerts of their own (`generate`).
+    /// Fills in the steps of the correlation at `index`. Returns the indexes of the referenced
+    /// rules and whether they also alert on their own (`generate`).
     fn resolve_sigma(
         &mut self,
         index: usize,
@@ -253,7 +258,7 @@ impl MergedItems {
         reject_unknown_keys(node, &CORRELATION_KEYS)?;
         let generate = optional(node, "generate")
             .or(optional(subject.node, "generate"))
-            .map_or(Ok(false), truth_of)?;
+            .map_or(Ok(false), decode_bool)?;
 
         let Some(rules) = self.resolve_references(required(node, "rules")?)? else {
             return Ok((Vec::new(), generate));
@@ -264,52 +269,58 @@ impl MergedItems {
         Ok((rules.iter().map(|rule| rule.index).collect(), generate))
     }
 
-    /// Finds the rules that a correlation names. If one of them has an unsupported log source,
-    /// counts the correlation as skipped and returns `None`.
+    /// Looks up the rules that a correlation references. If any of them has an unsupported log
+    /// source, counts the correlation as skipped and returns `None`.
     fn resolve_references<'a>(
         &mut self,
         names: &'a Node,
-    ) -> Result<Option<Vec<ReferredRule<'a>>>, ItemError> {
+    ) -> Result<Option<Vec<ReferencedRule<'a>>>, ItemError> {
         let mut rules = Vec::new();
         for name in names.sequence().unwrap_or(std::slice::from_ref(names)) {
-            let wrong = |message, hint| ItemError::invalid(name, message, hint);
-            match self.sigma.documents.get(text_of(name)?).cloned() {
+            let invalid = |message, hint| ItemError::invalid(name, message, hint);
+            match self.sigma.documents.get(decode_string(name)?).cloned() {
                 // A later file may have replaced the rule with a correlation.
-                Some(Referred::Rule(index, category))
+                Some(DocumentStatus::Rule(index, category))
                     if self.rules[index].correlation.is_none() =>
                 {
-                    rules.push(ReferredRule {
+                    rules.push(ReferencedRule {
                         name,
                         index,
                         category,
                     });
                 }
-                Some(Referred::Skipped(source)) => {
+                Some(DocumentStatus::Skipped(source)) => {
                     self.skip_sigma(&source);
                     return Ok(None);
                 }
-                Some(Referred::Rejected) => {
-                    // The named rule has an error of its own. `Code::UnknownFilter` makes this one
-                    // a warning, which does not prevent a reload.
-                    let error = wrong("this rule is not loaded", "its own message says why");
+                Some(DocumentStatus::Rejected) => {
+                    // The referenced rule already has its own diagnostic. `Code::UnknownFilter`
+                    // downgrades this error to a warning, which doesn't block a reload.
+                    let error = invalid(
+                        "the referenced rule failed to load",
+                        "see the message for that rule",
+                    );
                     return Err(ItemError {
                         code: Code::UnknownFilter,
                         ..error
                     });
                 }
-                Some(Referred::Correlation | Referred::Rule(..)) => {
-                    return Err(wrong("correlations cannot be chained", "name its rules"));
+                Some(DocumentStatus::Correlation | DocumentStatus::Rule(..)) => {
+                    return Err(invalid(
+                        "correlations cannot be chained",
+                        "reference the underlying rules directly",
+                    ));
                 }
-                Some(Referred::Ambiguous) => {
-                    return Err(wrong(
-                        "several Sigma rules have this name",
-                        "use an 'id' that only one has",
+                Some(DocumentStatus::Ambiguous) => {
+                    return Err(invalid(
+                        "multiple Sigma rules have this name",
+                        "reference the rule by a unique 'id'",
                     ));
                 }
                 None => {
-                    return Err(wrong(
+                    return Err(invalid(
                         "no Sigma rule has this 'name' or 'id'",
-                        "load its file too",
+                        "load the file that defines the rule",
                     ));
                 }
             }
@@ -317,13 +328,13 @@ impl MergedItems {
         Ok(Some(rules))
     }
 
-    /// Stores a decoded correlation in the item that was reserved for it, and adds the authors and
-    /// the output of its rules. Whatever a later file has overridden is kept.
+    /// Stores a decoded correlation in its placeholder item and adds the authors and output from
+    /// its rules. Overrides from later files are preserved.
     fn complete_correlation(
         &mut self,
         index: usize,
         mut correlation: CorrelationItem,
-        rules: &[ReferredRule<'_>],
+        rules: &[ReferencedRule<'_>],
     ) {
         let authors: Vec<_> = rules
             .iter()
@@ -331,8 +342,8 @@ impl MergedItems {
             .flat_map(|sigma| sigma.authors.iter().cloned())
             .collect();
 
-        // The reserved item is a Sigma correlation without steps. If it no longer is, a later file
-        // has replaced the whole item or its steps, and the item is left as it is.
+        // The placeholder is a Sigma correlation with no steps. Anything else means that a later
+        // file replaced the item or its steps, so leave it alone.
         let item = &mut self.rules[index];
         if let Some(sigma) = &mut item.sigma
             && let Some(placeholder) = &mut item.correlation
@@ -357,14 +368,14 @@ impl MergedItems {
         }
     }
 
-    /// Decodes the `correlation` of a Sigma document, whose rules have already been found.
+    /// Decodes a Sigma document's `correlation` section, given its resolved rules.
     fn sigma_correlation(
         &self,
         node: &Node,
-        rules: &[ReferredRule<'_>],
+        rules: &[ReferencedRule<'_>],
     ) -> Result<CorrelationItem, ItemError> {
         let type_node = required(node, "type")?;
-        let kind = text_of(type_node)?;
+        let kind = decode_string(type_node)?;
         if !TYPES.contains(&kind) {
             let hint = format!("supported: {}", TYPES.join(", "));
             return Err(ItemError::invalid(
@@ -377,14 +388,14 @@ impl MergedItems {
         // `event_count` and `value_count` combine all their rules into one step that counts events.
         // `temporal` and `temporal_ordered` have one step for each rule.
         let is_count = kind.ends_with("count");
-        let allowed_rules = if is_count {
+        let rule_count_range = if is_count {
             1..=usize::MAX
         } else {
             2..=STEPS_MAX
         };
-        if !allowed_rules.contains(&rules.len()) {
+        if !rule_count_range.contains(&rules.len()) {
             let hint = format!(
-                "a temporal correlation has 2 to {STEPS_MAX} rules, and the others at least one"
+                "temporal correlations need 2 to {STEPS_MAX} rules; other types need at least one"
             );
             return Err(ItemError::invalid(
                 required(node, "rules")?,
@@ -402,25 +413,25 @@ impl MergedItems {
         } else if let Some(condition) = optional(node, "condition") {
             return Err(ItemError::invalid(
                 condition,
-                "a temporal correlation needs all its rules",
+                "a temporal correlation always requires all of its rules to match",
                 "remove 'condition'",
             ));
         }
 
         Ok(CorrelationItem {
-            within: within(required(node, "timespan")?)?,
+            within: decode_within(required(node, "timespan")?)?,
             is_ordered: kind != "temporal",
             by: None,
             steps,
         })
     }
 
-    /// Returns the step for one rule of a Sigma correlation of the type `kind`.
+    /// Returns the step for one rule in a Sigma correlation of type `kind`.
     fn sigma_step(
         &self,
         correlation: &Node,
         kind: &str,
-        rule: &ReferredRule<'_>,
+        rule: &ReferencedRule<'_>,
     ) -> Result<StepItem, ItemError> {
         let distinct = if kind == "value_count" {
             Some(required(required(correlation, "condition")?, "field")?)
@@ -439,30 +450,30 @@ impl MergedItems {
     }
 }
 
-/// Joins the steps of all rules of a correlation into one step, which counts the events of any.
+/// Merges `steps` into a single step that counts events matching any of them.
 fn counting_step(correlation: &Node, mut steps: Vec<StepItem>) -> Result<StepItem, ItemError> {
     let count = threshold(required(correlation, "condition")?)?;
 
-    let mut joined = steps.remove(0);
-    joined.condition.parenthesise();
+    let mut merged = steps.remove(0);
+    merged.condition.parenthesize();
     for mut step in steps {
-        if (&step.by, &step.distinct) != (&joined.by, &joined.distinct) {
+        if (&step.by, &step.distinct) != (&merged.by, &merged.distinct) {
             return Err(ItemError::invalid(
                 correlation,
-                "counted rules must have the same fields",
+                "all rules in a count correlation must use the same fields",
                 "remove 'aliases'",
             ));
         }
-        step.condition.parenthesise();
-        joined.condition.append_alternative(&step.condition);
+        step.condition.parenthesize();
+        merged.condition.append_alternative(&step.condition);
     }
     Ok(StepItem {
         count: Some(count),
-        ..joined
+        ..merged
     })
 }
 
-/// Returns the number of events that `condition: {gte: 5}` or `condition: {gt: 4}` asks for.
+/// Returns the minimum event count for a condition such as `{gte: 5}` or `{gt: 4}`.
 fn threshold(condition: &Node) -> Result<usize, ItemError> {
     let comparisons: Vec<_> = condition
         .entries()
@@ -470,9 +481,11 @@ fn threshold(condition: &Node) -> Result<usize, ItemError> {
         .filter(|(key, _)| key.scalar() != Some("field"))
         .collect();
     let count = match comparisons[..] {
-        [(key, number)] if key.scalar() == Some("gte") => text_of(number)?.parse::<usize>().ok(),
+        [(key, number)] if key.scalar() == Some("gte") => {
+            decode_string(number)?.parse::<usize>().ok()
+        }
         [(key, number)] if key.scalar() == Some("gt") => {
-            let bound = text_of(number)?.parse::<usize>().ok();
+            let bound = decode_string(number)?.parse::<usize>().ok();
             bound.map(|bound| bound.saturating_add(1))
         }
         _ => None,
@@ -481,23 +494,23 @@ fn threshold(condition: &Node) -> Result<usize, ItemError> {
     if let Some(count @ 1..=COUNT_MAX) = count {
         return Ok(count);
     }
-    let message = format!("expected 'gt' or 'gte' with a number, for 1 to {COUNT_MAX} events");
+    let message = format!("expected 'gt' or 'gte' with a threshold of 1 to {COUNT_MAX} events");
     Err(ItemError::invalid(
         condition,
         message,
-        "too few events are never detected",
+        "alerting when a count falls below a threshold is not supported",
     ))
 }
 
-/// Returns our fields for the Sigma fields in `names`, which is the value of `group-by` or `field`
-/// of a correlation: one name or a list. `rule` is the rule whose events have these fields.
+/// Maps the Sigma fields in a correlation's `group-by` or `field` to the native fields of `rule`'s
+/// events. `names` is a single name or a list.
 fn key_fields(
     correlation: &Node,
     names: Option<&Node>,
-    rule: &ReferredRule<'_>,
+    rule: &ReferencedRule<'_>,
 ) -> Result<Vec<FieldRef>, ItemError> {
     let names = names.map_or(&[][..], |names| {
-        sequence_of(names).unwrap_or(std::slice::from_ref(names))
+        decode_sequence(names).unwrap_or(std::slice::from_ref(names))
     });
     if let Some(name) = names.get(KEY_FIELDS_MAX) {
         return Err(ItemError::invalid(
@@ -509,49 +522,52 @@ fn key_fields(
 
     let mut fields = Vec::new();
     for name in names {
-        // A name can be an alias. The correlation's `aliases` then map it to a field for each rule.
+        // The name may be an alias, which the correlation's `aliases` maps to a field for each
+        // rule.
         let alias =
             optional(correlation, "aliases").and_then(|aliases| aliases.get(name.scalar()?));
         let name = match alias {
-            Some(alias) => required(alias, text_of(rule.name)?)?,
+            Some(alias) => required(alias, decode_string(rule.name)?)?,
             None => name,
         };
         let field = sigma::key_field(rule.category, name)?;
-        fields.push(FieldRef::parse(field).expect("Sigma's fields are mapped to existing ones"));
+        fields.push(FieldRef::parse(field).expect("Sigma fields map to valid fields"));
     }
     Ok(fields)
 }
 
-/// Returns the trimmed text of a key, which is empty if the key is missing.
+/// Returns a key's trimmed value, or an empty string if the key is missing.
 fn optional_text<'a>(document: &'a Node, key: &str) -> Result<&'a str, ItemError> {
-    optional(document, key).map_or(Ok(""), |node| scalar_of(node).map(str::trim))
+    optional(document, key).map_or(Ok(""), |node| decode_scalar(node).map(str::trim))
 }
 
 fn optional_list(document: &Node, key: &str) -> Result<Vec<String>, ItemError> {
-    optional(document, key).map_or(Ok(Vec::new()), texts_of)
+    optional(document, key).map_or(Ok(Vec::new()), decode_strings)
 }
 
-/// Returns the texts of a key that does not affect detection, and so may have any form.
-fn remarks(document: &Node, key: &str) -> Vec<String> {
+/// Returns the values of a metadata key. Metadata doesn't affect detection, so any YAML structure
+/// is accepted.
+fn metadata_values(document: &Node, key: &str) -> Vec<String> {
     let Some(node) = optional(document, key) else {
         return Vec::new();
     };
     let items = node.sequence().unwrap_or(std::slice::from_ref(node));
-    items.iter().map(remark).collect()
+    items.iter().map(stringify).collect()
 }
 
-/// Returns the text of a remark. YAML reads a remark with a colon, such as `Note: rare`, as a mapping.
-fn remark(node: &Node) -> String {
+/// Flattens a node into a string. YAML parses free text with a colon, such as `Note: rare`, as a
+/// mapping.
+fn stringify(node: &Node) -> String {
     if let Some(text) = node.scalar() {
         return text.to_owned();
     }
     let entries = node.entries().iter();
-    let entries = entries.map(|(key, value)| format!("{}: {}", remark(key), remark(value)));
-    let items = node.sequence().unwrap_or_default().iter().map(remark);
+    let entries = entries.map(|(key, value)| format!("{}: {}", stringify(key), stringify(value)));
+    let items = node.sequence().unwrap_or_default().iter().map(stringify);
     Vec::from_iter(entries.chain(items)).join(", ")
 }
 
-fn level(node: &Node) -> Result<Priority, ItemError> {
+fn decode_level(node: &Node) -> Result<Priority, ItemError> {
     for (name, priority) in LEVELS {
         if node.scalar() == Some(name) {
             return Ok(priority);

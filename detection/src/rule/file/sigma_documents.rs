@@ -1,4 +1,4 @@
-//! Keeps track of the Sigma documents, so that correlations can find their rules at the end.
+//! Tracks Sigma documents so that correlations can resolve their rules once all files are loaded.
 
 use std::sync::Arc;
 
@@ -9,33 +9,33 @@ use crate::rule::report::SigmaReport;
 use crate::sigma::Category;
 use tiercel_config::yaml::Node;
 
-/// The documents of all Sigma files so far.
+/// The Sigma documents loaded so far.
 #[derive(Debug, Default)]
 pub(crate) struct SigmaItems {
     pub(crate) report: SigmaReport,
-    /// Each document, under its `id` and under its `name`.
-    pub(super) documents: FxHashMap<String, Referred>,
+    /// The status of each document, keyed by both `id` and `name`.
+    pub(super) documents: FxHashMap<String, DocumentStatus>,
     pub(super) correlations: Vec<PendingCorrelation>,
 }
 
-/// A Sigma correlation that has no steps yet, because its rules can be in later files.
+/// A Sigma correlation with no steps yet, because its rules may be in later files.
 #[derive(Debug)]
 pub(super) struct PendingCorrelation {
-    /// The index of the correlation's item among all rules.
+    /// The correlation's index in the rule list.
     pub(super) index: usize,
     pub(super) file: Arc<File>,
     pub(super) document: Node,
 }
 
-/// What a Sigma correlation finds under a name or an ID in its `rules`.
+/// The result of looking up a Sigma document by name or ID.
 #[derive(Debug, Clone)]
-pub(super) enum Referred {
-    /// A loaded rule, with the index of its item among all rules.
+pub(super) enum DocumentStatus {
+    /// A loaded rule and its index in the rule list.
     Rule(usize, Category),
-    /// A rule that was skipped because it is for this unsupported log source.
+    /// A skipped rule and its unsupported log source.
     Skipped(String),
     Rejected,
-    /// Several documents have this name.
+    /// Multiple documents share this name.
     Ambiguous,
     Correlation,
 }

@@ -1,4 +1,4 @@
-//! Texts that are composed of parts of several files, with the original position of each character.
+//! Source mapping for strings assembled from multiple files.
 
 use std::sync::Arc;
 
@@ -12,30 +12,30 @@ use tiercel_config::yaml::Node;
 pub(crate) struct File {
     pub(crate) name: String,
     pub(crate) text: String,
-    /// The index of the file among all loaded files.
+    /// The file's index in load order.
     pub(crate) number: usize,
-    /// Start of each line. Counting lines for each of thousands of rules would take most of the
-    /// loading time.
-    lines: Vec<usize>,
+    /// The byte offset of each line. With thousands of rules, recounting lines for each one would
+    /// dominate load time.
+    line_starts: Vec<usize>,
 }
 
 impl File {
     pub(crate) fn new(name: &str, text: &str, number: usize) -> Self {
-        let lines = std::iter::once(0)
-            .chain(text.match_indices('\n').map(|(at, _)| at + 1))
+        let line_starts = std::iter::once(0)
+            .chain(text.match_indices('\n').map(|(newline, _)| newline + 1))
             .collect();
         Self {
             name: name.to_owned(),
             text: text.to_owned(),
             number,
-            lines,
+            line_starts,
         }
     }
 
     pub(crate) fn position(&self, offset: usize) -> Position {
         let end = floor_boundary(&self.text, offset);
-        let line = self.lines.partition_point(|start| *start <= end);
-        let column = self.text[self.lines[line - 1]..end].chars().count() + 1;
+        let line = self.line_starts.partition_point(|start| *start <= end);
+        let column = self.text[self.line_starts[line - 1]..end].chars().count() + 1;
         Position {
             file: self.name.clone(),
             line,
@@ -44,13 +44,13 @@ impl File {
         }
     }
 
-    /// Returns the line at an offset with a caret below it.
+    /// Returns the line containing `offset`, with a caret under that position.
     pub(crate) fn snippet(&self, offset: usize) -> String {
         snippet(&self.text, offset)
     }
 }
 
-/// The item of a file that is being decoded, with its kind and name for error messages.
+/// The item being decoded, with its kind and name for error messages.
 pub(crate) struct Subject<'a> {
     pub(crate) file: &'a Arc<File>,
     pub(crate) node: &'a Node,
@@ -59,7 +59,7 @@ pub(crate) struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    /// Creates a subject whose name is the value of `name_key`, or empty without that key.
+    /// Creates a subject named by the value of `name_key`. The name is empty if the key is missing.
     pub(super) fn new(
         file: &'a Arc<File>,
         node: &'a Node,
@@ -100,7 +100,7 @@ impl Scalar {
         }
     }
 
-    /// Returns another text at the same position.
+    /// Replaces the value, keeping the position.
     pub(crate) fn with_value(self, value: &str) -> Self {
         Self {
             value: value.into(),
@@ -108,7 +108,6 @@ impl Scalar {
         }
     }
 
-    /// Returns the text.
     pub(crate) fn value(&self) -> &str {
         &self.value
     }
@@ -119,39 +118,38 @@ impl Scalar {
 
     /// Converts an offset in the value to an offset in the file.
     fn file_offset(&self, value_offset: usize) -> usize {
-        let written = self
+        let raw = self
             .file
             .text
             .get(self.offset..self.offset + self.length)
             .unwrap_or_default();
-        self.offset + offset_in(written, &self.value, value_offset)
+        self.offset + offset_in(raw, &self.value, value_offset)
     }
 }
 
-/// A text that is composed of scalars.
+/// A string assembled from scalars that tracks where each part came from.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SourceText {
     text: String,
     pieces: Vec<Piece>,
 }
 
-/// The origin of the part of a [`SourceText`] that starts at `start` and ends at the next piece.
+/// The source of one part of a [`SourceText`], from `start` up to the next piece.
 #[derive(Debug, Clone)]
 struct Piece {
     start: usize,
     scalar: Scalar,
     /// The offset in the scalar's value that corresponds to `start`.
     value_offset: usize,
-    /// Whether every character of the piece maps to the same position, because the piece is not
-    /// written there in the file. For example, the items of a list map to the name that they
-    /// replace.
-    fixed: bool,
-    /// Whether the piece is translated from Sigma. Its words are then never names of lists.
+    /// Whether the whole piece maps to a single position because it doesn't appear verbatim in the
+    /// file. For example, substituted list items map to the list name they replace.
+    has_fixed_position: bool,
+    /// Whether the piece was translated from Sigma, which exempts it from list substitution.
     is_generated: bool,
 }
 
 impl SourceText {
-    /// Creates a text from the value of a scalar without surrounding white space.
+    /// Creates a `SourceText` from a scalar's trimmed value.
     pub(crate) fn new(scalar: Scalar) -> Self {
         let value = scalar.value.clone();
         let text = value.trim().to_owned();
@@ -162,19 +160,19 @@ impl SourceText {
                 start: 0,
                 scalar,
                 value_offset,
-                fixed: false,
+                has_fixed_position: false,
                 is_generated: false,
             }],
         }
     }
 
-    /// Creates a translated text with the position of `scalar`.
+    /// Wraps translated text, attributing it to `scalar`.
     pub(crate) fn generated(text: &str, scalar: &Scalar) -> Self {
         let piece = Piece {
             start: 0,
             scalar: scalar.clone(),
             value_offset: 0,
-            fixed: true,
+            has_fixed_position: true,
             is_generated: true,
         };
         Self {
@@ -184,14 +182,14 @@ impl SourceText {
     }
 
     pub(crate) fn is_generated_at(&self, offset: usize) -> bool {
-        self.piece(offset).is_generated
+        self.piece_at(offset).is_generated
     }
 
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
-    /// Appends a text after a space.
+    /// Appends `other`, separated by a space.
     pub(crate) fn append(&mut self, other: &Self) {
         self.text.push(' ');
         let shift = self.text.len();
@@ -207,66 +205,63 @@ impl SourceText {
         self.append(other);
     }
 
-    /// Appends a text with the position of `scalar`.
+    /// Appends `text`, attributing it to `scalar`.
     pub(crate) fn push(&mut self, text: &str, scalar: &Scalar) {
         self.pieces.push(Piece {
             start: self.text.len(),
             scalar: scalar.clone(),
             value_offset: 0,
-            fixed: true,
+            has_fixed_position: true,
             is_generated: false,
         });
         self.text.push_str(text);
     }
 
-    /// Adds parentheses around the text.
-    pub(crate) fn parenthesise(&mut self) {
+    pub(crate) fn parenthesize(&mut self) {
         self.text = format!("({})", self.text);
         self.pieces.iter_mut().for_each(|piece| piece.start += 1);
     }
 
     /// Replaces the ranges, which must be sorted and must not overlap.
-    pub(crate) fn replace(&self, ranges: &[std::ops::Range<usize>], by: &str) -> Self {
+    pub(crate) fn replace(&self, ranges: &[std::ops::Range<usize>], replacement: &str) -> Self {
         let mut result = Self::default();
         let mut from = 0;
         for range in ranges {
-            result.copy(self, from..range.start);
-            let piece = self.piece(range.start);
+            result.append_range(self, from..range.start);
+            let piece = self.piece_at(range.start);
             let value_offset = piece.value_offset_at(range.start);
             result.pieces.push(Piece {
                 start: result.text.len(),
                 value_offset,
-                fixed: true,
+                has_fixed_position: true,
                 ..piece.clone()
             });
-            result.text.push_str(by);
+            result.text.push_str(replacement);
             from = range.end;
         }
-        result.copy(self, from..self.text.len());
+        result.append_range(self, from..self.text.len());
         result
     }
 
-    /// Returns the file and the offset in it for an offset in the text.
-    pub(crate) fn place(&self, offset: usize) -> (Arc<File>, usize) {
-        let piece = self.piece(offset);
+    /// Maps an offset in the text to a file and an offset in that file.
+    pub(crate) fn locate(&self, offset: usize) -> (Arc<File>, usize) {
+        let piece = self.piece_at(offset);
         (
             piece.scalar.file.clone(),
             piece.scalar.file_offset(piece.value_offset_at(offset)),
         )
     }
 
-    /// Appends a range of another text, together with the origins of that range. An origin is the
-    /// place in a rule file where a part of the text was written, for error messages.
-    fn copy(&mut self, other: &Self, range: std::ops::Range<usize>) {
+    /// Appends a range of `other`, preserving its source positions.
+    fn append_range(&mut self, other: &Self, range: std::ops::Range<usize>) {
         if range.is_empty() {
             return;
         }
 
-        // Each piece records the origin of a part of the text. The pieces that overlap the range
-        // are cut to it, and moved to where the range will be in this text.
+        // Clip the overlapping pieces to the range and shift them to their new position.
         let shift = |start: usize| self.text.len() + start.max(range.start) - range.start;
 
-        // The range begins in the last piece that starts at or before it.
+        // The first overlapping piece is the last one that starts at or before the range.
         let first = other
             .pieces
             .partition_point(|piece| piece.start <= range.start)
@@ -288,8 +283,7 @@ impl SourceText {
         self.text.push_str(&other.text[range]);
     }
 
-    /// Returns the piece that contains an offset of the text.
-    fn piece(&self, offset: usize) -> &Piece {
+    fn piece_at(&self, offset: usize) -> &Piece {
         let index = self
             .pieces
             .partition_point(|piece| piece.start <= offset)
@@ -300,7 +294,7 @@ impl SourceText {
 
 impl Piece {
     fn value_offset_at(&self, offset: usize) -> usize {
-        if self.fixed {
+        if self.has_fixed_position {
             self.value_offset
         } else {
             self.value_offset + offset.saturating_sub(self.start)

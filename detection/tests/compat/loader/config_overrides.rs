@@ -1,10 +1,9 @@
-//! Selection of rules, and additions to their outputs.
+//! Tests for rule selection and appended output.
 
 use tiercel_alert::Priority;
 use tiercel_detection::rule::{Addition, RuleOverride, Selector};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-/// A rule file with the rules A, B and C. Rule C is disabled.
 const RULES: &str = "
 - {rule: rule_A, desc: d, condition: evt.type = open, output: out A, priority: INFO, tags: [common, 'a tag']}
 - {rule: rule_B, desc: d, condition: evt.type = open, output: out B, priority: DEBUG, tags: [common]}
@@ -21,21 +20,21 @@ fn load(options: &LoadOptions) -> RuleSet {
     rules
 }
 
-fn plain() -> LoadOptions {
+fn base_options() -> LoadOptions {
     LoadOptions {
         append_output: false,
         ..LoadOptions::default()
     }
 }
 
-fn named(enabled: bool, name: &str) -> RuleOverride {
+fn by_name(enabled: bool, name: &str) -> RuleOverride {
     RuleOverride {
         selector: Selector::Name(name.into()),
         enabled,
     }
 }
 
-fn tagged(enabled: bool, tag: &str) -> RuleOverride {
+fn by_tag(enabled: bool, tag: &str) -> RuleOverride {
     RuleOverride {
         selector: Selector::Tag(tag.into()),
         enabled,
@@ -43,31 +42,28 @@ fn tagged(enabled: bool, tag: &str) -> RuleOverride {
 }
 
 #[test]
-fn compat_last_matching_switch_applies() {
-    // An override turns rules on or off: `named` selects them by a pattern for the whole name, and
-    // `tagged` by a tag. `load` reads a file with `rule_A`, `rule_B` and the disabled `rule_C`. A
-    // and B have the tag `common`, and A also has `a tag`. Each case lists overrides, and the
-    // letters of the rules that end up enabled.
+fn compat_last_matching_override_wins() {
+    // The expected value is the last letter of each enabled rule's name.
     let (on, off) = (true, false);
     let cases: [(&[RuleOverride], &str); 13] = [
         (&[], "AB"),
-        (&[named(on, "rule_C")], "ABC"),
-        (&[named(on, "*")], "ABC"),
-        (&[named(on, "rule")], "AB"),
-        (&[named(off, "*")], ""),
-        (&[named(off, "*"), named(on, "rule_A")], "A"),
-        (&[named(on, "rule_A"), named(off, "*")], ""),
-        (&[named(on, "*"), named(off, "*C*")], "AB"),
-        (&[named(on, "*"), named(off, "*_*")], ""),
-        (&[named(off, "*"), named(on, "*ule*C")], "C"),
-        (&[tagged(off, "common")], ""),
-        (&[tagged(off, "common"), tagged(on, "a tag")], "A"),
-        (&[tagged(on, "nothing")], "AB"),
+        (&[by_name(on, "rule_C")], "ABC"),
+        (&[by_name(on, "*")], "ABC"),
+        (&[by_name(on, "rule")], "AB"),
+        (&[by_name(off, "*")], ""),
+        (&[by_name(off, "*"), by_name(on, "rule_A")], "A"),
+        (&[by_name(on, "rule_A"), by_name(off, "*")], ""),
+        (&[by_name(on, "*"), by_name(off, "*C*")], "AB"),
+        (&[by_name(on, "*"), by_name(off, "*_*")], ""),
+        (&[by_name(off, "*"), by_name(on, "*ule*C")], "C"),
+        (&[by_tag(off, "common")], ""),
+        (&[by_tag(off, "common"), by_tag(on, "a tag")], "A"),
+        (&[by_tag(on, "nothing")], "AB"),
     ];
     for (overrides, expected) in cases {
         let rules = load(&LoadOptions {
             overrides: overrides.to_vec(),
-            ..plain()
+            ..base_options()
         });
         let enabled = rules.rules().iter().filter(|rule| rule.enabled);
         let letters: String = enabled
@@ -89,18 +85,15 @@ fn compat_rules_below_the_minimum_priority_are_not_loaded() {
         let minimum_priority = Priority::from_name(priority).unwrap();
         let rules = load(&LoadOptions {
             minimum_priority,
-            ..plain()
+            ..base_options()
         });
         assert_eq!(rules.rules().len(), expected, "{priority}");
     }
 }
 
 #[test]
-fn compat_additions_to_outputs() {
-    // An addition appends its text to the output of the rules that have its name, its source and
-    // all its tags. `load` reads the rules A, B and C, whose outputs are `out A`, `out B` and `out
-    // C`. A and B have the tag `common`, only A has `a tag`, and no rule has the source
-    // `k8s_audit`.
+fn compat_append_output() {
+    // An addition applies only to rules that match its `rule`, its `source` and all of its `tags`.
     let add = |text: &str| Addition {
         text: text.into(),
         ..Addition::default()
@@ -126,10 +119,9 @@ fn compat_additions_to_outputs() {
         },
     ];
 
-    // The options of `plain` append nothing else to the outputs.
     let rules = load(&LoadOptions {
         additions,
-        ..plain()
+        ..base_options()
     });
     let outputs: Vec<&str> = rules
         .rules()

@@ -1,4 +1,4 @@
-//! Loading of rule files, compared with Falco.
+//! Checks that rule files load the same way as in Falco.
 
 mod config_overrides;
 mod exceptions;
@@ -6,7 +6,7 @@ mod rules;
 
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-/// Returns a rule with all required keys and additional ones.
+/// Returns a rule with all required keys, plus `keys`.
 fn rule_with(condition: &str, keys: &str) -> String {
     let keys: String = keys.lines().map(|line| format!("  {line}\n")).collect();
     format!(
@@ -19,21 +19,20 @@ fn rule(condition: &str) -> String {
     rule_with(condition, "")
 }
 
-/// Returns a rule with one exception, which has these additional keys.
-fn excepting(condition: &str, exception: &str) -> String {
+fn rule_with_exception(condition: &str, exception: &str) -> String {
     rule_with(
         condition,
         &format!("exceptions:\n- {{name: test_exception, {exception}}}"),
     )
 }
 
-/// Returns an override of the rule.
-fn change(keys: &str) -> String {
+fn rule_override(keys: &str) -> String {
     let keys: String = keys.lines().map(|line| format!("  {line}\n")).collect();
     format!("- rule: test_rule\n{keys}")
 }
 
-/// Loads a file and returns state and condition of each rule, then errors and warnings.
+/// Loads a file and renders each rule's condition and metadata, followed by any errors and
+/// warnings.
 fn load(yaml: &str) -> String {
     let files = [RuleFile {
         name: "rules.yaml".into(),
@@ -56,58 +55,52 @@ fn load(yaml: &str) -> String {
             rule.priority.name()
         ));
     }
-    for found in report.errors().chain(report.warnings()) {
+    for diagnostic in report.errors().chain(report.warnings()) {
         text.push_str(&format!(
             "{}: {}\n{}\n",
-            found.code.name(),
-            found.message,
-            found.snippet
+            diagnostic.code.name(),
+            diagnostic.message,
+            diagnostic.snippet
         ));
     }
     text
 }
 
-/// Checks the result of each file. It must contain the given texts, except those that begin with
-/// `!`.
+/// Runs `(name, YAML, expected substrings)` cases. A substring prefixed with `!` must be absent
+/// from the result.
 #[track_caller]
 fn check(cases: &[(&str, String, &[&str])]) {
-    let wrong: Vec<String> = cases
+    let failures: Vec<String> = cases
         .iter()
         .filter_map(|(name, yaml, expected)| {
-            let found = load(yaml);
-            let missed: Vec<&&str> = expected
+            let actual = load(yaml);
+            let unmet: Vec<&&str> = expected
                 .iter()
                 .filter(|part| match part.strip_prefix('!') {
-                    Some(part) => found.contains(part),
-                    None => !found.contains(**part),
+                    Some(part) => actual.contains(part),
+                    None => !actual.contains(**part),
                 })
                 .collect();
-            (!missed.is_empty()).then(|| format!("{name}: expected {missed:?}\n{yaml}---\n{found}"))
+            (!unmet.is_empty()).then(|| format!("{name}: expected {unmet:?}\n{yaml}---\n{actual}"))
         })
         .collect();
-    println!("agreed {} of {}", cases.len() - wrong.len(), cases.len());
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    println!("passed {} of {}", cases.len() - failures.len(), cases.len());
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 const OPENS: &str = "evt.type in (open,openat)";
-const APPEND_MISSING: &str = "but no macro by that name already exists";
+const UNDEFINED_MACRO_ERROR: &str = "but no macro by that name already exists";
 
 #[test]
-fn compat_overrides_of_lists_and_macros() {
+fn compat_list_and_macro_overrides() {
     let shells = "- list: shells\n  items: [ash, bash]\n";
-    let known = "- list: L\n  items: [blkid]\n";
+    let base_list = "- list: L\n  items: [blkid]\n";
 
-    // `rule` returns a rule with this condition, and `uses` one that uses the list `L`. `mac`
-    // returns a definition of the macro `m` with this condition and these further keys. `OPENS` is
-    // a condition for `open` and `openat`, and `APPEND_MISSING` is the error for an append to no
-    // macro.
-    let uses = || rule("evt.type = execve and proc.name in (L)");
-    let mac = |text: &str, keys: &str| format!("- macro: m\n  condition: {text}\n{keys}");
+    let rule_using_list = || rule("evt.type = execve and proc.name in (L)");
+    let macro_item = |text: &str, keys: &str| format!("- macro: m\n  condition: {text}\n{keys}");
     let append = "  override: {condition: append}\n";
     let replace = "  override: {condition: replace}\n";
 
-    // Each case has a name, a rule file, and texts that the result of loading must contain. A text
-    // after `!` must be absent. In the result, `cond =>` precedes the final condition of a rule.
     check(&[
         (
             "append after use",
@@ -118,35 +111,35 @@ fn compat_overrides_of_lists_and_macros() {
             &["cond => (evt.type = open and proc.name in (ash, bash, pwsh))"],
         ),
         (
-            "append a macro after use",
+            "append to a macro after use",
             format!(
                 "{}{}{}",
-                mac("(proc.aname=sshd and proc.name != sshd)", ""),
+                macro_item("(proc.aname=sshd and proc.name != sshd)", ""),
                 rule("evt.type=open and m"),
-                mac("or proc.name = ssh", append)
+                macro_item("or proc.name = ssh", append)
             ),
             &[
                 "cond => (evt.type = open and ((proc.aname = sshd and proc.name != sshd) or proc.name = ssh))",
             ],
         ),
         (
-            "append to no macro",
-            mac("evt.type = open", append),
-            &[APPEND_MISSING],
+            "append to an undefined macro",
+            macro_item("evt.type = open", append),
+            &[UNDEFINED_MACRO_ERROR],
         ),
         (
-            "append: true to no macro",
-            mac("evt.type = open", "  append: true\n"),
-            &[APPEND_MISSING],
+            "append: true on an undefined macro",
+            macro_item("evt.type = open", "  append: true\n"),
+            &[UNDEFINED_MACRO_ERROR],
         ),
-        // Unlike an append, a replacement needs no earlier definition. The later definition then
-        // replaces it in turn.
+        // Unlike an append, a replacement doesn't need an earlier definition. Here the later
+        // definition wins.
         (
-            "replace no macro",
+            "replace an undefined macro",
             format!(
                 "{}{}{}",
-                mac("or evt.type = openat2", replace),
-                mac(OPENS, ""),
+                macro_item("or evt.type = openat2", replace),
+                macro_item(OPENS, ""),
                 rule("m")
             ),
             &["cond => evt.type in (open, openat)"],
@@ -155,8 +148,8 @@ fn compat_overrides_of_lists_and_macros() {
             "append to a macro",
             format!(
                 "{}{}{}",
-                mac(OPENS, ""),
-                mac("or evt.type = openat2", append),
+                macro_item(OPENS, ""),
+                macro_item("or evt.type = openat2", append),
                 rule("m")
             ),
             &[
@@ -165,11 +158,11 @@ fn compat_overrides_of_lists_and_macros() {
             ],
         ),
         (
-            "append: true to a macro",
+            "append: true on a macro",
             format!(
                 "{}{}{}",
-                mac(OPENS, ""),
-                mac("or evt.type = openat2", "  append: true\n"),
+                macro_item(OPENS, ""),
+                macro_item("or evt.type = openat2", "  append: true\n"),
                 rule("m")
             ),
             &[
@@ -178,10 +171,10 @@ fn compat_overrides_of_lists_and_macros() {
             ],
         ),
         (
-            "an unknown key in a list",
+            "unknown key in a list",
             format!(
-                "- list: L\n  items: [a]\n  override_written_wrong: {{items: append}}\n{known}{}",
-                uses()
+                "- list: L\n  items: [a]\n  override_written_wrong: {{items: append}}\n{base_list}{}",
+                rule_using_list()
             ),
             &[
                 "cond => (evt.type = execve and proc.name in (blkid))",
@@ -189,38 +182,38 @@ fn compat_overrides_of_lists_and_macros() {
             ],
         ),
         (
-            "append to no list",
+            "append to an undefined list",
             "- list: L\n  items: [a]\n  override: {items: append}\n".into(),
             &["but no list by that name already exists"],
         ),
         (
-            "replace no list",
+            "replace an undefined list",
             format!(
-                "- list: L\n  items: [a]\n  override: {{items: replace}}\n{known}{}",
-                uses()
+                "- list: L\n  items: [a]\n  override: {{items: replace}}\n{base_list}{}",
+                rule_using_list()
             ),
             &["cond => (evt.type = execve and proc.name in (blkid))"],
         ),
         (
             "append to a list",
             format!(
-                "{known}- list: L\n  items: [a, b]\n  override: {{items: append}}\n{}",
-                uses()
+                "{base_list}- list: L\n  items: [a, b]\n  override: {{items: append}}\n{}",
+                rule_using_list()
             ),
             &["proc.name in (blkid, a, b))"],
         ),
         (
-            "an unused list",
+            "unused list",
             "- list: l\n  items: [x, \"escaped val\"]\n".into(),
             &["LOAD_UNUSED_LIST"],
         ),
         (
-            "a bad macro name",
+            "invalid macro name",
             "- macro: test-macro\n  condition: evt.type = close\n".into(),
             &["LOAD_INVALID_MACRO_NAME"],
         ),
         (
-            "a bad list name",
+            "invalid list name",
             format!(
                 "- list: test list\n  items: [open, openat]\n{}",
                 rule("evt.type in (test list)")
@@ -233,18 +226,18 @@ fn compat_overrides_of_lists_and_macros() {
         (
             "unknown keys",
             format!(
-                "{known}  typo: x\n{}  typo: x\n",
-                mac("evt.type = open", "")
+                "{base_list}  typo: x\n{}  typo: x\n",
+                macro_item("evt.type = open", "")
             ),
             &["Unknown key 'typo'"],
         ),
         (
-            "a key of rules in a list",
-            format!("{known}  priority: INFO\n"),
+            "rule key in a list",
+            format!("{base_list}  priority: INFO\n"),
             &["Unknown key 'priority'"],
         ),
         (
-            "an empty list takes a comma with it",
+            "empty list removes an adjacent comma",
             format!(
                 "- list: none\n  items: []\n{}",
                 rule("evt.type in (open, none, close)")
@@ -261,12 +254,12 @@ fn compat_overrides_of_lists_and_macros() {
             &["proc.name in (a))"],
         ),
         (
-            "an unknown macro",
+            "undefined macro",
             rule("evt.type = open and nothing"),
             &["Undefined macro 'nothing' used in filter."],
         ),
         (
-            "a macro sees only what is before it",
+            "forward reference in a macro",
             format!(
                 "- macro: m\n  condition: n\n- macro: n\n  condition: evt.type = open\n{}",
                 rule("m")

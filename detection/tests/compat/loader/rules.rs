@@ -1,14 +1,11 @@
-//! Rules and their overrides.
+//! Tests for rules and rule overrides.
 
-use super::{change, check, rule, rule_with};
+use super::{check, rule, rule_override, rule_with};
 
 #[test]
-fn compat_overrides_of_rules() {
-    // `rule` returns the rule `test_rule` with this condition, and `rule_with` adds keys to it.
-    // `change` returns a second entry of that name with only the given keys. The codes of errors
-    // begin with `LOAD_ERR`, and those of warnings with `LOAD_`.
+fn compat_rule_overrides() {
     let open = || rule("evt.type=open");
-    let no_rule = "but no rule by that name already exists";
+    let undefined_rule_error = "but no rule by that name already exists";
     let k8s = || {
         rule_with("ka.verb = get", "source: k8s_audit").replace(
             "%user.name command=%proc.cmdline file=%fd.name",
@@ -16,15 +13,11 @@ fn compat_overrides_of_rules() {
         )
     };
 
-    // Each case has a name, a rule file, and texts that the result of loading must contain. A text
-    // after `!` must be absent. In the result, `cond =>` precedes the final condition of a rule,
-    // `enabled N` counts the enabled rules, and each rule has a line `description / output /
-    // priority`.
     check(&[
         (
             "append to three keys",
             open()
-                + &change(
+                + &rule_override(
                     "desc: with append\ncondition: and proc.name = cat\noutput: proc=%proc.name\noverride: {desc: append, condition: append, output: append}",
                 ),
             &[
@@ -35,7 +28,7 @@ fn compat_overrides_of_rules() {
         ),
         (
             "append: true",
-            open() + &change("condition: and proc.name = cat\nappend: true"),
+            open() + &rule_override("condition: and proc.name = cat\nappend: true"),
             &[
                 "cond => (evt.type = open and proc.name = cat)",
                 "LOAD_DEPRECATED_ITEM",
@@ -44,7 +37,7 @@ fn compat_overrides_of_rules() {
         (
             "replace two keys",
             open()
-                + &change(
+                + &rule_override(
                     "desc: other\ncondition: evt.type = close\noverride: {desc: replace, condition: replace}",
                 ),
             &["cond => evt.type = close", "other / user="],
@@ -52,7 +45,7 @@ fn compat_overrides_of_rules() {
         (
             "append and replace",
             rule("evt.type = close")
-                + &change(
+                + &rule_override(
                     "desc: d\ncondition: and proc.name = cat\npriority: WARNING\noverride: {desc: replace, condition: append, priority: replace}",
                 ),
             &[
@@ -62,7 +55,7 @@ fn compat_overrides_of_rules() {
         ),
         (
             "append a priority",
-            open() + &change("priority: WARNING\noverride:\n  priority: append"),
+            open() + &rule_override("priority: WARNING\noverride:\n  priority: append"),
             &[
                 "Key 'priority' cannot be appended to, use 'replace' instead",
                 "priority: append",
@@ -71,7 +64,7 @@ fn compat_overrides_of_rules() {
         (
             "override and append",
             open()
-                + &change(
+                + &rule_override(
                     "condition: and proc.name = cat\nappend: true\noverride: {condition: append}",
                 ),
             &[
@@ -80,91 +73,91 @@ fn compat_overrides_of_rules() {
             ],
         ),
         (
-            "append to no rule",
-            change("condition: and proc.name = cat\noverride: {condition: append}"),
-            &[no_rule, "override.<key>: append"],
+            "append to an undefined rule",
+            rule_override("condition: and proc.name = cat\noverride: {condition: append}"),
+            &[undefined_rule_error, "override.<key>: append"],
         ),
         (
-            "replace no rule",
-            change("condition: evt.type = open\noverride: {condition: replace}"),
-            &[no_rule, "override.<key>: replace"],
+            "replace an undefined rule",
+            rule_override("condition: evt.type = open\noverride: {condition: replace}"),
+            &[undefined_rule_error, "override.<key>: replace"],
         ),
         (
-            "append: true to no rule",
-            change("condition: and proc.name = cat\nappend: true"),
-            &[no_rule],
+            "append: true on an undefined rule",
+            rule_override("condition: and proc.name = cat\nappend: true"),
+            &[undefined_rule_error],
         ),
         (
-            "a key that is not there",
-            open() + &change("desc: d\noverride: {desc: replace, condition: append}"),
+            "override entry without a key",
+            open() + &rule_override("desc: d\noverride: {desc: replace, condition: append}"),
             &["An append override for 'condition' was specified but 'condition' is not defined"],
         ),
         (
-            "a key too many",
+            "key without an override entry",
             open()
-                + &change(
+                + &rule_override(
                     "desc: d\ncondition: and proc.name = cat\npriority: INFO\noverride: {desc: replace, condition: append}",
                 ),
             &["Unexpected key 'priority'"],
         ),
         (
-            "enabled is not there",
-            open() + &change("desc: d\noverride: {desc: replace, enabled: replace}"),
+            "enabled override without a value",
+            open() + &rule_override("desc: d\noverride: {desc: replace, enabled: replace}"),
             &["'enabled' was specified but 'enabled' is not defined"],
         ),
         (
-            "switched on by replacement",
+            "enabled by an override",
             rule_with("evt.type=open", "enabled: false")
-                + &change(
+                + &rule_override(
                     "desc: d\ncondition: and proc.name = cat\nenabled: true\noverride: {desc: replace, condition: append, enabled: replace}",
                 ),
             &["enabled 1", "!LOAD_"],
         ),
         (
-            "switched off",
+            "disabled",
             rule_with("evt.type=open", "enabled: false"),
             &["enabled 0", "!LOAD_"],
         ),
         (
-            "switched on alone",
-            rule_with("evt.type=open", "enabled: false") + &change("enabled: true"),
+            "standalone enabled key",
+            rule_with("evt.type=open", "enabled: false") + &rule_override("enabled: true"),
             &["enabled 1", "LOAD_DEPRECATED_ITEM"],
         ),
         (
-            "append does not switch on",
+            "append does not enable",
             rule_with("evt.type=open", "enabled: false")
-                + &change("condition: and proc.name = cat\nappend: true\nenabled: true"),
+                + &rule_override("condition: and proc.name = cat\nappend: true\nenabled: true"),
             &["enabled 0"],
         ),
         (
-            "defined again",
+            "redefinition",
             rule_with("evt.type = close", "enabled: false")
                 + &rule("proc.name = cat").replace("INFO", "WARNING"),
             &["enabled 1", "cond => proc.name = cat", "/ Warning"],
         ),
         (
-            "one type of events",
+            "one event type",
             rule("evt.type = close"),
             &["!LOAD_NO_EVTTYPE"],
         ),
         (
-            "every type of events",
+            "all event types",
             rule("proc.name = cat"),
             &["LOAD_NO_EVTTYPE: Rule matches too many evt.type values"],
         ),
         (
-            "warning switched off",
+            "warning disabled",
             rule_with("proc.name = cat", "warn_evttypes: false"),
             &["!LOAD_"],
         ),
         ("never", rule("evt.num = 0"), &["!LOAD_", "enabled 1"]),
         (
-            "no type of events",
+            "no possible event type",
             rule("evt.type = open and evt.type = close"),
             &["!LOAD_NO_EVTTYPE"],
         ),
         (
-            "never within a macro",
+            "never-true macro",
             format!(
                 "- macro: never_true\n  condition: (evt.num=0)\n- macro: known\n  condition: (never_true)\n{}{}",
                 rule("evt.type = open and not known"),
@@ -173,31 +166,31 @@ fn compat_overrides_of_rules() {
             &["!LOAD_NO_EVTTYPE", "enabled 2"],
         ),
         (
-            "another source",
+            "redefinition with a different source",
             k8s() + &rule_with("evt.type = open", "source: syscall"),
             &["Rule has been re-defined with a different source"],
         ),
         (
-            "append with another source",
-            k8s() + &change("condition: and ka.verb = list\nsource: syscall\nappend: true"),
+            "append with a different source",
+            k8s() + &rule_override("condition: and ka.verb = list\nsource: syscall\nappend: true"),
             &["Rule has been re-defined with a different source"],
         ),
         (
-            "override with another source",
+            "override with a different source",
             k8s()
-                + &change(
+                + &rule_override(
                     "condition: evt.type = open\nsource: syscall\noverride: {condition: replace}",
                 ),
             &["Rule has been re-defined with a different source"],
         ),
         (
             "append with no source",
-            k8s() + &change("condition: and ka.verb = list\nsource:\nappend: true"),
+            k8s() + &rule_override("condition: and ka.verb = list\nsource:\nappend: true"),
             &["!different source", "!LOAD_ERR"],
         ),
         (
             "append with an empty source",
-            k8s() + &change("condition: and ka.verb = list\nsource: \"\"\nappend: true"),
+            k8s() + &rule_override("condition: and ka.verb = list\nsource: \"\"\nappend: true"),
             &["!different source", "!LOAD_ERR"],
         ),
         (
@@ -226,36 +219,36 @@ fn compat_overrides_of_rules() {
         (
             "capture replaced",
             rule_with("evt.type = open", "capture: true")
-                + &change(
+                + &rule_override(
                     "capture: false\ncapture_duration: 1\noverride: {capture: replace, capture_duration: replace}",
                 ),
             &["!LOAD_"],
         ),
         (
-            "capture of no length",
+            "non-numeric capture duration",
             rule_with("evt.type = open", "capture_duration: \"not_a_number\""),
             &["LOAD_ERR_YAML_VALIDATE"],
         ),
         (
-            "capture as a text",
+            "capture as a string",
             rule_with("evt.type = open", "capture: \"yes\""),
             &["!LOAD_ERR", "enabled 1"],
         ),
         (
             "tags and warnings replaced",
             open()
-                + &change(
+                + &rule_override(
                     "tags: [a]\nwarn_evttypes: false\nskip-if-unknown-filter: true\noverride: {tags: replace, warn_evttypes: replace, skip-if-unknown-filter: replace}",
                 ),
             &["!LOAD_"],
         ),
         (
-            "an engine as a number",
+            "numeric engine version",
             "- required_engine_version: 26\n".into(),
             &["!LOAD_"],
         ),
         (
-            "an engine as text",
+            "invalid engine version",
             "- required_engine_version: seven\n".into(),
             &["Unable to parse engine version"],
         ),
@@ -278,17 +271,17 @@ fn compat_overrides_of_rules() {
             &["LOAD_UNKNOWN_ITEM", "!LOAD_ERR"],
         ),
         (
-            "an old field in an output",
+            "container.info in an output",
             rule("evt.type = open").replace("output: ", "output: (%container.info) "),
             &["LOAD_DEPRECATED_ITEM", "!%container.info /"],
         ),
         (
-            "no priority of that name",
+            "unknown priority",
             rule("evt.type = open").replace("INFO", "LOUD"),
             &["LOAD_ERR"],
         ),
         (
-            "a priority in small letters",
+            "lowercase priority",
             rule("evt.type = open").replace("INFO", "informational"),
             &["/ Informational", "!LOAD_"],
         ),

@@ -1,6 +1,5 @@
-//! Compiles a plan to a program for each kind of event: tests of the event type become constants,
-//! and cheap and selective tests come first. The order does not change the result, because tests
-//! have no side effects.
+//! Specializes a plan for each event kind. Event type tests are constant-folded, and cheap,
+//! selective tests are moved first. Reordering is safe because tests have no side effects.
 
 use std::sync::Arc;
 
@@ -15,51 +14,50 @@ use super::transform::Source;
 use crate::event::EventKind;
 use crate::field::{Argument, FieldId, FieldRef, Fields, Value};
 
-/// A subset of events, in which some fields have known values. Tests of these fields become
-/// constants, like tests of the event type. Each field must have at most one value, which must be
-/// the same for all names of a file.
+/// A subset of events in which some fields have known values, so tests on them can be
+/// constant-folded. Each field must be single-valued and must not vary between path aliases.
 #[derive(Debug)]
 pub(crate) struct Case(pub(crate) &'static [(FieldId, Value<'static>)]);
 
 impl Case {
     /// Returns whether the event belongs to the case.
     pub(crate) fn applies_to<F: Fields>(&self, fields: &F) -> bool {
-        self.0
-            .iter()
-            .all(|(id, wanted)| fields.any_value(&FieldRef::plain(*id), |value| value == wanted))
+        self.0.iter().all(|(id, expected)| {
+            fields.any_value(&FieldRef::plain(*id), |value| value == expected)
+        })
     }
 }
 
-/// Compiles the conditions of many rules for many kinds of events into one program.
+/// Compiles rule conditions for all event kinds into a single program.
 #[derive(Debug)]
 pub(crate) struct Compiler {
     program: Program,
-    /// The steps that already exist, so that equal conjunctions, tests and batches are shared.
-    known: FxHashMap<Box<[Link]>, Link>,
-    known_tests: Vec<Option<Link>>,
-    known_alternatives: FxHashMap<Box<[TestId]>, Link>,
-    /// Whether tests of the same field are combined. It is off when the program is only used to
-    /// compare conditions with each other.
-    batches: bool,
+    /// These three caches deduplicate identical conjunctions, tests and batches.
+    conjunction_cache: FxHashMap<Box<[Link]>, Link>,
+    test_cache: Vec<Option<Link>>,
+    batch_cache: FxHashMap<Box<[TestId]>, Link>,
+    /// Whether to combine tests on the same field. Disabled when the program is only used to
+    /// compare conditions.
+    batching: bool,
     /// Tests that depend only on the event type.
     kind_tests: Vec<TestId>,
     kind: Option<EventKind>,
     case: Option<&'static Case>,
-    /// The result for each node, for the current kind of event.
-    done: Vec<Option<Link>>,
+    /// Each node's compiled form for the current event kind.
+    node_cache: Vec<Option<Link>>,
 }
 
 impl Compiler {
-    /// Creates a compiler that translates the conditions in `plan` into one program. With
-    /// `batches`, alternatives that test the same field are combined into one operation.
-    pub(crate) fn new(plan: Arc<Plan>, batches: bool) -> Self {
+    /// Creates a compiler for `plan`. With `batching`, alternatives that test the same field are
+    /// combined into one operation.
+    pub(crate) fn new(plan: Arc<Plan>, batching: bool) -> Self {
         let kind_tests = plan
             .tests()
             .filter(|(_, predicate)| tests_only_kind(predicate))
             .map(|(id, _)| id)
             .collect();
-        let nodes = plan.node_count();
-        let tests = plan.tests().count();
+        let node_count = plan.node_count();
+        let test_count = plan.tests().count();
 
         // The first step of every program is `Always`, which is free and matches every event.
         let program = Program {
@@ -74,22 +72,19 @@ impl Compiler {
         };
         Self {
             program,
-            // These three caches let conditions share the steps that have been compiled.
-            known: FxHashMap::default(),
-            known_tests: vec![None; tests],
-            known_alternatives: FxHashMap::default(),
-            batches,
+            conjunction_cache: FxHashMap::default(),
+            test_cache: vec![None; test_count],
+            batch_cache: FxHashMap::default(),
+            batching,
             kind_tests,
-            // The kind of event that is being compiled for, and the result for each node of the
-            // plan. They are filled in later.
             kind: None,
             case: None,
-            done: vec![None; nodes],
+            node_cache: vec![None; node_count],
         }
     }
 
-    /// Returns the results of all tests of the event type. Kinds with the same results have the
-    /// same conditions.
+    /// Evaluates all event type tests for `kind`. Kinds with the same signature compile to the same
+    /// conditions.
     pub(crate) fn signature(&self, kind: EventKind) -> Vec<bool> {
         self.kind_tests
             .iter()
@@ -97,19 +92,19 @@ impl Compiler {
             .collect()
     }
 
-    /// Sets the kind of event for the following conditions; `None` for events of unknown kind.
+    /// Sets the event kind for subsequent conditions, or `None` if it is unknown.
     pub(crate) fn begin(&mut self, kind: Option<EventKind>) {
         self.begin_case(kind, None);
     }
 
-    /// Sets the kind of event for the following conditions, and restricts them to one case.
+    /// Like [`Self::begin`], but also specializes for `case`.
     pub(crate) fn begin_case(&mut self, kind: Option<EventKind>, case: Option<&'static Case>) {
         self.kind = kind;
         self.case = case;
-        self.done.fill(None);
+        self.node_cache.fill(None);
     }
 
-    /// Adds the condition of a rule.
+    /// Adds a rule's condition.
     pub(crate) fn add(&mut self, root: NodeId) -> Link {
         self.link(root)
     }
@@ -127,9 +122,9 @@ impl Compiler {
         self.program
     }
 
-    /// Compiles a node of the plan for the current kind and case.
+    /// Compiles a plan node for the current kind and case.
     fn link(&mut self, id: NodeId) -> Link {
-        if let Some(link) = self.done[id.index()] {
+        if let Some(link) = self.node_cache[id.index()] {
             return link;
         }
         let plan = self.program.plan.clone();
@@ -140,7 +135,7 @@ impl Compiler {
             Node::Not(part) => self.link(*part).not(),
             Node::Test(test) => self.test(*test),
         };
-        self.done[id.index()] = Some(link);
+        self.node_cache[id.index()] = Some(link);
         link
     }
 
@@ -153,8 +148,7 @@ impl Compiler {
         self.all(links)
     }
 
-    /// Adds a part of a conjunction to `links`. If the part is itself a conjunction that no other
-    /// condition shares, adds its parts instead.
+    /// Adds a conjunct to `links`, flattening nested conjunctions unless they are shared.
     fn collect(&mut self, id: NodeId, negated: bool, links: &mut Vec<Link>) {
         let plan = self.program.plan.clone();
         match plan.node(id) {
@@ -176,14 +170,14 @@ impl Compiler {
         }
     }
 
-    /// Returns the conjunction of the conditions: simplified, sorted by cost, and shared with an
-    /// equal conjunction if there is one.
+    /// Returns the conjunction of `links`, simplified and sorted by cost. Reuses an identical
+    /// conjunction if one exists.
     fn all(&mut self, mut links: Vec<Link>) -> Link {
         links.sort_unstable();
         links.dedup();
         links.retain(|link| *link != Link::ALWAYS);
 
-        // `a and not a` is never true. Sorting has put a condition next to its negation.
+        // `a and not a` is never true. After sorting, a link is adjacent to its negation.
         let contradiction = links.windows(2).any(|pair| pair[0].not() == pair[1]);
         if contradiction || links.contains(&Link::NEVER) {
             return Link::NEVER;
@@ -194,36 +188,35 @@ impl Compiler {
             [_, _, ..] => {}
         }
 
-        // Batching merges the negated tests of one field, which can leave a single part.
-        if self.batches {
+        // Batching may leave only one part.
+        if self.batching {
             self.batch(&mut links);
         }
         if let [only] = links.as_slice() {
             return *only;
         }
 
-        // The lowest rank comes first: the part that is cheap and most likely to fail.
+        // Evaluate cheap parts that are likely to fail first.
         links.sort_by(|left, right| self.cost(*left).rank().total_cmp(&self.cost(*right).rank()));
-        if let Some(known) = self.known.get(links.as_slice()) {
-            return *known;
+        if let Some(cached) = self.conjunction_cache.get(links.as_slice()) {
+            return *cached;
         }
 
-        // The new operation refers to its parts as a range of `program.parts`.
         let cost = conjunction(links.iter().map(|link| self.cost(*link)));
         let first = index(self.program.parts.len());
         self.program.parts.extend_from_slice(&links);
         let operation = Operation::All(first, index(self.program.parts.len()));
         let link = self.push(operation, cost);
-        self.known.insert(links.into(), link);
+        self.conjunction_cache.insert(links.into(), link);
         link
     }
 
-    /// Replaces the negated tests of each field in a conjunction by the negation of one
-    /// disjunction: `not a and not b` becomes `not (a or b)`, which reads the field only once.
+    /// Merges negated tests on the same field: `not a and not b` becomes `not (a or b)`, which
+    /// reads the field only once.
     fn batch(&mut self, links: &mut Vec<Link>) {
         let plan = self.program.plan.clone();
 
-        // Group the negated tests by the field that they read.
+        // Group the negated tests by field.
         let mut fields: Vec<(&FieldRef, Vec<TestId>)> = Vec::new();
         for link in links.iter().filter(|link| link.is_negated()) {
             let Operation::Test(test) = self.program.operation(*link) else {
@@ -232,13 +225,13 @@ impl Compiler {
             let Some(field) = plan.test(test).single_field() else {
                 continue;
             };
-            match fields.iter_mut().find(|(known, _)| *known == field) {
+            match fields.iter_mut().find(|(existing, _)| *existing == field) {
                 Some((_, tests)) => tests.push(test),
                 None => fields.push((field, vec![test])),
             }
         }
 
-        // Replace each group of several tests by its one combined test.
+        // Replace each group with a single combined test.
         for (_, mut tests) in fields.into_iter().filter(|(_, tests)| tests.len() > 1) {
             tests.sort_unstable();
             links.retain(|link| match self.program.operation(*link) {
@@ -250,15 +243,15 @@ impl Compiler {
         }
     }
 
-    /// Returns the disjunction of several tests of one field.
+    /// Returns the disjunction of several tests on one field.
     fn any(&mut self, tests: Vec<TestId>) -> Link {
-        if let Some(known) = self.known_alternatives.get(tests.as_slice()) {
-            return *known;
+        if let Some(cached) = self.batch_cache.get(tests.as_slice()) {
+            return *cached;
         }
         let cost = alternatives(
             tests
                 .iter()
-                .map(|test| Cost::of(self.program.plan.test(*test))),
+                .map(|test| Cost::estimate(self.program.plan.test(*test))),
         );
         let first = index(self.program.alternatives.len());
         self.program.alternatives.extend_from_slice(&tests);
@@ -266,13 +259,12 @@ impl Compiler {
             Operation::Any(first, index(self.program.alternatives.len())),
             cost,
         );
-        self.known_alternatives.insert(tests.into(), link);
+        self.batch_cache.insert(tests.into(), link);
         link
     }
 
-    /// Compiles a test for the current kind of event. `self.case` can narrow these events to those
-    /// with known values of some fields, such as failed opens. If the kind or such a value decides
-    /// the result of the test, the test becomes a constant.
+    /// Compiles a test, folding it to a constant if the current event kind or case (such as failed
+    /// opens) determines the result.
     fn test(&mut self, id: TestId) -> Link {
         let plan = self.program.plan.clone();
         let predicate = plan.test(id);
@@ -298,16 +290,16 @@ impl Compiler {
             };
         }
 
-        if let Some(link) = self.known_tests[id.index()] {
+        if let Some(link) = self.test_cache[id.index()] {
             return link;
         }
-        let link = self.push(Operation::Test(id), Cost::of(predicate));
-        self.known_tests[id.index()] = Some(link);
+        let link = self.push(Operation::Test(id), Cost::estimate(predicate));
+        self.test_cache[id.index()] = Some(link);
         link
     }
 
     fn push(&mut self, operation: Operation, cost: Cost) -> Link {
-        let link = Link::to(index(self.program.steps.len()));
+        let link = Link::new(index(self.program.steps.len()));
         self.program.steps.push(operation);
         self.program.costs.push(cost);
         link
@@ -316,14 +308,14 @@ impl Compiler {
 
 /// Returns whether the test depends only on the event type.
 fn tests_only_kind(predicate: &Predicate) -> bool {
-    let field = matches!(
+    let is_event_type = matches!(
         &predicate.source,
         Source::Field(FieldRef {
             id: FieldId::EvtType,
             argument: Argument::None
         })
     );
-    field && !matches!(predicate.check, Check::Values(..))
+    is_event_type && !matches!(predicate.check, Check::Values(..))
 }
 
 /// An event that has only a type.

@@ -1,4 +1,4 @@
-//! Rules, macros and lists as they are written in the files, kept for [`super::RuleSet::describe`].
+//! The source form of rules, macros and lists, kept for [`super::RuleSet::describe`].
 
 use std::sync::Arc;
 
@@ -9,34 +9,34 @@ use crate::condition::ast::Expression;
 
 /// A rule as written, after all overrides.
 #[derive(Debug, Clone)]
-pub(crate) struct WrittenRule {
-    /// The one condition of a plain rule, or the condition of each step of a correlation.
+pub(crate) struct RuleDefinition {
+    /// A single condition for a plain rule, or one per step for a correlation.
     pub(crate) conditions: Vec<String>,
     pub(crate) output: String,
     pub(crate) capture: bool,
     pub(crate) capture_duration_ms: u64,
-    pub(crate) exceptions: Vec<WrittenException>,
+    pub(crate) exceptions: Vec<ExceptionDefinition>,
 }
 
 /// An exception with its fields and operators.
 #[derive(Debug, Clone)]
-pub(crate) struct WrittenException {
+pub(crate) struct ExceptionDefinition {
     pub(crate) name: String,
     pub(crate) tests: Vec<(String, String)>,
 }
 
 /// A macro as written and after expansion.
 #[derive(Debug, Clone)]
-pub(crate) struct WrittenMacro {
+pub(crate) struct MacroDefinition {
     pub(crate) name: String,
     pub(crate) condition: String,
     /// The condition with all macros expanded; `None` if the macro is invalid.
     pub(crate) resolved: Option<Arc<Expression>>,
 }
 
-/// A list as written, and with the items of the lists in it.
+/// A list before and after nested lists are expanded.
 #[derive(Debug, Clone)]
-pub(crate) struct WrittenList {
+pub(crate) struct ListDefinition {
     pub(crate) name: String,
     pub(crate) items: Arc<Items>,
     pub(crate) resolved: Arc<Items>,
@@ -45,8 +45,8 @@ pub(crate) struct WrittenList {
 /// The macros, lists and requirements in the rule files.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Definitions {
-    pub(crate) macros: Vec<WrittenMacro>,
-    pub(crate) lists: Vec<WrittenList>,
+    pub(crate) macros: Vec<MacroDefinition>,
+    pub(crate) lists: Vec<ListDefinition>,
     /// The last `required_engine_version`.
     pub(crate) engine_version: Option<String>,
     /// The entries of every `required_plugin_versions`.
