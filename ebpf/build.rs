@@ -13,10 +13,11 @@ const OBJECTS: [&str; 5] = [
     "enforcement",
     "isolation",
 ];
-/// Versions of clang to search for, newest first. 12 is the oldest version that supports all
-/// relocations of the programs.
+/// The clang versions to search for, newest first. Version 12 is the oldest that supports all the
+/// relocations we use.
 const CLANG_VERSIONS: [u32; 10] = [21, 20, 19, 18, 17, 16, 15, 14, 13, 12];
-const PACKAGES: &str = "on Debian and Ubuntu: apt-get install clang llvm libbpf-dev linux-libc-dev";
+const INSTALL_HINT: &str =
+    "on Debian and Ubuntu: apt-get install clang llvm libbpf-dev linux-libc-dev";
 
 fn main() -> anyhow::Result<()> {
     println!("cargo::rerun-if-changed=src/bpf");
@@ -43,7 +44,9 @@ fn main() -> anyhow::Result<()> {
 
 fn require_headers() -> anyhow::Result<()> {
     if !Path::new("/usr/include/bpf/bpf_core_read.h").exists() {
-        bail!("failed to find the libbpf headers (/usr/include/bpf/bpf_core_read.h); {PACKAGES}");
+        bail!(
+            "failed to find the libbpf headers (/usr/include/bpf/bpf_core_read.h); {INSTALL_HINT}"
+        );
     }
     Ok(())
 }
@@ -55,16 +58,14 @@ fn find_clang() -> anyhow::Result<String> {
     }
 
     let preferred = ["clang-19".to_owned(), "clang".to_owned()];
-    let others = CLANG_VERSIONS
+    let fallbacks = CLANG_VERSIONS
         .iter()
         .map(|version| format!("clang-{version}"));
     preferred
         .into_iter()
-        .chain(others)
+        .chain(fallbacks)
         .find(|name| supports_bpf(name))
-        .with_context(|| {
-            format!("failed to find a clang that compiles for the BPF target; {PACKAGES}")
-        })
+        .with_context(|| format!("failed to find a clang with BPF target support; {INSTALL_HINT}"))
 }
 
 fn supports_bpf(clang: &str) -> bool {
@@ -88,13 +89,14 @@ fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::R
         "aarch64" => "-D__TARGET_ARCH_arm64",
         other => {
             bail!(
-                "failed to compile the BPF programs: {other} is not supported, only x86_64 and aarch64"
+                "failed to compile the BPF programs: unsupported architecture {other}, expected \
+                 x86_64 or aarch64"
             )
         }
     };
 
-    // The programs use only `asm/types.h` from this directory. That header is the same on both
-    // architectures, so the directory of the build machine also serves for cross-compiling.
+    // The programs only need `asm/types.h` from this directory. It's identical on both
+    // architectures, so the host's copy also works for cross-compiling.
     let multiarch = format!("/usr/include/{}-linux-gnu", env::consts::ARCH);
     let output = Command::new(clang)
         .args(["-target", "bpf", "-mcpu=v3", "-O2", "-g"])
@@ -104,7 +106,7 @@ fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::R
         .args(["-c", source, "-o"])
         .arg(object)
         .output()
-        .with_context(|| format!("failed to run {clang}; {PACKAGES}"))?;
+        .with_context(|| format!("failed to run {clang}; {INSTALL_HINT}"))?;
 
     if !output.status.success() {
         bail!(
@@ -115,13 +117,14 @@ fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::R
     Ok(())
 }
 
-/// Removes the DWARF sections and keeps BTF. Without llvm-strip the object is only larger.
+/// Strips the DWARF sections but keeps BTF. If llvm-strip is missing, the object still works but is
+/// larger.
 fn strip(object: &Path) {
-    let named = env::var("LLVM_STRIP").ok().into_iter();
+    let configured = env::var("LLVM_STRIP").ok().into_iter();
     let versioned = CLANG_VERSIONS
         .iter()
         .map(|version| format!("llvm-strip-{version}"));
-    let mut candidates = named
+    let mut candidates = configured
         .chain(["llvm-strip-19".to_owned(), "llvm-strip".to_owned()])
         .chain(versioned);
 

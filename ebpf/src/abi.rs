@@ -1,23 +1,23 @@
 //! Records that the BPF programs write (`src/bpf/records.h`) and maps that they read
 //! (`src/bpf/maps.h`).
 //!
-//! A record is a fixed part followed by a tail of bytes; a [`Span`] refers to a part of the tail.
-//! The C side uses the same names; `tests/layout.rs` compares every size and offset with the BTF of
-//! the compiled object.
+//! A record is a fixed-size struct followed by a variable-length tail, and a [`Span`] points into
+//! the tail. The C side uses the same names. `tests/layout.rs` checks every size and offset against
+//! the compiled object's BTF.
 
-/// Size and fields of a structure, for the comparison with the C side.
+/// A struct's size and field offsets, for checking against the C definition.
 #[derive(Debug, Clone, Copy)]
 pub struct Layout {
-    /// Name of the C structure.
+    /// Name of the C struct.
     pub c_name: &'static str,
     /// Size in bytes.
     pub size: usize,
-    /// (name, offset in bytes) of each field.
+    /// Name and byte offset of each field.
     pub fields: &'static [(&'static str, usize)],
 }
 
-/// Declares `#[repr(C)]` structures with their C name and size. Fields are integers, arrays of
-/// integers or such structures, so that every sequence of bytes is a valid value.
+/// Declares `#[repr(C)]` structs along with their C names and sizes. Fields must be integers,
+/// integer arrays or other structs declared this way, so that every bit pattern is valid.
 macro_rules! structures {
     ($($(#[$doc:meta])* $name:ident = $c_name:literal, $size:literal bytes {
         $($(#[$field_doc:meta])* $field:ident: $type:ty,)*
@@ -31,21 +31,21 @@ macro_rules! structures {
             const _: () = assert!(size_of::<$name>() == $size);
 
             impl $name {
-                /// Reads the structure from the start of `bytes`; returns `None` if they are too
+                /// Reads the struct from the start of `bytes`. Returns `None` if the slice is too
                 /// short.
                 pub fn read(bytes: &[u8]) -> Option<Self> {
                     if bytes.len() < size_of::<Self>() {
                         return None;
                     }
-                    // SAFETY: the length was checked just above, any alignment is allowed by
-                    // `read_unaligned`, and the macro admits only fields for which every bit
-                    // pattern is valid.
+                    // SAFETY: the length was checked above, `read_unaligned` has no alignment
+                    // requirement, and every bit pattern is valid for the field types used with
+                    // this macro.
                     Some(unsafe { bytes.as_ptr().cast::<Self>().read_unaligned() })
                 }
             }
         )*
 
-        /// The layout of every structure that is shared with the kernel.
+        /// The layout of every struct shared with the kernel.
         pub const LAYOUTS: &[Layout] = &[$(Layout {
             c_name: $c_name,
             size: size_of::<$name>(),
@@ -55,11 +55,11 @@ macro_rules! structures {
 }
 
 structures! {
-    /// A range of bytes in the tail, which is the variable part of a record.
+    /// A byte range in a record's variable-length tail.
     Span = "span", 4 bytes {
-        /// Start in the tail.
+        /// Offset into the tail.
         offset: u16,
-        /// Length in the lower 15 bits; the highest bit is [`SPAN_CUT`].
+        /// Length in the low 15 bits. The high bit is [`SPAN_TRUNCATED`].
         length: u16,
     }
 
@@ -67,11 +67,11 @@ structures! {
     RecordHeader = "record_header", 56 bytes {
         /// Nanoseconds since boot.
         boot_ns: u64,
-        /// Sequence number of the record within its CPU and class, from 1.
+        /// Sequence number per CPU and class, starting at 1.
         sequence: u64,
-        /// Start of the thread group leader.
+        /// Start time of the thread group leader.
         started_boot_ns: u64,
-        /// Result of the call.
+        /// Syscall return value.
         result: i64,
         /// Thread group ID.
         pid: u32,
@@ -83,7 +83,7 @@ structures! {
         gid: u32,
         /// One of `RECORD_*`.
         kind: u16,
-        /// Number of the call in the native table; 0 for fork and exit.
+        /// Native syscall number, or 0 for fork and exit.
         syscall: u16,
         cpu: u16,
         /// One of `CLASS_*`.
@@ -94,9 +94,9 @@ structures! {
 
     /// The IDs, credentials and namespaces of a task.
     TaskIdentity = "task_identity", 120 bytes {
-        /// Start of the parent's thread group leader.
+        /// Start time of the parent's thread group leader.
         parent_started_boot_ns: u64,
-        /// Start time of the init process of the task's PID namespace.
+        /// Start time of the init process in the task's PID namespace.
         pid_namespace_started_boot_ns: u64,
         /// Permitted capabilities.
         cap_permitted: u64,
@@ -104,7 +104,7 @@ structures! {
         cap_effective: u64,
         /// Inheritable capabilities.
         cap_inheritable: u64,
-        /// Thread group of the real parent.
+        /// Thread group ID of the real parent.
         parent_pid: u32,
         /// Thread group ID in the task's own PID namespace.
         virtual_pid: u32,
@@ -131,11 +131,11 @@ structures! {
         net_namespace: u32,
         /// Inode number of the user namespace.
         user_namespace: u32,
-        /// Cgroup path as names from the leaf to the root.
+        /// Cgroup path components, leaf first.
         cgroup: Span,
         /// 1 if the other fields are set.
         present: u32,
-        /// Command name, terminated by a zero byte.
+        /// NUL-terminated command name.
         name: [u8; 16],
     }
 
@@ -145,17 +145,17 @@ structures! {
         device: u64,
         /// Inode number.
         inode: u64,
-        /// Hard links.
+        /// Hard link count.
         links: u32,
         /// File type and permission bits (`i_mode`).
         mode: u32,
-        /// Magic number of the file system (`s_magic`).
+        /// Filesystem magic number (`s_magic`).
         filesystem_magic: u32,
         /// `FILE_*` bits.
         flags: u32,
-        /// Path as names from the leaf to the root.
+        /// Path components, leaf first.
         path: Span,
-        /// A [`FileIdentity`] of the file in the overlay's layer.
+        /// The [`FileIdentity`] of the underlying file in its overlayfs layer.
         layer: Span,
     }
 
@@ -167,15 +167,15 @@ structures! {
         inode: u64,
     }
 
-    /// A path as the program passed it.
-    GivenPath = "given_path", 16 bytes {
-        /// Directory descriptor.
+    /// A path as passed from user space.
+    UserPath = "user_path", 16 bytes {
+        /// Directory file descriptor.
         directory_fd: i32,
-        /// `GIVEN_*` bits.
+        /// `USER_PATH_*` bits.
         flags: u32,
-        /// The text of the path argument.
-        given: Span,
-        /// The directory of a relative path, as names from the leaf to the root.
+        /// The raw path argument.
+        raw: Span,
+        /// Components of the base directory for a relative path, leaf first.
         directory: Span,
     }
 
@@ -185,7 +185,7 @@ structures! {
         inode: u64,
         /// Kernel address of a Unix socket.
         unix_self: u64,
-        /// Kernel address of the peer of a Unix socket.
+        /// Kernel address of a Unix socket's peer.
         unix_peer: u64,
         /// Address family.
         family: u16,
@@ -201,9 +201,9 @@ structures! {
         local_port: u16,
         /// Remote port, host byte order.
         remote_port: u16,
-        /// Local address of a Unix socket, as the bytes of a `sockaddr_un`.
+        /// Local address of a Unix socket, as a raw `sockaddr_un`.
         unix_local: Span,
-        /// Remote address of a Unix socket, as the bytes of a `sockaddr_un`.
+        /// Remote address of a Unix socket, as a raw `sockaddr_un`.
         unix_remote: Span,
         padding: u32,
         /// IPv4 in the first four bytes, or IPv6.
@@ -212,50 +212,50 @@ structures! {
         remote_address: [u8; 16],
     }
 
-    /// The descriptors of a process; all zero if they were not captured.
+    /// A process's file descriptors. All zero if they weren't captured.
     Descriptors = "descriptors", 16 bytes {
-        /// The standard streams. The length of a span shows whether it holds a [`FileObject`] or a
+        /// The standard streams. A span's length indicates whether it holds a [`FileObject`] or a
         /// [`SocketObject`].
         streams: [Span; 3],
         /// Number of open descriptors.
         count: u32,
     }
 
-    /// The type of a descriptor above the standard streams.
+    /// Type information for a file descriptor other than the standard streams.
     InheritedDescriptor = "inherited_descriptor", 20 bytes {
         number: u16,
         /// File type and permission bits (`i_mode`) of the descriptor's file.
         mode: u16,
         /// Address family of a socket, otherwise 0.
         family: u16,
-        /// The start of the name of an anonymous file, such as an eventfd, padded with zero bytes.
+        /// Name of an anonymous file, such as an eventfd, truncated or NUL-padded to fit.
         name: [u8; 14],
     }
 
-    /// A successful or failed execution of a program.
+    /// A successful or failed exec.
     ExecRecord = "exec_record", 280 bytes {
         header: RecordHeader,
-        /// The task at the end of the call.
+        /// The task at syscall exit.
         task: TaskIdentity,
         /// The executable.
         exe: FileObject,
-        /// Change time of the executable's inode, nanoseconds since the epoch.
+        /// The executable's ctime, in nanoseconds since the epoch.
         exe_changed_ns: u64,
-        /// Modification time of the executable's inode, nanoseconds since the epoch.
+        /// The executable's mtime, in nanoseconds since the epoch.
         exe_modified_ns: u64,
         /// The path as passed to the system call.
         filename: Span,
-        /// Arguments, each terminated by a zero byte.
+        /// NUL-terminated arguments.
         arguments: Span,
-        /// Environment, each entry terminated by a zero byte.
+        /// NUL-terminated environment variables.
         environment: Span,
-        /// Current directory as names from the leaf to the root.
+        /// Working directory components, leaf first.
         cwd: Span,
         /// `EXEC_*` bits.
         flags: u32,
         /// An [`InheritedDescriptor`] for each open descriptor from 3 to 63.
         inherited: Span,
-        /// The descriptors of the new program.
+        /// The new program's file descriptors.
         descriptors: Descriptors,
         /// `i_generation` of the executable.
         exe_generation: u32,
@@ -264,7 +264,7 @@ structures! {
 
     /// Creation of a process or thread.
     ForkRecord = "fork_record", 192 bytes {
-        /// Header of the creator.
+        /// Describes the calling task.
         header: RecordHeader,
         child: TaskIdentity,
         /// Start time of the child's thread group leader.
@@ -275,34 +275,34 @@ structures! {
         child_tid: u32,
     }
 
-    /// Exit of a thread.
+    /// A thread exit.
     ExitRecord = "exit_record", 72 bytes {
         header: RecordHeader,
         /// Status as in wait(2).
         code: i32,
-        /// The process that adopts the children of the exiting thread.
+        /// The process that adopts the exiting thread's children.
         reaper_pid: u32,
-        /// 1 if no thread of the group is alive.
+        /// 1 if this was the last live thread in its group.
         last_thread: u32,
         padding: u32,
     }
 
-    /// A call of the open family.
+    /// A syscall in the `open` family.
     OpenRecord = "open_record", 144 bytes {
         header: RecordHeader,
-        path: GivenPath,
-        /// The `O_*` flags of the call.
+        path: UserPath,
+        /// The `O_*` flags.
         flags: u32,
         /// Mode argument.
         mode: u32,
-        /// The `RESOLVE_*` flags of `openat2`.
+        /// The `RESOLVE_*` flags passed to `openat2`.
         resolve: u32,
         /// 1 if the call created the file.
         created: u32,
         /// The opened file.
         file: FileObject,
-        /// Another path of the file, as names from the leaf to the root.
-        origin: Span,
+        /// Components of an alternate path to the same file, leaf first.
+        real_path: Span,
         /// 1 if another thread may have replaced the descriptor before `file` was read.
         uncertain: u32,
         /// `i_generation` of the file.
@@ -314,11 +314,11 @@ structures! {
     NetworkRecord = "network_record", 200 bytes {
         header: RecordHeader,
         arguments: [u64; 6],
-        /// Descriptor argument, -1 if there is none.
+        /// File descriptor argument, or -1 if there is none.
         fd: i32,
-        /// Bytes of the sockaddr in user memory.
-        given: Span,
-        /// First bytes of the data.
+        /// The raw sockaddr from user memory.
+        raw: Span,
+        /// The first bytes of the payload.
         data: Span,
         padding: u32,
         socket: SocketObject,
@@ -328,24 +328,25 @@ structures! {
     PathRecord = "path_record", 184 bytes {
         header: RecordHeader,
         arguments: [u64; 6],
-        first: GivenPath,
-        second: GivenPath,
-        /// File of a descriptor argument, or the current or root directory after the call.
+        first: UserPath,
+        second: UserPath,
+        /// The file that the descriptor argument refers to, or the working or root directory after
+        /// the call.
         file: FileObject,
-        /// Text argument.
+        /// String argument.
         text: Span,
         padding: u32,
     }
 
-    /// Duplication of a descriptor.
+    /// A call that duplicates a file descriptor.
     DupRecord = "dup_record", 240 bytes {
         header: RecordHeader,
         arguments: [u64; 6],
-        /// The file of the new descriptor.
+        /// The file that the new descriptor refers to.
         file: FileObject,
-        /// The socket of the new descriptor.
+        /// The socket that the new descriptor refers to.
         socket: SocketObject,
-        /// The descriptors after the call, see [`PLAN_DESCRIPTORS`].
+        /// The descriptors after the call. See [`PLAN_DESCRIPTORS`].
         descriptors: Descriptors,
     }
 
@@ -353,11 +354,11 @@ structures! {
     ScalarRecord = "scalar_record", 272 bytes {
         header: RecordHeader,
         arguments: [u64; 6],
-        /// File of a descriptor argument.
+        /// The file that the descriptor argument refers to.
         file: FileObject,
-        /// The task at the end of the call.
+        /// The task at syscall exit.
         task: TaskIdentity,
-        /// Text argument.
+        /// String argument.
         text: Span,
         padding: u32,
     }
@@ -365,10 +366,10 @@ structures! {
     /// Paths that changed while the call was running.
     PathChangeRecord = "path_change_record", 72 bytes {
         header: RecordHeader,
-        /// The paths at the end of the call.
-        now: [Span; 2],
-        /// The paths at the start of the call.
-        then: [Span; 2],
+        /// The paths at syscall exit.
+        at_exit: [Span; 2],
+        /// The paths at syscall entry.
+        at_entry: [Span; 2],
     }
 
     /// A running process, as listed by the iterator.
@@ -377,9 +378,9 @@ structures! {
         started_boot_ns: u64,
         /// Inode number of the executable; 0 if the process has no executable.
         exe_inode: u64,
-        /// Thread group.
+        /// Thread group ID.
         pid: u32,
-        /// Thread group of the real parent.
+        /// Thread group ID of the real parent.
         parent_pid: u32,
         /// `FILE_UPPER_LAYER` or `FILE_LOWER_LAYER` if the executable is on an overlay.
         exe_layer: u32,
@@ -388,23 +389,23 @@ structures! {
 
     /// Creation or removal of a cgroup directory.
     CgroupRecord = "cgroup_record", 72 bytes {
-        /// Header of the task that created or removed the cgroup.
+        /// Describes the task that created or removed the cgroup.
         header: RecordHeader,
         /// Inode number of the directory.
         id: u64,
-        /// Path of the cgroup, as names from the leaf to the root.
+        /// Cgroup path components, leaf first.
         path: Span,
         /// 1 if created, 0 if removed.
-        made: u32,
+        created: u32,
     }
 
-    /// A DNS message that a process has sent or received.
+    /// A DNS message sent or received by a process.
     DnsRecord = "dns_record", 88 bytes {
-        /// Header of the task that has directed the socket to the server.
+        /// Describes the task that most recently set the socket's destination to a DNS server.
         header: RecordHeader,
-        /// An IPv6 address, or an IPv4 address that is mapped to one.
+        /// An IPv6 or IPv4-mapped address.
         server: [u8; 16],
-        /// The data of the packet. Over TCP it usually begins with the length of the message.
+        /// The packet payload. Over TCP, it usually starts with a length prefix.
         message: Span,
         /// Inode number of the socket's network namespace.
         net_namespace: u32,
@@ -413,8 +414,8 @@ structures! {
         padding: u32,
     }
 
-    /// How a system call is recorded: the positions of its arguments, `ARGUMENT_NONE` for missing
-    /// ones.
+    /// Describes how to record a syscall. Arguments are identified by position, with
+    /// `ARGUMENT_NONE` for any that the call doesn't take.
     CallPlan = "call_plan", 20 bytes {
         /// One of `HANDLER_*`.
         handler: u8,
@@ -424,70 +425,68 @@ structures! {
         filter: u8,
         /// `PLAN_*` bits.
         flags: u8,
-        /// Directory descriptor of the first path, or `DIRECTORY_CURRENT`.
+        /// Position of the first path's directory descriptor, or `DIRECTORY_CWD`.
         first_directory: i8,
         first_path: i8,
-        /// Directory descriptor of the second path, or `DIRECTORY_CURRENT`.
+        /// Position of the second path's directory descriptor, or `DIRECTORY_CWD`.
         second_directory: i8,
         second_path: i8,
         /// Position of the descriptor argument, or `FILE_CWD` or `FILE_ROOT`.
         fd: i8,
-        /// Position of a text argument.
+        /// Position of a string argument.
         text: i8,
-        /// Position of the socket address. The next argument is the length of the address.
+        /// Position of the socket address. The next argument is its length.
         address: i8,
-        /// Position of the data buffer. The next argument is the length of the data.
+        /// Position of the data buffer. The next argument is its length.
         data: i8,
         /// Position of the `struct msghdr`.
         message: i8,
         /// Position of the `O_*` flags.
         open_flags: i8,
-        /// Position of the mode argument of an open.
+        /// Position of the `open` mode argument.
         open_mode: i8,
         /// Position of the `struct open_how`.
         open_how: i8,
-        /// Native number of the call.
+        /// Native syscall number.
         number: u16,
-        /// Index of the call's [`ValueFilter`] plus 1; 0 if the call has no filter.
+        /// One-based index of the call's [`ValueFilter`], or 0 for no filter.
         values: u16,
     }
 
-    /// A row of the system call table.
+    /// A row in the syscall table, which is indexed by syscall number.
     CallRow = "call_row", 24 bytes {
-        /// The plan of the 64-bit call whose number is the index of this row.
+        /// The plan for the 64-bit syscall with this number.
         plan: CallPlan,
-        /// The index of the row that has the plan for a 32-bit call. The number of that 32-bit call
-        /// is the index of this row.
+        /// The row that holds the plan for the 32-bit syscall with this number.
         compat: u16,
         padding: u16,
     }
 
-    /// Counters of one CPU, by class.
+    /// Per-CPU counters, by class.
     ClassCounters = "class_counters", 88 bytes {
         /// Captured records, including dropped and rate-limited ones.
         captured: [u64; 3],
-        /// Records dropped because the ring was full.
+        /// Records dropped because the ring buffer was full.
         dropped: [u64; 3],
-        /// Bulk records above the rate limit of their cgroup.
+        /// Bulk records that exceeded their cgroup's rate limit.
         rate_limited: u64,
-        /// Processes that did not fit into the scope map.
+        /// Processes that didn't fit in the scope map.
         untracked: u64,
-        /// Calls that were filtered because no rule can match them: first the count of calls
-        /// excluded by their values, then the count of calls excluded by their paths.
+        /// Calls filtered out because no rule can match them: `[by value, by path]`.
         filtered: [u64; 2],
-        /// Runs of a main program that the kernel has skipped, and a standby has made up for.
+        /// The number of times a standby ran a main program that the kernel skipped.
         reruns: u64,
     }
 
-    /// A test of the bits of an argument, as part of a [`ValueFilter`].
+    /// A bitmask test on an argument, used in a [`ValueFilter`].
     BitTest = "bit_test", 8 bytes {
-        /// If the argument has any of these bits, the test excludes no alternative.
+        /// If the argument has any of these bits set, all alternatives remain possible.
         any: u32,
         /// The alternatives that remain possible if the argument has none of the bits in `any`.
         otherwise: u32,
     }
 
-    /// The alternatives of a [`ValueFilter`] that remain possible for a range of ports.
+    /// The [`ValueFilter`] alternatives that remain possible for a port range.
     PortRange = "port_range", 8 bytes {
         /// The first port.
         first: u16,
@@ -496,19 +495,19 @@ structures! {
         alternatives: u32,
     }
 
-    /// Lookup tables that decide whether any rule can match a system call.
+    /// Lookup tables that decide whether any rule can match a syscall.
     ///
-    /// The conditions of the rules are reduced to a few alternatives, which are bits in a mask. For
-    /// each value of the call, a table has the mask of the alternatives that remain possible. If no
-    /// bit is in all of these masks, the call is not recorded.
+    /// Rule conditions are reduced to a few alternatives, each represented by one bit. Each table
+    /// maps one of the call's values to a mask of the alternatives that remain possible. If the
+    /// masks have no bit in common, the call isn't recorded.
     ValueFilter = "value_filter", 1072 bytes {
-        /// Possible alternatives by error number, 0 for success. Error numbers beyond the table
-        /// allow all alternatives.
+        /// Possible alternatives by errno, with 0 for success. An out-of-range errno allows all
+        /// alternatives.
         by_errno: [u32; 160],
         /// Possible alternatives by the value that `choice` selects. The last row applies to all
         /// larger values.
         by_choice: [u32; 64],
-        /// Tests of the bits of an argument.
+        /// Bitmask tests on `bits_argument`.
         bits: [BitTest; 4],
         /// Possible alternatives by local and remote port. A range without alternatives is unused.
         ports: [PortRange; 16],
@@ -521,34 +520,34 @@ structures! {
         /// Position of the argument for `by_choice`, or [`CHOICE_RESULT`],
         /// [`CHOICE_MESSAGE_ADDRESS`] or [`ARGUMENT_NONE`].
         choice: i8,
-        /// Position of the argument with the bits, or [`ARGUMENT_NONE`].
+        /// Position of the argument that `bits` tests, or [`ARGUMENT_NONE`].
         bits_argument: i8,
-        /// Index in the map of trigrams plus 1; 0 if the filter does not depend on paths.
+        /// One-based index into the trigram map, or 0 if the filter doesn't depend on paths.
         trigrams: u16,
     }
 
-    /// The alternatives of a [`ValueFilter`] that are possible for a path, by the trigrams (three
-    /// consecutive bytes) that the path contains.
+    /// Maps a path's trigrams (three-byte substrings) to the [`ValueFilter`] alternatives that
+    /// remain possible.
     PathTrigrams = "path_trigrams", 32768 bytes {
-        /// Masks of alternatives, indexed by the hash of a trigram. Each path pattern is
-        /// represented by two trigrams. The low 32 bits are the alternatives that have this trigram
-        /// as their first one, and the high 32 bits those that have it as their second one.
+        /// Masks of alternatives, indexed by trigram hash. Each path pattern is represented by two
+        /// trigrams. The low 32 bits mark the alternatives whose first trigram matches, and the
+        /// high 32 bits do the same for the second.
         alternatives: [u64; 4096],
     }
 
-    /// Drops and rate limit of a cgroup.
+    /// A cgroup's drop counters and rate limiter state.
     CgroupAccount = "cgroup_account", 40 bytes {
-        /// Time until which the cgroup has used up its rate limit, nanoseconds since boot.
+        /// The time up to which the cgroup's rate limit budget is spent, in nanoseconds since boot.
         used_until_ns: u64,
         /// Bulk records that were dropped because they exceeded the cgroup's rate limit.
         rate_limited: u64,
-        /// Records dropped because the ring was full, by class.
+        /// Records dropped because the ring buffer was full, by class.
         dropped: [u64; 3],
     }
 }
 
-/// Flag in [`Span::length`]: the text was cut or could not be read completely.
-pub const SPAN_CUT: u16 = 0x8000;
+/// Flag in [`Span::length`]: the data was truncated or couldn't be read in full.
+pub const SPAN_TRUNCATED: u16 = 0x8000;
 
 /// [`RecordHeader::kind`] of an [`ExecRecord`].
 pub const RECORD_EXEC: u16 = 1;
@@ -573,34 +572,34 @@ pub const RECORD_CGROUP: u16 = 10;
 /// [`RecordHeader::kind`] of a [`DnsRecord`].
 pub const RECORD_DNS: u16 = 11;
 
-/// [`DnsRecord::flags`]: the process has received the message. Otherwise it has sent it.
+/// [`DnsRecord::flags`]: the message was received rather than sent.
 pub const DNS_ANSWER: u32 = 1;
-/// [`DnsRecord::flags`]: the message was sent over TCP, and not over UDP.
+/// [`DnsRecord::flags`]: the message used TCP rather than UDP.
 pub const DNS_OVER_TCP: u32 = 2;
 
-/// The entry of the map `counters` for the programs of DNS. All other programs have the entry 0.
-pub const COUNTERS_OF_DNS: u32 = 1;
+/// The `counters` map index for the DNS programs. All other programs use index 0.
+pub const DNS_COUNTERS_INDEX: u32 = 1;
 
 /// [`RecordHeader::flags`]: the call used the 32-bit system call table.
 pub const HEADER_COMPAT: u8 = 1;
-/// [`RecordHeader::flags`]: a request of io_uring.
+/// [`RecordHeader::flags`]: an io_uring request.
 pub const HEADER_IO_URING: u8 = 2;
 
 /// [`FileObject::flags`]: the other fields are set.
 pub const FILE_PRESENT: u32 = 1;
 /// [`FileObject::flags`]: the file was deleted.
 pub const FILE_DELETED: u32 = 2;
-/// [`FileObject::flags`]: the file belongs to no directory tree; the path is a single name without a slash.
+/// [`FileObject::flags`]: the file isn't in any directory tree, so its path is a single name with no slash.
 pub const FILE_ROOTLESS: u32 = 4;
 /// [`FileObject::flags`]: the file is in the upper layer of an overlay.
 pub const FILE_UPPER_LAYER: u32 = 8;
 /// [`FileObject::flags`]: the file is in a lower layer of an overlay.
 pub const FILE_LOWER_LAYER: u32 = 16;
 
-/// [`GivenPath::flags`]: the other fields are set.
-pub const GIVEN_PRESENT: u32 = 1;
-/// [`GivenPath::flags`]: the path is relative, `directory` is set.
-pub const GIVEN_RELATIVE: u32 = 2;
+/// [`UserPath::flags`]: the other fields are set.
+pub const USER_PATH_PRESENT: u32 = 1;
+/// [`UserPath::flags`]: the path is relative and `directory` is set.
+pub const USER_PATH_RELATIVE: u32 = 2;
 
 /// [`ExecRecord::flags`]: the user could write to the executable.
 pub const EXEC_WRITABLE: u32 = 1;
@@ -609,15 +608,15 @@ pub const EXEC_FROM_MEMFD: u32 = 2;
 /// [`ExecRecord::flags`]: the executable granted privileges: setuid, setgid or capabilities.
 pub const EXEC_PRIVILEGED: u32 = 4;
 
-/// Class of rare records that must not be lost.
+/// The class for rare records that must not be lost.
 pub const CLASS_CRITICAL: u8 = 0;
-/// Class of most records.
+/// The class for most records.
 pub const CLASS_NORMAL: u8 = 1;
-/// Class of high-volume records.
+/// The class for high-volume records.
 pub const CLASS_BULK: u8 = 2;
-/// [`CallPlan::class`] of frequent records about processes. They go to the critical ring buffer
-/// until they have filled their share of it, and then to the normal one. The header of a record
-/// never has this class.
+/// The [`CallPlan::class`] for frequent process records. They go to the critical ring buffer until
+/// they reach their quota, then spill over to the normal one. This class never appears in a record
+/// header.
 pub const CLASS_PROCESS: u8 = 3;
 
 /// [`CallPlan::handler`]: the call is not captured.
@@ -642,35 +641,34 @@ pub const FILTER_FCNTL_DUP: u8 = 1;
 /// [`CallPlan::filter`]: prctl with PR_SET_NAME or PR_SET_CHILD_SUBREAPER.
 pub const FILTER_PRCTL: u8 = 2;
 
-/// [`CallPlan::flags`]: the record contains the task after the call.
+/// [`CallPlan::flags`]: the record includes the task's identity at syscall exit.
 pub const PLAN_TASK: u8 = 1;
-/// [`CallPlan::flags`]: the call returns the length of the data; the length of the address is behind a pointer.
+/// [`CallPlan::flags`]: the call returns the data length, and the address length is passed by pointer.
 pub const PLAN_RECEIVES: u8 = 2;
-/// [`CallPlan::flags`]: the socket is that of the returned descriptor.
+/// [`CallPlan::flags`]: the socket comes from the returned descriptor.
 pub const PLAN_RESULT_SOCKET: u8 = 4;
-/// [`CallPlan::flags`]: the message argument is a list of `struct mmsghdr`; the call returns the number of messages.
-pub const PLAN_MANY: u8 = 8;
-/// [`CallPlan::flags`]: the paths are compared with those at the start of the call.
-pub const PLAN_COMPARED: u8 = 16;
+/// [`CallPlan::flags`]: the message argument is an array of `struct mmsghdr`, and the call returns the message count.
+pub const PLAN_MMSG: u8 = 8;
+/// [`CallPlan::flags`]: the paths are compared with their values at syscall entry.
+pub const PLAN_COMPARE_PATHS: u8 = 16;
 
-/// [`CallPlan::flags`]: the call may move a process from a container into the namespaces of the host.
+/// [`CallPlan::flags`]: the call may move a process from a container into the host's namespaces.
 pub const PLAN_JOINS_HOST: u8 = 32;
 
-/// [`CallPlan::flags`]: the call connects the socket of its descriptor.
+/// [`CallPlan::flags`]: the call connects its socket argument.
 pub const PLAN_CONNECTS: u8 = 64;
 
-/// [`CallPlan::flags`]: if the call replaces a standard stream, it is not filtered, and its record contains the
-/// descriptors.
+/// [`CallPlan::flags`]: a call that replaces a standard stream bypasses filtering, and its record includes the descriptors.
 pub const PLAN_DESCRIPTORS: u8 = 128;
 
 /// The call has no such argument.
 pub const ARGUMENT_NONE: i8 = -1;
-/// [`ValueFilter::choice`]: the result of the call.
+/// [`ValueFilter::choice`]: the call's return value.
 pub const CHOICE_RESULT: i8 = 6;
-/// [`ValueFilter::choice`]: the user address of the message's destination, 0 if it has none.
+/// [`ValueFilter::choice`]: the user-space pointer to the message's destination address, or 0 if there isn't one.
 pub const CHOICE_MESSAGE_ADDRESS: i8 = 7;
-/// Relative paths start at the current directory.
-pub const DIRECTORY_CURRENT: i8 = -2;
+/// Relative paths are resolved against the current directory.
+pub const DIRECTORY_CWD: i8 = -2;
 /// [`CallPlan::fd`]: the current directory after the call.
 pub const FILE_CWD: i8 = -2;
 /// [`CallPlan::fd`]: the root directory after the call.
@@ -682,17 +680,19 @@ pub const COMPAT_NONE: u16 = 0xffff;
 pub const COMPAT_SOCKETCALL: u16 = 0xfffe;
 
 /// Size of the system call table.
-pub const CALLS_MAX: u32 = 576;
-/// Size of the map of value filters: one half is in use while the agent writes the other half.
+pub const SYSCALLS_MAX: u32 = 576;
+/// Size of the value filter map. It's double-buffered: one half is active while the agent writes
+/// the other.
 pub const VALUE_FILTERS_MAX: u32 = 256;
-/// Size of the map of trigrams: one half is in use while the agent writes the other half.
+/// Size of the trigram map. It's double-buffered: one half is active while the agent writes the
+/// other.
 pub const TRIGRAMS_MAX: u32 = 16;
 
-/// A pseudo flag of opens for the filter to test. It is set unless the call certainly opened a
+/// A synthetic open flag for filters to test. It's set unless the call definitely opened a
 /// directory.
-pub const BIT_NO_DIRECTORY: u32 = 1 << 4;
+pub const BIT_NOT_DIRECTORY: u32 = 1 << 4;
 
-/// Size of the table for socketcall.
+/// Size of the socketcall table.
 pub const SOCKETCALLS_MAX: u32 = 32;
-/// Size of the table of io_uring operations.
-pub const RING_OPERATIONS_MAX: u32 = 128;
+/// Size of the io_uring operation table.
+pub const URING_OPCODES_MAX: u32 = 128;

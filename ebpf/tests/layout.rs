@@ -1,8 +1,8 @@
-//! Compares the size and offsets of every record in Rust with the BTF of the compiled objects.
+//! Checks the size and field offsets of every Rust record against the compiled objects' BTF.
 
 #![expect(
     clippy::unwrap_used,
-    reason = "a test that cannot read the object has failed"
+    reason = "an unreadable object should fail the test"
 )]
 
 use std::collections::BTreeMap;
@@ -10,20 +10,20 @@ use std::collections::BTreeMap;
 use tiercel_ebpf::abi::{LAYOUTS, Layout};
 use tiercel_ebpf::self_protection;
 
-/// Sizes of the structures of BTF (Documentation/bpf/btf.rst).
+/// BTF format constants (Documentation/bpf/btf.rst).
 const TYPE_BYTES: usize = 12;
 const MEMBER_BYTES: usize = 12;
 const KIND_STRUCT: u32 = 4;
 
-/// A structure of the object: its size, and the offset of each member.
+/// A struct's size and member offsets.
 #[derive(Debug, PartialEq)]
-struct Structure {
+struct StructLayout {
     size: usize,
     members: BTreeMap<String, usize>,
 }
 
 #[test]
-fn records_have_the_layout_of_their_c_structures() {
+fn record_layouts_match_c_structs() {
     check_layouts(tiercel_ebpf::SENSOR.portable(), LAYOUTS);
     check_layouts(
         tiercel_ebpf::SELF_PROTECTION.portable(),
@@ -33,9 +33,9 @@ fn records_have_the_layout_of_their_c_structures() {
 
 #[track_caller]
 fn check_layouts(object: &[u8], layouts: &[Layout]) {
-    let structures = structures(section(object, ".BTF"));
+    let c_layouts = parse_structs(section(object, ".BTF"));
     for layout in layouts {
-        let expected = Structure {
+        let expected = StructLayout {
             size: layout.size,
             members: layout
                 .fields
@@ -43,10 +43,10 @@ fn check_layouts(object: &[u8], layouts: &[Layout]) {
                 .map(|(name, offset)| ((*name).to_owned(), *offset))
                 .collect(),
         };
-        let found = structures
+        let actual = c_layouts
             .get(layout.c_name)
             .unwrap_or_else(|| panic!("struct {} is not in the object", layout.c_name));
-        assert_eq!(found, &expected, "struct {}", layout.c_name);
+        assert_eq!(actual, &expected, "struct {}", layout.c_name);
     }
 }
 
@@ -60,24 +60,29 @@ fn license_allows_gpl_only_helpers() {
     }
 }
 
-fn u16_at(bytes: &[u8], at: usize) -> usize {
-    usize::from(u16::from_le_bytes(bytes[at..at + 2].try_into().unwrap()))
+fn u16_at(bytes: &[u8], offset: usize) -> usize {
+    usize::from(u16::from_le_bytes(
+        bytes[offset..offset + 2].try_into().unwrap(),
+    ))
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap())
+fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().unwrap())
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> usize {
-    usize::try_from(u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap())).unwrap()
+fn u64_at(bytes: &[u8], offset: usize) -> usize {
+    usize::try_from(u64::from_le_bytes(
+        bytes[offset..offset + 8].try_into().unwrap(),
+    ))
+    .unwrap()
 }
 
-fn text_at(bytes: &[u8], at: usize) -> &str {
-    let end = at + bytes[at..].iter().position(|byte| *byte == 0).unwrap();
-    std::str::from_utf8(&bytes[at..end]).unwrap()
+fn c_str_at(bytes: &[u8], offset: usize) -> &str {
+    let end = offset + bytes[offset..].iter().position(|byte| *byte == 0).unwrap();
+    std::str::from_utf8(&bytes[offset..end]).unwrap()
 }
 
-/// Returns the bytes of a section of a 64-bit little-endian ELF file.
+/// Returns the contents of a section in a 64-bit little-endian ELF file.
 fn section<'a>(elf: &'a [u8], name: &str) -> &'a [u8] {
     let (table, entry_bytes, count, names_index) = (
         u64_at(elf, 40),
@@ -90,63 +95,61 @@ fn section<'a>(elf: &'a [u8], name: &str) -> &'a [u8] {
     let names = content(header(names_index));
     (0..count)
         .map(header)
-        .find(|header| text_at(names, u32_at(header, 0) as usize) == name)
+        .find(|header| c_str_at(names, u32_at(header, 0) as usize) == name)
         .map(content)
         .unwrap_or_else(|| panic!("the object has no section {name}"))
 }
 
-/// Returns all named structures in BTF, the type information of a BPF object, each with its size
-/// and the byte offsets of its members. Names are stored as offsets into a table of strings.
-fn structures(btf: &[u8]) -> BTreeMap<String, Structure> {
-    // The header has its own length at byte 4, the offset and the length of the types at 8 and 12,
-    // and the offset of the strings at 16.
+/// Returns the layout of every named struct in a BTF section.
+fn parse_structs(btf: &[u8]) -> BTreeMap<String, StructLayout> {
+    // Header layout: `hdr_len` at byte 4, `type_off` at 8, `type_len` at 12 and `str_off` at 16.
     let header_bytes = u32_at(btf, 4) as usize;
-    let (types_at, types_bytes) = (
+    let (types_offset, types_bytes) = (
         header_bytes + u32_at(btf, 8) as usize,
         u32_at(btf, 12) as usize,
     );
     let strings = &btf[header_bytes + u32_at(btf, 16) as usize..];
-    let types = &btf[types_at..types_at + types_bytes];
-    let mut found = BTreeMap::new();
-    let mut at = 0;
-    while at < types.len() {
-        // A type begins with three words. `info` has the number of members in bits 0 to 15, the
-        // kind in bits 24 to 28, and in bit 31 whether there are bit fields.
+    let types = &btf[types_offset..types_offset + types_bytes];
+    let mut layouts = BTreeMap::new();
+    let mut offset = 0;
+    while offset < types.len() {
+        // Each type starts with three words. In `info`, bits 0-15 hold the member count, bits 24-28
+        // hold the kind, and bit 31 indicates bitfields.
         let (name, info, size) = (
-            u32_at(types, at),
-            u32_at(types, at + 4),
-            u32_at(types, at + 8),
+            u32_at(types, offset),
+            u32_at(types, offset + 4),
+            u32_at(types, offset + 8),
         );
         let (kind, count) = (info >> 24 & 0x1f, (info & 0xffff) as usize);
-        let bitfields = info >> 31 != 0;
+        let has_bitfields = info >> 31 != 0;
         if kind == KIND_STRUCT && name != 0 {
             let members = (0..count).map(|index| {
-                let member = at + TYPE_BYTES + index * MEMBER_BYTES;
+                let member = offset + TYPE_BYTES + index * MEMBER_BYTES;
 
-                // The third word of a member is its offset in bits. With bit fields, only the low
-                // 24 bits are the offset.
-                let bits = if bitfields {
+                // A member's third word is its bit offset. With bitfields, only the low 24 bits
+                // hold the offset.
+                let bit_offset = if has_bitfields {
                     u32_at(types, member + 8) & 0xff_ffff
                 } else {
                     u32_at(types, member + 8)
                 };
                 (
-                    text_at(strings, u32_at(types, member) as usize).to_owned(),
-                    bits as usize / 8,
+                    c_str_at(strings, u32_at(types, member) as usize).to_owned(),
+                    bit_offset as usize / 8,
                 )
             });
-            let structure = Structure {
+            let layout = StructLayout {
                 size: size as usize,
                 members: members.collect(),
             };
-            found.insert(text_at(strings, name as usize).to_owned(), structure);
+            layouts.insert(c_str_at(strings, name as usize).to_owned(), layout);
         }
-        at += TYPE_BYTES + trailing_bytes(kind, count);
+        offset += TYPE_BYTES + trailing_bytes(kind, count);
     }
-    found
+    layouts
 }
 
-/// Returns the size of the data after the common part of a type.
+/// Returns the size of the kind-specific data that follows a type's header.
 fn trailing_bytes(kind: u32, count: usize) -> usize {
     match kind {
         // INT, VAR, DECL_TAG

@@ -1,33 +1,32 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Creation and removal of cgroups. Runtimes create the cgroup of a container before they start its
- * first process, so user space can request the metadata of the container early.
+ * Cgroup creation and removal. Runtimes create a container's cgroup before starting its first
+ * process, so user space can prefetch the container's metadata.
  */
 #include "ring_buffer.h"
 
-/* `made` is 1 if the cgroup was created, and 0 if it was removed. */
-static __always_inline int record_cgroup(u64 *ctx, u32 made)
+static __always_inline int record_cgroup(u64 *ctx, u32 created)
 {
-	struct scratch *scratch = scratch_of_cpu();
+	struct scratch *scratch = get_scratch();
 	struct cgroup_record *record;
 	struct cgroup *cgroup = NULL;
-	struct kernfs_node *directory;
+	struct kernfs_node *node;
 
 	if (!scratch || !in_scope())
 		return 0;
 
 	/*
-	 * Arguments are (cgroup, path). The path is not used: it is relative to the root of the
-	 * hierarchy, which may be below the real root.
+	 * The tracepoint arguments are (cgroup, path). Ignore the path: it's relative to the
+	 * hierarchy root, which may not be the real root.
 	 */
 	bpf_probe_read_kernel(&cgroup, sizeof(cgroup), &ctx[0]);
-	directory = BPF_CORE_READ(cgroup, kn);
+	node = BPF_CORE_READ(cgroup, kn);
 
 	record = START_RECORD(cgroup_record, scratch);
 	fill_header(&record->header, RECORD_CGROUP, CLASS_NORMAL, 0, 0);
-	record->id = BPF_CORE_READ(directory, id);
-	record->made = made;
-	record->path = span_of(append_cgroup((u64)cgroup));
+	record->id = BPF_CORE_READ(node, id);
+	record->created = created;
+	record->path = to_span(append_cgroup((u64)cgroup));
 	emit(sizeof(*record), CLASS_NORMAL);
 	return 0;
 }

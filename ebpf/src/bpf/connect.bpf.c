@@ -1,34 +1,33 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Stores the socket of each connect(2) when the kernel starts to connect it. */
+/* Saves the socket for each connect(2) as the kernel starts connecting it. */
 #include "pending_connect.h"
 #include "ring_buffer.h"
 
 #define TCP_SYN_SENT 2
 
 /*
- * Returns whether the current thread is in connect(2). A socket may be stored only in that case,
- * because only the exit of that system call removes it from the map; an io_uring request would leak
- * it. Kernels before 5.15 do not provide the registers, so the socket is found by its descriptor
- * there.
+ * Returns whether the current thread is in connect(2). The map entry is only removed when that
+ * syscall exits, so saving the socket for an io_uring request would leak the entry. Kernels before
+ * 5.15 don't expose the registers, so they fall back to looking up the socket by file descriptor.
  */
 static __always_inline bool is_in_connect(void)
 {
 	struct call_row *row;
-	u32 number;
+	u32 nr;
 
 	if (!bpf_core_enum_value_exists(enum bpf_func_id, BPF_FUNC_task_pt_regs))
 		return false;
 
-	number = call_number((struct pt_regs *)bpf_task_pt_regs(bpf_get_current_task_btf()));
-	row = bpf_map_lookup_elem(&calls, &number);
-	if (row && is_compat()) {
-		number = row->compat;
-		row = bpf_map_lookup_elem(&calls, &number);
+	nr = syscall_nr((struct pt_regs *)bpf_task_pt_regs(bpf_get_current_task_btf()));
+	row = bpf_map_lookup_elem(&calls, &nr);
+	if (row && in_compat_syscall()) {
+		nr = row->compat;
+		row = bpf_map_lookup_elem(&calls, &nr);
 	}
 	return row && row->plan.flags & PLAN_CONNECTS;
 }
 
-static __always_inline int track_state(u64 sock, int state)
+static __always_inline int save_connecting_sock(u64 sock, int state)
 {
 	u64 id = bpf_get_current_pid_tgid();
 
@@ -38,13 +37,13 @@ static __always_inline int track_state(u64 sock, int state)
 }
 
 SEC("tp_btf/inet_sock_set_state")
-int BPF_PROG(on_socket_state, struct sock *sock, int before, int state)
+int BPF_PROG(on_socket_state, struct sock *sock, int old_state, int state)
 {
-	return track_state((u64)sock, state);
+	return save_connecting_sock((u64)sock, state);
 }
 
 SEC("raw_tp/inet_sock_set_state")
 int raw_socket_state(u64 *ctx)
 {
-	return track_state(ctx[0], ctx[2]);
+	return save_connecting_sock(ctx[0], ctx[2]);
 }

@@ -5,13 +5,13 @@
 #include "pids.h"
 
 /*
- * Since 5.11 the kernel provides the current task with its type, so that members are plain loads
- * instead of helper calls.
+ * Since 5.11, the current task is available as a BTF-typed pointer, so its fields can be read with
+ * plain loads instead of helper calls.
  */
 #ifdef DIRECT_READS
-#define TASK_IS_TYPED true
+#define HAS_TASK_BTF true
 #else
-#define TASK_IS_TYPED bpf_core_enum_value_exists(enum bpf_func_id, BPF_FUNC_get_current_task_btf)
+#define HAS_TASK_BTF bpf_core_enum_value_exists(enum bpf_func_id, BPF_FUNC_get_current_task_btf)
 #endif
 
 static __always_inline struct task_struct *current_task(void)
@@ -19,23 +19,23 @@ static __always_inline struct task_struct *current_task(void)
 	return (struct task_struct *)bpf_get_current_task();
 }
 
-/* Returns the ID of the current process, or 0 if that process is outside of the node. */
+/* Returns the current PID, or 0 if the process is outside the node. */
 static __always_inline u32 current_pid(void)
 {
 	if (NODE_IS_NESTED)
-		return pid_of(current_task());
-	if (TASK_IS_TYPED)
+		return task_pid(current_task());
+	if (HAS_TASK_BTF)
 		return bpf_get_current_task_btf()->tgid;
 	return bpf_get_current_pid_tgid() >> 32;
 }
 
 static __always_inline u32 current_tid(void)
 {
-	return NODE_IS_NESTED ? tid_of(current_task()) : (u32)bpf_get_current_pid_tgid();
+	return NODE_IS_NESTED ? task_tid(current_task()) : (u32)bpf_get_current_pid_tgid();
 }
 
-/* Returns the user who has logged in, or -1 if there is none or the kernel has no auditing. */
-static __always_inline u32 login_uid_of(struct task_struct *task)
+/* Returns the login UID, or -1 if it's unset or the kernel was built without audit support. */
+static __always_inline u32 task_loginuid(struct task_struct *task)
 {
 	struct task_struct___separate_audit *with_audit = (void *)task;
 
@@ -48,27 +48,27 @@ static __always_inline u32 login_uid_of(struct task_struct *task)
 	return -1;
 }
 
-/* Returns the open file of a descriptor of the current task. */
-static __always_inline struct file *file_of_fd(s32 fd)
+/* Looks up `fd` in the current task's file descriptor table. */
+static __always_inline struct file *fd_to_file(s32 fd)
 {
 	struct file **files, *file = NULL;
-	struct fdtable *table;
-	u32 files_max;
+	struct fdtable *fdt;
+	u32 max_fds;
 
 	if (fd < 0)
 		return NULL;
 
-	if (TASK_IS_TYPED) {
-		table = bpf_get_current_task_btf()->files->fdt;
-		files_max = table->max_fds;
-		files = table->fd;
+	if (HAS_TASK_BTF) {
+		fdt = bpf_get_current_task_btf()->files->fdt;
+		max_fds = fdt->max_fds;
+		files = fdt->fd;
 	} else {
-		table = BPF_CORE_READ(current_task(), files, fdt);
-		files_max = BPF_CORE_READ(table, max_fds);
-		files = BPF_CORE_READ(table, fd);
+		fdt = BPF_CORE_READ(current_task(), files, fdt);
+		max_fds = BPF_CORE_READ(fdt, max_fds);
+		files = BPF_CORE_READ(fdt, fd);
 	}
 
-	if ((u32)fd >= files_max)
+	if ((u32)fd >= max_fds)
 		return NULL;
 	read_kernel(&file, sizeof(file), &files[fd]);
 	return file;

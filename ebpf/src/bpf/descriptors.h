@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Records the descriptors of the current process. They are read in the kernel, because a short
- * command exits before user space could read them from /proc.
+ * Records the current process's file descriptors. This has to happen in the kernel because
+ * short-lived commands exit before user space can read /proc.
  */
 #pragma once
 
 #include "user_memory.h"
 
-/* Descriptors are counted up to 4096, as in Falco. */
-#define DESCRIPTOR_WORDS_MAX 64
+/* Like Falco, count at most 4096 descriptors. */
+#define FD_BITMAP_WORDS_MAX 64
 
-static __always_inline void fill_descriptor(struct file_object *out, struct socket_object *socket,
-					    struct file *file)
+static __always_inline void fill_file_or_socket(struct file_object *out,
+						struct socket_object *socket, struct file *file)
 {
 	if (file && is_socket(file))
 		fill_socket(socket, file);
@@ -19,44 +19,44 @@ static __always_inline void fill_descriptor(struct file_object *out, struct sock
 		fill_open_file(out, file);
 }
 
-/* Appends the file or socket of a descriptor. A closed descriptor gives a zeroed `file_object`. */
-__noinline u32 append_stream(s32 number)
+/* Appends a descriptor's file or socket, or a zeroed `file_object` if the descriptor is closed. */
+__noinline u32 append_stdio_fd(s32 fd)
 {
-	struct scratch *scratch = scratch_of_cpu();
+	struct scratch *scratch = get_scratch();
 
 	if (!scratch)
 		return 0;
 
-	__builtin_memset(&scratch->stream_file, 0, sizeof(scratch->stream_file));
-	__builtin_memset(&scratch->stream_socket, 0, sizeof(scratch->stream_socket));
-	fill_descriptor(&scratch->stream_file, &scratch->stream_socket, file_of_fd(number));
+	__builtin_memset(&scratch->stdio_file, 0, sizeof(scratch->stdio_file));
+	__builtin_memset(&scratch->stdio_socket, 0, sizeof(scratch->stdio_socket));
+	fill_file_or_socket(&scratch->stdio_file, &scratch->stdio_socket, fd_to_file(fd));
 
-	if (scratch->stream_socket.present)
-		return append_kernel_bytes(&scratch->stream_socket, sizeof(scratch->stream_socket));
-	return append_kernel_bytes(&scratch->stream_file, sizeof(scratch->stream_file));
+	if (scratch->stdio_socket.present)
+		return append_kernel_bytes(&scratch->stdio_socket, sizeof(scratch->stdio_socket));
+	return append_kernel_bytes(&scratch->stdio_file, sizeof(scratch->stdio_file));
 }
 
-/* Returns the number of open descriptors: the bits that are set in the kernel's `open_fds`. */
-__noinline u32 count_descriptors(void)
+/* Returns the number of open file descriptors. */
+__noinline u32 count_open_fds(void)
 {
-	struct fdtable *table = BPF_CORE_READ(current_task(), files, fdt);
-	unsigned long *open = BPF_CORE_READ(table, open_fds);
-	u32 words = BPF_CORE_READ(table, max_fds) / 64, count = 0;
+	struct fdtable *fdt = BPF_CORE_READ(current_task(), files, fdt);
+	unsigned long *bitmap = BPF_CORE_READ(fdt, open_fds);
+	u32 words = BPF_CORE_READ(fdt, max_fds) / 64, count = 0;
 
-	for (u32 i = 0; i < DESCRIPTOR_WORDS_MAX && i < words; i++) {
+	for (u32 i = 0; i < FD_BITMAP_WORDS_MAX && i < words; i++) {
 		u64 word = 0;
 
-		read_kernel(&word, sizeof(word), &open[i]);
+		read_kernel(&word, sizeof(word), &bitmap[i]);
 		count += __builtin_popcountll(word);
 	}
 	return count;
 }
 
-/* Appends an `inherited_descriptor` that tells which type of file or socket a descriptor is. */
-__noinline u32 append_descriptor_type(s32 number)
+/* Appends an `inherited_descriptor` with the descriptor's file or socket type. */
+__noinline u32 append_fd_type(s32 fd)
 {
-	struct scratch *scratch = scratch_of_cpu();
-	struct file *file = file_of_fd(number);
+	struct scratch *scratch = get_scratch();
+	struct file *file = fd_to_file(fd);
 	struct inherited_descriptor *out;
 	struct dentry *dentry;
 	struct socket *socket;
@@ -65,7 +65,7 @@ __noinline u32 append_descriptor_type(s32 number)
 		return 0;
 
 	out = &scratch->inherited;
-	*out = (struct inherited_descriptor){ .number = number,
+	*out = (struct inherited_descriptor){ .number = fd,
 					      .mode = BPF_CORE_READ(file, f_inode, i_mode) };
 
 	if ((out->mode & S_IFMT) == S_IFSOCK) {
@@ -82,39 +82,39 @@ __noinline u32 append_descriptor_type(s32 number)
 	return append_kernel_bytes(out, sizeof(*out));
 }
 
-/* Appends the types of the descriptors 3 to 63. Most programs inherit none. */
-__noinline u32 append_inherited(void)
+/* Appends the types of descriptors 3 through 63. Most programs don't inherit any. */
+__noinline u32 append_inherited_fds(void)
 {
-	struct scratch *scratch = scratch_of_cpu();
-	u64 open = 0;
+	struct scratch *scratch = get_scratch();
+	u64 bitmap = 0;
 	u32 start;
 
 	if (!scratch)
 		return 0;
 
 	start = scratch->tail_bytes;
-	read_kernel(&open, sizeof(open), BPF_CORE_READ(current_task(), files, fdt, open_fds));
-	for (int number = STANDARD_STREAMS; number < 64 && open >> number; number++)
-		if (open >> number & 1)
-			append_descriptor_type(number);
+	read_kernel(&bitmap, sizeof(bitmap), BPF_CORE_READ(current_task(), files, fdt, open_fds));
+	for (int fd = STANDARD_STREAMS; fd < 64 && bitmap >> fd; fd++)
+		if (bitmap >> fd & 1)
+			append_fd_type(fd);
 
-	return span_value(start, scratch->tail_bytes - start, false);
+	return pack_span(start, scratch->tail_bytes - start, false);
 }
 
 /*
- * Records the descriptors of the process. Call this last, so that long paths of the standard
- * streams cannot use up the space for the other texts of the record.
+ * Records the process's file descriptors. Call this last so that long standard stream paths can't
+ * crowd out the record's other strings.
  */
 static __always_inline void fill_descriptors(struct descriptors *out)
 {
-	for (int number = 0; number < STANDARD_STREAMS; number++)
-		out->streams[number] = span_of(append_stream(number));
-	out->count = count_descriptors();
+	for (int fd = 0; fd < STANDARD_STREAMS; fd++)
+		out->streams[fd] = to_span(append_stdio_fd(fd));
+	out->count = count_open_fds();
 }
 
-/* Returns whether the call has replaced a standard stream, and the rules need to know. */
-static __always_inline bool changes_streams(struct scratch *scratch)
+/* Returns whether the syscall redirected stdin, stdout or stderr, if any rule depends on them. */
+static __always_inline bool redirects_stdio(struct scratch *scratch)
 {
 	return scratch->call.plan.flags & PLAN_DESCRIPTORS &&
-	       (u64)scratch->call.result < STANDARD_STREAMS && !is_ring_request(scratch);
+	       (u64)scratch->call.result < STANDARD_STREAMS && !is_io_uring(scratch);
 }

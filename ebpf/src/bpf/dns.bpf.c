@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * DNS queries and answers, copied from their packets. These programs are attached to the root
- * cgroup, and they never reject or change anything.
+ * Captures DNS queries and responses from packets. These programs attach to the root cgroup and
+ * never drop or modify traffic.
  *
- * When a packet arrives, the current task is an arbitrary one. So the programs on `connect` and
- * `sendmsg` store the process with its socket if the destination is port 53, and the programs on
- * packets copy only the packets of such sockets.
+ * Incoming packets are processed in the context of an arbitrary task. To attribute them, the
+ * `connect` and `sendmsg` programs tag a socket with the calling process when the destination is
+ * port 53, and the packet programs only copy traffic from tagged sockets.
  *
- * A packet can interrupt any other program on its CPU. So these programs use neither the scratch
- * buffer nor the counters of the other programs.
+ * A packet can interrupt any other program on the same CPU, so these programs can't share the
+ * scratch buffer or the counters with the other programs.
  */
 #include <bpf/bpf_endian.h>
 
@@ -16,33 +16,33 @@
 
 #define DNS_PORT 53
 #define DNS_HEADER_BYTES 12
-/* Over TCP, each message begins with its length. */
+/* Over TCP, each message has a length prefix. */
 #define TCP_PREFIX_BYTES 2
-/* The most messages that are copied from one TCP segment. glibc sends two at once. */
+/* Maximum number of messages to copy from one TCP segment. glibc sends two per segment. */
 #define SEGMENT_MESSAGES_MAX 4
 
-/* A record has room for a short or a long message, because its size must be a constant. */
+/* Ring buffer reservations must have a constant size, so records come in two sizes. */
 #define SHORT_MESSAGE_BYTES 512
 #define LONG_MESSAGE_BYTES 4096
 
-#define PROTOCOL_TCP 6
-#define PROTOCOL_UDP 17
+#define IPPROTO_TCP 6
+#define IPPROTO_UDP 17
 
-/* The result by which a cgroup program lets a call or a packet pass. */
+/* The cgroup program return value that allows a syscall or packet. */
 #define ALLOW 1
 
-/* The process that has last directed a socket to port 53. */
+/* The last process to connect or send to port 53 on a socket. */
 struct dns_client {
 	u64 started_boot_ns;
 	u64 cgroup;
 	u32 pid, tid, uid, gid;
-	/* The network namespace of the socket, which can differ from that of the process. */
+	/* The socket's network namespace, which may differ from the process's. */
 	u32 net_namespace;
-	/* Whether the latest destination of the socket is port 53, or its peer is. */
-	bool is_asking;
-	/* Whether the peer is port 53. A `send` to the peer passes no program on `sendmsg`. */
+	/* Whether the socket's peer or most recent destination is on port 53. */
+	bool is_dns_destination;
+	/* Whether the peer is on port 53. A `send` to the peer bypasses the `sendmsg` hooks. */
 	bool is_connected;
-	/* The latest destination with port 53, before any NAT, as an IPv6 address. */
+	/* The most recent port 53 destination, before NAT, as an IPv6 address. */
 	u32 server[4];
 };
 
@@ -61,99 +61,98 @@ static __always_inline void map_to_ipv6(u32 *address, u32 ipv4)
 	address[3] = ipv4;
 }
 
-static __always_inline u32 net_namespace_of(struct bpf_sock *socket)
+static __always_inline u32 socket_netns(struct bpf_sock *sk)
 {
 	struct sock *sock = NULL;
 
-	/* The verifier permits no arithmetic on this kind of pointer, but on a copy by a helper. */
-	bpf_probe_read_kernel(&sock, sizeof(sock), &socket);
+	/* The verifier forbids arithmetic on this pointer type, so copy it through a helper. */
+	bpf_probe_read_kernel(&sock, sizeof(sock), &sk);
 	return BPF_CORE_READ(sock, __sk_common.skc_net.net, ns.inum);
 }
 
 /*
- * Stores the current process with the socket, if the destination is port 53. Returns the entry, in
- * which the caller must set the server.
+ * Tags the socket with the current process if the destination is port 53. The caller must set
+ * `server` in the returned entry.
  */
-static __always_inline struct dns_client *note_client(struct bpf_sock_addr *destination,
-						      bool is_connect)
+static __always_inline struct dns_client *save_client(struct bpf_sock_addr *ctx, bool is_connect)
 {
-	struct bpf_sock *socket = destination->sk;
-	struct dns_client *client = bpf_sk_storage_get(&dns_clients, socket, NULL, 0);
+	struct bpf_sock *sk = ctx->sk;
+	struct dns_client *client = bpf_sk_storage_get(&dns_clients, sk, NULL, 0);
 	struct task_struct *task;
 	u32 pid;
 
 	if (client && is_connect)
 		client->is_connected = false;
 	if (client)
-		client->is_asking = client->is_connected;
-	if (destination->user_port != bpf_htons(DNS_PORT))
+		client->is_dns_destination = client->is_connected;
+	if (ctx->user_port != bpf_htons(DNS_PORT))
 		return NULL;
 
-	/* Before Linux 5.15, programs of this type cannot get the current task with its type. */
+	/* Before Linux 5.15, this program type can't get a BTF-typed task pointer. */
 	task = current_task();
-	pid = pid_of(task);
+	pid = task_pid(task);
 	if (pid == config_own_pid || !is_other_process_in_scope(pid))
 		return NULL;
 
-	client = bpf_sk_storage_get(&dns_clients, socket, NULL, BPF_SK_STORAGE_GET_F_CREATE);
+	client = bpf_sk_storage_get(&dns_clients, sk, NULL, BPF_SK_STORAGE_GET_F_CREATE);
 	if (!client)
 		return NULL;
 
 	client->started_boot_ns = BPF_CORE_READ(task, group_leader, start_boottime);
 	client->cgroup = bpf_get_current_cgroup_id();
 	client->pid = pid;
-	client->tid = tid_of(task);
+	client->tid = task_tid(task);
 	client->uid = BPF_CORE_READ(task, cred, euid.val);
 	client->gid = BPF_CORE_READ(task, cred, egid.val);
-	client->net_namespace = net_namespace_of(socket);
-	client->is_asking = true;
+	client->net_namespace = socket_netns(sk);
+	client->is_dns_destination = true;
 	client->is_connected |= is_connect;
 	return client;
 }
 
-static __always_inline int note_ipv4_client(struct bpf_sock_addr *destination, bool is_connect)
+static __always_inline int save_ipv4_client(struct bpf_sock_addr *ctx, bool is_connect)
 {
-	struct dns_client *client = note_client(destination, is_connect);
+	struct dns_client *client = save_client(ctx, is_connect);
 
 	if (client)
-		map_to_ipv6(client->server, destination->user_ip4);
+		map_to_ipv6(client->server, ctx->user_ip4);
 	return ALLOW;
 }
 
-static __always_inline int note_ipv6_client(struct bpf_sock_addr *destination, bool is_connect)
+static __always_inline int save_ipv6_client(struct bpf_sock_addr *ctx, bool is_connect)
 {
-	struct dns_client *client = note_client(destination, is_connect);
+	struct dns_client *client = save_client(ctx, is_connect);
 
 	if (client) {
-		client->server[0] = destination->user_ip6[0];
-		client->server[1] = destination->user_ip6[1];
-		client->server[2] = destination->user_ip6[2];
-		client->server[3] = destination->user_ip6[3];
+		client->server[0] = ctx->user_ip6[0];
+		client->server[1] = ctx->user_ip6[1];
+		client->server[2] = ctx->user_ip6[2];
+		client->server[3] = ctx->user_ip6[3];
 	}
 	return ALLOW;
 }
 
-/* What the headers of a packet say. */
+/* Fields parsed from a packet's headers. */
 struct packet {
 	/* The source as an IPv6 address. */
 	u32 source[4];
 	u32 source_port, destination_port;
 	u32 protocol;
-	/* Where the data of UDP or TCP begins. */
-	u32 data_offset;
+	/* Offset of the UDP or TCP payload. */
+	u32 payload_offset;
 };
 
 /* Reads the headers. Returns false unless UDP or TCP follows the IP header. */
-static __always_inline bool read_headers(struct __sk_buff *skb, struct packet *packet)
+static __always_inline bool parse_headers(struct __sk_buff *skb, struct packet *packet)
 {
-	u8 ip[10], tcp_offset;
+	u8 ip[10], tcp_doff;
 	u32 offset, ipv4;
 	u16 ports[2];
 
 	if (bpf_skb_load_bytes(skb, 0, ip, sizeof(ip)))
 		return false;
 
-	/* The numbers are the positions of fields in the headers of IPv4, IPv6 and TCP. */
+	/* The magic numbers are field offsets in the IPv4, IPv6 and TCP headers. */
 	if (ip[0] >> 4 == 4) {
 		if (bpf_skb_load_bytes(skb, 12, &ipv4, sizeof(ipv4)))
 			return false;
@@ -172,35 +171,34 @@ static __always_inline bool read_headers(struct __sk_buff *skb, struct packet *p
 	packet->source_port = bpf_ntohs(ports[0]);
 	packet->destination_port = bpf_ntohs(ports[1]);
 
-	if (packet->protocol == PROTOCOL_UDP) {
-		packet->data_offset = offset + 8;
+	if (packet->protocol == IPPROTO_UDP) {
+		packet->payload_offset = offset + 8;
 		return true;
 	}
-	if (packet->protocol != PROTOCOL_TCP ||
-	    bpf_skb_load_bytes(skb, offset + 12, &tcp_offset, 1))
+	if (packet->protocol != IPPROTO_TCP || bpf_skb_load_bytes(skb, offset + 12, &tcp_doff, 1))
 		return false;
-	packet->data_offset = offset + (tcp_offset >> 4) * 4;
+	packet->payload_offset = offset + (tcp_doff >> 4) * 4;
 	return true;
 }
 
 /*
- * Writes `record` to the bulk ring, followed by `length` bytes of the packet but at most by `room`,
- * which must be a constant. Returns false if the ring is full.
+ * Writes `record` to the bulk ring, followed by `length` bytes of the packet, truncated to
+ * `capacity`. `capacity` must be a constant. Returns false if the ring is full.
  */
 static __always_inline bool write_message(struct __sk_buff *skb, struct dns_record *record,
-					  u32 offset, u64 length, u32 room)
+					  u32 offset, u64 length, u32 capacity)
 {
-	u32 size = sizeof(*record) + room;
-	u64 wake = wake_flags(&bulk, CLASS_BULK, size);
+	u32 size = sizeof(*record) + capacity;
+	u64 wake = wakeup_flags(&bulk, CLASS_BULK, size);
 	struct dns_record *reserved = bpf_ringbuf_reserve(&bulk, size, 0);
 
 	if (!reserved)
 		return false;
 
-	KEEP_BOUND(length);
-	if (length > room)
-		length = room;
-	KEEP_BOUND(length);
+	BARRIER_VAR(length);
+	if (length > capacity)
+		length = capacity;
+	BARRIER_VAR(length);
 	if (length < DNS_HEADER_BYTES || bpf_skb_load_bytes(skb, offset, reserved + 1, length))
 		length = 0;
 
@@ -214,7 +212,7 @@ static __always_inline bool write_message(struct __sk_buff *skb, struct dns_reco
 static __always_inline void emit_message(struct __sk_buff *skb, struct dns_record *record,
 					 u64 cgroup, u32 offset, u32 length)
 {
-	u32 key = COUNTERS_OF_DNS;
+	u32 key = DNS_COUNTERS_INDEX;
 	struct class_counters *counter = bpf_map_lookup_elem(&counters, &key);
 	struct cgroup_account *account;
 	bool is_written;
@@ -224,7 +222,7 @@ static __always_inline void emit_message(struct __sk_buff *skb, struct dns_recor
 	__sync_fetch_and_add(&counter->captured[CLASS_BULK], 1);
 	record->header.sequence = counter->captured[CLASS_BULK];
 
-	if (is_bulk_ring_crowded() && exceeds_share(account_of(cgroup))) {
+	if (is_bulk_ring_congested() && exceeds_quota(get_account(cgroup))) {
 		__sync_fetch_and_add(&counter->rate_limited, 1);
 		return;
 	}
@@ -237,12 +235,12 @@ static __always_inline void emit_message(struct __sk_buff *skb, struct dns_recor
 		return;
 
 	__sync_fetch_and_add(&counter->dropped[CLASS_BULK], 1);
-	account = account_of(cgroup);
+	account = get_account(cgroup);
 	if (account)
 		__sync_fetch_and_add(&account->dropped[CLASS_BULK], 1);
 }
 
-/* Records the DNS messages in a packet of a client. `flags` is DNS_ANSWER for a received packet. */
+/* Records the DNS messages in a client's packet. `flags` is DNS_ANSWER for incoming packets. */
 static __always_inline void record_packet(struct __sk_buff *skb, struct dns_client *client,
 					  u32 flags)
 {
@@ -250,17 +248,20 @@ static __always_inline void record_packet(struct __sk_buff *skb, struct dns_clie
 	struct packet packet = {};
 	u32 offset;
 
-	if (!read_headers(skb, &packet))
+	if (!parse_headers(skb, &packet))
 		return;
 
 	if (flags & DNS_ANSWER) {
-		/* The NAT of an answer has already been reversed. */
+		/* NAT has already been reversed for responses. */
 		if (packet.source_port != DNS_PORT)
 			return;
 		__builtin_memcpy(record.server, packet.source, sizeof(record.server));
 	} else {
-		/* NAT can have changed the port of a query, and another thread the destination. */
-		if (!client->is_asking && packet.destination_port != DNS_PORT)
+		/*
+		 * NAT may have rewritten the query's port, and another thread may have changed the
+		 * socket's destination.
+		 */
+		if (!client->is_dns_destination && packet.destination_port != DNS_PORT)
 			return;
 		__builtin_memcpy(record.server, client->server, sizeof(record.server));
 	}
@@ -275,14 +276,14 @@ static __always_inline void record_packet(struct __sk_buff *skb, struct dns_clie
 	record.header.cpu = bpf_get_smp_processor_id();
 	record.header.class = CLASS_BULK;
 	record.net_namespace = client->net_namespace;
-	record.flags = packet.protocol == PROTOCOL_TCP ? flags | DNS_OVER_TCP : flags;
+	record.flags = packet.protocol == IPPROTO_TCP ? flags | DNS_OVER_TCP : flags;
 
-	offset = packet.data_offset;
+	offset = packet.payload_offset;
 	for (int i = 0; i < SEGMENT_MESSAGES_MAX && offset + DNS_HEADER_BYTES <= skb->len; i++) {
 		u32 length = skb->len - offset;
 		u16 prefix;
 
-		if (packet.protocol == PROTOCOL_TCP &&
+		if (packet.protocol == IPPROTO_TCP &&
 		    !bpf_skb_load_bytes(skb, offset, &prefix, sizeof(prefix)) &&
 		    bpf_ntohs(prefix) + (u32)TCP_PREFIX_BYTES < length)
 			length = bpf_ntohs(prefix) + TCP_PREFIX_BYTES;
@@ -292,54 +293,54 @@ static __always_inline void record_packet(struct __sk_buff *skb, struct dns_clie
 	}
 }
 
-static __always_inline int watch_packet(struct __sk_buff *skb, u32 flags)
+static __always_inline int handle_packet(struct __sk_buff *skb, u32 flags)
 {
-	struct bpf_sock *socket = skb->sk;
+	struct bpf_sock *sk = skb->sk;
 	struct dns_client *client;
 
-	if (socket)
-		socket = bpf_sk_fullsock(socket);
-	if (!socket)
+	if (sk)
+		sk = bpf_sk_fullsock(sk);
+	if (!sk)
 		return ALLOW;
 
-	client = bpf_sk_storage_get(&dns_clients, socket, NULL, 0);
+	client = bpf_sk_storage_get(&dns_clients, sk, NULL, 0);
 	if (client)
 		record_packet(skb, client, flags);
 	return ALLOW;
 }
 
 SEC("cgroup/connect4")
-int dns_connect4(struct bpf_sock_addr *destination)
+int dns_connect4(struct bpf_sock_addr *ctx)
 {
-	return note_ipv4_client(destination, true);
+	return save_ipv4_client(ctx, true);
 }
 
 SEC("cgroup/connect6")
-int dns_connect6(struct bpf_sock_addr *destination)
+int dns_connect6(struct bpf_sock_addr *ctx)
 {
-	return note_ipv6_client(destination, true);
+	return save_ipv6_client(ctx, true);
 }
 
 SEC("cgroup/sendmsg4")
-int dns_sendmsg4(struct bpf_sock_addr *destination)
+int dns_sendmsg4(struct bpf_sock_addr *ctx)
 {
-	return note_ipv4_client(destination, false);
+	return save_ipv4_client(ctx, false);
 }
 
 SEC("cgroup/sendmsg6")
-int dns_sendmsg6(struct bpf_sock_addr *destination)
+int dns_sendmsg6(struct bpf_sock_addr *ctx)
 {
-	return note_ipv6_client(destination, false);
+	return save_ipv6_client(ctx, false);
 }
 
 SEC("cgroup_skb/egress")
 int dns_egress(struct __sk_buff *skb)
 {
-	return watch_packet(skb, 0);
+	return handle_packet(skb, 0);
 }
 
 SEC("cgroup_skb/ingress")
 int dns_ingress(struct __sk_buff *skb)
 {
-	return watch_packet(skb, DNS_ANSWER);
+	return handle_packet(skb, DNS_ANSWER);
 }

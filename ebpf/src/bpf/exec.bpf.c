@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Successful and failed executions of programs. */
+/* Successful and failed execs. */
 #include "descriptors.h"
 
-#define EXECVE 59
+#define NR_EXECVE 59
 #define CAP_DAC_OVERRIDE 1
 /*
- * Maximum number of supplementary groups that are compared. Processes in more groups may lack the
- * flag EXEC_WRITABLE.
+ * Maximum number of supplementary groups to check. EXEC_WRITABLE may be missed for a process that
+ * belongs to more groups.
  */
 #define GROUPS_MAX 32
 #define S_IWUSR 0200
@@ -21,22 +21,22 @@ static __always_inline bool in_group(const struct cred *cred, u32 gid)
 	if (BPF_CORE_READ(cred, fsgid.val) == gid)
 		return true;
 	for (u32 i = 0; i < GROUPS_MAX; i++) {
-		kgid_t member = {};
+		kgid_t group = {};
 
 		if (i >= count)
 			break;
-		read_kernel(&member, sizeof(member), &groups->gid[0] + i);
-		if (member.val == gid)
+		read_kernel(&group, sizeof(group), &groups->gid[0] + i);
+		if (group.val == gid)
 			return true;
 	}
 	return false;
 }
 
-/* Returns whether these credentials allow writing to the file, by its mode or by capability. */
-__noinline int may_write(u64 cred_address, u64 inode_address)
+/* Returns whether the credentials grant write access, through the file mode or a capability. */
+__noinline int may_write(u64 cred_ptr, u64 inode_ptr)
 {
-	const struct cred *cred = (void *)cred_address;
-	struct inode *inode = (void *)inode_address;
+	const struct cred *cred = (void *)cred_ptr;
+	struct inode *inode = (void *)inode_ptr;
 	u16 mode = BPF_CORE_READ(inode, i_mode);
 	u64 effective = 0;
 
@@ -51,43 +51,43 @@ __noinline int may_write(u64 cred_address, u64 inode_address)
 	return !!(mode & S_IWOTH);
 }
 
-#define NS_PER_SECOND 1000000000ULL
-/* The higher bits are flags of multigrain timestamps (6.13). */
+#define NSEC_PER_SEC 1000000000ULL
+/* Since 6.13, the high bits hold multigrain timestamp flags. */
 #define NSEC_MASK 0x3fffffff
 
-static __always_inline u64 nanoseconds(s64 seconds, u64 rest)
+static __always_inline u64 timestamp_to_ns(s64 seconds, u64 nanos)
 {
-	return (u64)seconds * NS_PER_SECOND + (rest & NSEC_MASK);
+	return (u64)seconds * NSEC_PER_SEC + (nanos & NSEC_MASK);
 }
 
-static __always_inline u64 modified_ns(struct inode *inode)
+static __always_inline u64 inode_mtime_ns(struct inode *inode)
 {
 	struct inode___underscored_times *underscored = (void *)inode;
 	struct inode___plain_times *plain = (void *)inode;
 
 	if (bpf_core_field_exists(inode->i_mtime_sec))
-		return nanoseconds(BPF_CORE_READ(inode, i_mtime_sec),
-				   BPF_CORE_READ(inode, i_mtime_nsec));
+		return timestamp_to_ns(BPF_CORE_READ(inode, i_mtime_sec),
+				       BPF_CORE_READ(inode, i_mtime_nsec));
 	if (bpf_core_field_exists(underscored->__i_mtime))
-		return nanoseconds(BPF_CORE_READ(underscored, __i_mtime.tv_sec),
-				   BPF_CORE_READ(underscored, __i_mtime.tv_nsec));
-	return nanoseconds(BPF_CORE_READ(plain, i_mtime.tv_sec),
-			   BPF_CORE_READ(plain, i_mtime.tv_nsec));
+		return timestamp_to_ns(BPF_CORE_READ(underscored, __i_mtime.tv_sec),
+				       BPF_CORE_READ(underscored, __i_mtime.tv_nsec));
+	return timestamp_to_ns(BPF_CORE_READ(plain, i_mtime.tv_sec),
+			       BPF_CORE_READ(plain, i_mtime.tv_nsec));
 }
 
-static __always_inline u64 changed_ns(struct inode *inode)
+static __always_inline u64 inode_ctime_ns(struct inode *inode)
 {
 	struct inode___underscored_times *underscored = (void *)inode;
 	struct inode___plain_times *plain = (void *)inode;
 
 	if (bpf_core_field_exists(inode->i_ctime_sec))
-		return nanoseconds(BPF_CORE_READ(inode, i_ctime_sec),
-				   BPF_CORE_READ(inode, i_ctime_nsec));
+		return timestamp_to_ns(BPF_CORE_READ(inode, i_ctime_sec),
+				       BPF_CORE_READ(inode, i_ctime_nsec));
 	if (bpf_core_field_exists(underscored->__i_ctime))
-		return nanoseconds(BPF_CORE_READ(underscored, __i_ctime.tv_sec),
-				   BPF_CORE_READ(underscored, __i_ctime.tv_nsec));
-	return nanoseconds(BPF_CORE_READ(plain, i_ctime.tv_sec),
-			   BPF_CORE_READ(plain, i_ctime.tv_nsec));
+		return timestamp_to_ns(BPF_CORE_READ(underscored, __i_ctime.tv_sec),
+				       BPF_CORE_READ(underscored, __i_ctime.tv_nsec));
+	return timestamp_to_ns(BPF_CORE_READ(plain, i_ctime.tv_sec),
+			       BPF_CORE_READ(plain, i_ctime.tv_nsec));
 }
 
 static __always_inline bool is_memfd(struct file *file)
@@ -106,9 +106,9 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 	struct inode *inode = BPF_CORE_READ(file, f_inode);
 
 	fill_open_file(&record->exe, file);
-	record->exe_generation = generation_of((u64)inode);
-	record->exe_changed_ns = changed_ns(inode);
-	record->exe_modified_ns = modified_ns(inode);
+	record->exe_generation = inode_generation((u64)inode);
+	record->exe_changed_ns = inode_ctime_ns(inode);
+	record->exe_modified_ns = inode_mtime_ns(inode);
 
 	if (may_write((u64)BPF_CORE_READ(task, cred), (u64)inode))
 		record->flags |= EXEC_WRITABLE;
@@ -117,13 +117,13 @@ static __always_inline void fill_executable(struct exec_record *record, struct t
 }
 
 /*
- * Returns whether the process gained privileges from the file: through its setuid or setgid bit, or
- * through its capabilities. Without these bits, a root process was already privileged before.
+ * Returns whether the process gained privileges through the file's setuid bit, setgid bit or
+ * capabilities. If neither bit is set, a root process was already privileged before the exec.
  */
-static __always_inline bool is_privileged(struct linux_binprm *binprm,
-					  const struct exec_record *record)
+static __always_inline bool gained_privileges(struct linux_binprm *bprm,
+					      const struct exec_record *record)
 {
-	if (!BPF_CORE_READ_BITFIELD_PROBED(binprm, secureexec))
+	if (!BPF_CORE_READ_BITFIELD_PROBED(bprm, secureexec))
 		return false;
 	return record->exe.mode & (S_ISUID | S_ISGID) || record->task.uid;
 }
@@ -135,23 +135,19 @@ static __always_inline void fill_command_line(struct exec_record *record, struct
 	u64 environment = BPF_CORE_READ(mm, env_start),
 	    environment_end = BPF_CORE_READ(mm, env_end);
 	u32 zero = 0;
-	u16 *is_needed;
+	u16 *capture_env;
 
-	record->arguments = span_of(append_user_bytes(arguments, arguments_end - arguments));
-	is_needed = bpf_map_lookup_elem(&with_environment, &zero);
-	if (is_needed && *is_needed)
+	record->arguments = to_span(append_user_bytes(arguments, arguments_end - arguments));
+	capture_env = bpf_map_lookup_elem(&with_environment, &zero);
+	if (capture_env && *capture_env)
 		record->environment =
-			span_of(append_user_bytes(environment, environment_end - environment));
+			to_span(append_user_bytes(environment, environment_end - environment));
 }
 
-/*
- * Records a successful exec of the current task. A record is built in the `scratch` memory of the
- * CPU. Each `append_*` function adds data after its fixed part, and `span_of` gives the offset and
- * the length of that data.
- */
-static __always_inline int record_exec(struct linux_binprm *binprm)
+/* Records a successful exec by the current task. */
+static __always_inline int record_exec(struct linux_binprm *bprm)
 {
-	struct scratch *scratch = scratch_of_cpu();
+	struct scratch *scratch = get_scratch();
 	struct task_struct *task = current_task();
 	struct fs_struct *fs = BPF_CORE_READ(task, fs);
 	struct exec_record *record;
@@ -160,31 +156,30 @@ static __always_inline int record_exec(struct linux_binprm *binprm)
 		return 0;
 
 	record = START_RECORD(exec_record, scratch);
-	fill_header(&record->header, RECORD_EXEC, CLASS_CRITICAL, EXECVE, /* result */ 0);
+	fill_header(&record->header, RECORD_EXEC, CLASS_CRITICAL, NR_EXECVE, /* result */ 0);
 	fill_task(&record->task, task);
-	record->filename = span_of(append_kernel_text((u64)BPF_CORE_READ(binprm, filename)));
+	record->filename = to_span(append_kernel_str((u64)BPF_CORE_READ(bprm, filename)));
 	fill_command_line(record, task);
 
 	fill_executable(record, task);
-	if (is_privileged(binprm, record))
+	if (gained_privileges(bprm, record))
 		record->flags |= EXEC_PRIVILEGED;
 
-	record->cwd = span_of(
+	record->cwd = to_span(
 		append_path((u64)BPF_CORE_READ(fs, pwd.dentry), (u64)BPF_CORE_READ(fs, pwd.mnt)));
 
-	/* `inherited` has the types of the open descriptors above the standard streams. */
-	record->inherited = span_of(append_inherited());
+	record->inherited = to_span(append_inherited_fds());
 	fill_descriptors(&record->descriptors);
 	emit(sizeof(*record), CLASS_CRITICAL);
 	return 0;
 }
 
-STANDBYS_OF(on_exec, sched_process_exec)
+DEFINE_STANDBYS(on_exec, sched_process_exec)
 
 SEC("tp_btf/sched_process_exec")
-int BPF_PROG(on_exec, struct task_struct *traced, int old_pid, struct linux_binprm *binprm)
+int BPF_PROG(on_exec, struct task_struct *task, int old_pid, struct linux_binprm *bprm)
 {
-	return RUN_WITH_STANDBYS(on_exec, record_exec(binprm));
+	return RUN_WITH_STANDBYS(on_exec, record_exec(bprm));
 }
 
 SEC("raw_tp/sched_process_exec")
@@ -194,10 +189,10 @@ int raw_exec(u64 *ctx)
 	return 0;
 }
 
-/* Records a failed execve. `on_exec` records successful ones, with the program that was started. */
+/* Records a failed execve. Successful calls are recorded by `on_exec`. */
 __noinline int record_failed_exec(void)
 {
-	struct scratch *scratch = scratch_of_cpu();
+	struct scratch *scratch = get_scratch();
 	struct exec_record *record;
 
 	if (!scratch || !scratch->call.result)
@@ -208,7 +203,7 @@ __noinline int record_failed_exec(void)
 		    scratch->call.plan.number, scratch->call.result);
 	record->header.flags = scratch->call.header_flags;
 	fill_task(&record->task, current_task());
-	record->filename = span_of(
-		append_user_text(scratch->call.arguments[scratch->call.plan.first_path & 7]));
+	record->filename = to_span(
+		append_user_str(scratch->call.arguments[scratch->call.plan.first_path & 7]));
 	return emit(sizeof(*record), scratch->call.plan.class);
 }

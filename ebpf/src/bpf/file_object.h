@@ -1,114 +1,112 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Describes open files and sockets from the kernel's own structures. */
+/* Reads file and socket metadata from kernel structures. */
 #pragma once
 
 #include "ring_buffer.h"
 #include "overlayfs.h"
 
-/* Kernel internal flag: the open created the file. */
+/* Kernel-internal flag that is set if the open created the file. */
 #define FMODE_CREATED 0x100000
 
 /* Encodes a device number as stat(2) does. */
-static __always_inline u64 user_device(u32 device)
+static __always_inline u64 encode_dev(u32 device)
 {
 	u32 major = device >> 20, minor = device & 0xfffff;
 
 	return (minor & 0xff) | (major << 8) | ((u64)(minor & ~0xffU) << 12);
 }
 
-/* Returns whether the file is open for writing only. */
-static __always_inline bool only_writes(struct file *file)
+static __always_inline bool is_write_only(struct file *file)
 {
 	return file && (BPF_CORE_READ(file, f_mode) & (FMODE_READ | FMODE_WRITE)) == FMODE_WRITE;
 }
 
 /*
- * For a file of an overlay, appends the identity of the real file in its layer, which can have
- * other names outside the overlay. Also adds the layer to `path_flags`.
+ * Appends the identity of the file underlying an overlayfs file, which may have other names outside
+ * the overlay. Also sets the layer flag in `path_flags`.
  */
-__noinline u32 append_layer(u64 inode_address, u32 writes)
+__noinline u32 append_real_file(u64 inode_ptr, u32 is_write)
 {
-	struct scratch *scratch = scratch_of_cpu();
-	struct layers layers = {};
-	struct super_block *super;
+	struct scratch *scratch = get_scratch();
+	struct ovl_layers layers = {};
+	struct super_block *sb;
 	struct inode *inode;
 
 	if (!scratch)
 		return 0;
 
-	read_layers(&layers, (void *)inode_address);
-	scratch->path_flags |= layer_flag(&layers);
-	inode = layer_inode(&layers, writes);
-	super = BPF_CORE_READ(inode, i_sb);
-	/* The layer may be an overlay too. The kernel stacks at most two. */
-	if (BPF_CORE_READ(super, s_magic) == OVERLAYFS_MAGIC) {
-		read_layers(&layers, inode);
-		inode = layer_inode(&layers, writes);
-		super = BPF_CORE_READ(inode, i_sb);
+	ovl_read_layers(&layers, (void *)inode_ptr);
+	scratch->path_flags |= ovl_layer_flag(&layers);
+	inode = ovl_real_inode(&layers, is_write);
+	sb = BPF_CORE_READ(inode, i_sb);
+	/* The layer may itself be an overlay. The kernel limits the stacking depth to two. */
+	if (BPF_CORE_READ(sb, s_magic) == OVERLAYFS_SUPER_MAGIC) {
+		ovl_read_layers(&layers, inode);
+		inode = ovl_real_inode(&layers, is_write);
+		sb = BPF_CORE_READ(inode, i_sb);
 	}
-	if (!super)
+	if (!sb)
 		return 0;
 
-	scratch->in_layer.device = user_device(BPF_CORE_READ(super, s_dev));
-	scratch->in_layer.inode = BPF_CORE_READ(inode, i_ino);
-	return append_kernel_bytes(&scratch->in_layer, sizeof(scratch->in_layer));
+	scratch->real_file.device = encode_dev(BPF_CORE_READ(sb, s_dev));
+	scratch->real_file.inode = BPF_CORE_READ(inode, i_ino);
+	return append_kernel_bytes(&scratch->real_file, sizeof(scratch->real_file));
 }
 
 /*
- * Returns the generation of an inode, which distinguishes the file from deleted files that had the
- * same inode number. An overlay has no generations. The generation in its upper layer is preferred,
- * because it is the same for the process that writes the file and for the process that runs it.
+ * Returns an inode's generation number, which guards against inode number reuse. Overlayfs has no
+ * generation numbers, so this uses the underlying inode's. The upper layer is preferred because it
+ * gives the same result for the process that writes the file and the one that executes it.
  */
-__noinline u32 generation_of(u64 inode_address)
+__noinline u32 inode_generation(u64 inode_ptr)
 {
-	struct inode *inode = (void *)inode_address;
-	struct layers layers = {};
+	struct inode *inode = (void *)inode_ptr;
+	struct ovl_layers layers = {};
 
-	for (u32 depth = 0; depth < 2 && BPF_CORE_READ(inode, i_sb, s_magic) == OVERLAYFS_MAGIC;
-	     depth++) {
-		read_layers(&layers, inode);
-		inode = layer_inode(&layers, layers.upper);
+	for (u32 depth = 0;
+	     depth < 2 && BPF_CORE_READ(inode, i_sb, s_magic) == OVERLAYFS_SUPER_MAGIC; depth++) {
+		ovl_read_layers(&layers, inode);
+		inode = ovl_real_inode(&layers, layers.upper);
 	}
 	return BPF_CORE_READ(inode, i_generation);
 }
 
 /*
- * Describes a file and appends its path. `file` is null for a directory that is not open. The mount
- * and the file system of the file stay in `scratch`, where origin.h reads them later.
+ * Fills in `out` and appends the file's path. `file` is NULL for a directory that isn't open.
+ * Leaves the file's mount and superblock in `scratch` for real_path.h.
  */
 static __always_inline void fill_file(struct file_object *out, const struct path *path,
 				      struct inode *inode, struct file *file)
 {
-	struct scratch *scratch = scratch_of_cpu();
-	struct super_block *super;
-	struct head *head;
+	struct scratch *scratch = get_scratch();
+	struct super_block *sb;
+	struct object_head *head;
 	unsigned long magic;
 
 	if (!scratch || !inode)
 		return;
 
-	/* The start of the inode is copied once, which is cheaper than reading each member. */
+	/* Copying the start of the inode once is cheaper than reading each field separately. */
 	head = &scratch->head;
 	READ_HEAD(head, inode);
 	scratch->mount = BPF_CORE_READ(path, mnt);
 
-	super = HEAD_MEMBER(head, inode, struct inode, i_sb);
-	magic = BPF_CORE_READ(super, s_magic);
-	out->device = user_device(BPF_CORE_READ(super, s_dev));
+	sb = HEAD_MEMBER(head, inode, struct inode, i_sb);
+	magic = BPF_CORE_READ(sb, s_magic);
+	out->device = encode_dev(BPF_CORE_READ(sb, s_dev));
 	out->inode = HEAD_MEMBER(head, inode, struct inode, i_ino);
 	out->links = HEAD_MEMBER(head, inode, struct inode, i_nlink);
 	out->mode = HEAD_MEMBER(head, inode, struct inode, i_mode);
 	out->filesystem_magic = magic;
 
-	out->path = span_of(append_path((u64)BPF_CORE_READ(path, dentry), (u64)scratch->mount));
+	out->path = to_span(append_path((u64)BPF_CORE_READ(path, dentry), (u64)scratch->mount));
 
-	/* For a file of an overlay, the identity of the real file in its layer is added. */
-	if (magic == OVERLAYFS_MAGIC)
-		out->layer = span_of(append_layer((u64)inode, only_writes(file)));
+	if (magic == OVERLAYFS_SUPER_MAGIC)
+		out->layer = to_span(append_real_file((u64)inode, is_write_only(file)));
 
-	/* The `append_*` functions have left their flags about the file in `path_flags`. */
+	/* `append_path` and `append_real_file` return their flags in `path_flags`. */
 	out->flags = FILE_PRESENT | scratch->path_flags;
-	scratch->super = super;
+	scratch->sb = sb;
 }
 
 static __always_inline void fill_open_file(struct file_object *out, struct file *file)
@@ -116,7 +114,7 @@ static __always_inline void fill_open_file(struct file_object *out, struct file 
 	fill_file(out, &file->f_path, BPF_CORE_READ(file, f_inode), file);
 }
 
-/* Describes the current directory or the root directory of a process. */
+/* Fills in `out` for a process's working or root directory. */
 static __always_inline void fill_directory(struct file_object *out, const struct path *path)
 {
 	fill_file(out, path, BPF_CORE_READ(path, dentry, d_inode), NULL);
@@ -127,11 +125,11 @@ static __always_inline bool is_socket(struct file *file)
 	return (BPF_CORE_READ(file, f_inode, i_mode) & S_IFMT) == S_IFSOCK;
 }
 
-/* Appends the address of a Unix socket as bytes of a sockaddr_un. */
-__noinline u32 append_unix_address(u64 unix_sock_address)
+/* Appends a Unix socket's address as a raw sockaddr_un. */
+__noinline u32 append_unix_address(u64 unix_sock_ptr)
 {
-	struct scratch *scratch = scratch_of_cpu();
-	struct unix_sock *sock = (void *)unix_sock_address;
+	struct scratch *scratch = get_scratch();
+	struct unix_sock *sock = (void *)unix_sock_ptr;
 	struct unix_address *address;
 	u64 start, length;
 
@@ -145,15 +143,15 @@ __noinline u32 append_unix_address(u64 unix_sock_address)
 	length = BPF_CORE_READ(address, len);
 	/* sizeof(struct sockaddr_un) is 110. */
 	if (start > TAIL_START_MAX || length > 128)
-		return span_value(0, 0, true);
+		return pack_span(0, 0, true);
 
-	KEEP_BOUND(start);
-	KEEP_BOUND(length);
+	BARRIER_VAR(start);
+	BARRIER_VAR(length);
 	if (bpf_probe_read_kernel(&scratch->bytes[FIXED_BYTES_MAX + start], length,
 				  &address->name[0]))
-		return span_value(0, 0, true);
+		return pack_span(0, 0, true);
 	scratch->tail_bytes = start + length;
-	return span_value(start, length, false);
+	return pack_span(start, length, false);
 }
 
 #define AF_UNIX 1
@@ -183,9 +181,9 @@ static __always_inline void fill_unix(struct socket_object *out, struct sock *so
 	if (!bpf_core_type_exists(struct unix_sock))
 		return;
 	out->unix_peer = (u64)BPF_CORE_READ(unix_sock, peer);
-	out->unix_local = span_of(append_unix_address(out->unix_self));
+	out->unix_local = to_span(append_unix_address(out->unix_self));
 	if (out->unix_peer)
-		out->unix_remote = span_of(append_unix_address(out->unix_peer));
+		out->unix_remote = to_span(append_unix_address(out->unix_peer));
 }
 
 static __always_inline void fill_socket(struct socket_object *out, struct file *file)

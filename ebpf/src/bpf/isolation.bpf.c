@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * The response `isolate`: drops the packets of the sockets that were created in a cgroup, except
- * on loopback and with the allowed networks.
+ * Implements the `isolate` response action. Drops all traffic on sockets created in a cgroup,
+ * except loopback traffic and traffic to or from the allowed networks.
  *
- * Because packets are dropped and no call fails for good, open connections stall, and continue
- * when the programs are detached.
+ * Dropping packets doesn't cause permanent errors, so open connections stall and then resume when
+ * the programs are detached.
  */
 #include <bpf/bpf_endian.h>
 
@@ -14,20 +14,20 @@
 #define ALLOW 1
 
 /* The loopback device has this index in every network namespace. */
-#define LOOPBACK_INDEX 1
+#define LOOPBACK_IFINDEX 1
 
-#define ETHERTYPE_IPV4 0x0800
+#define ETH_P_IP 0x0800
 
-/* The offsets of the addresses in the headers of IPv4 and IPv6. */
-#define IPV4_SOURCE 12
-#define IPV4_DESTINATION 16
-#define IPV6_SOURCE 8
-#define IPV6_DESTINATION 24
+/* Address offsets in the IPv4 and IPv6 headers. */
+#define IPV4_SADDR_OFFSET 12
+#define IPV4_DADDR_OFFSET 16
+#define IPV6_SADDR_OFFSET 8
+#define IPV6_DADDR_OFFSET 24
 
-/* The same limit as `ALLOWED_NETWORKS_MAX` in the configuration of the agent. */
+/* Must match `ALLOWED_NETWORKS_MAX` in the agent configuration. */
 #define NETWORKS_MAX 256
 
-/* An IPv4 network is mapped into IPv6. */
+/* IPv4 networks are stored as IPv4-mapped IPv6 addresses. */
 struct allowed_network {
 	u32 prefix_bits;
 	u32 address[4];
@@ -41,35 +41,35 @@ struct {
 	__type(value, u8);
 } allowed_networks SEC(".maps");
 
-/* Decides by the address of the peer, which is at one of the two offsets. */
-static __always_inline int judge(struct __sk_buff *packet, u32 ipv4_offset, u32 ipv6_offset)
+/* Returns ALLOW or DROP based on the peer address at the given header offset. */
+static __always_inline int check_peer(struct __sk_buff *skb, u32 ipv4_offset, u32 ipv6_offset)
 {
 	struct allowed_network peer = { .prefix_bits = 128 };
-	long failed;
+	long err;
 
-	if (packet->protocol == bpf_htons(ETHERTYPE_IPV4)) {
+	if (skb->protocol == bpf_htons(ETH_P_IP)) {
 		peer.address[2] = bpf_htonl(0xffff);
-		failed = bpf_skb_load_bytes(packet, ipv4_offset, &peer.address[3], 4);
+		err = bpf_skb_load_bytes(skb, ipv4_offset, &peer.address[3], 4);
 	} else {
-		failed = bpf_skb_load_bytes(packet, ipv6_offset, peer.address, 16);
+		err = bpf_skb_load_bytes(skb, ipv6_offset, peer.address, 16);
 	}
-	return !failed && bpf_map_lookup_elem(&allowed_networks, &peer) ? ALLOW : DROP;
+	return !err && bpf_map_lookup_elem(&allowed_networks, &peer) ? ALLOW : DROP;
 }
 
 SEC("cgroup_skb/egress")
-int isolate_egress(struct __sk_buff *packet)
+int isolate_egress(struct __sk_buff *skb)
 {
-	if (packet->ifindex == LOOPBACK_INDEX)
+	if (skb->ifindex == LOOPBACK_IFINDEX)
 		return ALLOW;
-	return judge(packet, IPV4_DESTINATION, IPV6_DESTINATION);
+	return check_peer(skb, IPV4_DADDR_OFFSET, IPV6_DADDR_OFFSET);
 }
 
 SEC("cgroup_skb/ingress")
-int isolate_ingress(struct __sk_buff *packet)
+int isolate_ingress(struct __sk_buff *skb)
 {
-	if (packet->ingress_ifindex == LOOPBACK_INDEX)
+	if (skb->ingress_ifindex == LOOPBACK_IFINDEX)
 		return ALLOW;
-	return judge(packet, IPV4_SOURCE, IPV6_SOURCE);
+	return check_peer(skb, IPV4_SADDR_OFFSET, IPV6_SADDR_OFFSET);
 }
 
 char LICENSE[] SEC("license") = "Dual BSD/GPL";

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * The kernel types that the programs read, with only the members that are used.
+ * Minimal definitions of the kernel types that the programs read.
  *
- * Offsets in this file are irrelevant: the loader relocates every access against the BTF of the
- * running kernel. A suffix of three underscores marks another version of the same kernel type.
+ * Field offsets here don't matter, because the loader relocates every access against the running
+ * kernel's BTF (CO-RE). A `___suffix` marks a flavor: an alternate definition of the same type.
  */
 #pragma once
 
@@ -154,7 +154,7 @@ struct file {
 	const struct file_operations *f_op;
 	unsigned int f_mode;
 	void *private_data;
-	/* The number of references minus 1. */
+	/* The reference count, biased by -1. */
 	file_ref_t f_ref;
 };
 
@@ -217,10 +217,7 @@ struct pid {
 	struct upid numbers[1];
 };
 
-/*
- * Two 32-bit halves up to 6.2, one u64 since then; the bytes are the same on little-endian
- * machines.
- */
+/* Two u32s up to 6.2, and one u64 since. The layouts are identical on little-endian machines. */
 typedef struct {
 	u64 val;
 } kernel_cap_t;
@@ -340,7 +337,7 @@ struct audit_task_info {
 	kuid_t loginuid;
 };
 
-/* The kernel of Google's Container-Optimized OS. */
+/* Google's Container-Optimized OS kernel. */
 struct task_struct___separate_audit {
 	struct audit_task_info *audit;
 };
@@ -354,7 +351,7 @@ struct bpf_subprog_info {
 	bool might_sleep : 1;
 };
 
-/* The context of a program on the perf event `raw_syscalls:sys_exit`. */
+/* The program context for the `raw_syscalls:sys_exit` perf event. */
 struct trace_event_raw_sys_exit {
 	long ret;
 };
@@ -429,7 +426,7 @@ struct open_how {
 
 struct io_cqe {
 	s32 res;
-	/* Until the request is issued: its descriptor. */
+	/* The request's file descriptor. Only valid until the request is issued. */
 	int fd;
 };
 
@@ -455,7 +452,7 @@ struct io_wq_work_list {
 };
 
 struct io_submit_state {
-	/* Completed requests of this batch that are not yet reported; since 5.16. */
+	/* Requests in this batch that have completed but not been reported. Since 5.16. */
 	struct io_wq_work_list compl_reqs;
 };
 
@@ -475,10 +472,7 @@ struct io_ring_ctx___slots {
 	struct io_file_table___slots file_table;
 };
 
-/*
- * A request of io_uring. The arguments of its operation are at its head, as one of the structures
- * below.
- */
+/* An io_uring request. It starts with one of the per-operation argument structs below. */
 struct io_kiocb {
 	struct file *file;
 	u8 opcode;
@@ -563,7 +557,7 @@ struct io_xattr {
 	struct filename *filename;
 };
 
-/* Newer kernels wrap the paths of requests. */
+/* Newer kernels wrap request paths in this struct. */
 struct delayed_filename {
 	struct filename *__incomplete_filename;
 };
@@ -603,7 +597,7 @@ struct io_sr_msg {
 	int len, msg_flags;
 };
 
-/* Some kernels keep only the user's pointer to the destination until they issue the request. */
+/* Some kernels don't copy the destination from user space until they issue the request. */
 struct io_sr_msg___addressed {
 	unsigned short addr_len;
 	void *addr;
@@ -627,21 +621,21 @@ struct io_async_msghdr {
 
 #ifdef DIRECT_READS
 /*
- * Since 6.2, bpf_rdonly_cast lets a program read any kernel address with a plain load, which
- * returns 0 if the address is invalid. That is about ten times as fast as a helper call, and the
- * verifier removes the cast itself. The loader, aya, cannot link kernel functions. So the programs
- * call a made-up helper number, and lib.rs patches these calls before loading.
+ * Since 6.2, bpf_rdonly_cast lets a program read any kernel address with a plain load, which yields
+ * 0 if the address is invalid. This is about ten times faster than a helper call, and the verifier
+ * optimizes away the cast. Our loader, aya, can't link kfuncs, so the programs call a placeholder
+ * helper ID that lib.rs patches before loading.
  */
 static void *(*const rdonly_cast)(u64 address, u32 type) = (void *)0x7ca57ca5;
 
 /*
- * Loads a number from a kernel address. The address is cast to timespec64 only because that type
- * starts with a 64-bit number: the verifier then treats the result as a number, as with the helper.
+ * Loads an integer from a kernel address. timespec64 is just a convenient type that starts with a
+ * 64-bit integer, which makes the verifier treat the result as a scalar, as it does for the helper.
  */
 #define LOAD(type, address) \
 	(*(volatile type *)rdonly_cast((u64)(address), bpf_core_type_id_kernel(struct timespec64)))
 
-/* Copies kernel memory of a constant size. */
+/* Copies kernel memory. `size` must be a constant. */
 static __always_inline void read_kernel(void *target, u32 size, const void *address)
 {
 	if (size == sizeof(u64))
@@ -664,7 +658,7 @@ static __always_inline void read_kernel(void *target, u32 size, const void *addr
 #define read_kernel bpf_probe_read_kernel
 #endif
 
-static __always_inline struct dentry *dentry_of_alias(struct hlist_node *alias)
+static __always_inline struct dentry *alias_to_dentry(struct hlist_node *alias)
 {
 	if (bpf_core_field_exists(struct dentry___named_union, d_u))
 		return (void *)alias -
@@ -672,17 +666,16 @@ static __always_inline struct dentry *dentry_of_alias(struct hlist_node *alias)
 	return (void *)alias - bpf_core_field_offset(struct dentry, d_alias);
 }
 
-/* Order of `enum pid_type`, unchanged since 4.19. */
+/* Values from `enum pid_type`, stable since 4.19. */
 #define PIDTYPE_TGID 1
 #define PIDTYPE_PGID 2
 #define PIDTYPE_SID 3
 
 /*
- * Converts open flags between the values of this architecture and those of x86-64, which records
- * and filters use. On Arm, O_DIRECTORY and O_NOFOLLOW have changed places with O_DIRECT and
- * O_LARGEFILE.
+ * Converts open flags between their native values and the x86-64 values used in records and
+ * filters. Arm swaps O_DIRECTORY and O_NOFOLLOW with O_DIRECT and O_LARGEFILE.
  */
-static __always_inline u64 converted_open_flags(u64 flags)
+static __always_inline u64 convert_open_flags(u64 flags)
 {
 #if defined(__TARGET_ARCH_arm64)
 	return (flags & ~0740000ULL) | (flags & 0140000) << 2 | (flags & 0600000) >> 2;

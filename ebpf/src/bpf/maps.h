@@ -1,37 +1,34 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/*
- * Configuration, the system call table, the ring buffers, and the buffers in which records are
- * built.
- */
+/* Load-time configuration, the syscall table, the ring buffers and the scratch buffers. */
 #pragma once
 
 #include "records.h"
 
-/* Set before the object is loaded, constant afterwards. */
+/* The `config_*` constants are set at load time. */
 const volatile u32 config_own_pid = 0;
-/* Pending bytes in a ring at which the reader is woken; 0 never wakes it. */
+/* Wake the reader when a ring has this many unread bytes. 0 disables wakeups. */
 const volatile u32 config_wake_bytes = 0;
-/* Capture only tasks in this cgroup-v2 directory or below it; 0 captures all tasks. */
+/* Capture only tasks in this cgroup v2 subtree. 0 captures all tasks. */
 const volatile u64 config_scope_cgroup = 0;
-/* If not 0, capture only the processes in `scope_tree` and their descendants. */
+/* If nonzero, capture only the processes in `scope_tree` and their descendants. */
 const volatile u32 config_scope_tree = 0;
 /*
- * Records of CLASS_PROCESS go to the critical ring until it holds this many bytes, and then to the
- * normal ring up to the same limit.
+ * CLASS_PROCESS records go to the critical ring until it holds this many bytes, then spill over to
+ * the normal ring, up to the same limit.
  */
 const volatile u32 config_process_bytes = 0;
 /* Inode number of the host's mount namespace, 0 if unknown. */
 const volatile u32 config_host_mounts = 0;
-/* Pending bytes in the bulk ring above which the rate limit per cgroup applies. */
+/* Per-cgroup rate limiting starts when the bulk ring has more than this many unread bytes. */
 const volatile u32 config_fair_bytes = 0;
 /*
- * Interval at which a cgroup earns one bulk record, and how far it may exceed its rate in a burst.
- * An interval of 0 disables the limit.
+ * The per-cgroup rate limit: one bulk record per interval, plus a burst allowance. An interval of 0
+ * disables the limit.
  */
 const volatile u64 config_fair_interval_ns = 0;
 const volatile u64 config_fair_burst_ns = 0;
 
-/* The importance of a record, which selects its ring buffer. */
+/* A record's priority, which determines its ring buffer. */
 enum class {
 	CLASS_CRITICAL = 0,
 	CLASS_NORMAL = 1,
@@ -44,7 +41,7 @@ enum class {
 	CLASS_PROCESS = 3,
 };
 
-/* The function that records a system call: see `run_handler` in syscall.bpf.c. */
+/* Selects the function that records a syscall. See `run_handler` in syscall.bpf.c. */
 enum handler {
 	HANDLER_NONE = 0,
 	HANDLER_FAILED_EXEC = 1,
@@ -57,19 +54,13 @@ enum handler {
 
 /* Argument positions: 0 to 5, or one of these constants. */
 #define ARGUMENT_NONE -1
-/*
- * Used in place of an argument position when the system call has no directory argument. Relative
- * paths then start at the current directory.
- */
-#define DIRECTORY_CURRENT -2
-/*
- * Used in place of the position of a descriptor argument, to record the current directory or the
- * root directory as it is after the call.
- */
+/* The syscall has no directory argument, so paths are relative to the working directory. */
+#define DIRECTORY_CWD -2
+/* Record the working or root directory at syscall exit, instead of a descriptor argument. */
 #define FILE_CWD -2
 #define FILE_ROOT -3
 
-/* Restricts which calls with this number are captured. */
+/* Restricts capture to calls with specific arguments. */
 enum filter {
 	FILTER_NONE = 0,
 	/* The second argument is F_DUPFD or F_DUPFD_CLOEXEC. */
@@ -78,27 +69,24 @@ enum filter {
 	FILTER_PRCTL = 2,
 };
 
-/* The record contains the identity of the task after the call. */
+/* The record includes the task's identity at syscall exit. */
 #define PLAN_TASK 1
-/* The call receives data. It returns the data's length, and has a pointer to the address length. */
+/* A recv-style syscall: it returns the byte count and takes the address length by pointer. */
 #define PLAN_RECEIVES 2
-/* The socket is that of the returned descriptor. */
+/* Record the socket that the call returns. */
 #define PLAN_RESULT_SOCKET 4
-/* The message is a list of struct mmsghdr; the call returns the number of messages. */
-#define PLAN_MANY 8
-/* The paths are compared with those at the start of the call. */
-#define PLAN_COMPARED 16
-/* The call may move a process from a container into the namespaces of the host. */
+/* The call takes an array of struct mmsghdr and returns a message count. */
+#define PLAN_MMSG 8
+/* Check whether the paths changed between syscall entry and exit. */
+#define PLAN_COMPARE_PATHS 16
+/* The call can move a process from a container into the host's namespaces. */
 #define PLAN_JOINS_HOST 32
-/* The call connects the socket of its descriptor. */
+/* The call connects a socket. */
 #define PLAN_CONNECTS 64
-/*
- * If the call replaces a standard stream, it is not filtered, and its record contains the
- * descriptors.
- */
+/* If the call replaces a standard stream, skip filtering and record the file descriptors. */
 #define PLAN_DESCRIPTORS 128
 
-/* How a system call is recorded: the positions of its arguments. */
+/* Describes how to record a syscall. Arguments are identified by position. */
 struct call_plan {
 	u8 handler;
 	u8 class;
@@ -110,28 +98,27 @@ struct call_plan {
 	s8 second_path;
 	s8 fd;
 	s8 text;
-	/* The position of the socket address. The next argument is the length of the address. */
+	/* Position of the socket address. The next argument is its length. */
 	s8 address;
-	/* The position of the data. The next argument is the length of the data. */
+	/* Position of the data buffer. The next argument is its length. */
 	s8 data;
 	s8 message;
 	s8 open_flags;
 	s8 open_mode;
 	s8 open_how;
-	/* Number of the call in the native table. */
+	/* Native syscall number. */
 	u16 number;
-	/* Index in `value_filters` plus 1; 0 disables filtering. */
+	/* 1-based index into `value_filters`, or 0 to disable filtering. */
 	u16 values;
 };
 
 #define COMPAT_NONE 0xffff
-/* The 32-bit call that multiplexes the socket calls. */
+/* The 32-bit socketcall(2) multiplexer. */
 #define COMPAT_SOCKETCALL 0xfffe
 
 /*
- * The row for a system call number. The same number means different calls in the native and the
- * 32-bit table. `plan` describes the native call. `compat` is the index of the row whose plan
- * describes the 32-bit call.
+ * A syscall table row. The same number refers to different syscalls in the native and 32-bit ABIs.
+ * `plan` describes the native syscall, and `compat` is the row index for the 32-bit one.
  */
 struct call_row {
 	struct call_plan plan;
@@ -139,20 +126,20 @@ struct call_row {
 	u16 padding;
 };
 
-/* Above the highest number of any table (x86-64 ends at 470 in 6.18, x32 at 547). */
-#define CALLS_MAX 576
+/* Must exceed the highest syscall number in any ABI (470 for x86-64 as of 6.18, 547 for x32). */
+#define SYSCALLS_MAX 576
 
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, CALLS_MAX);
+	__uint(max_entries, SYSCALLS_MAX);
 	__type(key, u32);
 	__type(value, struct call_row);
 } calls SEC(".maps");
 
-/* Above the highest of the calls 1 to 20 that socketcall multiplexes. */
+/* Must exceed the highest socketcall operation, which is 20. */
 #define SOCKETCALLS_MAX 32
 
-/* The native row for each call of socketcall, or COMPAT_NONE if the call is not captured. */
+/* Maps each socketcall operation to its native row, or COMPAT_NONE if not captured. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, SOCKETCALLS_MAX);
@@ -160,7 +147,7 @@ struct {
 	__type(value, u16);
 } socketcalls SEC(".maps");
 
-/* 1 while a rule reads the environment of processes. */
+/* Set to 1 if any rule uses process environment variables. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -169,8 +156,8 @@ struct {
 } with_environment SEC(".maps");
 
 /*
- * PIDs in scope, maintained at fork and exit. If the map is full, a new process is not captured and
- * is counted as untracked.
+ * The PIDs in scope, updated on fork and exit. If the map is full, new processes are counted as
+ * untracked instead of being captured.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -180,7 +167,7 @@ struct {
 	__type(value, u8);
 } scope_tree SEC(".maps");
 
-/* The start times of the processes that have most recently left `scope_tree`, by PID. */
+/* Start times of the processes most recently removed from `scope_tree`, keyed by PID. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 1024);
@@ -207,31 +194,31 @@ struct {
 	__uint(max_entries, 1 << 20);
 } bulk SEC(".maps");
 
-/* Why no rule can match a call. */
-enum filtered {
-	/* No rule matches the result or the arguments, or the rules need a container. */
+/* The reason a syscall was filtered out. */
+enum filter_reason {
+	/* No rule matches the result or arguments, or the rules only apply to containers. */
 	FILTERED_VALUES = 0,
-	/* No rule matches any name of the opened file. */
+	/* No rule matches any of the opened file's paths. */
 	FILTERED_PATH = 1,
 	FILTERED_COUNT = 2,
 };
 
-/* Counters of one CPU. `captured` includes dropped and rate-limited records. */
+/* Per-CPU counters. `captured` includes dropped and rate-limited records. */
 struct class_counters {
 	u64 captured[CLASS_COUNT];
 	u64 dropped[CLASS_COUNT];
-	/* Bulk records above the rate limit of their cgroup. */
+	/* Bulk records that exceeded their cgroup's rate limit. */
 	u64 rate_limited;
 	/* Processes that did not fit into `scope_tree`. */
 	u64 untracked;
-	/* System calls that no rule can match, by reason. They are neither captured nor dropped. */
+	/* Syscalls that no rule can match, by reason. Not included in `captured` or `dropped`. */
 	u64 filtered[FILTERED_COUNT];
-	/* Runs of a main program that the kernel has skipped, and a standby has made up for. */
+	/* Number of times the kernel skipped a main program and a standby ran it instead. */
 	u64 reruns;
 };
 
-/* The programs of dns.bpf.c have this entry of `counters`. All other programs have the entry 0. */
-#define COUNTERS_OF_DNS 1
+/* The `counters` index for the programs in dns.bpf.c. All other programs use index 0. */
+#define DNS_COUNTERS_INDEX 1
 
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
@@ -240,7 +227,7 @@ struct {
 	__type(value, struct class_counters);
 } counters SEC(".maps");
 
-/* Drops of one cgroup, and the state of its rate limit. */
+/* A cgroup's drop counters and rate limiter state. */
 struct cgroup_account {
 	u64 used_until_ns;
 	u64 rate_limited;
@@ -248,12 +235,12 @@ struct cgroup_account {
 };
 
 /*
- * The most cgroups that have an account. The counters and the rate limit of an evicted cgroup start
- * again, but the totals in `counters` remain exact.
+ * Maximum number of cgroups to track. Eviction resets a cgroup's counters and rate limiter, but the
+ * totals in `counters` remain exact.
  */
 #define ACCOUNTS_MAX 1024
 
-/* Written only while a ring is full or nearly full, so that it costs nothing otherwise. */
+/* Only updated when a ring is full or nearly full, so there's no overhead in the common case. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, ACCOUNTS_MAX);
@@ -261,41 +248,41 @@ struct {
 	__type(value, struct cgroup_account);
 } cgroup_accounts SEC(".maps");
 
-/* Maximum size of the fixed part of a record. */
+/* Maximum size of a record's fixed part. */
 #define FIXED_BYTES_MAX 512
-/* Maximum size of a text: PATH_MAX, and what Falco keeps of arguments and environment. */
-#define TEXT_BYTES_MAX 4096
+/* Maximum string size. Matches PATH_MAX and Falco's limit for arguments and environment. */
+#define STRING_BYTES_MAX 4096
 /*
- * The highest offset in the tail at which a text may start. An exec record has six texts: file
- * name, path, current directory, arguments, environment and cgroup.
+ * The highest tail offset at which a string can start. An exec record has six strings: filename,
+ * path, working directory, arguments, environment and cgroup.
  */
-#define TAIL_START_MAX (6 * TEXT_BYTES_MAX)
-#define TAIL_BYTES_MAX (TAIL_START_MAX + TEXT_BYTES_MAX)
+#define TAIL_START_MAX (6 * STRING_BYTES_MAX)
+#define TAIL_BYTES_MAX (TAIL_START_MAX + STRING_BYTES_MAX)
 
 /* Arguments and submitter of an io_uring request, copied at submission. */
 struct submission {
 	u64 started_boot_ns;
 	u32 pid, tid, uid, gid;
 	/*
-	 * The open file that the request uses and the one that it created: addresses of `struct
-	 * file`, set at completion.
+	 * `struct file` pointers for the request's target file and the file that it created. Set on
+	 * completion.
 	 */
-	u64 file, made_file;
+	u64 file, created_file;
 	u64 resolve;
-	struct given_path paths[2];
-	/* Bytes of a sockaddr. */
+	struct user_path paths[2];
+	/* A raw sockaddr. */
 	struct span address;
 	struct span text;
-	/* 1 plus the index at which the new file is stored among the ring's registered files. */
+	/* The new file's 1-based index in the ring's registered file table. */
 	u32 file_slot;
 	u32 tail_bytes;
 };
 
-/* The system call or io_uring request that is being recorded. It is the input of the handlers. */
+/* The handlers' input: the syscall or io_uring request being recorded. */
 struct call {
 	struct call_plan plan;
 	u32 header_flags;
-	/* Index of the message, for calls with several messages. */
+	/* Current message index, for sendmmsg and recvmmsg. */
 	u32 message_index;
 	/* Result of `possible_alternatives`, if the plan has a filter. */
 	u32 alternatives;
@@ -303,61 +290,58 @@ struct call {
 	s64 result;
 	/* Six arguments and two zeros, so that a masked index is always in bounds. */
 	u64 arguments[8];
-	/* The kernel's socket that the call started to connect, if known. */
-	u64 connecting;
+	/* The `struct sock` being connected, if known. */
+	u64 connecting_sock;
 	/* Only for io_uring requests. */
 	struct submission submission;
 };
 
 /*
- * The first bytes of a kernel object, read with one helper call: most of the members that are used
- * are near its start.
+ * The first bytes of a kernel object. Most of the fields we need are near the start, so a single
+ * helper call can read them together.
  */
 #define HEAD_BYTES 96
 
-struct head {
+struct object_head {
 	u64 words[HEAD_BYTES / 8];
 };
 
 /*
- * Buffer in which a record is built. The fixed part ends at FIXED_BYTES_MAX, whatever its size, and
- * the tail follows, so that the record is contiguous. The bytes after the tail are unused; they let
- * the verifier prove the bounds.
+ * Scratch space for building a record. The fixed part is placed so that it ends at FIXED_BYTES_MAX,
+ * where the tail starts, which keeps the record contiguous. The padding after the tail is only
+ * there to satisfy the verifier's bounds checks.
  *
- * One buffer per CPU is enough only while preemption is disabled. So every program that uses the
- * buffer must do so within WITHOUT_PREEMPTION (preemption.h).
+ * A per-CPU buffer is only safe with preemption disabled, so all access must be wrapped in
+ * WITHOUT_PREEMPTION (preemption.h).
  */
 struct scratch {
 	struct call call;
 	/*
-	 * A copy of `struct pt_regs` (168 bytes on x86-64, 336 on arm64), only used if the kernel
-	 * does not provide its type.
+	 * A copy of `struct pt_regs` (168 bytes on x86-64, 336 on arm64). Only used when there's no
+	 * BTF-typed pointer to the registers.
 	 */
 	u64 registers[48];
 	u32 tail_bytes;
-	/* FILE_* flags of the path that was appended last. */
+	/* FILE_* flags for the most recently appended path. */
 	u32 path_flags;
 	/*
-	 * The copied head of a dentry or an inode. It is not on the stack, because kernels before
-	 * 6.13 limit the stack of all nested calls to 512 bytes.
+	 * The head of a dentry or inode. Kept off the stack because kernels before 6.13 limit the
+	 * entire call chain to 512 bytes of stack.
 	 */
-	struct head head;
-	/*
-	 * The file system and the mount of the file that `fill_file` described last, and for a file
-	 * of an overlay the real file in its layer.
-	 */
-	struct super_block *super;
+	struct object_head head;
+	/* The superblock, mount and underlying overlayfs file from the last `fill_file` call. */
+	struct super_block *sb;
 	struct vfsmount *mount;
-	struct file_identity in_layer;
-	/* A standard stream, before it is appended. */
-	struct file_object stream_file;
-	struct socket_object stream_socket;
+	struct file_identity real_file;
+	/* Staging area for a descriptor that is about to be appended. */
+	struct file_object stdio_file;
+	struct socket_object stdio_socket;
 	struct inherited_descriptor inherited;
 	/*
-	 * This member uses no memory. It puts the types of all records into the BTF, where a test
-	 * compares them with abi.rs: compilers emit BTF only for types that a map refers to.
+	 * Compilers only emit BTF for types that a map refers to. This zero-sized field pulls in
+	 * every record type so that a test can check the layouts against abi.rs.
 	 */
-	union every_record layouts[0];
+	union any_record layouts[0];
 	u8 bytes[FIXED_BYTES_MAX + TAIL_BYTES_MAX + FIXED_BYTES_MAX] __attribute__((aligned(8)));
 };
 
@@ -366,19 +350,19 @@ struct {
 	__uint(max_entries, 1);
 	__type(key, u32);
 	__type(value, struct scratch);
-} scratches SEC(".maps");
+} scratch_buffers SEC(".maps");
 
-static __always_inline struct scratch *scratch_of_cpu(void)
+static __always_inline struct scratch *get_scratch(void)
 {
 	u32 zero = 0;
 
-	return bpf_map_lookup_elem(&scratches, &zero);
+	return bpf_map_lookup_elem(&scratch_buffers, &zero);
 }
 
-/* Copies registers for which the kernel provides no type. They are too large for the stack. */
-static __always_inline struct pt_regs *copied_registers(u64 address)
+/* Copies an untyped `struct pt_regs` to the scratch buffer. It's too large for the stack. */
+static __always_inline struct pt_regs *copy_pt_regs(u64 address)
 {
-	struct scratch *scratch = scratch_of_cpu();
+	struct scratch *scratch = get_scratch();
 	u32 bytes = bpf_core_type_size(struct pt_regs);
 
 	if (!scratch || bytes > sizeof(scratch->registers))
@@ -388,7 +372,7 @@ static __always_inline struct pt_regs *copied_registers(u64 address)
 	return (struct pt_regs *)scratch->registers;
 }
 
-/* The fixed part of a record that ends where the tail begins. */
+/* Returns a pointer to a record's fixed part, which immediately precedes the tail. */
 #define FIXED_PART(type, scratch) \
 	((struct type *)&(scratch)->bytes[FIXED_BYTES_MAX - sizeof(struct type)])
 
@@ -397,7 +381,7 @@ static __always_inline struct pt_regs *copied_registers(u64 address)
 	({                                                                     \
 		_Static_assert(sizeof(struct type) % 8 == 0 &&                 \
 				       sizeof(struct type) <= FIXED_BYTES_MAX, \
-			       "fixed part");                                  \
+			       "bad record size");                             \
 		struct type *record_ = FIXED_PART(type, scratch);              \
 		__builtin_memset(record_, 0, sizeof(*record_));                \
 		(scratch)->tail_bytes = 0;                                     \

@@ -1,22 +1,21 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* The file in a layer that an overlay file refers to. */
+/* Resolves an overlayfs file to the underlying file in one of its layers. */
 #pragma once
 
 #include "records.h"
 
-#define OVERLAYFS_MAGIC 0x794c7630
-/* OVL_MAX_STACK */
-#define LAYERS_MAX 500
+#define OVERLAYFS_SUPER_MAGIC 0x794c7630
+#define OVL_MAX_STACK 500
 
 /*
- * The members of `struct ovl_inode` from `__upperdentry` on. Most distributions build overlayfs as
- * a module, whose types the loader does not know, so the layouts are told apart by their values.
+ * The fields of `struct ovl_inode`, starting at `__upperdentry`. Most distributions build overlayfs
+ * as a module, and the loader can't see module types, so the layout is inferred from the values.
  */
-struct layers {
+struct ovl_layers {
 	struct dentry *upper;
 	/*
-	 * The lower layer. Up to Linux 5.18 this is an inode, up to 6.4 a layer and a dentry, and
-	 * since then a `struct lower_stack`.
+	 * The lower layer: an inode up to Linux 5.18, a layer and a dentry up to 6.4, and a
+	 * `struct lower_stack` in later versions.
 	 */
 	void *lower[2];
 };
@@ -30,22 +29,22 @@ struct lower_stack {
 	} paths[];
 };
 
-static __always_inline void read_layers(struct layers *out, struct inode *inode)
+static __always_inline void ovl_read_layers(struct ovl_layers *out, struct inode *inode)
 {
-	u64 upper_at = (u64)inode;
+	u64 upper_ptr = (u64)inode;
 
 	if (bpf_core_type_exists(struct ovl_inode))
-		upper_at += bpf_core_field_offset(struct ovl_inode, __upperdentry) -
-			    bpf_core_field_offset(struct ovl_inode, vfs_inode);
-	else /* Since 4.13 the member follows the inode. */
-		upper_at += bpf_core_type_size(struct inode);
+		upper_ptr += bpf_core_field_offset(struct ovl_inode, __upperdentry) -
+			     bpf_core_field_offset(struct ovl_inode, vfs_inode);
+	else /* Since 4.13, the field immediately follows the inode. */
+		upper_ptr += bpf_core_type_size(struct inode);
 
-	for (u32 at = 0; at < sizeof(*out); at += sizeof(void *))
-		read_kernel((void *)out + at, sizeof(void *), (void *)upper_at + at);
+	for (u32 off = 0; off < sizeof(*out); off += sizeof(void *))
+		read_kernel((void *)out + off, sizeof(void *), (void *)upper_ptr + off);
 }
 
-/* Returns the inode with the data in the lower layers, or null if there is none. */
-static __always_inline struct inode *lower_inode(const struct layers *layers)
+/* Returns the lower-layer inode that holds the file's data, or NULL if there isn't one. */
+static __always_inline struct inode *ovl_lower_inode(const struct ovl_layers *layers)
 {
 	struct lower_stack *stack = layers->lower[0];
 	struct dentry *dentry = layers->lower[1];
@@ -59,7 +58,7 @@ static __always_inline struct inode *lower_inode(const struct layers *layers)
 	 * The first word reveals the layout: a stack starts with a small count, a layer with a
 	 * kernel address, and an inode with its mode.
 	 */
-	if (first <= LAYERS_MAX)
+	if (first <= OVL_MAX_STACK)
 		read_kernel(&dentry, sizeof(dentry), &stack->paths[first - 1].dentry);
 	else if (first >> 56 != 0xff)
 		return layers->lower[0];
@@ -67,20 +66,19 @@ static __always_inline struct inode *lower_inode(const struct layers *layers)
 }
 
 /*
- * Returns the inode that an overlay file stands for: the lower one for a reader, and the upper one
- * for a writer. After chmod, rename or link have copied a file to the upper layer, a reader still
- * gets the content of the lower file, but a writer does not change the lower file.
+ * Returns an overlayfs file's underlying inode: the lower inode for reads and the upper inode for
+ * writes. After a copy-up caused by chmod, rename or link, readers still see the lower file's
+ * contents, but writers never modify the lower file.
  */
-static __always_inline struct inode *layer_inode(const struct layers *layers, bool writes)
+static __always_inline struct inode *ovl_real_inode(const struct ovl_layers *layers, bool is_write)
 {
-	struct inode *lower = writes ? NULL : lower_inode(layers);
+	struct inode *lower = is_write ? NULL : ovl_lower_inode(layers);
 	struct dentry *upper = layers->upper;
 
 	return lower ? lower : BPF_CORE_READ(upper, d_inode);
 }
 
-/* Returns FILE_UPPER_LAYER or FILE_LOWER_LAYER. */
-static __always_inline u32 layer_flag(const struct layers *layers)
+static __always_inline u32 ovl_layer_flag(const struct ovl_layers *layers)
 {
 	return layers->upper ? FILE_UPPER_LAYER : FILE_LOWER_LAYER;
 }

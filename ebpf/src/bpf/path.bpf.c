@@ -1,42 +1,43 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Calls with one or two paths. */
+/* Syscalls that take one or two paths. */
 #include "entry.h"
 
 /*
- * Describes the file that `plan.fd` names: the file of a descriptor, or the current directory or
- * the root directory after the call. The description goes to this offset in the scratch buffer.
+ * Fills in the `file_object` at `file_offset` in the scratch buffer. `plan.fd` selects the
+ * file: a descriptor argument, or the working or root directory at syscall exit.
  */
-__noinline int fill_planned_file(u64 file_part_offset)
+__noinline int fill_target_file(u64 file_offset)
 {
-	struct scratch *scratch = scratch_of_cpu();
+	struct scratch *scratch = get_scratch();
 	struct fs_struct *fs = BPF_CORE_READ(current_task(), fs);
 	struct file_object *out;
 	struct file *file;
 	s8 source;
 
-	if (!scratch || file_part_offset > FIXED_BYTES_MAX - sizeof(*out))
+	if (!scratch || file_offset > FIXED_BYTES_MAX - sizeof(*out))
 		return 0;
 
-	out = (struct file_object *)&scratch->bytes[file_part_offset];
+	out = (struct file_object *)&scratch->bytes[file_offset];
 	source = scratch->call.plan.fd;
 	if (source == FILE_CWD) {
 		fill_directory(out, &fs->pwd);
 	} else if (source == FILE_ROOT) {
 		fill_directory(out, &fs->root);
 	} else if (source >= 0) {
-		file = file_of_argument(scratch, argument_of(scratch, source));
+		file = argument_file(scratch, syscall_arg(scratch, source));
 		if (file)
 			fill_open_file(out, file);
 	}
 	return 0;
 }
 
-/* Offset of the member `file` of a record in the scratch buffer. */
-#define FILE_PART(type) (FIXED_BYTES_MAX - sizeof(struct type) + offsetof(struct type, file))
+/* Offset of a record's `file` field in the scratch buffer. */
+#define FILE_FIELD_OFFSET(type) \
+	(FIXED_BYTES_MAX - sizeof(struct type) + offsetof(struct type, file))
 
 __noinline int record_path(void)
 {
-	struct scratch *scratch = scratch_of_cpu();
+	struct scratch *scratch = get_scratch();
 	struct path_record *record;
 	struct call_plan *plan;
 	u32 first, second;
@@ -46,17 +47,17 @@ __noinline int record_path(void)
 
 	plan = &scratch->call.plan;
 	record = START_RECORD(path_record, scratch);
-	fill_call_header(&record->header, scratch, RECORD_PATH);
+	fill_syscall_header(&record->header, scratch, RECORD_PATH);
 	copy_arguments(record->arguments, scratch);
 	fill_first_path(&record->first, scratch);
 	fill_second_path(&record->second, scratch);
-	fill_planned_file(FILE_PART(path_record));
-	record->text = fill_text(scratch);
+	fill_target_file(FILE_FIELD_OFFSET(path_record));
+	record->text = copy_string_arg(scratch);
 
-	first = span_number(record->first.given);
-	second = span_number(record->second.given);
+	first = span_to_u32(record->first.raw);
+	second = span_to_u32(record->second.raw);
 	emit(sizeof(*record), plan->class);
-	if (plan->flags & PLAN_COMPARED && !is_ring_request(scratch))
+	if (plan->flags & PLAN_COMPARE_PATHS && !is_io_uring(scratch))
 		compare_paths(first, second);
 	return 0;
 }

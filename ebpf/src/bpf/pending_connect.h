@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * The socket that a connect(2) works on. While the call waits, another thread can replace the file
- * behind its descriptor.
+ * Tracks the socket for each in-flight connect(2). The file descriptor is unreliable because
+ * another thread can replace it while the call is blocked.
  */
 #pragma once
 
 #include "registers.h"
 #include "maps.h"
 
-/* Sockets by the thread that connects them. If the map is full, the descriptor is used instead. */
+/* Connecting sockets, keyed by thread. If the map is full, we fall back to the descriptor. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 16384);
@@ -18,10 +18,10 @@ struct {
 } connecting SEC(".maps");
 
 /*
- * Returns the socket that the current thread connects and removes it from the map. Called at the
- * end of the system call, when the file of the socket still exists.
+ * Removes and returns the socket that the current thread is connecting. Called at syscall exit,
+ * while the socket's file still exists.
  */
-static __always_inline u64 take_connecting(void)
+static __always_inline u64 take_connecting_sock(void)
 {
 	u64 id = bpf_get_current_pid_tgid(), *found = bpf_map_lookup_elem(&connecting, &id), sock;
 

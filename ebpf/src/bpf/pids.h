@@ -1,29 +1,27 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Process IDs as the /proc of the node shows them.
+ * PIDs as they appear in the node's /proc.
  *
- * A node can itself be a container, as in kind or LXC. Its processes then have other IDs than the
- * kernel uses, and the processes outside of the node have none. The functions here return 0 for
- * those.
+ * A node can itself be a container, as with kind or LXC. In that case, its PIDs differ from the
+ * kernel's global PIDs, and these functions return 0 for processes outside the node.
  */
 #pragma once
 
 #include "kernel.h"
 
-/* The inode number of the node's PID namespace, or 0 if that is the initial one of the kernel. */
+/* The inode number of the node's PID namespace, or 0 for the initial namespace. */
 const volatile u32 config_node_pid_namespace = 0;
 
 #define NODE_IS_NESTED (config_node_pid_namespace != 0)
 
-/* MAX_PID_NS_LEVEL of the kernel. */
-#define PID_LEVEL_MAX 32
+#define MAX_PID_NS_LEVEL 32
 
 static __always_inline struct upid *upid_at_level(struct pid *pid, u32 level)
 {
 	return (void *)((u64)&pid->numbers[0] + level * sizeof(struct upid));
 }
 
-static __always_inline struct pid_namespace *pid_namespace_of(struct pid *pid, u32 level)
+static __always_inline struct pid_namespace *pid_ns_at_level(struct pid *pid, u32 level)
 {
 	return BPF_CORE_READ(upid_at_level(pid, level), ns);
 }
@@ -37,15 +35,15 @@ static __always_inline u32 pid_at_level(struct pid *pid, u32 level)
 }
 
 /*
- * Returns the level of a nested node's PID namespace, or 0 if this `struct pid` is outside of the
- * node. The agent cannot find out that level, because the kernel hides the levels above it.
+ * Returns the level of a nested node's PID namespace, or 0 if this `struct pid` is outside the
+ * node. The agent can't determine the level itself because the kernel hides ancestor namespaces.
  */
-__noinline u32 level_of_node(u64 pid_address)
+__noinline u32 node_pid_ns_level(u64 pid_ptr)
 {
-	struct pid *pid = (void *)pid_address;
+	struct pid *pid = (void *)pid_ptr;
 	u32 innermost = BPF_CORE_READ(pid, level);
 
-	for (u32 level = 1; level <= PID_LEVEL_MAX && level <= innermost; level++) {
+	for (u32 level = 1; level <= MAX_PID_NS_LEVEL && level <= innermost; level++) {
 		if (BPF_CORE_READ(upid_at_level(pid, level), ns, ns.inum) ==
 		    config_node_pid_namespace)
 			return level;
@@ -59,38 +57,38 @@ static __always_inline u32 pid_in_node(struct pid *pid)
 
 	if (!NODE_IS_NESTED)
 		return pid_at_level(pid, 0);
-	level = level_of_node((u64)pid);
+	level = node_pid_ns_level((u64)pid);
 	return level ? BPF_CORE_READ(upid_at_level(pid, level), nr) : 0;
 }
 
-/* Returns the ID of the process to which a thread belongs. */
-static __always_inline u32 pid_of(struct task_struct *task)
+/* Returns the task's process (thread group) ID. */
+static __always_inline u32 task_pid(struct task_struct *task)
 {
 	if (NODE_IS_NESTED)
 		return pid_in_node(BPF_CORE_READ(task, signal, pids[PIDTYPE_TGID]));
 	return BPF_CORE_READ(task, tgid);
 }
 
-static __always_inline u32 tid_of(struct task_struct *task)
+static __always_inline u32 task_tid(struct task_struct *task)
 {
 	if (NODE_IS_NESTED)
 		return pid_in_node(BPF_CORE_READ(task, thread_pid));
 	return BPF_CORE_READ(task, pid);
 }
 
-/* Returns whether the IDs that a task passes to system calls are those of the node. */
-static __always_inline bool uses_pids_of_node(struct task_struct *task)
+/* Returns whether PIDs in the task's syscall arguments refer to the node's PID namespace. */
+static __always_inline bool is_in_node_pid_ns(struct task_struct *task)
 {
 	struct pid *pid = BPF_CORE_READ(task, thread_pid);
 	u32 level = BPF_CORE_READ(pid, level);
 
-	return NODE_IS_NESTED ? level && level == level_of_node((u64)pid) : !level;
+	return NODE_IS_NESTED ? level && level == node_pid_ns_level((u64)pid) : !level;
 }
 
-/* Returns the first process of a nested node, given a task within that node. */
-static __always_inline struct task_struct *init_of_node(struct task_struct *task)
+/* Returns a nested node's init process, given any task in the node. */
+static __always_inline struct task_struct *node_init_task(struct task_struct *task)
 {
 	struct pid *pid = BPF_CORE_READ(task, thread_pid);
 
-	return BPF_CORE_READ(upid_at_level(pid, level_of_node((u64)pid)), ns, child_reaper);
+	return BPF_CORE_READ(upid_at_level(pid, node_pid_ns_level((u64)pid)), ns, child_reaper);
 }

@@ -7,43 +7,43 @@
 
 #define EINPROGRESS 115
 
-/* Returns the alternatives of the filter that are possible for this port. */
-static __always_inline u32 left_by_port(const struct value_filter *filter, u16 port)
+/* Returns the alternatives that can match `port`. */
+static __always_inline u32 match_port(const struct value_filter *filter, u16 port)
 {
-	u32 left = 0;
+	u32 mask = 0;
 
 	for (int i = 0; i < PORT_RANGES_MAX; i++) {
 		if (port >= filter->ports[i].first && port <= filter->ports[i].last)
-			left |= filter->ports[i].alternatives;
+			mask |= filter->ports[i].alternatives;
 	}
-	return left;
+	return mask;
 }
 
 /*
- * Returns whether no rule can match the ports of the socket, and if so counts the event as
- * filtered. Failed calls are not filtered, because their socket lacks the requested ports.
- * EINPROGRESS does not count as a failure.
+ * Returns true, and counts the event as filtered, if no rule can match the socket's ports. Failed
+ * calls are never filtered because the requested ports aren't set on the socket. EINPROGRESS isn't
+ * considered a failure.
  */
 static __always_inline bool is_filtered_by_ports(struct scratch *scratch,
 						 const struct socket_object *socket)
 {
 	struct value_filter *filter;
-	u32 left;
+	u32 mask;
 
 	if (!scratch->call.plan.values || !socket->present)
 		return false;
 	if (scratch->call.result < 0 && scratch->call.result != -EINPROGRESS)
 		return false;
 
-	filter = filter_of(scratch);
+	filter = get_filter(scratch);
 	if (!filter)
 		return false;
-	left = filter->without_port;
+	mask = filter->without_port;
 	if (socket->family == AF_INET || socket->family == AF_INET6)
-		left |= left_by_port(filter, socket->local_port) |
-			left_by_port(filter, socket->remote_port);
+		mask |= match_port(filter, socket->local_port) |
+			match_port(filter, socket->remote_port);
 
-	if (left & scratch->call.alternatives)
+	if (mask & scratch->call.alternatives)
 		return false;
 	count_filtered(FILTERED_VALUES);
 	return true;

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Iterator over all running processes. The agent compares its process table with the list.
+ * Lists all running processes so that the agent can reconcile its process table.
  *
- * This is a separate object without maps, because it runs on request and not on events.
+ * This is a separate object with no maps, because it runs on demand rather than on events.
  */
 #include "overlayfs.h"
 #include "pids.h"
@@ -10,28 +10,25 @@
 
 #define PF_KTHREAD 0x00200000
 
-static __always_inline u32 layer_of(struct inode *inode)
+static __always_inline u32 overlay_layer(struct inode *inode)
 {
-	struct layers layers = {};
+	struct ovl_layers layers = {};
 
-	if (BPF_CORE_READ(inode, i_sb, s_magic) != OVERLAYFS_MAGIC)
+	if (BPF_CORE_READ(inode, i_sb, s_magic) != OVERLAYFS_SUPER_MAGIC)
 		return 0;
-	read_layers(&layers, inode);
-	return layer_flag(&layers);
+	ovl_read_layers(&layers, inode);
+	return ovl_layer_flag(&layers);
 }
 
-/* Lists the running processes: writes one record for the main thread of each user process. */
+/* Writes one record per user-space process. */
 SEC("iter/task")
-int process_iter(struct bpf_iter__task *context)
+int process_iter(struct bpf_iter__task *ctx)
 {
-	struct task_struct *task = context->task;
+	struct task_struct *task = ctx->task;
 	struct running_process process = {};
 	struct inode *inode;
 
-	/*
-	 * The kernel calls the program once more at the end, without a task. Threads other than the
-	 * main one, and kernel threads, are skipped.
-	 */
+	/* The final call has a NULL task. Also skip non-leader threads and kernel threads. */
 	if (!task || task->pid != task->tgid || task->flags & PF_KTHREAD)
 		return 0;
 	/*
@@ -41,16 +38,16 @@ int process_iter(struct bpf_iter__task *context)
 	if (!BPF_CORE_READ(task, signal, live.counter))
 		return 0;
 
-	process.pid = pid_of(task);
+	process.pid = task_pid(task);
 	process.started_boot_ns = task->start_boottime;
-	process.parent_pid = pid_of(BPF_CORE_READ(task, real_parent));
+	process.parent_pid = task_pid(BPF_CORE_READ(task, real_parent));
 	inode = BPF_CORE_READ(task, mm, exe_file, f_inode);
 	if (inode) {
 		process.exe_inode = BPF_CORE_READ(inode, i_ino);
-		process.exe_layer = layer_of(inode);
+		process.exe_layer = overlay_layer(inode);
 	}
 
-	bpf_seq_write(context->meta->seq, &process, sizeof(process));
+	bpf_seq_write(ctx->meta->seq, &process, sizeof(process));
 	return 0;
 }
 

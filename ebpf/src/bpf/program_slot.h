@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Maps through which one program runs another by a tail call. */
+/* Program arrays for tail calls. */
 #pragma once
 
 #include "kernel.h"
@@ -14,13 +14,13 @@
 	} name SEC(".maps")
 
 /*
- * Since 6.13, the kernel gives a program one stack for each CPU, because it never runs a program
- * twice at once on a CPU. With standbys (preemption.h) that does happen. A program that contains a
- * tail call uses the stack of its task instead. So this macro adds a tail call that always fails,
- * because the slot has no index 1.
+ * Since 6.13, programs get a private per-CPU stack, on the assumption that they're never reentered
+ * on the same CPU. Standbys (preemption.h) break that assumption. Programs that contain a tail call
+ * use the task's stack instead, so this macro adds a dummy tail call. It always fails because index
+ * 1 is out of bounds.
  */
 #ifdef DIRECT_READS
-#define USE_STACK_OF_TASK(ctx, slot) bpf_tail_call(ctx, &slot, 1)
+#define FORCE_TASK_STACK(ctx, slot) bpf_tail_call(ctx, &slot, 1)
 #else
-#define USE_STACK_OF_TASK(ctx, slot)
+#define FORCE_TASK_STACK(ctx, slot)
 #endif

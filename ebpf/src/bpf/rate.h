@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Rate limits. The state of a limit is a single number: the time until which it is used up. */
+/* Rate limiting. A limiter's state is one timestamp, which each event advances by an interval. */
 #pragma once
 
 #include "kernel.h"
 
 /*
- * Returns whether the rate is exceeded, and otherwise charges one interval. The check is not
- * atomic, so two CPUs may both use the last interval of a burst.
+ * Returns true if the limit is exceeded. Otherwise, charges one interval. The check isn't atomic,
+ * so two CPUs may both consume the last interval of a burst.
  */
 static __always_inline bool exceeds_rate(u64 *used_until_ns, u64 interval_ns, u64 burst_ns)
 {
@@ -25,10 +25,10 @@ static __always_inline bool exceeds_rate(u64 *used_until_ns, u64 interval_ns, u6
 static __always_inline bool key_exceeds_rate(void *map, const void *key, u64 interval_ns,
 					     u64 burst_ns)
 {
-	u64 *used_until_ns = bpf_map_lookup_elem(map, key), unused = 0;
+	u64 *used_until_ns = bpf_map_lookup_elem(map, key), zero = 0;
 
 	if (used_until_ns)
 		return exceeds_rate(used_until_ns, interval_ns, burst_ns);
-	bpf_map_update_elem(map, key, &unused, BPF_NOEXIST);
+	bpf_map_update_elem(map, key, &zero, BPF_NOEXIST);
 	return false;
 }

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Records that the programs write, mirrored field by field in abi.rs. A test compares both through
- * the BTF of the object.
+ * The records that the programs emit. abi.rs mirrors them field by field, and a test checks the
+ * layouts against the object's BTF.
  *
- * A record is a fixed part followed by a tail of bytes. A span refers to a part of the tail.
+ * A record is a fixed-size part followed by a variable-length tail. A span is a byte range in the
+ * tail.
  */
 #pragma once
 
@@ -23,8 +24,8 @@ enum record_kind {
 	RECORD_DNS = 11,
 };
 
-/* Bit 15 of the length of a span: the text was cut or could not be read completely. */
-#define SPAN_CUT 0x8000
+/* Set in a span's length if the data was truncated or couldn't be read in full. */
+#define SPAN_TRUNCATED 0x8000
 
 struct span {
 	u16 offset;
@@ -70,23 +71,22 @@ struct task_identity {
 	u32 mount_namespace;
 	u32 net_namespace;
 	u32 user_namespace;
-	/* Names from the leaf to the root, each terminated by a zero byte. */
+	/* NUL-terminated path components, leaf first. */
 	struct span cgroup;
 	u32 present;
 	char name[16];
 };
 
 #define FILE_PRESENT 1
-/* The file was deleted. */
 #define FILE_DELETED 2
 /*
- * The file belongs to no directory tree (pipe, memfd, anonymous inode): the path is a single name
- * without a slash.
+ * The file isn't in any directory tree (a pipe, memfd or anonymous inode). Its path is a single
+ * component with no slash.
  */
 #define FILE_ROOTLESS 4
 #define FILE_UPPER_LAYER 8
 #define FILE_LOWER_LAYER 16
-/* The file is not below the root of its mount: the path starts at the root of its file system. */
+/* The file is outside its mount's root, so the path is relative to the filesystem root. */
 #define FILE_OUTSIDE 32
 
 struct file_object {
@@ -96,9 +96,9 @@ struct file_object {
 	u32 mode;
 	u32 filesystem_magic;
 	u32 flags;
-	/* Names from the leaf to the root, each terminated by a zero byte. */
+	/* NUL-terminated path components, leaf first. */
 	struct span path;
-	/* A `file_identity` of the file in the overlay's layer. Empty for other file systems. */
+	/* The `file_identity` of the underlying overlayfs file. Empty on other filesystems. */
 	struct span layer;
 };
 
@@ -107,14 +107,14 @@ struct file_identity {
 	u64 inode;
 };
 
-#define GIVEN_PRESENT 1
-#define GIVEN_RELATIVE 2
+#define USER_PATH_PRESENT 1
+#define USER_PATH_RELATIVE 2
 
-struct given_path {
+struct user_path {
 	s32 directory_fd;
 	u32 flags;
-	struct span given;
-	/* Names from the leaf to the root, each terminated by a zero byte. */
+	struct span raw;
+	/* NUL-terminated path components, leaf first. */
 	struct span directory;
 };
 
@@ -130,7 +130,7 @@ struct socket_object {
 	/* Host byte order. */
 	u16 local_port;
 	u16 remote_port;
-	/* Bytes of a sockaddr_un. */
+	/* A raw sockaddr_un. */
 	struct span unix_local;
 	struct span unix_remote;
 	u32 padding;
@@ -140,14 +140,14 @@ struct socket_object {
 
 #define STANDARD_STREAMS 3
 
-/* The descriptors of a process; all zero if they were not captured. */
+/* A process's file descriptors. All zero if they weren't captured. */
 struct descriptors {
-	/* A `file_object` or a `socket_object`, according to its length. */
+	/* A `file_object` or a `socket_object`, depending on the span's length. */
 	struct span streams[STANDARD_STREAMS];
 	u32 count;
 };
 
-/* The type of a descriptor above the standard streams. */
+/* Type information for a file descriptor other than the standard streams. */
 struct inherited_descriptor {
 	u16 number;
 	u16 mode;
@@ -195,14 +195,14 @@ struct exit_record {
 
 struct open_record {
 	struct record_header header;
-	struct given_path path;
+	struct user_path path;
 	u32 flags;
 	u32 mode;
 	u32 resolve;
 	u32 created;
 	struct file_object file;
-	/* Another path of the file, as names from the leaf to the root. */
-	struct span origin;
+	/* Components of the file's real path, leaf first. See real_path.h. */
+	struct span real_path;
 	/* Another thread may have replaced the descriptor before `file` was read. */
 	u32 uncertain;
 	u32 generation;
@@ -213,8 +213,8 @@ struct network_record {
 	struct record_header header;
 	u64 arguments[6];
 	s32 fd;
-	/* Bytes of a sockaddr. */
-	struct span given;
+	/* A raw sockaddr. */
+	struct span raw;
 	struct span data;
 	u32 padding;
 	struct socket_object socket;
@@ -223,8 +223,8 @@ struct network_record {
 struct path_record {
 	struct record_header header;
 	u64 arguments[6];
-	struct given_path first;
-	struct given_path second;
+	struct user_path first;
+	struct user_path second;
 	struct file_object file;
 	struct span text;
 	u32 padding;
@@ -247,11 +247,11 @@ struct scalar_record {
 	u32 padding;
 };
 
-/* Paths of a call that changed between its start and its end. */
+/* Paths that changed between syscall entry and exit. */
 struct path_change_record {
 	struct record_header header;
-	struct span now[2];
-	struct span then[2];
+	struct span at_exit[2];
+	struct span at_entry[2];
 };
 
 /* A process, as listed by process_iter. */
@@ -266,23 +266,23 @@ struct running_process {
 	u32 padding;
 };
 
-/* A cgroup directory was created or removed; the header is that of the task that did it. */
+/* Creation or removal of a cgroup directory. The header describes the calling task. */
 struct cgroup_record {
 	struct record_header header;
 	u64 id;
-	/* Names from the leaf to the root, each terminated by a zero byte. */
+	/* NUL-terminated path components, leaf first. */
 	struct span path;
-	u32 made;
+	u32 created;
 };
 
-/* The process has received the message. Otherwise it has sent it. */
+/* Set for received messages, and clear for sent messages. */
 #define DNS_ANSWER 1
 #define DNS_OVER_TCP 2
 
-/* A DNS message; the header is that of the task that has directed the socket to the server. */
+/* A DNS message. The header describes the task that connected or sent to the server. */
 struct dns_record {
 	struct record_header header;
-	/* An IPv6 address, or an IPv4 address that is mapped to one. */
+	/* An IPv6 or IPv4-mapped address. */
 	u8 server[16];
 	struct span message;
 	u32 net_namespace;
@@ -290,8 +290,8 @@ struct dns_record {
 	u32 padding;
 };
 
-/* All records, so that the object contains their BTF. */
-union every_record {
+/* References every record type so that they all appear in the object's BTF. */
+union any_record {
 	struct file_identity identity;
 	struct exec_record exec;
 	struct fork_record fork;

@@ -1,36 +1,36 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Number and arguments of a system call in the saved registers of each architecture. */
+/* Architecture-specific access to the syscall number and arguments in the saved registers. */
 #pragma once
 
 #include "current.h"
 
-/* Bit of thread_info.status: the call used the 32-bit entry point. */
+/* Set in thread_info.status if the syscall used the 32-bit entry point. */
 #define TS_COMPAT 2
 #define X32_SYSCALL_BIT 0x40000000
-/* From this number on, x32 calls use the structures of the 32-bit table. */
-#define X32_OWN_NUMBERS 512
+/* The first x32-specific syscall number. These syscalls use the 32-bit struct layouts. */
+#define NR_X32_BASE 512
 
-/* Returns the registers that the current task had in user space. This needs Linux 5.15. */
-static __always_inline struct pt_regs *user_registers(void)
+/* Returns the current task's user-space registers. Requires Linux 5.15. */
+static __always_inline struct pt_regs *current_pt_regs(void)
 {
 	return (struct pt_regs *)bpf_task_pt_regs(bpf_get_current_task_btf());
 }
 
-/* The result of a program on a perf event. With 0, tools such as `perf trace` would see nothing. */
+/* Return value for perf event programs. 0 would hide the event from tools like `perf trace`. */
 #define PASS_TO_PERF 1
 
 #if defined(__TARGET_ARCH_x86)
 
-static __always_inline u32 call_number(struct pt_regs *regs)
+static __always_inline u32 syscall_nr(struct pt_regs *regs)
 {
-	u32 number = regs->orig_ax;
+	u32 nr = regs->orig_ax;
 
-	return number == (u32)-1 ? number : number & ~X32_SYSCALL_BIT;
+	return nr == (u32)-1 ? nr : nr & ~X32_SYSCALL_BIT;
 }
 
-static __always_inline bool is_compat(void)
+static __always_inline bool in_compat_syscall(void)
 {
-	if (TASK_IS_TYPED) {
+	if (HAS_TASK_BTF) {
 		struct task_struct *task = bpf_get_current_task_btf();
 
 		return task->thread_info.status & TS_COMPAT;
@@ -60,37 +60,38 @@ static __always_inline void read_compat_arguments(u64 *out, struct pt_regs *regs
 
 #elif defined(__TARGET_ARCH_arm64)
 
-/* Bit of thread_info.flags: the program is a 32-bit one. */
+/* Set in thread_info.flags for 32-bit processes. */
 #define TIF_32BIT (1 << 22)
-/* The rows from here on are for calls that only 32-bit programs have. */
-#define FIRST_ROW_OF_ABSENT 512
-#define ARM64_EXECVE 221
-#define ARM64_EXECVEAT 281
-#define ARM_SEND 289
-#define ARM_RECV 291
+/* Rows from this index up are reserved for syscalls that only exist in the 32-bit ABI. */
+#define FIRST_COMPAT_ONLY_ROW 512
+#define NR_ARM64_EXECVE 221
+#define NR_ARM64_EXECVEAT 281
+#define NR_ARM_SEND 289
+#define NR_ARM_RECV 291
 
-static __always_inline bool is_compat(void)
+static __always_inline bool in_compat_syscall(void)
 {
-	if (TASK_IS_TYPED)
+	if (HAS_TASK_BTF)
 		return bpf_get_current_task_btf()->thread_info.flags & TIF_32BIT;
 	return BPF_CORE_READ(current_task(), thread_info.flags) & TIF_32BIT;
 }
 
-static __always_inline u32 call_number(struct pt_regs *regs)
+static __always_inline u32 syscall_nr(struct pt_regs *regs)
 {
-	u32 number = regs->syscallno;
+	u32 nr = regs->syscallno;
 
 	/*
-	 * When a 64-bit program executes a 32-bit one, the call ends in 32-bit mode but keeps its
-	 * 64-bit number. The 32-bit table would misread that number. Register r7 reveals this case:
-	 * a real 32-bit call has its number there, whereas execve clears it.
+	 * When a 64-bit process execs a 32-bit binary, the syscall returns in 32-bit mode but keeps
+	 * its 64-bit number, which means something else in the 32-bit table. Use r7 to detect this:
+	 * it holds the number for a real 32-bit syscall, but execve clears it.
 	 */
-	if ((number == ARM64_EXECVE || number == ARM64_EXECVEAT) && !regs->regs[7] && is_compat())
+	if ((nr == NR_ARM64_EXECVE || nr == NR_ARM64_EXECVEAT) && !regs->regs[7] &&
+	    in_compat_syscall())
 		return -1;
-	return number < FIRST_ROW_OF_ABSENT ? number : -1;
+	return nr < FIRST_COMPAT_ONLY_ROW ? nr : -1;
 }
 
-/* The first argument is read from `orig_x0`, because the result of the call has replaced x0. */
+/* The first argument comes from `orig_x0` because the return value overwrites x0. */
 static __always_inline void read_native_arguments(u64 *out, struct pt_regs *regs)
 {
 	out[0] = regs->orig_x0;
@@ -107,7 +108,7 @@ static __always_inline void read_compat_arguments(u64 *out, struct pt_regs *regs
 	for (int i = 0; i < 6; i++)
 		out[i] = (u32)out[i];
 	/* send and recv are recorded as sendto and recvfrom without an address. */
-	if (regs->syscallno == ARM_SEND || regs->syscallno == ARM_RECV)
+	if (regs->syscallno == NR_ARM_SEND || regs->syscallno == NR_ARM_RECV)
 		out[4] = out[5] = 0;
 }
 

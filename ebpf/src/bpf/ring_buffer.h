@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Scope of the capture, the header of a record, and the output to the ring buffers. */
+/* Capture scope, record headers and ring buffer output. */
 #pragma once
 
 #include "current.h"
@@ -8,30 +8,31 @@
 #include "text.h"
 
 /*
- * Returns whether the current task is in the cgroup of the scope, or below it. The kernel's helper
- * for this is missing in Linux 5.10, and needs a depth that the agent of a nested node cannot know.
+ * Returns whether the current task is in the captured cgroup subtree. The kernel's helper for this
+ * isn't available on Linux 5.10, and it takes a depth that the agent can't determine on a nested
+ * node.
  */
 __noinline int is_in_scope_cgroup(void)
 {
 	struct task_struct *task = current_task();
-	struct kernfs_node *directory = BPF_CORE_READ(task, cgroups, dfl_cgrp, kn);
+	struct kernfs_node *node = BPF_CORE_READ(task, cgroups, dfl_cgrp, kn);
 
-	for (int step = 0; step < CGROUP_STEPS_MAX; step++) {
-		if (!directory)
+	for (int step = 0; step < CGROUP_DEPTH_MAX; step++) {
+		if (!node)
 			return false;
-		if (BPF_CORE_READ(directory, id) == config_scope_cgroup)
+		if (BPF_CORE_READ(node, id) == config_scope_cgroup)
 			return true;
-		directory = (void *)kernfs_parent((u64)directory);
+		node = (void *)kernfs_parent((u64)node);
 	}
 
-	/* A task must not be able to leave the scope by nesting its cgroups deeply. */
+	/* Don't let a task escape capture by deeply nesting its cgroups. */
 	return true;
 }
 
-/* The name of the thread with which the agent tests its capture: see probe.rs. */
+/* The name of the thread that the agent uses to test event capture. See probe.rs. */
 #define PROBE_THREAD "tiercel-probe"
 
-static __always_inline bool has_name_of_probe(void)
+static __always_inline bool is_probe_thread(void)
 {
 	char name[16] = {};
 
@@ -39,7 +40,7 @@ static __always_inline bool has_name_of_probe(void)
 	return !__builtin_memcmp(name, PROBE_THREAD, sizeof(PROBE_THREAD));
 }
 
-/* Returns whether the current process belongs to the node, and is not the agent. */
+/* Returns whether the current process is in the node and isn't the agent. */
 static __always_inline bool is_other_process(void)
 {
 	u32 pid = current_pid();
@@ -47,7 +48,7 @@ static __always_inline bool is_other_process(void)
 	return pid && pid != config_own_pid;
 }
 
-/* Returns whether the current process, which has this ID and is not the agent, is captured. */
+/* Returns whether to capture the current process. The caller must have ruled out the agent. */
 static __always_inline bool is_other_process_in_scope(u32 pid)
 {
 	if (NODE_IS_NESTED && !pid)
@@ -60,21 +61,21 @@ static __always_inline bool is_other_process_in_scope(u32 pid)
 }
 
 /*
- * Returns whether events of the current task are captured. Events of the agent itself are not,
- * because each would cause the next one. Only its probe is an exception.
+ * Returns whether to capture the current task's events. To avoid a feedback loop, the agent itself
+ * is excluded, except for its probe thread.
  */
 static __always_inline bool in_scope(void)
 {
 	u32 pid = current_pid();
 
 	if (pid == config_own_pid)
-		return has_name_of_probe();
+		return is_probe_thread();
 	return is_other_process_in_scope(pid);
 }
 
 static __always_inline void fill_actor(struct record_header *header)
 {
-	if (TASK_IS_TYPED) {
+	if (HAS_TASK_BTF) {
 		struct task_struct *task = bpf_get_current_task_btf();
 		const struct cred *cred = task->cred;
 
@@ -90,47 +91,47 @@ static __always_inline void fill_actor(struct record_header *header)
 	}
 }
 
-static __always_inline void fill_header(struct record_header *header, u16 kind, u8 class,
-					u16 number, s64 result)
+static __always_inline void fill_header(struct record_header *header, u16 kind, u8 class, u16 nr,
+					s64 result)
 {
 	header->boot_ns = bpf_ktime_get_boot_ns();
 	header->result = result;
 	header->pid = current_pid();
 	header->tid = current_tid();
 	header->kind = kind;
-	header->syscall = number;
+	header->syscall = nr;
 	header->cpu = bpf_get_smp_processor_id();
 	header->class = class;
 	fill_actor(header);
 }
 
 /*
- * Waking the reader costs the traced process several microseconds. So each ring may cause 16
- * wake-ups at once, and 250 in a second.
+ * Waking the reader costs the traced process several microseconds, so limit each ring to 250
+ * wakeups per second, with a burst of 16.
  */
 #define WAKE_INTERVAL_NS 4000000ULL
 #define WAKE_BURST_NS (16 * WAKE_INTERVAL_NS)
 
-u64 wake_used_until_ns[CLASS_COUNT] = {};
+u64 wakeup_limiters[CLASS_COUNT] = {};
 
 /*
- * Returns whether a ring may wake the reader. A ring that exceeds the rate causes no wake-ups until
- * its records pause, because the reader polls a busy ring at its shortest interval anyway.
+ * Returns whether a ring may wake the reader. Once a ring exceeds the limit, wakeups are suppressed
+ * until it goes quiet, because the reader already polls busy rings at its shortest interval.
  */
 static __always_inline bool may_wake(u32 class)
 {
-	if (!exceeds_rate(&wake_used_until_ns[class], WAKE_INTERVAL_NS, WAKE_BURST_NS))
+	if (!exceeds_rate(&wakeup_limiters[class], WAKE_INTERVAL_NS, WAKE_BURST_NS))
 		return true;
-	wake_used_until_ns[class] = bpf_ktime_get_boot_ns() + WAKE_BURST_NS + WAKE_INTERVAL_NS;
+	wakeup_limiters[class] = bpf_ktime_get_boot_ns() + WAKE_BURST_NS + WAKE_INTERVAL_NS;
 	return false;
 }
 
 /*
- * Returns the flags that wake the reader for the first record in an empty ring, and for the record
- * that takes the pending bytes across the threshold. If two CPUs write at the same time, both may
- * miss the threshold; the reader also polls on a timer.
+ * Returns the wakeup flags for a record. The reader is woken by the first record in an empty ring,
+ * and by the record that crosses `config_wake_bytes`. Concurrent writers can both miss the
+ * threshold, but the reader also polls on a timer.
  */
-static __always_inline u64 wake_flags(void *ring, u32 class, u32 size)
+static __always_inline u64 wakeup_flags(void *ring, u32 class, u32 size)
 {
 	u64 pending;
 
@@ -146,19 +147,18 @@ static __always_inline u64 wake_flags(void *ring, u32 class, u32 size)
 }
 
 #define OUTPUT(ring, class, data, size) \
-	bpf_ringbuf_output(&(ring), data, size, wake_flags(&(ring), class, size))
+	bpf_ringbuf_output(&(ring), data, size, wakeup_flags(&(ring), class, size))
 
-static __always_inline bool holds_more(void *ring, u32 bytes)
+static __always_inline bool usage_exceeds(void *ring, u32 bytes)
 {
 	return bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA) > bytes;
 }
 
 /*
- * Returns the class of the ring that a record goes to. Any process can cause CLASS_PROCESS records
- * and failed critical calls in a loop, so these two may fill a ring only up to a limit. They use
- * the critical ring first, and then the normal ring. If both are at the limit, `*full` is set, and
- * the record counts as dropped from the critical ring. The limit for failed calls is 50% higher, so
- * that a fork storm does not hide them.
+ * Picks the ring for a record. Any process can generate CLASS_PROCESS records and failed critical
+ * calls in a loop, so both are capped. They go to the critical ring first and spill over to the
+ * normal ring. If both rings are at the cap, `*full` is set and the drop is charged to the critical
+ * ring. The cap for failed calls is 50% higher so that a fork storm can't mask them.
  */
 static __always_inline u32 resolve_class(u32 class, s64 result, bool *full)
 {
@@ -170,32 +170,32 @@ static __always_inline u32 resolve_class(u32 class, s64 result, bool *full)
 	else if (class != CLASS_PROCESS)
 		return class;
 
-	if (!holds_more(&critical, bytes))
+	if (!usage_exceeds(&critical, bytes))
 		return CLASS_CRITICAL;
-	if (!holds_more(&normal, bytes))
+	if (!usage_exceeds(&normal, bytes))
 		return CLASS_NORMAL;
 	*full = true;
 	return CLASS_CRITICAL;
 }
 
-static __always_inline struct cgroup_account *account_of(u64 cgroup)
+static __always_inline struct cgroup_account *get_account(u64 cgroup)
 {
-	struct cgroup_account *account = bpf_map_lookup_elem(&cgroup_accounts, &cgroup), fresh = {};
+	struct cgroup_account *account = bpf_map_lookup_elem(&cgroup_accounts, &cgroup), empty = {};
 
 	if (account)
 		return account;
-	bpf_map_update_elem(&cgroup_accounts, &cgroup, &fresh, BPF_NOEXIST);
+	bpf_map_update_elem(&cgroup_accounts, &cgroup, &empty, BPF_NOEXIST);
 	return bpf_map_lookup_elem(&cgroup_accounts, &cgroup);
 }
 
-/* Returns whether the bulk ring is so full that the rate limits of cgroups apply. */
-static __always_inline bool is_bulk_ring_crowded(void)
+/* Returns whether the bulk ring is full enough for per-cgroup rate limits to apply. */
+static __always_inline bool is_bulk_ring_congested(void)
 {
-	return config_fair_interval_ns && holds_more(&bulk, config_fair_bytes);
+	return config_fair_interval_ns && usage_exceeds(&bulk, config_fair_bytes);
 }
 
-/* Returns whether a cgroup has exceeded its rate limit, and otherwise charges one record to it. */
-static __always_inline bool exceeds_share(struct cgroup_account *account)
+/* Returns true if the cgroup is over its rate limit. Otherwise, charges it for one record. */
+static __always_inline bool exceeds_quota(struct cgroup_account *account)
 {
 	if (!account ||
 	    !exceeds_rate(&account->used_until_ns, config_fair_interval_ns, config_fair_burst_ns))
@@ -206,7 +206,7 @@ static __always_inline bool exceeds_share(struct cgroup_account *account)
 
 static __always_inline void count_dropped(struct class_counters *counter, u32 class)
 {
-	struct cgroup_account *account = account_of(bpf_get_current_cgroup_id());
+	struct cgroup_account *account = get_account(bpf_get_current_cgroup_id());
 
 	if (class >= CLASS_COUNT)
 		return;
@@ -225,12 +225,12 @@ static __always_inline long output(u32 class, struct record_header *header, u32 
 }
 
 /*
- * Assigns a sequence number to the finished record and writes it to the ring of its class, or
- * counts it as dropped or rate-limited.
+ * Assigns the finished record a sequence number and writes it to the ring for its class, or counts
+ * it as dropped or rate-limited.
  */
 __noinline int emit(u32 fixed_bytes, u32 class)
 {
-	struct scratch *scratch = scratch_of_cpu();
+	struct scratch *scratch = get_scratch();
 	u32 zero = 0;
 	struct class_counters *counter = bpf_map_lookup_elem(&counters, &zero);
 	struct record_header *header;
@@ -241,16 +241,16 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 	if (!scratch || !counter)
 		return 0;
 
-	/* The verifier needs these checks to know the bounds of the record. */
+	/* These bounds checks are for the verifier. */
 	if (fixed_bytes < sizeof(*header))
 		return 0;
-	KEEP_BOUND(fixed_bytes);
+	BARRIER_VAR(fixed_bytes);
 	if (fixed_bytes > FIXED_BYTES_MAX)
 		return 0;
 	tail_bytes = scratch->tail_bytes;
 	if (tail_bytes > TAIL_BYTES_MAX)
 		return 0;
-	KEEP_BOUND(tail_bytes);
+	BARRIER_VAR(tail_bytes);
 
 	header = (struct record_header *)&scratch->bytes[FIXED_BYTES_MAX - fixed_bytes];
 	class = resolve_class(class, header->result, &full);
@@ -260,15 +260,15 @@ __noinline int emit(u32 fixed_bytes, u32 class)
 	header->class = class;
 	size = fixed_bytes + tail_bytes;
 
-	/* A record of the agent's probe keeps the sequence number 0, and is not counted. */
+	/* Records from the agent's probe have sequence number 0 and aren't counted. */
 	if (header->pid == config_own_pid) {
 		output(class, header, size);
 		return 0;
 	}
 	header->sequence = ++counter->captured[class];
 
-	if (class == CLASS_BULK && is_bulk_ring_crowded() &&
-	    exceeds_share(account_of(bpf_get_current_cgroup_id())))
+	if (class == CLASS_BULK && is_bulk_ring_congested() &&
+	    exceeds_quota(get_account(bpf_get_current_cgroup_id())))
 		counter->rate_limited++;
 	else if (full || output(class, header, size))
 		count_dropped(counter, class);

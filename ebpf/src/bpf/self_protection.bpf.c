@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Detects access to the agent: signals, debuggers, its memory and descriptors, its BPF programs and
- * maps.
+ * Detects tampering with the agent: signals, debuggers, and access to its memory, file descriptors,
+ * BPF programs and maps.
  *
- * This is a separate object with its own ring buffer, so that it does not depend on the rules, and
- * a flood of captured events cannot displace its events.
+ * This is a separate object with its own ring buffer, so it works regardless of the rules and can't
+ * be drowned out by a flood of captured events.
  */
 #include "self_protection.h"
 #include "program_slot.h"
@@ -14,9 +14,9 @@
 const volatile u32 config_own_pid = 0;
 
 #define RING_BYTES (256 * 1024)
-/* Of the similar events of one process, 32 are reported at once, and then one in a second. */
-#define REPEAT_INTERVAL_NS 1000000000ULL
-#define REPEAT_BURST_NS (32 * REPEAT_INTERVAL_NS)
+/* Allow one event per second for each `rate_limit_key`, with a burst of 32. */
+#define RATE_LIMIT_INTERVAL_NS 1000000000ULL
+#define RATE_LIMIT_BURST_NS (32 * RATE_LIMIT_INTERVAL_NS)
 
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
@@ -24,11 +24,11 @@ struct {
 } tamper_events SEC(".maps");
 
 /* Why an event was not reported. */
-enum unreported {
-	/* The ring buffer was fuller than `share_of` allows for the event. */
+enum unreported_reason {
+	/* Ring buffer usage was above the event's `ring_quota`. */
 	UNREPORTED_DROPPED = 0,
-	/* The process has caused too many similar events. */
-	UNREPORTED_REPEATED = 1,
+	/* The event was rate-limited. */
+	UNREPORTED_RATE_LIMITED = 1,
 	UNREPORTED_COUNT = 2,
 };
 
@@ -39,23 +39,22 @@ struct {
 	__type(value, u64);
 } unreported_events SEC(".maps");
 
-/* The key of a rate limit. Events that are equal in all of these count as similar. */
-struct repeated_event {
+struct rate_limit_key {
 	u32 pid;
 	u32 action;
 	u32 detail;
 	u32 denied;
 };
 
-/* The state of each rate limit (see rate.h). The limit of an evicted entry starts again. */
+/* Rate limiter state (see rate.h). Evicting an entry resets its limiter. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 1024);
-	__type(key, struct repeated_event);
+	__type(key, struct rate_limit_key);
 	__type(value, u64);
-} event_rates SEC(".maps");
+} rate_limiters SEC(".maps");
 
-/* Parent, threads, programs, maps and links of the agent. */
+/* The agent's parent, threads, programs, maps and links. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 4096);
@@ -63,23 +62,23 @@ struct {
 	__type(value, u8);
 } own_objects SEC(".maps");
 
-/* File operations of /proc/<pid>/mem, stored when the agent opens its own. Null until then. */
-const struct file_operations *memory_operations = NULL;
+/* The file operations for /proc/<pid>/mem. NULL until the agent opens its own `mem` file. */
+const struct file_operations *proc_mem_fops = NULL;
 
 /*
- * A description of each process that has recently executed a program, by PID. User space needs it
- * for processes that have exited, and so have left /proc, before it receives their events.
+ * Processes that recently called exec, keyed by PID. User space falls back to this map when a
+ * process disappears from /proc before its events are handled.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 1024);
 	__type(key, u32);
 	__type(value, struct actor);
-} executed SEC(".maps");
+} recent_execs SEC(".maps");
 
 /*
- * The last signal that could terminate the agent. If the map is pinned, it outlives the agent and
- * shows which process killed it.
+ * The last potentially fatal signal sent to the agent. If the map is pinned, it outlives the agent
+ * and shows which process killed it.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
@@ -88,14 +87,14 @@ struct {
 	__type(value, struct tamper_event);
 } last_signal SEC(".maps");
 
-static __always_inline bool is_own(u32 kind, u32 id)
+static __always_inline bool is_agent_object(u32 kind, u32 id)
 {
 	struct own_object key = { .kind = kind, .id = id };
 
 	return bpf_map_lookup_elem(&own_objects, &key);
 }
 
-static __always_inline void describe_arguments(struct actor *out, struct task_struct *task)
+static __always_inline void fill_actor_cmdline(struct actor *out, struct task_struct *task)
 {
 	u64 start = BPF_CORE_READ(task, mm, arg_start);
 	u64 bytes = BPF_CORE_READ(task, mm, arg_end) - start;
@@ -105,7 +104,7 @@ static __always_inline void describe_arguments(struct actor *out, struct task_st
 	bpf_probe_read_user(out->arguments, bytes, (void *)start);
 }
 
-static __always_inline void describe_current(struct actor *out)
+static __always_inline void fill_current_actor(struct actor *out)
 {
 	struct task_struct *task = current_task();
 	struct task_struct *parent = BPF_CORE_READ(task, real_parent);
@@ -116,13 +115,13 @@ static __always_inline void describe_current(struct actor *out)
 	out->started_boot_ns = BPF_CORE_READ(task, group_leader, start_boottime);
 	out->cgroup = bpf_get_current_cgroup_id();
 	out->pid = current_pid();
-	out->parent_pid = pid_of(parent);
+	out->parent_pid = task_pid(parent);
 	out->uid = BPF_CORE_READ(task, cred, euid.val);
-	out->login_uid = login_uid_of(task);
+	out->login_uid = task_loginuid(task);
 	BPF_CORE_READ_INTO(&out->name, task, group_leader, comm);
 	BPF_CORE_READ_INTO(&out->parent_name, parent, comm);
 	bpf_probe_read_kernel_str(out->program, sizeof(out->program), program);
-	describe_arguments(out, task);
+	fill_actor_cmdline(out, task);
 }
 
 static __always_inline void fill_event(struct tamper_event *event, u32 action, u32 detail,
@@ -133,7 +132,7 @@ static __always_inline void fill_event(struct tamper_event *event, u32 action, u
 	event->action = action;
 	event->detail = detail;
 	event->result = result;
-	describe_current(&event->actor);
+	fill_current_actor(&event->actor);
 }
 
 static __always_inline void count_unreported(u32 reason)
@@ -145,28 +144,28 @@ static __always_inline void count_unreported(u32 reason)
 }
 
 /*
- * Returns how far an event may fill the ring buffer, so that many minor events leave space for a
- * serious one.
+ * Returns the ring buffer usage above which the event is dropped. Minor events get a lower quota so
+ * that they can't crowd out serious ones.
  */
-static __always_inline u32 share_of(const struct tamper_event *event)
+static __always_inline u32 ring_quota(const struct tamper_event *event)
 {
-	u32 command = event->detail;
+	u32 cmd = event->detail;
 
 	if (event->action == TAMPER_BPF &&
-	    (command == BPF_PROG_GET_FD_BY_ID || command == BPF_MAP_GET_FD_BY_ID ||
-	     command == BPF_LINK_GET_FD_BY_ID))
+	    (cmd == BPF_PROG_GET_FD_BY_ID || cmd == BPF_MAP_GET_FD_BY_ID ||
+	     cmd == BPF_LINK_GET_FD_BY_ID))
 		return RING_BYTES / 4;
 	return event->result < 0 ? RING_BYTES / 2 : RING_BYTES;
 }
 
 static __always_inline void report(struct tamper_event *event)
 {
-	struct repeated_event key = { event->actor.pid, event->action, event->detail,
+	struct rate_limit_key key = { event->actor.pid, event->action, event->detail,
 				      event->result < 0 };
 
-	if (key_exceeds_rate(&event_rates, &key, REPEAT_INTERVAL_NS, REPEAT_BURST_NS))
-		count_unreported(UNREPORTED_REPEATED);
-	else if (bpf_ringbuf_query(&tamper_events, BPF_RB_AVAIL_DATA) > share_of(event) ||
+	if (key_exceeds_rate(&rate_limiters, &key, RATE_LIMIT_INTERVAL_NS, RATE_LIMIT_BURST_NS))
+		count_unreported(UNREPORTED_RATE_LIMITED);
+	else if (bpf_ringbuf_query(&tamper_events, BPF_RB_AVAIL_DATA) > ring_quota(event) ||
 		 bpf_ringbuf_output(&tamper_events, event, sizeof(*event), BPF_RB_FORCE_WAKEUP))
 		count_unreported(UNREPORTED_DROPPED);
 }
@@ -191,13 +190,10 @@ static __always_inline int report_access(u32 action, u32 detail, s64 result,
 #define SIGURG 23
 #define SIGWINCH 28
 
-/*
- * SIGHUP and SIGUSR1 are requests that the agent handles; the other signals neither terminate nor
- * stop it.
- */
-static __always_inline bool is_harmless(int signal)
+/* The agent handles SIGHUP and SIGUSR1. The other signals don't terminate or stop it. */
+static __always_inline bool is_harmless_signal(int sig)
 {
-	switch (signal) {
+	switch (sig) {
 	case SIGHUP:
 	case SIGUSR1:
 	case SIGPIPE:
@@ -212,8 +208,8 @@ static __always_inline bool is_harmless(int signal)
 }
 
 /*
- * Returns whether the kernel itself sent a signal. `info` is a pointer to a siginfo, or 0 for a
- * signal on behalf of a process, or 1 for a signal of the kernel.
+ * Returns whether the kernel itself sent a signal. `info` is a siginfo pointer, SEND_SIG_NOINFO (0)
+ * for a signal sent on behalf of a process, or SEND_SIG_PRIV (1) for a kernel-generated signal.
  */
 static __always_inline bool is_from_kernel(u64 info)
 {
@@ -223,15 +219,15 @@ static __always_inline bool is_from_kernel(u64 info)
 }
 
 SEC("tp_btf/signal_generate")
-int BPF_PROG(on_signal, int signal, u64 info, struct task_struct *target)
+int BPF_PROG(on_signal, int sig, u64 info, struct task_struct *target)
 {
 	struct tamper_event event, *last;
-	u32 zero = 0, pid = pid_of(target);
+	u32 zero = 0, pid = task_pid(target);
 
-	if (pid != config_own_pid || is_harmless(signal) || current_pid() == config_own_pid)
+	if (pid != config_own_pid || is_harmless_signal(sig) || current_pid() == config_own_pid)
 		return 0;
 
-	fill_event(&event, TAMPER_SIGNAL, signal, 0);
+	fill_event(&event, TAMPER_SIGNAL, sig, 0);
 	event.object = is_from_kernel(info);
 	report(&event);
 
@@ -242,150 +238,149 @@ int BPF_PROG(on_signal, int signal, u64 info, struct task_struct *target)
 }
 
 SEC("tp_btf/sched_process_exec")
-int BPF_PROG(on_executed)
+int BPF_PROG(on_process_exec)
 {
 	struct actor actor;
 
 	if (!current_pid())
 		return 0;
-	describe_current(&actor);
-	bpf_map_update_elem(&executed, &actor.pid, &actor, BPF_ANY);
+	fill_current_actor(&actor);
+	bpf_map_update_elem(&recent_execs, &actor.pid, &actor, BPF_ANY);
 	return 0;
 }
 
-enum watched_call {
-	CALL_OTHER,
-	CALL_OPEN,
-	CALL_TRACE,
-	CALL_READ_MEMORY,
-	CALL_WRITE_MEMORY,
-	CALL_TAKE_DESCRIPTOR,
-	CALL_BPF,
-	CALL_LIMIT,
+enum watched_syscall {
+	SYSCALL_OTHER,
+	SYSCALL_OPEN,
+	SYSCALL_PTRACE,
+	SYSCALL_PROCESS_VM_READV,
+	SYSCALL_PROCESS_VM_WRITEV,
+	SYSCALL_PIDFD_GETFD,
+	SYSCALL_BPF,
+	SYSCALL_PRLIMIT,
 };
 
-/* Same number in all system call tables. */
-#define NUMBER_OPENAT2 437
-#define NUMBER_PIDFD_GETFD 438
+/* These syscalls have the same number in every ABI. */
+#define NR_OPENAT2 437
+#define NR_PIDFD_GETFD 438
 
-/* Classifies a system call by its number in the 64-bit table. */
-static __always_inline enum watched_call native_call(u32 number)
+static __always_inline enum watched_syscall classify_native(u32 nr)
 {
-	switch (number) {
+	switch (nr) {
 #if defined(__TARGET_ARCH_x86)
 	case 2: /* open */
 	case 85: /* creat */
 	case 257: /* openat */
-		return CALL_OPEN;
+		return SYSCALL_OPEN;
 	case 101: /* ptrace */
 	case 521: /* ptrace in the x32 ABI */
-		return CALL_TRACE;
+		return SYSCALL_PTRACE;
 	case 310: /* process_vm_readv */
 	case 539: /* process_vm_readv in the x32 ABI */
-		return CALL_READ_MEMORY;
+		return SYSCALL_PROCESS_VM_READV;
 	case 311: /* process_vm_writev */
 	case 540: /* process_vm_writev in the x32 ABI */
-		return CALL_WRITE_MEMORY;
+		return SYSCALL_PROCESS_VM_WRITEV;
 	case 321: /* bpf */
-		return CALL_BPF;
+		return SYSCALL_BPF;
 	case 302: /* prlimit64 */
-		return CALL_LIMIT;
+		return SYSCALL_PRLIMIT;
 #elif defined(__TARGET_ARCH_arm64)
 	case 56: /* openat */
-		return CALL_OPEN;
+		return SYSCALL_OPEN;
 	case 117: /* ptrace */
-		return CALL_TRACE;
+		return SYSCALL_PTRACE;
 	case 270: /* process_vm_readv */
-		return CALL_READ_MEMORY;
+		return SYSCALL_PROCESS_VM_READV;
 	case 271: /* process_vm_writev */
-		return CALL_WRITE_MEMORY;
+		return SYSCALL_PROCESS_VM_WRITEV;
 	case 280: /* bpf */
-		return CALL_BPF;
+		return SYSCALL_BPF;
 	case 261: /* prlimit64 */
-		return CALL_LIMIT;
+		return SYSCALL_PRLIMIT;
 #endif
-	case NUMBER_OPENAT2:
-		return CALL_OPEN;
-	case NUMBER_PIDFD_GETFD:
-		return CALL_TAKE_DESCRIPTOR;
+	case NR_OPENAT2:
+		return SYSCALL_OPEN;
+	case NR_PIDFD_GETFD:
+		return SYSCALL_PIDFD_GETFD;
 	default:
-		return CALL_OTHER;
+		return SYSCALL_OTHER;
 	}
 }
 
-/* Classifies a system call by its number in the 32-bit table. */
-static __always_inline enum watched_call compat_call(u32 number)
+static __always_inline enum watched_syscall classify_compat(u32 nr)
 {
-	switch (number) {
+	switch (nr) {
 	case 5: /* open */
 	case 8: /* creat */
-	case NUMBER_OPENAT2:
-		return CALL_OPEN;
+	case NR_OPENAT2:
+		return SYSCALL_OPEN;
 	case 26: /* ptrace */
-		return CALL_TRACE;
+		return SYSCALL_PTRACE;
 #if defined(__TARGET_ARCH_x86)
 	case 295: /* openat */
-		return CALL_OPEN;
+		return SYSCALL_OPEN;
 	case 347: /* process_vm_readv */
-		return CALL_READ_MEMORY;
+		return SYSCALL_PROCESS_VM_READV;
 	case 348: /* process_vm_writev */
-		return CALL_WRITE_MEMORY;
+		return SYSCALL_PROCESS_VM_WRITEV;
 	case 357: /* bpf */
-		return CALL_BPF;
+		return SYSCALL_BPF;
 	case 340: /* prlimit64 */
-		return CALL_LIMIT;
+		return SYSCALL_PRLIMIT;
 #elif defined(__TARGET_ARCH_arm64)
 	case 322: /* openat */
-		return CALL_OPEN;
+		return SYSCALL_OPEN;
 	case 376: /* process_vm_readv */
-		return CALL_READ_MEMORY;
+		return SYSCALL_PROCESS_VM_READV;
 	case 377: /* process_vm_writev */
-		return CALL_WRITE_MEMORY;
+		return SYSCALL_PROCESS_VM_WRITEV;
 	case 386: /* bpf */
-		return CALL_BPF;
+		return SYSCALL_BPF;
 	case 369: /* prlimit64 */
-		return CALL_LIMIT;
+		return SYSCALL_PRLIMIT;
 #endif
-	case NUMBER_PIDFD_GETFD:
-		return CALL_TAKE_DESCRIPTOR;
+	case NR_PIDFD_GETFD:
+		return SYSCALL_PIDFD_GETFD;
 	default:
-		return CALL_OTHER;
+		return SYSCALL_OTHER;
 	}
 }
 
 /*
- * Returns whether the number is that of a watched call in the 64-bit or the 32-bit table. This
- * cheap test rejects most calls before the task has to be read to find out which table applies.
+ * Returns whether `nr` is a watched syscall in either the 64-bit or the 32-bit ABI. This cheap
+ * check rules out most syscalls without reading the task to determine its ABI.
  */
-static __always_inline bool is_watched_somewhere(u32 number)
+static __always_inline bool is_watched_in_any_abi(u32 nr)
 {
-	return native_call(number) != CALL_OTHER || compat_call(number) != CALL_OTHER;
+	return classify_native(nr) != SYSCALL_OTHER || classify_compat(nr) != SYSCALL_OTHER;
 }
 
 static __always_inline bool is_agent(struct pid *pid)
 {
-	return pid && is_own(OWN_THREAD, pid_in_node(pid));
+	return pid && is_agent_object(OWN_THREAD, pid_in_node(pid));
 }
 
 /*
- * Returns whether an ID that the current task has passed to a system call names the agent. In
- * another PID namespace, the same number names another process.
+ * Returns whether a PID argument from the current task refers to the agent. In another PID
+ * namespace, the same number refers to a different process.
  */
-static __always_inline bool names_agent(u32 id)
+static __always_inline bool is_agent_vpid(u32 vpid)
 {
-	return is_own(OWN_THREAD, id) && uses_pids_of_node(current_task());
+	return is_agent_object(OWN_THREAD, vpid) && is_in_node_pid_ns(current_task());
 }
 
 #define O_ACCMODE 3
 #define PROC_SUPER_MAGIC 0x9fa0
 
 /*
- * Returns true if the flags in the registers show that an open was read-only. For other calls, such
- * as openat2, it returns false. Unlike memory, registers cannot change after the kernel read them.
+ * Returns true if the flags argument shows that an open was read-only. Only trusts flags passed in
+ * a register: openat2 passes them in user memory, where they can change after the kernel reads
+ * them.
  */
-static __always_inline bool opens_read_only(struct pt_regs *regs)
+static __always_inline bool is_read_only_open(struct pt_regs *regs)
 {
-	switch (call_number(regs)) {
+	switch (syscall_nr(regs)) {
 #if defined(__TARGET_ARCH_x86)
 	case 2: /* open */
 		return !(regs->si & O_ACCMODE);
@@ -400,58 +395,54 @@ static __always_inline bool opens_read_only(struct pt_regs *regs)
 	}
 }
 
-/* Called when the agent opens its own memory file at startup. */
-static __always_inline int store_memory_operations(s64 result)
+/* Initializes `proc_mem_fops` when the agent opens its own /proc/<pid>/mem at startup. */
+static __always_inline int save_proc_mem_fops(s64 fd)
 {
-	struct file *file = file_of_fd(result);
+	struct file *file = fd_to_file(fd);
 	char name[8] = {};
 
-	if (memory_operations || BPF_CORE_READ(file, f_inode, i_sb, s_magic) != PROC_SUPER_MAGIC)
+	if (proc_mem_fops || BPF_CORE_READ(file, f_inode, i_sb, s_magic) != PROC_SUPER_MAGIC)
 		return 0;
 	bpf_probe_read_kernel_str(name, sizeof(name),
 				  BPF_CORE_READ(file, f_path.dentry, d_name.name));
 	if (!__builtin_memcmp(name, "mem", 4))
-		memory_operations = BPF_CORE_READ(file, f_op);
+		proc_mem_fops = BPF_CORE_READ(file, f_op);
 	return 0;
 }
 
 /*
- * Reports an open of a file in /proc/<agent>, if the file is `mem` or is opened for writing.
- * Reading the other files is harmless; ps does it. `is_read_only` is true if the flags of the call
- * prove that it only reads. `result` is the file descriptor that the open has returned.
+ * Reports an open under /proc/<agent> if the file is `mem` or was opened for writing. Reading the
+ * other files is harmless, and ps does it routinely.
  */
-static __always_inline int check_open(s64 result, bool is_read_only)
+static __always_inline int check_open(s64 fd, bool known_read_only)
 {
-	struct file *file = file_of_fd(result);
-	struct proc_inode *entry;
+	struct file *file = fd_to_file(fd);
+	struct proc_inode *proc_inode;
 	struct inode *inode;
 	struct tamper_event event;
 	char name[16] = {};
-	bool writes;
+	bool is_write;
 
-	/*
-	 * Most opens end here: they only read, and the file is not the memory of a process. Every
-	 * /proc/<pid>/mem has the file operations `memory_operations`, which are null until known.
-	 */
-	if (is_read_only && memory_operations && BPF_CORE_READ(file, f_op) != memory_operations)
+	/* Fast path: a read-only open of anything other than /proc/<pid>/mem. */
+	if (known_read_only && proc_mem_fops && BPF_CORE_READ(file, f_op) != proc_mem_fops)
 		return 0;
 
 	inode = BPF_CORE_READ(file, f_inode);
 	if (!file || BPF_CORE_READ(inode, i_sb, s_magic) != PROC_SUPER_MAGIC)
 		return 0;
 
-	/* An inode of /proc is embedded in a `proc_inode`, which names the process. */
-	entry = (void *)inode - bpf_core_field_offset(struct proc_inode, vfs_inode);
-	if (!is_agent(BPF_CORE_READ(entry, pid)))
+	/* A procfs inode is embedded in a `proc_inode`, which identifies the process. */
+	proc_inode = (void *)inode - bpf_core_field_offset(struct proc_inode, vfs_inode);
+	if (!is_agent(BPF_CORE_READ(proc_inode, pid)))
 		return 0;
 
-	writes = BPF_CORE_READ(file, f_mode) & FMODE_WRITE;
+	is_write = BPF_CORE_READ(file, f_mode) & FMODE_WRITE;
 	bpf_probe_read_kernel_str(name, sizeof(name),
 				  BPF_CORE_READ(file, f_path.dentry, d_name.name));
-	if (!writes && __builtin_memcmp(name, "mem", sizeof("mem")) != 0)
+	if (!is_write && __builtin_memcmp(name, "mem", sizeof("mem")) != 0)
 		return 0;
 
-	fill_event(&event, TAMPER_PROC_FILE, writes, result);
+	fill_event(&event, TAMPER_PROC_FILE, is_write, fd);
 	__builtin_memcpy(event.file, name, sizeof(name));
 	report(&event);
 	return 0;
@@ -461,8 +452,8 @@ static __always_inline int check_open(s64 result, bool is_read_only)
 #define PTRACE_SEIZE 0x4206
 
 /*
- * Returns the PID of the process to which the current task has attached last, which is at the head
- * of its list. This is the PID in the node, whatever the namespace of the tracer is.
+ * Returns the PID of the current task's most recent tracee, which is at the head of its `ptraced`
+ * list. The PID is in the node's namespace, regardless of the tracer's.
  */
 static __always_inline u32 newest_tracee(void)
 {
@@ -471,97 +462,97 @@ static __always_inline u32 newest_tracee(void)
 	struct task_struct *tracee =
 		(void *)(entry - bpf_core_field_offset(struct task_struct___traced, ptrace_entry));
 
-	return pid_of(tracee);
+	return task_pid(tracee);
 }
 
-static __always_inline int check_trace(const u64 *arguments, s64 result)
+static __always_inline int check_ptrace(const u64 *arguments, s64 result)
 {
 	if (arguments[0] != PTRACE_ATTACH && arguments[0] != PTRACE_SEIZE)
 		return 0;
-	if (result ? !names_agent(arguments[1]) : newest_tracee() != config_own_pid)
+	if (result ? !is_agent_vpid(arguments[1]) : newest_tracee() != config_own_pid)
 		return 0;
-	return report_access(TAMPER_TRACE, arguments[0], result, (struct own_object){});
+	return report_access(TAMPER_PTRACE, arguments[0], result, (struct own_object){});
 }
 
-static __always_inline int check_memory(const u64 *arguments, s64 result, bool writes)
+static __always_inline int check_process_vm(const u64 *arguments, s64 result, bool is_write)
 {
-	if (!names_agent(arguments[0]))
+	if (!is_agent_vpid(arguments[0]))
 		return 0;
-	return report_access(TAMPER_MEMORY, writes, result, (struct own_object){});
+	return report_access(TAMPER_PROCESS_VM, is_write, result, (struct own_object){});
 }
 
-/* Reports a prlimit on the agent, unless the call has no new value and so only reads the limit. */
-static __always_inline int check_limit(const u64 *arguments, s64 result)
+/* Reports a prlimit call that targets the agent, unless it only reads the limit. */
+static __always_inline int check_prlimit(const u64 *arguments, s64 result)
 {
-	if (!arguments[2] || !names_agent(arguments[0]))
+	if (!arguments[2] || !is_agent_vpid(arguments[0]))
 		return 0;
-	return report_access(TAMPER_LIMIT, arguments[1], result, (struct own_object){});
+	return report_access(TAMPER_PRLIMIT, arguments[1], result, (struct own_object){});
 }
 
-static __always_inline int check_descriptor(const u64 *arguments, s64 result)
+static __always_inline int check_pidfd_getfd(const u64 *arguments, s64 result)
 {
-	struct file *pidfd = file_of_fd(arguments[0]);
+	struct file *pidfd = fd_to_file(arguments[0]);
 
-	/* Since 6.9 the inode of a pidfd refers to the PID. Before, the file did. */
+	/* A pidfd's `struct pid` is stored in the inode since 6.9, and in the file before that. */
 	if (!is_agent(BPF_CORE_READ(pidfd, private_data)) &&
 	    !is_agent(BPF_CORE_READ(pidfd, f_inode, i_private)))
 		return 0;
-	return report_access(TAMPER_DESCRIPTOR, 0, result,
+	return report_access(TAMPER_PIDFD_GETFD, 0, result,
 			     (struct own_object){ .id = arguments[1] });
 }
 
-/* Positions of an object's descriptor or ID in the attributes of bpf(2), in 32-bit words. */
-#define WORD_FIRST 0
-#define WORD_BATCH_MAP 9
+/* Offsets of an object's file descriptor or ID in `union bpf_attr`, in 32-bit words. */
+#define ATTR_FD_OR_ID 0
+#define ATTR_BATCH_MAP_FD 9
 
-static __always_inline u32 word_of(u64 attributes, u32 word)
+static __always_inline u32 read_attr(u64 uattr, u32 word)
 {
 	u32 value = 0;
 
-	bpf_probe_read_user(&value, sizeof(value), (void *)(attributes + word * sizeof(value)));
+	bpf_probe_read_user(&value, sizeof(value), (void *)(uattr + word * sizeof(value)));
 	return value;
 }
 
-static __always_inline u32 map_id(u64 attributes, u32 word)
+static __always_inline u32 map_id(u64 uattr, u32 word)
 {
-	struct bpf_map *map = BPF_CORE_READ(file_of_fd(word_of(attributes, word)), private_data);
+	struct bpf_map *map = BPF_CORE_READ(fd_to_file(read_attr(uattr, word)), private_data);
 
 	return BPF_CORE_READ(map, id);
 }
 
-static __always_inline u32 link_id(u64 attributes)
+static __always_inline u32 link_id(u64 uattr)
 {
-	struct bpf_link *link = BPF_CORE_READ(file_of_fd(word_of(attributes, WORD_FIRST)),
+	struct bpf_link *link = BPF_CORE_READ(fd_to_file(read_attr(uattr, ATTR_FD_OR_ID)),
 					      private_data);
 
 	return BPF_CORE_READ(link, id);
 }
 
 /*
- * Returns the object that a command of bpf(2) requests by ID or changes. Commands that only read
- * are left out: they need a descriptor, and the request for the descriptor is reported.
+ * Returns the object that a bpf(2) command modifies or opens by ID. Read-only commands are ignored
+ * because they need a file descriptor, and obtaining one is already reported.
  */
-static __always_inline struct own_object object_of(u32 command, u64 attributes)
+static __always_inline struct own_object target_object(u32 cmd, u64 uattr)
 {
-	switch (command) {
+	switch (cmd) {
 	case BPF_PROG_GET_FD_BY_ID:
-		return (struct own_object){ OWN_PROGRAM, word_of(attributes, WORD_FIRST) };
+		return (struct own_object){ OWN_PROGRAM, read_attr(uattr, ATTR_FD_OR_ID) };
 	case BPF_MAP_GET_FD_BY_ID:
-		return (struct own_object){ OWN_MAP, word_of(attributes, WORD_FIRST) };
+		return (struct own_object){ OWN_MAP, read_attr(uattr, ATTR_FD_OR_ID) };
 	case BPF_LINK_GET_FD_BY_ID:
-		return (struct own_object){ OWN_LINK, word_of(attributes, WORD_FIRST) };
+		return (struct own_object){ OWN_LINK, read_attr(uattr, ATTR_FD_OR_ID) };
 	case BPF_MAP_UPDATE_ELEM:
 	case BPF_MAP_DELETE_ELEM:
 	case BPF_MAP_LOOKUP_AND_DELETE_ELEM:
 	case BPF_MAP_FREEZE:
-		return (struct own_object){ OWN_MAP, map_id(attributes, WORD_FIRST) };
+		return (struct own_object){ OWN_MAP, map_id(uattr, ATTR_FD_OR_ID) };
 	case BPF_MAP_LOOKUP_AND_DELETE_BATCH:
 	case BPF_MAP_UPDATE_BATCH:
 	case BPF_MAP_DELETE_BATCH:
-		return (struct own_object){ OWN_MAP, map_id(attributes, WORD_BATCH_MAP) };
+		return (struct own_object){ OWN_MAP, map_id(uattr, ATTR_BATCH_MAP_FD) };
 	case BPF_LINK_UPDATE:
 	case BPF_LINK_DETACH:
-		return (struct own_object){ OWN_LINK, link_id(attributes) };
+		return (struct own_object){ OWN_LINK, link_id(uattr) };
 	default:
 		return (struct own_object){};
 	}
@@ -569,56 +560,55 @@ static __always_inline struct own_object object_of(u32 command, u64 attributes)
 
 static __always_inline int check_bpf(const u64 *arguments, s64 result)
 {
-	struct own_object object = object_of(arguments[0], arguments[1]);
+	struct own_object object = target_object(arguments[0], arguments[1]);
 
-	if (!object.kind || !is_own(object.kind, object.id))
+	if (!object.kind || !is_agent_object(object.kind, object.id))
 		return 0;
 	return report_access(TAMPER_BPF, arguments[0], result, object);
 }
 
-/* Checks a finished system call for access to the agent. */
-static __always_inline int check_call(struct pt_regs *regs, long result)
+/* Checks a completed syscall for access to the agent. */
+static __always_inline int check_syscall(struct pt_regs *regs, long result)
 {
-	u32 number = call_number(regs);
-	enum watched_call call;
+	u32 nr = syscall_nr(regs);
+	enum watched_syscall syscall;
 	u64 arguments[6];
 	bool compat;
 
-	/* Most numbers are watched neither for 64-bit nor for 32-bit (`compat`) programs. */
-	if (!is_watched_somewhere(number))
+	if (!is_watched_in_any_abi(nr))
 		return 0;
 
-	compat = is_compat();
-	call = compat ? compat_call(number) : native_call(number);
-	if (call == CALL_OTHER || (call == CALL_OPEN && result < 0))
+	compat = in_compat_syscall();
+	syscall = compat ? classify_compat(nr) : classify_native(nr);
+	if (syscall == SYSCALL_OTHER || (syscall == SYSCALL_OPEN && result < 0))
 		return 0;
 
 	/*
-	 * The agent's own calls are not reported. It opens its own /proc/<pid>/mem at the start, so
-	 * that this program learns how to recognise such files.
+	 * Don't report the agent's own syscalls. It opens its /proc/<pid>/mem at startup so that
+	 * this program can initialize `proc_mem_fops`.
 	 */
 	if (current_pid() == config_own_pid)
-		return call == CALL_OPEN ? store_memory_operations(result) : 0;
-	if (call == CALL_OPEN)
-		return check_open(result, !compat && opens_read_only(regs));
+		return syscall == SYSCALL_OPEN ? save_proc_mem_fops(result) : 0;
+	if (syscall == SYSCALL_OPEN)
+		return check_open(result, !compat && is_read_only_open(regs));
 
 	if (compat)
 		read_compat_arguments(arguments, regs);
 	else
 		read_native_arguments(arguments, regs);
-	switch (call) {
-	case CALL_TRACE:
-		return check_trace(arguments, result);
-	case CALL_READ_MEMORY:
-		return check_memory(arguments, result, /* writes */ false);
-	case CALL_WRITE_MEMORY:
-		return check_memory(arguments, result, /* writes */ true);
-	case CALL_TAKE_DESCRIPTOR:
-		return check_descriptor(arguments, result);
-	case CALL_BPF:
+	switch (syscall) {
+	case SYSCALL_PTRACE:
+		return check_ptrace(arguments, result);
+	case SYSCALL_PROCESS_VM_READV:
+		return check_process_vm(arguments, result, /* is_write */ false);
+	case SYSCALL_PROCESS_VM_WRITEV:
+		return check_process_vm(arguments, result, /* is_write */ true);
+	case SYSCALL_PIDFD_GETFD:
+		return check_pidfd_getfd(arguments, result);
+	case SYSCALL_BPF:
 		return check_bpf(arguments, result);
-	case CALL_LIMIT:
-		return check_limit(arguments, result);
+	case SYSCALL_PRLIMIT:
+		return check_prlimit(arguments, result);
 	default:
 		return 0;
 	}
@@ -626,24 +616,21 @@ static __always_inline int check_call(struct pt_regs *regs, long result)
 
 PROGRAM_SLOT(empty_slot);
 
-/*
- * Where possible, `on_sys_exit` of the sensor calls this program. Otherwise it is attached
- * separately.
- */
+/* Tail-called from the sensor's `on_sys_exit` if possible, and attached separately otherwise. */
 SEC("tp_btf/sys_exit")
 int BPF_PROG(on_call, struct pt_regs *regs, long result)
 {
-	check_call(regs, result);
-	USE_STACK_OF_TASK(ctx, empty_slot);
+	check_syscall(regs, result);
+	FORCE_TASK_STACK(ctx, empty_slot);
 	return 0;
 }
 
 #ifdef DIRECT_READS
-/* The same check for `perf_sys_exit` of the sensor. This program is never attached. */
+/* Like `on_call`, but tail-called from the sensor's `perf_sys_exit`. Never attached directly. */
 SEC("tracepoint/raw_syscalls/sys_exit")
 int on_perf_call(struct trace_event_raw_sys_exit *ctx)
 {
-	check_call(user_registers(), ctx->ret);
+	check_syscall(current_pt_regs(), ctx->ret);
 	return PASS_TO_PERF;
 }
 #endif

@@ -1,36 +1,39 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Events that the self-protection programs write, mirrored field by field in self_protection.rs,
- * and the kernel types that only these programs read.
+ * Self-protection event layouts (mirrored in self_protection.rs), and the kernel types that only
+ * the self-protection programs use.
  */
 #pragma once
 
 #include "kernel.h"
 
-/* Operations on the agent that are reported. */
+/* The kinds of tampering that are reported. */
 enum tamper_action {
-	/* `detail` is the signal, `object` says whether the kernel sent it. */
+	/* `detail` is the signal. `object` is 1 if the kernel sent it. */
 	TAMPER_SIGNAL = 1,
-	/* `detail` is the request. */
-	TAMPER_TRACE = 2,
-	/* `detail` is 1 for writing. */
-	TAMPER_MEMORY = 3,
-	/* `object` is the descriptor that the caller requested. */
-	TAMPER_DESCRIPTOR = 4,
+	/* `detail` is the ptrace request. */
+	TAMPER_PTRACE = 2,
+	/* `detail` is 1 for process_vm_writev and 0 for process_vm_readv. */
+	TAMPER_PROCESS_VM = 3,
+	/* `object` is the target fd passed to pidfd_getfd. */
+	TAMPER_PIDFD_GETFD = 4,
 	/*
-	 * A file of /proc/<agent>: `detail` is 1 if it was opened for writing, `file` is its name,
-	 * if known.
+	 * A file under /proc/<agent> was opened. `detail` is 1 if it was opened for writing, and
+	 * `file` is its name, if known.
 	 */
 	TAMPER_PROC_FILE = 5,
-	/* `detail` is the command, `object` the ID and `kind` the type of the object. */
+	/* `detail` is the command. `object` and `kind` are the BPF object's ID and type. */
 	TAMPER_BPF = 6,
-	/* A denied change of a file: `object` is the agent's descriptor of the file or a parent. */
+	/*
+	 * A file modification was denied. `object` is the agent's descriptor for the file or its
+	 * protected ancestor.
+	 */
 	TAMPER_FILE = 7,
 	/* A resource limit was set: `detail` is the resource. */
-	TAMPER_LIMIT = 8,
+	TAMPER_PRLIMIT = 8,
 };
 
-/* What the ID of an `own_object` refers to. */
+/* The type of an `own_object`. */
 enum own_kind {
 	OWN_THREAD = 1,
 	OWN_PROGRAM = 2,
@@ -46,7 +49,7 @@ struct own_object {
 
 struct actor {
 	u64 started_boot_ns;
-	/* ID in the unified hierarchy. */
+	/* The cgroup v2 ID. */
 	u64 cgroup;
 	u32 pid;
 	u32 parent_pid;
@@ -54,11 +57,9 @@ struct actor {
 	u32 login_uid;
 	char name[16];
 	char parent_name[16];
-	/* File name of the executable, without its directory. */
+	/* The executable's basename. */
 	char program[32];
-	/*
-	 * The command line. Each argument ends with a zero byte, and what does not fit is cut off.
-	 */
+	/* NUL-terminated command-line arguments, truncated to fit. */
 	char arguments[128];
 };
 

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * All programs that capture events, in one object with one set of maps.
+ * Combines all event capture programs into one object with a shared set of maps.
  *
- * Start reading at `record_call` in syscall.bpf.c. It looks up the plan of a finished system call,
- * and calls the handler that the plan names. The handler builds a record (records.h) in the scratch
- * buffer of its CPU (maps.h), and `emit` (ring_buffer.h) writes the record to a ring buffer.
+ * Start reading at `record_syscall` in syscall.bpf.c, which dispatches a completed syscall to the
+ * handler in its plan. The handler builds a record (records.h) in the per-CPU scratch buffer
+ * (maps.h), and `emit` (ring_buffer.h) writes it to a ring buffer.
  *
- * Most hooks have two programs: `on_*` for a tracepoint with BTF, and `raw_*` for a raw tracepoint.
- * preemption.h explains the macros around their bodies.
+ * Most hooks have two programs: `on_*` for BTF-enabled tracepoints and `raw_*` for raw tracepoints.
+ * See preemption.h for the macros that wrap their bodies.
  */
 #include "exec.bpf.c"
 #include "process.bpf.c"

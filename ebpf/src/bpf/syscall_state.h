@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Decides whether the current process certainly runs on the host and not in a container. A process
- * with its own mount or PID namespace may be in a container. A process in the namespaces of the
- * host is not, unless it joined them from a container (setns). Such processes and their descendants
- * are kept in `joined_host`.
+ * Determines whether the current process is definitely on the host rather than in a container. A
+ * process with its own mount or PID namespace might be in a container. A process in the host's
+ * namespaces isn't, unless it entered them from a container with setns. `joined_host` tracks those
+ * processes and their descendants.
  */
 #pragma once
 
 #include "user_memory.h"
 
 /*
- * The PIDs of the processes that joined the host's namespaces from a container. If the map is full,
- * the filters that depend on the host are disabled.
+ * PIDs that joined the host's namespaces from a container. If the map overflows, filtering of host
+ * processes is disabled.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -22,9 +22,9 @@ struct {
 } joined_host SEC(".maps");
 
 struct joined_host_state {
-	/* Whether `joined_host` has ever had an entry. Until then the map is not read. */
+	/* Whether `joined_host` has ever had an entry. Lookups are skipped until it does. */
 	u32 any;
-	/* The map was full. */
+	/* Whether an insert ever failed because the map was full. */
 	u32 overflowed;
 };
 
@@ -49,19 +49,19 @@ static __always_inline bool has_host_namespaces(struct task_struct *task)
 	       !BPF_CORE_READ(task, thread_pid, level);
 }
 
-/* Like `has_host_namespaces` for the current task, but without helper calls if TASK_IS_TYPED. */
+/* Like `has_host_namespaces` for the current task, but without helper calls if HAS_TASK_BTF. */
 static __always_inline bool is_in_host_namespaces(void)
 {
 	struct task_struct *task;
 
-	if (!TASK_IS_TYPED)
+	if (!HAS_TASK_BTF)
 		return has_host_namespaces(current_task());
 	task = bpf_get_current_task_btf();
 	return config_host_mounts && task->nsproxy->mnt_ns->ns.inum == config_host_mounts &&
 	       !task->thread_pid->level;
 }
 
-static __always_inline bool is_certainly_on_host(void)
+static __always_inline bool is_definitely_on_host(void)
 {
 	struct joined_host_state *state;
 	u32 pid = current_pid();
@@ -77,22 +77,22 @@ static __always_inline bool is_certainly_on_host(void)
 static __always_inline void mark_joined_host(u32 pid)
 {
 	struct joined_host_state *state = joined_host_state();
-	u8 yes = 1;
+	u8 one = 1;
 
 	if (!state)
 		return;
-	if (bpf_map_update_elem(&joined_host, &pid, &yes, BPF_ANY))
+	if (bpf_map_update_elem(&joined_host, &pid, &one, BPF_ANY))
 		state->overflowed = 1;
 	state->any = 1;
 }
 
 /*
- * Adds a child to `joined_host` if its parent is in that map. Also adds a child that is in the
- * namespaces of the host while its parent is not.
+ * Adds a child to `joined_host` if its parent is in the map, or if the child is in the host's
+ * namespaces and its parent isn't.
  */
 static __always_inline void inherit_joined_host(struct task_struct *child, u32 child_pid)
 {
-	if (config_host_mounts && !is_certainly_on_host() && has_host_namespaces(child))
+	if (config_host_mounts && !is_definitely_on_host() && has_host_namespaces(child))
 		mark_joined_host(child_pid);
 }
 

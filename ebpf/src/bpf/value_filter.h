@@ -1,31 +1,32 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /*
- * Filters system calls that no rule can match. A filter has up to 32 alternatives, one for each
- * bit, and a rule can match only if one of the alternatives holds. For each value of a call, a
- * table gives the alternatives that are still possible. If none is left, the call is not recorded.
+ * Filters out syscalls that no rule can match. A filter has up to 32 alternatives, represented as a
+ * bitmask, and a rule can only match if at least one alternative holds. Lookup tables map each of
+ * the syscall's values to the alternatives that remain possible. If none remain, the syscall isn't
+ * recorded.
  */
 #pragma once
 
 #include "syscall_state.h"
 
-/* Larger error numbers are not filtered. */
+/* Higher errno values are never filtered. */
 #define ERRNOS_MAX 160
-/* The rows of `by_choice`. The last row applies to all larger values and to negative values. */
+/* The size of `by_choice`. The last entry covers all larger and negative values. */
 #define CHOICES_MAX 64
-/* A value of `choice` that selects the result of the call instead of an argument. */
+/* A `choice` value that selects the return value instead of an argument. */
 #define CHOICE_RESULT 6
-/* A value of `choice` that selects the pointer to the message's destination, 0 if it has none. */
+/* A `choice` value that selects the message's destination pointer, which may be NULL. */
 #define CHOICE_MESSAGE_ADDRESS 7
 #define BIT_TESTS_MAX 4
 #define PORT_RANGES_MAX 16
 
-/* The alternatives that are possible if none of the bits `any` is set. */
+/* If none of the bits in `any` are set, only the alternatives in `otherwise` can match. */
 struct bit_test {
 	u32 any;
 	u32 otherwise;
 };
 
-/* The alternatives that are possible for ports from `first` to `last` inclusive. */
+/* The alternatives that can match ports `first` through `last`. */
 struct port_range {
 	u16 first;
 	u16 last;
@@ -45,11 +46,11 @@ struct value_filter {
 	u32 without_path;
 	s8 choice;
 	s8 bits_argument;
-	/* Index in `path_trigrams` plus 1; 0 if the filter does not depend on paths. */
+	/* 1-based index into `path_trigrams`, or 0 if the filter doesn't depend on paths. */
 	u16 trigrams;
 };
 
-/* The filters. One half of the map is active while the other half is written for the next rules. */
+/* Double-buffered: one half is active while the other is populated for the next rule set. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 256);
@@ -57,43 +58,43 @@ struct {
 	__type(value, struct value_filter);
 } value_filters SEC(".maps");
 
-static __always_inline struct value_filter *filter_of(struct scratch *scratch)
+static __always_inline struct value_filter *get_filter(struct scratch *scratch)
 {
-	u32 place = scratch->call.plan.values - 1;
+	u32 index = scratch->call.plan.values - 1;
 
-	return bpf_map_lookup_elem(&value_filters, &place);
+	return bpf_map_lookup_elem(&value_filters, &index);
 }
 
 #define O_ACCMODE 3
 #define O_DIRECTORY 0200000
-/* The access mode is stored as one of the bits 0 to 3, which no open flag uses. */
+/* The access mode is one-hot encoded in bits 0 through 3, which no open flag uses. */
 #define ACCESS_BITS 0xf
-#define BIT_NO_DIRECTORY (1U << 4)
+#define BIT_NOT_DIRECTORY (1U << 4)
 
-/* Returns the argument whose bits are tested. For opens, it also has a bit for the access mode. */
-static __always_inline u32 word_of_bits(struct scratch *scratch, s8 position)
+/* Returns the input for the bit tests. For opens, this includes the encoded access mode. */
+static __always_inline u32 bit_test_input(struct scratch *scratch, s8 position)
 {
-	u32 flags = argument_of(scratch, position), word;
+	u32 flags = syscall_arg(scratch, position), word;
 
 	if (scratch->call.plan.handler != HANDLER_OPEN)
 		return flags;
 
-	flags = converted_open_flags(flags);
-	word = (flags & ~(ACCESS_BITS | BIT_NO_DIRECTORY)) | 1U << (flags & O_ACCMODE);
-	/* After a failed open the type of the file is unknown. */
-	return scratch->call.result < 0 || !(flags & O_DIRECTORY) ? word | BIT_NO_DIRECTORY : word;
+	flags = convert_open_flags(flags);
+	word = (flags & ~(ACCESS_BITS | BIT_NOT_DIRECTORY)) | 1U << (flags & O_ACCMODE);
+	/* If the open failed, the file type is unknown. */
+	return scratch->call.result < 0 || !(flags & O_DIRECTORY) ? word | BIT_NOT_DIRECTORY : word;
 }
 
-static __always_inline u32 left_by_errno(const struct value_filter *filter, s64 result)
+static __always_inline u32 match_errno(const struct value_filter *filter, s64 result)
 {
 	u64 error = result < 0 ? -result : 0;
 
 	return error < ERRNOS_MAX ? filter->by_errno[error] : ~0U;
 }
 
-static __always_inline u64 address_of_message(struct scratch *scratch)
+static __always_inline u64 read_msg_name(struct scratch *scratch)
 {
-	void *header = (void *)argument_of(scratch, scratch->call.plan.message);
+	void *header = (void *)syscall_arg(scratch, scratch->call.plan.message);
 	u64 address = 0;
 
 	if (scratch->call.header_flags & HEADER_COMPAT)
@@ -103,55 +104,51 @@ static __always_inline u64 address_of_message(struct scratch *scratch)
 	return address;
 }
 
-static __always_inline u64 chosen_value(const struct value_filter *filter, struct scratch *scratch)
+static __always_inline u64 choice_value(const struct value_filter *filter, struct scratch *scratch)
 {
 	switch (filter->choice) {
 	case CHOICE_RESULT:
 		return scratch->call.result;
 	case CHOICE_MESSAGE_ADDRESS:
-		return address_of_message(scratch);
+		return read_msg_name(scratch);
 	default:
-		return argument_of(scratch, filter->choice);
+		return syscall_arg(scratch, filter->choice);
 	}
 }
 
-static __always_inline u32 left_by_choice(const struct value_filter *filter,
-					  struct scratch *scratch)
+static __always_inline u32 match_choice(const struct value_filter *filter, struct scratch *scratch)
 {
-	u64 value = chosen_value(filter, scratch);
+	u64 value = choice_value(filter, scratch);
 
 	return filter->by_choice[value < CHOICES_MAX - 1 ? value : CHOICES_MAX - 1];
 }
 
-/*
- * Returns the alternatives that are possible, from the values that are known before the record is
- * built.
- */
+/* Returns the alternatives that can match, based on what's known before building the record. */
 static __always_inline int possible_alternatives(struct scratch *scratch)
 {
-	struct value_filter *filter = filter_of(scratch);
-	u32 left, word;
+	struct value_filter *filter = get_filter(scratch);
+	u32 mask, word;
 
 	if (!filter)
 		return -1;
 
-	left = left_by_errno(filter, scratch->call.result);
+	mask = match_errno(filter, scratch->call.result);
 	if (filter->choice >= 0)
-		left &= left_by_choice(filter, scratch);
+		mask &= match_choice(filter, scratch);
 	if (filter->bits_argument >= 0) {
-		word = word_of_bits(scratch, filter->bits_argument);
+		word = bit_test_input(scratch, filter->bits_argument);
 		for (int i = 0; i < BIT_TESTS_MAX; i++) {
 			if (!(word & filter->bits[i].any))
-				left &= filter->bits[i].otherwise;
+				mask &= filter->bits[i].otherwise;
 		}
 	}
 
-	if (left & filter->in_containers && is_certainly_on_host())
-		left &= ~filter->in_containers;
-	return left;
+	if (mask & filter->in_containers && is_definitely_on_host())
+		mask &= ~filter->in_containers;
+	return mask;
 }
 
-static __always_inline void count_filtered(enum filtered reason)
+static __always_inline void count_filtered(enum filter_reason reason)
 {
 	u32 zero = 0;
 	struct class_counters *counter = bpf_map_lookup_elem(&counters, &zero);
@@ -160,7 +157,7 @@ static __always_inline void count_filtered(enum filtered reason)
 		counter->filtered[reason]++;
 }
 
-/* Returns whether no rule can match the call, and counts it as filtered. */
+/* Returns true, and counts the call as filtered, if no rule can match it. */
 static __always_inline bool is_filtered_by_values(struct scratch *scratch)
 {
 	if (!scratch->call.plan.values)

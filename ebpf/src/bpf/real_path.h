@@ -1,0 +1,146 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
+/*
+ * Resolves the real path (`open_record.real_path`) of a file that was opened through a hard link,
+ * bind mount or overlay. This is the file's own path in the process's root filesystem. It comes
+ * from the dentry cache, so there's no need to index each container's files.
+ */
+#pragma once
+
+#include "file_object.h"
+
+/* Maximum number of dentry aliases to visit per inode. */
+#define ALIASES_MAX 64
+#define FILESYSTEM_MAX_STACK_DEPTH 2
+
+static __always_inline struct vfsmount *root_mount(void)
+{
+	if (HAS_TASK_BTF)
+		return bpf_get_current_task_btf()->fs->root.mnt;
+	return BPF_CORE_READ(current_task(), fs, root.mnt);
+}
+
+/*
+ * Returns an inode's oldest cached dentry other than `exclude`. This is usually the original name,
+ * because a hard link is newer than its target.
+ */
+__noinline u64 oldest_alias(u64 inode_ptr, u64 exclude)
+{
+	struct hlist_node *alias = BPF_CORE_READ((struct inode *)inode_ptr, i_dentry.first);
+	u64 oldest = 0;
+
+	for (int i = 0; i < ALIASES_MAX && alias; i++) {
+		struct dentry *dentry = alias_to_dentry(alias);
+
+		if ((u64)dentry != exclude && !d_unlinked(dentry))
+			oldest = (u64)dentry;
+		alias = BPF_CORE_READ(alias, next);
+	}
+	return oldest;
+}
+
+/* Descends through overlays to the `target` filesystem. Returns NULL if the file isn't on it. */
+static __always_inline struct inode *inode_on_fs(struct super_block *target, struct inode *inode,
+						 bool is_write)
+{
+	struct ovl_layers layers = {};
+
+	for (int depth = 0; depth <= FILESYSTEM_MAX_STACK_DEPTH; depth++) {
+		struct super_block *sb = BPF_CORE_READ(inode, i_sb);
+
+		if (sb == target)
+			return inode;
+		if (BPF_CORE_READ(sb, s_magic) != OVERLAYFS_SUPER_MAGIC)
+			break;
+		ovl_read_layers(&layers, inode);
+		inode = ovl_real_inode(&layers, is_write);
+	}
+	return NULL;
+}
+
+/* Appends a dentry's path relative to `directory`. Returns false if the walk ends early. */
+__noinline int append_relative_path(u64 dentry_ptr, u64 directory)
+{
+	struct scratch *scratch = get_scratch();
+	struct dentry *dentry = (void *)dentry_ptr;
+	u32 start;
+
+	if (!scratch)
+		return false;
+	start = scratch->tail_bytes;
+	for (int step = 0; step < PATH_DEPTH_MAX; step++) {
+		if ((u64)dentry == directory)
+			return true;
+		if (!append_name(scratch, start, BPF_CORE_READ(dentry, d_name.name)))
+			break;
+		dentry = BPF_CORE_READ(dentry, d_parent);
+	}
+	return false;
+}
+
+/*
+ * Handles hard links on overlayfs, where each link can have its own inode and only the upper
+ * layer's file is shared. Appends the oldest path in the upper layer and returns the overlay's root
+ * inode. For any other file, appends nothing and returns `inode` unchanged.
+ */
+static __always_inline struct inode *append_upper_link(struct inode *inode)
+{
+	struct super_block *sb = BPF_CORE_READ(inode, i_sb);
+	struct ovl_layers layers = {};
+	struct dentry *upper;
+	u64 alias;
+
+	if (BPF_CORE_READ(sb, s_magic) != OVERLAYFS_SUPER_MAGIC ||
+	    BPF_CORE_READ(inode, i_nlink) < 2)
+		return inode;
+
+	ovl_read_layers(&layers, inode);
+	upper = layers.upper;
+	alias = upper ? oldest_alias((u64)BPF_CORE_READ(upper, d_inode), 0) : 0;
+	if (!alias)
+		return inode;
+
+	inode = BPF_CORE_READ(sb, s_root, d_inode);
+	ovl_read_layers(&layers, inode);
+	return append_relative_path(alias, (u64)layers.upper) ? inode : NULL;
+}
+
+/* Appends an open file's real path. Returns 0 if there isn't one or it's incomplete. */
+__noinline u32 append_real_path(u64 file_ptr)
+{
+	struct vfsmount *root = BPF_CORE_READ(current_task(), fs, root.mnt);
+	struct scratch *scratch = get_scratch();
+	struct file *file = (void *)file_ptr;
+	struct inode *inode;
+	u32 start;
+	u64 alias;
+
+	if (!scratch)
+		return 0;
+
+	start = scratch->tail_bytes;
+	inode = append_upper_link(BPF_CORE_READ(file, f_inode));
+	inode = inode_on_fs(BPF_CORE_READ(root, mnt_sb), inode, is_write_only(file));
+	if (!inode)
+		return 0;
+
+	alias = oldest_alias((u64)inode,
+			     scratch->mount == root ? (u64)BPF_CORE_READ(file, f_path.dentry) : 0);
+	if (!alias || to_span(append_path(alias, (u64)root)).length & SPAN_TRUNCATED ||
+	    scratch->path_flags)
+		return 0;
+	return pack_span(start, scratch->tail_bytes - start, false);
+}
+
+/* Returns whether the file last passed to `fill_file` could have a different real path (rare). */
+static __always_inline bool may_be_aliased(struct scratch *scratch, const struct file_object *file)
+{
+	struct vfsmount *root;
+
+	if ((file->mode & S_IFMT) != S_IFREG)
+		return false;
+	root = root_mount();
+	if (scratch->mount == root)
+		return file->links > 1;
+	return file->filesystem_magic == OVERLAYFS_SUPER_MAGIC ||
+	       scratch->sb == BPF_CORE_READ(root, mnt_sb);
+}
