@@ -1,7 +1,7 @@
-//! Moves events from the source to detection, on its own arbiter.
+//! Forwards events from the source to detection. Runs on its own arbiter.
 //!
-//! Overflow policy: while the mailbox of detection is full, only critical events are read from the
-//! source, up to a limit. The others are dropped in the kernel, where each class has its own ring
+//! Overflow policy: while the detection mailbox is full, only critical events are read from the
+//! source, up to a limit. The rest are dropped in the kernel, where each class has its own ring
 //! buffer and every drop is counted.
 
 use std::io;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use tiercel_agent_host::health::{HEARTBEAT, Stage};
-use tiercel_agent_host::shutdown::{Failure, ShutdownReport};
+use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tokio::io::unix::AsyncFd;
 use tracing::{debug, error, info, warn};
 
@@ -25,26 +25,26 @@ use super::{
 /// Control messages only; events do not pass through the mailbox.
 const MAILBOX_MAX: usize = 16;
 
-/// Batches read in one turn before other actors of this arbiter run.
+/// Maximum batches to read in one turn before yielding to other actors on this arbiter.
 const TURN_BATCHES_MAX: usize = 8;
 
-/// Limit of consecutive turns after a wake-up while new events keep arriving. After that, the timer
-/// starts the next turn.
+/// Maximum consecutive turns after a wakeup while events keep arriving. After that, the timer takes
+/// over.
 const WAKE_TURNS_MAX: usize = 3;
 
-/// Delay before a batch is sent again after the mailbox of detection was full.
-const RETRY: Duration = Duration::from_millis(1);
+/// Delay before resending a batch when the detection mailbox is full.
+const RETRY_DELAY: Duration = Duration::from_millis(1);
 
-/// Limit of batches read at shutdown. The actor forwards what the ring buffers hold at that moment,
-/// but a steady stream of new events must not delay the shutdown.
-const LAST_BATCHES_MAX: usize = 64;
+/// Maximum batches to read at shutdown. The actor drains the ring buffers, but a steady stream of
+/// new events must not hold up shutdown.
+const SHUTDOWN_BATCHES_MAX: usize = 64;
 
-/// Events in the order of their timestamps.
+/// Events in timestamp order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct KernelEventBatch(pub Vec<KernelEvent>);
 
-/// Counts of captured and dropped events since the start.
+/// Captured and dropped event counts since startup.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct DropCounts(pub DropReport);
@@ -54,12 +54,12 @@ pub struct DropCounts(pub DropReport);
 #[rtype(result = "()")]
 pub struct SetSyscalls(pub RequiredSyscalls);
 
-/// Verifies hooks and BPF maps; returns what had to be restored.
+/// Verifies the hooks and BPF maps, and returns any repairs that were made.
 #[derive(Debug, Message)]
 #[rtype(result = "Vec<Repair>")]
 pub struct VerifyHooks;
 
-/// Causes the events of a probe, without waiting for its interval.
+/// Sends a probe immediately instead of waiting for the next interval.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct SendProbe;
@@ -69,7 +69,7 @@ pub struct SendProbe;
 #[rtype(result = "()")]
 pub struct StopCapture;
 
-/// A ring buffer has its first record, or has reached its wake-up threshold.
+/// A ring buffer received its first record or reached its wakeup threshold.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Wake;
@@ -79,14 +79,14 @@ pub struct CaptureActor {
     source: Box<dyn Source>,
     detect: Recipient<KernelEventBatch>,
     drops: Recipient<DropCounts>,
-    /// A batch that did not fit into the mailbox of detection.
+    /// A batch waiting for room in the detection mailbox.
     pending: Option<KernelEventBatch>,
     metrics: CaptureMetrics,
     capabilities: SharedCapabilities,
-    failure: Failure,
+    failure: FailureReporter,
     shutdown_report: Arc<ShutdownReport>,
     finished: bool,
-    /// The timer that starts the next turn of reading.
+    /// The timer for the next turn.
     timer: Option<SpawnHandle>,
 }
 
@@ -99,12 +99,12 @@ impl std::fmt::Debug for CaptureActor {
 }
 
 impl CaptureActor {
-    /// Creates the actor; `detect` receives the events, `drops` the counts.
+    /// Creates an actor that sends events to `detect` and drop counts to `drops`.
     pub fn new(
         source: Box<dyn Source>,
         detect: Recipient<KernelEventBatch>,
         drops: Recipient<DropCounts>,
-        failure: Failure,
+        failure: FailureReporter,
     ) -> Self {
         let actor = Self {
             source,
@@ -122,7 +122,7 @@ impl CaptureActor {
         actor
     }
 
-    /// Adds the events of this actor to the shutdown report.
+    /// Counts this actor's events in the shutdown report.
     #[must_use]
     pub fn with_shutdown_report(self, shutdown_report: Arc<ShutdownReport>) -> Self {
         Self {
@@ -131,7 +131,7 @@ impl CaptureActor {
         }
     }
 
-    /// Returns the hooks of the source and their states, updated after each change of the rules.
+    /// Returns the source's hooks and their states, which are updated on every rule change.
     pub fn capabilities(&self) -> SharedCapabilities {
         self.capabilities.clone()
     }
@@ -142,7 +142,7 @@ impl CaptureActor {
         self.capabilities.publish(capabilities.clone());
     }
 
-    /// Sends the pending batch; returns `false` if the mailbox of detection is still full.
+    /// Sends the pending batch. Returns `false` if the detection mailbox is still full.
     fn send_pending(&mut self) -> bool {
         let Some(batch) = self.pending.take() else {
             return true;
@@ -158,7 +158,7 @@ impl CaptureActor {
                 false
             }
             Err(SendError::Closed(_)) => {
-                self.failure.report("the detection stage has stopped");
+                self.failure.report("the detection stage stopped");
                 self.finished = true;
                 false
             }
@@ -178,7 +178,7 @@ impl CaptureActor {
             Ok(read) => read.progress,
             Err(error) => {
                 error!(%error, "failed to read events");
-                self.failure.report("the event source has failed");
+                self.failure.report("the event source failed");
                 Progress::Finished
             }
         }
@@ -188,16 +188,16 @@ impl CaptureActor {
     /// next turn should start immediately.
     fn turn(&mut self) -> Option<Duration> {
         for _ in 0..TURN_BATCHES_MAX {
-            // `pending` is the batch that was read last. Sending it fails while the mailbox of
-            // detection is full. Then only critical events are read, so that they are not dropped.
+            // While the detection mailbox is full, keep reading critical events so that they aren't
+            // dropped.
             if !self.send_pending() {
                 self.source.buffer_critical_events();
-                return Some(RETRY);
+                return Some(RETRY_DELAY);
             }
 
             match self.read_batch() {
                 Progress::More => {}
-                // The source has no more events for now. A last batch is sent before the pause.
+                // No more events for now. Flush any remaining batch before sleeping.
                 Progress::CaughtUp if self.pending.is_none() => {
                     return Some(self.source.poll_interval());
                 }
@@ -205,39 +205,39 @@ impl CaptureActor {
                     let delay = if self.send_pending() {
                         self.source.poll_interval()
                     } else {
-                        RETRY
+                        RETRY_DELAY
                     };
                     return Some(delay);
                 }
                 Progress::Finished => {
                     if !self.finished {
-                        info!("event source has ended");
+                        info!("event source finished");
                     }
                     self.finished = true;
-                    return Some(RETRY);
+                    return Some(RETRY_DELAY);
                 }
             }
         }
         None
     }
 
-    /// Runs one turn and schedules the next one. After the source has ended, only the pending batch
-    /// remains to be sent.
+    /// Runs one turn and schedules the next. Once the source has finished, this only flushes the
+    /// pending batch.
     fn drain(&mut self, ctx: &mut Context<Self>) {
         if self.finished && self.pending.is_none() {
             return;
         }
 
         let delay = if self.finished {
-            (!self.send_pending()).then_some(RETRY)
+            (!self.send_pending()).then_some(RETRY_DELAY)
         } else {
             self.turn()
         };
         self.schedule(delay, ctx);
     }
 
-    /// Schedules the next turn after `delay`, or immediately for `None`. Cancels the turn that was
-    /// scheduled before.
+    /// Schedules the next turn after `delay`, or immediately if it is `None`. Cancels any
+    /// previously scheduled turn.
     fn schedule(&mut self, delay: Option<Duration>, ctx: &mut Context<Self>) {
         let wait = async move {
             match delay {
@@ -255,7 +255,7 @@ impl CaptureActor {
         }
     }
 
-    /// Reads the ring buffers as soon as one wakes its reader, without waiting for the timer.
+    /// Subscribes to ring buffer wakeups so that reads don't have to wait for the timer.
     fn watch_ring_buffers(&self, ctx: &mut Context<Self>) {
         for descriptor in self.source.wake_descriptors() {
             match descriptor.try_clone_to_owned().and_then(register) {
@@ -263,7 +263,7 @@ impl CaptureActor {
                     ctx.spawn(forward_wakeups(ring, ctx.address()).into_actor(self));
                 }
                 Err(error) => {
-                    warn!(%error, "failed to watch a ring buffer, it is read by timer only")
+                    warn!(%error, "failed to watch a ring buffer, falling back to polling")
                 }
             }
         }
@@ -276,12 +276,12 @@ impl CaptureActor {
         let report = self.source.drops();
         self.metrics.publish(&report);
         if self.drops.try_send(DropCounts(report)).is_err() {
-            debug!("mailbox of detection is full, drop counts are sent at the next heartbeat");
+            debug!("detection mailbox is full, deferring drop counts to the next heartbeat");
         }
     }
 }
 
-/// Registers a file descriptor with the tokio runtime of this thread.
+/// Registers a file descriptor with the current tokio runtime.
 pub fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: the `AsyncFd` owns this descriptor, so it stays open and refers to the same file
     // until the `AsyncFd` is dropped.
@@ -289,7 +289,7 @@ pub fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
 }
 
 /// Sends [`Wake`] to the actor whenever the ring buffer becomes readable. A full mailbox is
-/// ignored, because the timer of the actor starts the next turn anyway.
+/// harmless because the actor's timer starts the next turn anyway.
 async fn forward_wakeups(ring_buffer: AsyncFd<OwnedFd>, capture: Addr<CaptureActor>) {
     while let Ok(mut ready) = ring_buffer.readable().await {
         ready.clear_ready();
@@ -321,8 +321,8 @@ impl Handler<Wake> for CaptureActor {
         }
 
         for _ in 0..WAKE_TURNS_MAX {
-            // Wait until the new events are old enough to be released in order. The thread sleeps,
-            // because a timer of the runtime would take at least a millisecond.
+            // Wait until the new events are old enough to be released in order. Block the thread,
+            // because a tokio timer would take at least a millisecond.
             std::thread::sleep(Duration::from_nanos(SETTLE_NS));
 
             let delay = self.turn();
@@ -337,8 +337,8 @@ impl Handler<Wake> for CaptureActor {
 impl Handler<SetSyscalls> for CaptureActor {
     type Result = ();
 
-    fn handle(&mut self, SetSyscalls(calls): SetSyscalls, _: &mut Self::Context) {
-        if let Err(error) = self.source.set_syscalls(&calls) {
+    fn handle(&mut self, SetSyscalls(syscalls): SetSyscalls, _: &mut Self::Context) {
+        if let Err(error) = self.source.set_syscalls(&syscalls) {
             error!(%error, "failed to update the captured system calls, keeping the previous ones");
         }
         self.source.send_probe();
@@ -380,9 +380,9 @@ impl Handler<StopCapture> for CaptureActor {
     /// Reads the remaining events up to a limit, forwards them with the drop counts, and stops the
     /// actor.
     fn handle(&mut self, _: StopCapture, _: &mut Self::Context) -> Self::Result {
-        // `read_batch` leaves its batch in `pending`, which may also hold an unsent one now.
+        // Take any unsent batch first, since `read_batch` overwrites `pending`.
         let mut last_batches: Vec<KernelEventBatch> = self.pending.take().into_iter().collect();
-        while !self.finished && last_batches.len() < LAST_BATCHES_MAX {
+        while !self.finished && last_batches.len() < SHUTDOWN_BATCHES_MAX {
             let progress = self.read_batch();
             last_batches.extend(self.pending.take());
             if progress != Progress::More {
@@ -395,17 +395,17 @@ impl Handler<StopCapture> for CaptureActor {
         self.metrics.publish(&report);
         self.metrics.queued.increment(last_batches.len() as f64);
 
-        // Unlike a normal turn, the last one waits for space in the mailbox of detection.
+        // Unlike a normal turn, the final flush waits for room in the detection mailbox.
         let detect = self.detect.clone();
         let drops = self.drops.clone();
         let forward = async move {
             for batch in last_batches {
                 if detect.send(batch).await.is_err() {
-                    error!("failed to forward the last events: the detection stage has stopped");
+                    error!("failed to forward the remaining events: the detection stage stopped");
                 }
             }
             if drops.send(DropCounts(report)).await.is_err() {
-                error!("failed to forward the last drop counts: the detection stage has stopped");
+                error!("failed to forward the final drop counts: the detection stage stopped");
             }
         };
         Box::pin(forward.into_actor(self).map(|(), _, ctx| ctx.stop()))

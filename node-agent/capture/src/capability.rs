@@ -1,4 +1,4 @@
-//! Capabilities of a source: its hooks, how each is attached, and which system calls need it.
+//! A source's capabilities: its hooks, how each one is attached, and which syscalls need it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,19 +11,19 @@ use super::{KernelEvent, ProbeArrivals};
 
 /// How a BPF program is attached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BackEnd {
+pub enum Backend {
     /// A tracepoint with typed arguments (`tp_btf`).
     Typed,
     /// A raw tracepoint (`raw_tp`): the same records at a higher cost.
     Raw,
-    /// A tracepoint through a perf event, whose program the kernel cannot preempt.
+    /// A tracepoint attached through a perf event. The kernel can't preempt these programs.
     PerfEvent,
-    /// Programs on the sockets and packets of a cgroup.
+    /// Socket and packet programs attached to a cgroup.
     Cgroup,
 }
 
-impl BackEnd {
-    /// Returns the name that `doctor` and the metrics show.
+impl Backend {
+    /// Returns the name shown by `doctor` and in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Typed => "tp_btf",
@@ -38,12 +38,13 @@ impl BackEnd {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HookState {
     /// Loaded and attached.
-    Attached(BackEnd),
+    Attached(Backend),
     /// No active rule needs the hook.
     NotNeeded,
-    /// Needed, but the node lacks a feature for it; the text says which, and what to do.
+    /// Needed, but the node is missing a required feature. The message names the feature and the
+    /// fix.
     Unsupported(&'static str),
-    /// Needed, but loading or attaching failed; the text is the reason.
+    /// Needed, but loading or attaching failed for the given reason.
     Failed(String),
 }
 
@@ -59,17 +60,17 @@ impl HookState {
         "failed",
     ];
 
-    /// Returns the name of this state; it is in [`Self::NAMES`].
+    /// Returns the state's name, which is one of [`Self::NAMES`].
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Attached(back_end) => back_end.name(),
+            Self::Attached(backend) => backend.name(),
             Self::NotNeeded => "not_needed",
             Self::Unsupported(_) => "unsupported",
             Self::Failed(_) => "failed",
         }
     }
 
-    /// Returns whether the hook is needed and not attached.
+    /// Returns whether the hook is needed but not attached.
     pub fn is_missing(&self) -> bool {
         matches!(self, Self::Unsupported(_) | Self::Failed(_))
     }
@@ -78,7 +79,7 @@ impl HookState {
 impl fmt::Display for HookState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Attached(back_end) => write!(f, "attached ({})", back_end.name()),
+            Self::Attached(backend) => write!(f, "attached ({})", backend.name()),
             Self::NotNeeded => f.write_str("not needed"),
             Self::Unsupported(reason) => f.write_str(reason),
             Self::Failed(reason) => f.write_str(reason),
@@ -89,7 +90,7 @@ impl fmt::Display for HookState {
 /// A hook and what it captures.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hook {
-    /// Name of the tracepoint, or `dns`.
+    /// The tracepoint name, or `dns`.
     pub name: &'static str,
     /// The events that the hook captures.
     pub purpose: &'static str,
@@ -97,24 +98,24 @@ pub struct Hook {
     pub needed_for: String,
     /// Whether capture is useless without this hook.
     pub is_essential: bool,
-    /// The names of the rules that evaluate events of this hook.
+    /// Names of the rules that depend on this hook's events.
     pub rules: Vec<Text>,
     pub state: HookState,
 }
 
-/// Capabilities of a source on this host.
+/// A source's capabilities on this host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CapabilityMatrix {
-    /// All hooks of this source.
+    /// All of the source's hooks.
     pub hooks: Vec<Hook>,
     /// Limitations of this host, one sentence each.
     pub notes: Vec<String>,
-    /// The setting of this host that is known to make hooks fail, and how to change it.
-    pub obstacle: Option<String>,
-    /// Whether the node had no processes other than those of the agent, when that was last checked.
+    /// A host setting that is known to make hooks fail, and how to change it.
+    pub failure_hint: Option<String>,
+    /// Whether the agent's own processes were the only ones visible on the node at the last check.
     pub sees_only_itself: bool,
-    /// Whether system calls are captured. If so, a probe passes only if its system call arrives
-    /// too.
+    /// Whether syscalls are captured. If so, a probe passes only if its syscall event also reaches
+    /// detection.
     pub captures_syscalls: bool,
     pub probe: ProbeArrivals,
     /// Digest of the loaded BPF programs; empty if there are none.
@@ -131,13 +132,13 @@ impl CapabilityMatrix {
     }
 
     /// Returns whether an essential hook is missing.
-    pub fn lacks_essential_hook(&self) -> bool {
+    pub fn is_missing_essential_hook(&self) -> bool {
         self.hooks
             .iter()
             .any(|hook| hook.is_essential && hook.state.is_missing())
     }
 
-    /// Returns what is not captured because hooks are missing.
+    /// Describes the events that aren't captured because of missing hooks.
     pub fn not_monitored(&self) -> impl Iterator<Item = &'static str> {
         self.hooks
             .iter()
@@ -160,7 +161,7 @@ impl CapabilityMatrix {
 pub struct SharedCapabilities(Arc<Mutex<CapabilityMatrix>>);
 
 impl SharedCapabilities {
-    /// Replaces the capabilities, but keeps the arrivals of probes.
+    /// Replaces the capabilities, preserving the probe arrival times.
     pub fn publish(&self, matrix: CapabilityMatrix) {
         let mut current = self.0.lock();
         *current = CapabilityMatrix {
@@ -169,9 +170,9 @@ impl SharedCapabilities {
         };
     }
 
-    /// Notes that an event of a probe has reached detection.
-    pub fn note_probe(&self, event: &KernelEvent) {
-        self.0.lock().probe.note(event, Instant::now());
+    /// Records that a probe event reached detection.
+    pub fn record_probe(&self, event: &KernelEvent) {
+        self.0.lock().probe.record(event, Instant::now());
     }
 
     pub fn get(&self) -> CapabilityMatrix {

@@ -1,39 +1,37 @@
-//! Events as decoded from the records of the BPF programs: the interface between `capture` and
-//! `enrich`.
+//! Events decoded from BPF records. This is the interface between `capture` and `enrich`.
 //!
-//! A kernel event contains only the data of its record. `enrich` adds user names, ancestors,
-//! containers and Falco's parameters. Text is UTF-8; invalid bytes are replaced.
+//! A kernel event contains only the data in its record. `enrich` adds usernames, ancestors,
+//! containers and Falco's parameters. Strings are UTF-8, with invalid bytes replaced.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Deserializer, Serialize};
 pub use tiercel_alert::Text;
 
-/// Ring buffer of a record. Each class has its own, so that frequent events cannot displace
-/// important ones.
+/// A record's priority class. Each class has its own ring buffer, so frequent events can't crowd
+/// out important ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Class {
     /// exec, fork, exit, credentials, modules, bpf, ptrace, mounts, namespaces.
     Critical,
-    /// Network, unlink, rename, link, chmod, mkdir ...
+    /// Network, unlink, rename, link, chmod, mkdir and similar.
     Normal,
     /// open and other frequent events.
     Bulk,
 }
 
-/// Kernel interface through which the event was caused. Capture files store the position of the
-/// variant.
+/// The kernel interface that an event came through. Capture files store the variant index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Entry {
-    /// The native system call table, or no system call at all.
+pub enum EntryPoint {
+    /// The native syscall table, or no syscall at all.
     Syscall,
-    /// The system call table for 32-bit or x32 programs.
+    /// The syscall table for 32-bit or x32 programs.
     Compat,
     /// io_uring; the task is the one that submitted the request or that owns the ring.
     IoUring,
 }
 
-/// An event of a BPF program.
+/// An event emitted by a BPF program.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct KernelEvent {
     /// Nanoseconds since boot (CLOCK_BOOTTIME).
@@ -41,8 +39,8 @@ pub struct KernelEvent {
     /// CPU on which the event was captured.
     pub cpu: u16,
     pub class: Class,
-    /// Position among the events of this CPU and class, starting at 1; a gap means dropped events.
-    /// Events of DNS are numbered apart from the others.
+    /// Sequence number per CPU and class, starting at 1. A gap indicates dropped events. DNS events
+    /// are numbered separately.
     pub sequence: u64,
     /// Host process ID (tgid) of the task.
     pub pid: u32,
@@ -54,13 +52,13 @@ pub struct KernelEvent {
     pub uid: u32,
     /// Effective group ID at the time of the event.
     pub gid: u32,
-    /// The kernel interface through which the task caused the event.
-    pub entry: Entry,
-    /// Data of the event type.
+    /// The kernel interface that the task used.
+    pub entry: EntryPoint,
+    /// The type-specific payload.
     pub data: KernelEventData,
 }
 
-/// Data of a kernel event, one variant for each record type.
+/// A kernel event's payload, with one variant per record type.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum KernelEventData {
     /// A program was executed, or execve/execveat failed.
@@ -71,26 +69,26 @@ pub enum KernelEventData {
     Exit(Exit),
     /// open, openat, openat2, creat, open_by_handle_at.
     Open(Open),
-    /// System calls on sockets.
+    /// Syscalls on sockets.
     Network(Network),
-    /// System calls with one or two paths: unlink, rename, link, symlink, chmod, chown, mkdir,
-    /// rmdir, mknod, mount, umount, chdir, chroot ...
+    /// Syscalls with one or two paths, such as unlink, rename, link, symlink, chmod, chown, mkdir,
+    /// rmdir, mknod, mount, umount, chdir and chroot.
     Path(PathCall),
     /// dup, dup2, dup3, fcntl(F_DUPFD).
     Dup(Dup),
-    /// System calls with numeric arguments and at most one short text: ptrace, setuid ..., setns,
-    /// unshare, kill, bpf, memfd_create, init_module, finit_module, userfaultfd, prctl, setsid ...
+    /// Syscalls with numeric arguments and at most one short string, such as ptrace, the setuid
+    /// family, setns, unshare, kill, bpf, memfd_create, init_module, finit_module, userfaultfd,
+    /// prctl and setsid.
     Scalar(Scalar),
-    /// A path was changed in user memory during a system call; follows the event of that system
-    /// call.
+    /// A path changed in user memory during a syscall. Follows that syscall's event.
     PathChange(PathChange),
     /// A cgroup was created or removed.
     Cgroup(CgroupChange),
-    /// A packet was sent to port 53, or received from it.
+    /// A packet was sent to or received from port 53.
     Dns(Dns),
 }
 
-/// Credentials and identity of a task.
+/// A task's identity and credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskIdentity {
     /// Host process ID (tgid) of the real parent.
@@ -119,11 +117,10 @@ pub struct TaskIdentity {
     pub capabilities: [u64; 3],
     /// Inode numbers of the PID, mount, network and user namespaces.
     pub namespaces: [u32; 4],
-    /// Start time of the init process of the task's PID namespace, nanoseconds since boot; 0 if
-    /// unknown.
+    /// Start time of init in the task's PID namespace, nanoseconds since boot; 0 if unknown.
     pub pid_namespace_started_boot_ns: u64,
-    /// Path of the task's cgroup in cgroup v2. If that is only the root, the path of its cgroup in
-    /// a v1 controller.
+    /// The task's cgroup v2 path. Falls back to a v1 controller's path if the task is in the v2
+    /// root.
     #[serde(deserialize_with = "text")]
     pub cgroup: Text,
     /// Command name (`comm`).
@@ -134,32 +131,32 @@ pub struct TaskIdentity {
 /// A program was executed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Exec {
-    /// Number of the system call: execve (59), or execveat (322) if it failed. A successful exec
-    /// always has 59.
+    /// Syscall number: execve (59), or execveat (322) for a failed execveat. A successful exec is
+    /// always reported as 59.
     pub syscall: u32,
     /// 0, or the negative errno of a failed call; in that case only `filename`, `task` and the
     /// credentials are set.
     pub result: i64,
     /// The task after the exec.
     pub task: TaskIdentity,
-    /// The path as passed to the system call (`bprm->filename`).
+    /// The path as passed to the syscall (`bprm->filename`).
     pub filename: Text,
-    /// Path of the executable as resolved by the kernel.
+    /// The executable path, as resolved by the kernel.
     pub exe_path: Text,
     /// Arguments, up to 4096 bytes in total.
     pub arguments: Vec<Text>,
     /// Environment variables as `KEY=value`, up to 4096 bytes in total; empty unless requested.
     pub environment: Vec<Text>,
     pub cwd: Text,
-    /// Device of the executable's file system, encoded as by `stat`.
+    /// The executable's device number, encoded as in `stat`.
     pub exe_device: u64,
     /// Inode number of the executable.
     pub exe_inode: u64,
     /// Number of hard links to the executable; 0 if it has been deleted.
     pub exe_links: u32,
-    /// Change time of the inode, nanoseconds since the Unix epoch.
+    /// Inode change time, nanoseconds since the Unix epoch.
     pub exe_changed_ns: u64,
-    /// Modification time of the inode, nanoseconds since the Unix epoch.
+    /// Inode modification time, nanoseconds since the Unix epoch.
     pub exe_modified_ns: u64,
     /// The user has write permission for the executable.
     pub exe_writable: bool,
@@ -171,21 +168,21 @@ pub struct Exec {
     pub exe_from_memfd: bool,
     /// The executable grants privileges: setuid, setgid or file capabilities.
     pub exe_privileged: bool,
-    /// Arguments or environment were longer than the limit.
+    /// The arguments or environment exceeded the size limit.
     pub truncated: bool,
-    /// The descriptors of the new program.
+    /// The new program's file descriptors.
     #[serde(deserialize_with = "or_default")]
     pub descriptors: Option<Box<OpenDescriptors>>,
-    /// The open descriptors from 3 to 63 that the new program has inherited.
+    /// Inherited file descriptors in the range 3 to 63.
     #[serde(deserialize_with = "or_default")]
     pub inherited: Vec<InheritedDescriptor>,
-    /// Generation of the inode. It distinguishes the executable from deleted files that had the
-    /// same inode number.
+    /// Inode generation, which distinguishes the executable from deleted files with the same inode
+    /// number.
     #[serde(deserialize_with = "or_default")]
     pub exe_generation: u32,
 }
 
-/// The type of a descriptor above the standard streams.
+/// Type information for a file descriptor other than the standard streams.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct InheritedDescriptor {
     pub number: u16,
@@ -193,11 +190,11 @@ pub struct InheritedDescriptor {
     pub mode: u16,
     /// Address family of a socket, otherwise 0.
     pub family: u16,
-    /// Start of the name of a file outside a directory tree.
+    /// The first bytes of the name, for files outside any directory tree.
     pub name: Text,
 }
 
-/// The descriptors of a process, read from kernel objects.
+/// A process's file descriptors, read from kernel objects.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct OpenDescriptors {
     /// The standard streams that are files.
@@ -208,10 +205,10 @@ pub struct OpenDescriptors {
     pub count: u32,
 }
 
-/// A process or thread was created. `pid` and `tid` of the event identify the creator.
+/// A process or thread was created. The event's `pid` and `tid` identify the creator.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Fork {
-    /// Number of the system call: clone (56), fork (57), vfork (58), clone3 (435); 0 if unknown.
+    /// Syscall number: clone (56), fork (57), vfork (58) or clone3 (435); 0 if unknown.
     pub syscall: u32,
     pub child: TaskIdentity,
     /// Host process ID (tgid) of the new task.
@@ -225,27 +222,27 @@ pub struct Fork {
 /// A thread exited.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Exit {
-    /// Exit code, encoded as by wait(2).
+    /// Exit status, encoded as in wait(2).
     pub code: i32,
     /// This was the last thread, so the whole process has exited.
     pub last_thread: bool,
-    /// Host process ID of the process that adopts the children; 0 if unknown.
+    /// Host PID of the process that adopts the children; 0 if unknown.
     pub reaper_pid: u32,
 }
 
 /// A file, read from kernel objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileObject {
-    /// Path through the mounts, relative to the root of the task's mount namespace. Files outside a
-    /// directory tree have a name without a slash: `pipe:[7]`, `socket:[7]`, `ns:[7]`,
+    /// The path across mount points, relative to the root of the task's mount namespace. Files
+    /// outside any directory tree have a name without a slash: `pipe:[7]`, `socket:[7]`, `ns:[7]`,
     /// `memfd:name`, `anon_inode:[eventfd]`.
     #[serde(deserialize_with = "text")]
     pub path: Text,
     /// The file has been deleted.
     pub deleted: bool,
-    /// The path has more components than the BPF program reads; the first ones are missing.
+    /// The path is deeper than the BPF program reads, so its leading components are missing.
     pub truncated: bool,
-    /// Device of the file system, encoded as by `stat`.
+    /// Device number, encoded as in `stat`.
     pub device: u64,
     /// Inode number.
     pub inode: u64,
@@ -253,26 +250,26 @@ pub struct FileObject {
     pub links: u32,
     /// `i_mode`: type and permission bits.
     pub mode: u32,
-    /// Magic number of the file system (`statfs.f_type`).
+    /// Filesystem magic number (`statfs.f_type`).
     pub filesystem_magic: u32,
     /// The file is in the upper layer of an overlay.
     pub upper_layer: bool,
     /// The file is in a lower layer of an overlay.
     pub lower_layer: bool,
-    /// Device and inode number of the file in the layer that the overlay shows.
+    /// On overlayfs, the device and inode number of the underlying file.
     pub in_layer: Option<(u64, u64)>,
 }
 
 /// open, openat, openat2, creat or open_by_handle_at.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Open {
-    /// Number of the system call (x86-64).
+    /// Syscall number (x86-64).
     pub syscall: u32,
     /// The new file descriptor, or a negative errno.
     pub result: i64,
-    /// File descriptor of the directory; -100 for the current directory.
+    /// The directory file descriptor, or -100 (`AT_FDCWD`) for the current directory.
     pub directory_fd: i32,
-    /// Path of the directory to which a relative `given` refers; empty if `given` is absolute.
+    /// The directory that `given` is relative to; empty if `given` is absolute.
     #[serde(deserialize_with = "text")]
     pub directory: Text,
     /// The path as passed by the program, read from user memory.
@@ -282,21 +279,21 @@ pub struct Open {
     pub flags: u32,
     /// `mode` argument.
     pub mode: u32,
-    /// `resolve` flags of `openat2`.
+    /// The `resolve` flags passed to `openat2`.
     pub resolve: u32,
     /// The call created the file, according to the kernel.
     pub created: bool,
     /// The opened file; `None` if the call failed.
     pub file: Option<FileObject>,
-    /// The file's own path in the root file system of the process, if the file was opened through a
-    /// hard link, a bind mount or an overlay.
+    /// The file's real path in the process's root filesystem, if it was opened through a hard link,
+    /// bind mount or overlay.
     #[serde(deserialize_with = "or_default")]
-    pub origin: Option<Text>,
+    pub real_path: Option<Text>,
     /// Another thread may have replaced the file descriptor before `file` was read.
     #[serde(deserialize_with = "or_default")]
     pub uncertain: bool,
-    /// Generation of the inode. It distinguishes the file from deleted files that had the same
-    /// inode number.
+    /// Inode generation, which distinguishes the file from deleted files with the same inode
+    /// number.
     #[serde(deserialize_with = "or_default")]
     pub generation: u32,
 }
@@ -331,36 +328,36 @@ pub struct SocketObject {
     pub unix_pointers: [u64; 2],
 }
 
-/// Results of `connect` on a TCP socket after which the kernel continues to connect: `EINTR` and
-/// `ERESTARTSYS` after a signal, `ECANCELED` for a cancelled io_uring request.
-pub const CONNECT_CONTINUES: [i64; 3] = [-4, -512, -125];
+/// `connect` results that leave a TCP connection attempt in progress: `EINTR` and `ERESTARTSYS`
+/// after a signal, and `ECANCELED` for a canceled io_uring request.
+pub const CONNECT_INTERRUPTED: [i64; 3] = [-4, -512, -125];
 
-/// A system call on a socket.
+/// A syscall on a socket.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Network {
-    /// Number of the system call, such as socket, connect, accept, bind, listen, sendto or recvmsg.
+    /// Syscall number, such as socket, connect, accept, bind, listen, sendto or recvmsg.
     pub syscall: u32,
     pub result: i64,
-    /// File descriptor argument; for accept the listening socket, for socket -1.
+    /// The file descriptor argument: the listening socket for accept, and -1 for socket.
     pub fd: i32,
     /// Raw arguments.
     pub arguments: [u64; 6],
-    /// The socket of `fd`, or of the new file descriptor for accept and socket; `None` if it could
-    /// not be read.
+    /// The socket behind `fd`, or behind the new file descriptor for accept and socket; `None` if
+    /// it could not be read.
     pub socket: Option<SocketObject>,
     /// Address argument, read from user memory: passed by the program (connect, bind, sendto,
     /// sendmsg) or returned to it (recvfrom, recvmsg).
     pub given: Option<Address>,
-    /// First bytes of the data (sendto, sendmsg, recvfrom, recvmsg), at most 80.
+    /// Up to the first 80 bytes of the payload (sendto, sendmsg, recvfrom, recvmsg).
     pub data: Vec<u8>,
 }
 
 /// A path argument.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserPath {
-    /// File descriptor of the directory; -100 for the current directory.
+    /// The directory file descriptor, or -100 (`AT_FDCWD`) for the current directory.
     pub directory_fd: i32,
-    /// Path of the directory to which a relative `given` refers; empty if `given` is absolute.
+    /// The directory that `given` is relative to; empty if `given` is absolute.
     #[serde(deserialize_with = "text")]
     pub directory: Text,
     /// The path as passed by the program, read from user memory.
@@ -368,10 +365,10 @@ pub struct UserPath {
     pub given: Text,
 }
 
-/// A system call with one or two paths.
+/// A syscall with one or two paths.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PathCall {
-    /// Number of the system call (x86-64).
+    /// Syscall number (x86-64).
     pub syscall: u32,
     pub result: i64,
     /// Raw arguments.
@@ -380,46 +377,45 @@ pub struct PathCall {
     pub first: UserPath,
     /// The second path (new path, link path, mount point).
     pub second: Option<UserPath>,
-    /// For fchmod, fchown and fchdir the file of the file descriptor argument; for chdir and chroot
-    /// the new current or root directory.
+    /// For fchmod, fchown and fchdir, the file behind the file descriptor argument. For chdir and
+    /// chroot, the new working or root directory.
     pub file: Option<FileObject>,
-    /// For mount: the type of the file system.
+    /// For mount, the filesystem type.
     #[serde(deserialize_with = "text")]
     pub text: Text,
 }
 
-/// Path arguments that differ between the start and the end of a system call.
+/// Path arguments that changed between syscall entry and exit.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PathChange {
-    /// Number of the system call (x86-64).
+    /// Syscall number (x86-64).
     pub syscall: u32,
     pub result: i64,
-    /// The paths at the end of the system call, as in its event; empty for a missing argument.
-    pub now: [Text; 2],
-    /// The paths at the start of the system call.
-    pub then: [Text; 2],
+    /// The paths on exit, as reported in the syscall's event; empty for a missing argument.
+    pub at_exit: [Text; 2],
+    /// The paths on entry.
+    pub at_entry: [Text; 2],
 }
 
-/// A cgroup was created or removed. Runtimes create the cgroup of a container before its first
-/// process.
+/// A cgroup was created or removed. Runtimes create a container's cgroup before its first process.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CgroupChange {
     /// Inode number of the cgroup's directory.
     pub id: u64,
-    /// Path of the cgroup, in the same form as [`TaskIdentity::cgroup`].
+    /// The cgroup path, in the same form as [`TaskIdentity::cgroup`].
     #[serde(deserialize_with = "text")]
     pub path: Text,
     /// `true` if the cgroup was created, `false` if it was removed.
     pub created: bool,
 }
 
-/// A packet of a DNS client. The task of the event has directed the socket to the server.
+/// A DNS client packet. The event's task is the one that set the socket's destination.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Dns {
-    /// The data of the packet, at most 4096 bytes. It is not parsed yet.
+    /// The unparsed payload, up to 4096 bytes.
     pub data: Vec<u8>,
     pub server: IpAddr,
-    /// Whether the client has received the packet. Otherwise it has sent it.
+    /// `true` if the client received the packet, `false` if it sent it.
     pub is_answer: bool,
     pub is_over_tcp: bool,
     /// Inode number of the socket's network namespace.
@@ -429,50 +425,51 @@ pub struct Dns {
 /// A file descriptor was duplicated.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Dup {
-    /// Number of the system call: dup, dup2, dup3, fcntl.
+    /// Syscall number: dup, dup2, dup3 or fcntl.
     pub syscall: u32,
     /// The new file descriptor, or a negative errno.
     pub result: i64,
     /// Raw arguments.
     pub arguments: [u64; 6],
-    /// The file of the new file descriptor, if it is not a socket.
+    /// The file behind the new file descriptor, unless it is a socket.
     pub file: Option<FileObject>,
-    /// The socket of the new file descriptor, if it is one.
+    /// The socket behind the new file descriptor, if any.
     pub socket: Option<SocketObject>,
-    /// The descriptors after the call, if it has replaced a standard stream and the rules read
-    /// them.
+    /// The file descriptors after the call, if it replaced a standard stream and a rule reads the
+    /// streams.
     #[serde(deserialize_with = "or_default")]
     pub descriptors: Option<Box<OpenDescriptors>>,
 }
 
-/// A system call with numeric arguments.
+/// A syscall with numeric arguments.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Scalar {
-    /// Number of the system call (x86-64).
+    /// Syscall number (x86-64).
     pub syscall: u32,
     pub result: i64,
     /// Raw arguments.
     pub arguments: [u64; 6],
-    /// A short text: name of memfd_create and prctl(PR_SET_NAME), parameters of finit_module and
-    /// init_module.
+    /// A short string argument: the name for memfd_create and prctl(PR_SET_NAME), or the module
+    /// parameters for finit_module and init_module.
     #[serde(deserialize_with = "text")]
     pub text: Text,
-    /// The file of a file descriptor argument (setns, finit_module).
+    /// The file behind a file descriptor argument (setns, finit_module).
     pub file: Option<FileObject>,
-    /// The task after the call, for system calls that change it (setuid and similar, setns,
-    /// unshare, setsid, setpgid, capset, prctl(PR_SET_NAME)).
+    /// The task after the call, for syscalls that change it (setuid and similar, setns, unshare,
+    /// setsid, setpgid, capset, prctl(PR_SET_NAME)).
     pub task: Option<Box<TaskIdentity>>,
 }
 
-/// Deserialises a field at the end of an event. Older capture files do not contain the field, so it
-/// gets its default value there.
+/// Deserializes a trailing field, falling back to its default for older capture files that don't
+/// have it.
 fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
-/// Reads frequent texts of a capture file with at most one allocation; serde would need two.
+/// Deserializes a string with at most one allocation instead of serde's two. Used for fields of
+/// high-volume events.
 fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Text, D::Error> {
     <&str>::deserialize(deserializer).map(|text| {
         if text.is_empty() {

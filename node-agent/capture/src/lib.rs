@@ -1,12 +1,22 @@
-//! Sources of kernel events: the BPF programs of this host, or a capture file.
+//! Kernel event sources: live BPF programs or a capture file.
 //!
-//! [`KernelSource`] loads the BPF programs as [`KernelOptions`] specifies, attaches the hooks and
+//! [`KernelSource`] loads the BPF programs according to [`KernelOptions`], attaches the hooks and
 //! kernel filters for the [`RequiredSyscalls`], and decodes ring buffer records into
-//! [`KernelEvent`]s. The [`actor`] reads any [`Source`] and forwards its events in batches.
-//! [`CapabilityMatrix`] and [`Verdict`] tell what is being captured, and [`DropReport`] what was lost.
+//! [`KernelEvent`]s. The [`actor`] reads from any [`Source`] and forwards its events in batches.
+//! [`CapabilityMatrix`] and [`Verdict`] describe what is being captured, and [`DropReport`] counts
+//! what was lost.
 //!
-//! No other agent crate uses aya, so this one also wraps the BPF programs for [`SelfProtection`],
-//! network [`Isolation`] and process listing ([`ProcessIter`]).
+//! This is the only agent crate that uses aya, so it also wraps the BPF programs for
+//! [`SelfProtection`], network [`Isolation`] and process listing ([`ProcessIter`]).
+//!
+//! # Modules
+//!
+//! - `kernel` loads and attaches the programs. `kernel/enforcement.rs` optionally uses BPF LSM to
+//!   deny access to the agent.
+//! - `syscall` selects the syscalls that the rules need and compiles their kernel filters.
+//! - `ring` merges the ring buffers in timestamp order, and `decode` parses their records.
+//! - `probe` sends test events through the entire capture path.
+//! - `verdict` assesses capture health for `doctor`, `/readyz` and the cluster.
 
 pub mod actor;
 mod capability;
@@ -23,7 +33,7 @@ mod source;
 mod syscall;
 mod verdict;
 
-pub use capability::{BackEnd, CapabilityMatrix, Hook, HookState, SharedCapabilities};
+pub use capability::{Backend, CapabilityMatrix, Hook, HookState, SharedCapabilities};
 pub use drops::{CgroupDrops, ClassDrops, DropReport, FilteredSyscalls};
 pub use kernel::isolation::{Isolation, Links};
 pub use kernel::self_protection::{
@@ -39,5 +49,5 @@ pub use metrics::queued_batches;
 pub use probe::{FIRST_PROBE_TIMEOUT, ProbeArrivals};
 pub use scope::{Scope, ScopeError};
 pub use source::{NoEvents, Progress, ReadResult, Repair, Source, SourceError};
-pub use syscall::{RequiredSyscalls, kind_of, reads_environment, recorded_kinds};
+pub use syscall::{RequiredSyscalls, reads_environment, recorded_kinds, syscall_kind};
 pub use verdict::Verdict;

@@ -13,20 +13,20 @@ pub struct BpfMapError {
     pub source: Option<MapError>,
 }
 
-/// Takes a map out of the object; `typed` converts it to its type.
+/// Takes a map out of the object and converts it to a typed map.
 pub(super) fn take<T>(
-    programs: &mut Ebpf,
+    object: &mut Ebpf,
     name: &'static str,
-    typed: impl FnOnce(Map) -> Result<T, MapError>,
+    convert: impl FnOnce(Map) -> Result<T, MapError>,
 ) -> Result<T, BpfMapError> {
-    let map = programs
+    let map = object
         .take_map(name)
         .ok_or(BpfMapError { name, source: None })?;
-    typed(map).map_err(failed(name))
+    convert(map).map_err(map_error(name))
 }
 
-/// Returns a function for `map_err` that adds the name of the map to an error.
-pub(super) fn failed(name: &'static str) -> impl FnOnce(MapError) -> BpfMapError {
+/// Returns a `map_err` adapter that adds the map name to an error.
+pub(super) fn map_error(name: &'static str) -> impl FnOnce(MapError) -> BpfMapError {
     move |error| BpfMapError {
         name,
         source: Some(error),

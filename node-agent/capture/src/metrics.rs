@@ -1,4 +1,4 @@
-//! Metrics of capture: what the kernel programs recorded, filtered and dropped.
+//! Capture metrics: events recorded, filtered and dropped by the BPF programs.
 
 use std::collections::HashMap;
 
@@ -7,15 +7,15 @@ use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
 
 use super::{CapabilityMatrix, Class, DropReport, HookState};
 
-/// Classes of events with the values of the label `class`.
+/// Event classes and their `class` label values.
 const CLASSES: [(Class, &str); 3] = [
     (Class::Critical, "critical"),
     (Class::Normal, "normal"),
     (Class::Bulk, "bulk"),
 ];
 
-/// Values of the label `drop` in Falco's metrics. The first three stand for the entries of
-/// [`CLASSES`]; the counters of the others are always 0.
+/// Values for the `drop` label in Falco's metrics. The first three correspond to [`CLASSES`], and
+/// the rest always report 0.
 const FALCO_DROPS: [&str; 8] = [
     "execve",
     "other_interest",
@@ -27,7 +27,7 @@ const FALCO_DROPS: [&str; 8] = [
     "proc",
 ];
 
-/// Metrics of the event source.
+/// Event source metrics.
 #[derive(Debug)]
 pub(super) struct CaptureMetrics {
     captured: Counter,
@@ -48,8 +48,8 @@ pub(super) struct CaptureMetrics {
 
 impl Default for CaptureMetrics {
     fn default() -> Self {
-        // Falco has these counters, but Tiercel cannot drop events in these ways: it records events
-        // only at the end of a system call, and directly in the ring buffer.
+        // These Falco counters don't apply to Tiercel, which records events only on syscall exit
+        // and writes them directly to the ring buffer.
         for drop in FALCO_DROPS {
             falco_dropped_counter("enter", drop).absolute(0);
         }
@@ -83,16 +83,16 @@ impl Default for CaptureMetrics {
 }
 
 impl CaptureMetrics {
-    /// Publishes a report, which is cumulative.
+    /// Publishes a report's cumulative counts.
     pub(super) fn publish(&mut self, report: &DropReport) {
         self.captured.absolute(report.captured());
         self.dropped
             .absolute(report.undelivered() + report.malformed + report.skipped);
 
         for (index, (class, _)) in CLASSES.into_iter().enumerate() {
-            let rows = report.classes.iter().filter(|row| row.class == class);
-            let captured = rows.clone().map(|row| row.captured).sum();
-            let dropped = rows.map(|row| row.dropped).sum();
+            let per_cpu = report.classes.iter().filter(|counts| counts.class == class);
+            let captured = per_cpu.clone().map(|counts| counts.captured).sum();
+            let dropped = per_cpu.map(|counts| counts.dropped).sum();
             self.captured_by_class[index].absolute(captured);
             self.dropped_by_class[index].absolute(dropped);
             self.falco_dropped[index].absolute(dropped);
@@ -109,10 +109,10 @@ impl CaptureMetrics {
 
     fn publish_by_cpu(&mut self, report: &DropReport) {
         let mut sums: HashMap<u16, [u64; 2]> = HashMap::new();
-        for row in &report.classes {
-            let [captured, dropped] = sums.entry(row.cpu).or_default();
-            *captured += row.captured;
-            *dropped += row.dropped + row.rate_limited;
+        for counts in &report.classes {
+            let [captured, dropped] = sums.entry(counts.cpu).or_default();
+            *captured += counts.captured;
+            *dropped += counts.dropped + counts.rate_limited;
         }
 
         for (cpu, [captured, dropped]) in sums {
@@ -135,9 +135,9 @@ fn captured_counter(class: &'static str) -> Counter {
 fn dropped_counter(class: &'static str) -> Counter {
     counter_with(
         "tiercel_agent_events_dropped_total",
-        "Events dropped before detection, by class. Class rate_limited: bulk events above the rate \
-         limit of their cgroup. Class malformed: records that could not be decoded. \
-         Class skipped: runs of BPF programs that the kernel has skipped, and that were not repeated.",
+        "Events dropped before detection, by class. Includes rate_limited (bulk events over their \
+         cgroup's rate limit), malformed (records that could not be decoded) and skipped (BPF \
+         program runs that the kernel skipped and no standby recovered).",
         &[("class", class)],
     )
 }
@@ -153,13 +153,13 @@ fn filtered_counter(reason: &'static str) -> Counter {
 fn falco_dropped_counter(dir: &'static str, drop: &'static str) -> Counter {
     counter_with(
         "falcosecurity_scap_n_drops_buffer_total",
-        "Events dropped because a ring buffer was full. execve: class critical, open: class bulk, \
-         other_interest: class normal.",
+        "Events dropped because a ring buffer was full. The drop label is execve for critical \
+         events, other_interest for normal events and open for bulk events.",
         &[("dir", dir), ("drop", drop)],
     )
 }
 
-/// Returns the counters of the captured and of the dropped events of one CPU.
+/// Returns one CPU's captured and dropped event counters.
 fn cpu_counters(cpu: u16) -> [Counter; 2] {
     let labels = [("cpu", cpu.to_string())];
     [
@@ -176,12 +176,12 @@ fn cpu_counters(cpu: u16) -> [Counter; 2] {
     ]
 }
 
-/// Returns the gauge for the length of the queue between capture and detection. Capture increments
-/// the gauge, and detection decrements it.
+/// Returns the gauge for the detection queue length. Capture increments it and detection decrements
+/// it.
 pub fn queued_batches() -> Gauge {
     gauge(
         "tiercel_agent_detect_queue_batches",
-        "Batches of events queued for detection.",
+        "Event batches queued for detection.",
     )
 }
 
@@ -192,7 +192,7 @@ pub(super) fn publish_hooks(capabilities: &CapabilityMatrix) {
             let labels = [("hook", hook.name), ("state", state)];
             let gauge = gauge_with(
                 "tiercel_agent_hook_state",
-                "1 for the current state of the hook, otherwise 0.",
+                "Hook state: 1 for the current state, 0 for all others.",
                 &labels,
             );
             gauge.set(if hook.state.name() == state { 1.0 } else { 0.0 });

@@ -1,9 +1,9 @@
-//! The probe: real events with which the agent tests that its capture works.
+//! An end-to-end capture self-test that uses real events.
 //!
-//! An attached hook does not prove that events arrive. So a short thread of the agent names itself,
-//! which is a system call, and exits. The BPF programs record these two events, although they
-//! ignore the rest of the agent. The events take the same way as all others up to detection, where
-//! they are noted instead of evaluated.
+//! An attached hook doesn't prove that events arrive, so the agent spawns a short-lived thread that
+//! makes one syscall to set its name and then exits. The BPF programs record these two events even
+//! though they otherwise ignore the agent. The events follow the normal path to detection, which
+//! records their arrival instead of evaluating them.
 
 use std::ffi::CStr;
 use std::io;
@@ -12,25 +12,25 @@ use std::time::{Duration, Instant};
 use super::KernelEvent;
 use super::kernel_event::KernelEventData;
 
-/// `PROBE_THREAD` of `ring_buffer.h`.
+/// Must match `PROBE_THREAD` in `ring_buffer.h`.
 const THREAD_NAME: &CStr = c"tiercel-probe";
 
-/// The time between two probes of a running agent.
+/// How often a running agent sends a probe.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long the agent and `doctor` wait for their first probe.
 pub const FIRST_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long an arrived probe counts. A flood of events can delay or drop a few probes.
+/// How long a successful probe remains valid. An event flood can delay or drop a few probes.
 const VALIDITY: Duration = Duration::from_secs(60);
 
-/// Causes the events of one probe.
+/// Triggers one probe's events.
 ///
 /// # Errors
-/// If no thread can be started.
+/// Fails if the thread cannot be spawned.
 pub(crate) fn send_probe() -> io::Result<()> {
-    let name_itself = || rustix::thread::set_name(THREAD_NAME);
-    std::thread::Builder::new().spawn(name_itself).map(drop)
+    let set_thread_name = || rustix::thread::set_name(THREAD_NAME);
+    std::thread::Builder::new().spawn(set_thread_name).map(drop)
 }
 
 impl KernelEvent {
@@ -40,7 +40,7 @@ impl KernelEvent {
     }
 }
 
-/// When each event of a probe has last arrived.
+/// The latest arrival time of each probe event.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ProbeArrivals {
     syscall_at: Option<Instant>,
@@ -48,9 +48,9 @@ pub struct ProbeArrivals {
 }
 
 impl ProbeArrivals {
-    /// Notes an event of a probe. The system call counts only with the right name of the thread,
-    /// which shows that the programs can read the memory of the kernel.
-    pub fn note(&mut self, event: &KernelEvent, now: Instant) {
+    /// Records a probe event. The syscall event must carry the expected thread name, which proves
+    /// that the programs can read kernel memory.
+    pub fn record(&mut self, event: &KernelEvent, now: Instant) {
         if let KernelEventData::Scalar(call) = &event.data
             && let Some(task) = &call.task
             && task.name.as_bytes() == THREAD_NAME.to_bytes()
@@ -62,8 +62,8 @@ impl ProbeArrivals {
         }
     }
 
-    /// Returns whether a probe has recently arrived. Its system call is required only if system
-    /// calls are captured.
+    /// Returns whether a probe arrived recently. Its syscall event is required only if syscalls are
+    /// captured.
     pub(super) fn are_recent(&self, captures_syscalls: bool, now: Instant) -> bool {
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| now < at + VALIDITY);
         is_recent(self.exit_at) && (is_recent(self.syscall_at) || !captures_syscalls)

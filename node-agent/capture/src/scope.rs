@@ -10,25 +10,25 @@ use nix::sys::statfs::{CGROUP2_SUPER_MAGIC, statfs};
 /// Processes to capture.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Scope {
-    /// All processes of the host.
+    /// All processes on the host.
     #[default]
     Host,
-    /// Processes in this cgroup v2 directory and below.
+    /// Processes in this cgroup v2 directory and its descendants.
     Cgroup(PathBuf),
     /// This process and its descendants, even after their parents have exited.
     ProcessTree(u32),
 }
 
 impl Scope {
-    /// Returns whether the cgroup with this path can be within the scope. Only a scope that is
-    /// itself a cgroup excludes any. `path` is relative to the mount point of the cgroups, which is
-    /// not known here, so only the end of the scope's directory is compared.
-    pub fn permits_cgroup(&self, path: &str) -> bool {
+    /// Returns whether the cgroup at `path` could be in scope. Only a cgroup scope excludes
+    /// anything. `path` is relative to the cgroup mount point, which isn't known here, so this
+    /// matches on a suffix of the scope's directory.
+    pub fn may_include_cgroup(&self, path: &str) -> bool {
         let Self::Cgroup(directory) = self else {
             return true;
         };
         let mut ancestors = Path::new(path.trim_start_matches('/')).ancestors();
-        ancestors.any(|it| !it.as_os_str().is_empty() && directory.ends_with(it))
+        ancestors.any(|ancestor| !ancestor.as_os_str().is_empty() && directory.ends_with(ancestor))
     }
 }
 
@@ -36,29 +36,29 @@ impl Scope {
 #[derive(Debug, thiserror::Error)]
 pub enum ScopeError {
     /// The cgroup does not exist or cannot be read.
-    #[error("failed to read the cgroup {path}")]
+    #[error("failed to read cgroup {path}")]
     Cgroup {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
     /// The directory is not in a cgroup v2 hierarchy.
-    #[error("{0} is not a cgroup v2 directory; see /proc/mounts for the mount point of cgroup2")]
+    #[error("{0} is not a cgroup v2 directory; check /proc/mounts for the cgroup2 mount point")]
     NotUnified(PathBuf),
 }
 
 /// Returns the ID of a cgroup v2 directory, which is its inode number.
 pub(super) fn cgroup_id(path: &Path) -> Result<u64, ScopeError> {
-    let failed = |source| ScopeError::Cgroup {
+    let cgroup_error = |source| ScopeError::Cgroup {
         path: path.to_owned(),
         source,
     };
 
-    let file_system = statfs(path).map_err(|errno| failed(errno.into()))?;
-    if file_system.filesystem_type() != CGROUP2_SUPER_MAGIC {
+    let filesystem = statfs(path).map_err(|errno| cgroup_error(errno.into()))?;
+    if filesystem.filesystem_type() != CGROUP2_SUPER_MAGIC {
         return Err(ScopeError::NotUnified(path.to_owned()));
     }
-    Ok(path.metadata().map_err(failed)?.ino())
+    Ok(path.metadata().map_err(cgroup_error)?.ino())
 }
 
 /// Returns a process and its running descendants.
@@ -102,11 +102,11 @@ mod tests {
             .arg("5")
             .spawn()
             .unwrap();
-        let own = std::process::id();
-        let found = descendants_of(own);
+        let own_pid = std::process::id();
+        let found = descendants_of(own_pid);
         child.kill().unwrap();
         child.wait().unwrap();
-        assert!(found.contains(&own) && found.contains(&child.id()));
+        assert!(found.contains(&own_pid) && found.contains(&child.id()));
         assert!(!found.contains(&1));
     }
 }

@@ -1,4 +1,4 @@
-//! The interface of all sources of kernel events.
+//! The common interface for kernel event sources.
 
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
@@ -9,54 +9,54 @@ use super::kernel_event::KernelEvent;
 use super::map_access::BpfMapError;
 use super::syscall::RequiredSyscalls;
 
-/// Returns kernel events in the order of their timestamps.
+/// Produces kernel events in timestamp order.
 pub trait Source: Send {
-    /// Appends the events that are ready to `batch`, up to a limit of the source, without blocking.
+    /// Appends ready events to `batch` without blocking, up to a source-specific limit.
     fn next_batch(&mut self, batch: &mut Vec<KernelEvent>) -> Result<ReadResult, SourceError>;
 
-    /// Moves critical events into memory, up to a limit, while the caller is too busy to take a
-    /// batch. Otherwise a flood of other events would also cause critical events to be dropped.
+    /// Buffers critical events in memory, up to a limit, while the caller is too busy to take a
+    /// batch. This keeps critical events from being dropped during a flood of other events.
     fn buffer_critical_events(&mut self) {}
 
-    /// Returns how long to wait before the next call of `next_batch`.
+    /// Returns how long to wait before calling `next_batch` again.
     fn poll_interval(&self) -> Duration;
 
-    /// Returns the file descriptors that become readable when events are pending, before
-    /// `poll_interval` has elapsed.
+    /// Returns file descriptors that become readable when events are pending, so the caller doesn't
+    /// have to wait out `poll_interval`.
     fn wake_descriptors(&self) -> Vec<BorrowedFd<'_>> {
         Vec::new()
     }
 
-    /// Returns whether events were read but not returned yet, because older ones may still follow.
+    /// Returns whether events are being held back because older ones may still arrive.
     fn has_unsettled_events(&self) -> bool {
         false
     }
 
-    /// Sets the system calls to capture after the rules have changed. System calls that were
-    /// captured before and are still required lose no event.
+    /// Updates the captured syscalls after a rule change. No events are lost for syscalls that are
+    /// in both the old and the new set.
     fn set_syscalls(&mut self, _syscalls: &RequiredSyscalls) -> Result<(), SourceError> {
         Ok(())
     }
 
-    /// Verifies that hooks and BPF maps are unchanged, and restores those that are not.
+    /// Verifies the hooks and BPF maps, and restores any that were tampered with.
     fn verify_hooks(&mut self) -> Result<Vec<Repair>, SourceError> {
         Ok(Vec::new())
     }
 
-    /// Refreshes state that becomes outdated; called about once a second.
+    /// Refreshes stale state. Called about once a second.
     fn refresh(&mut self) {}
 
-    /// Causes the events of a probe, if this source is a kernel.
+    /// Sends a probe. This is a no-op unless the source is a live kernel.
     fn send_probe(&mut self) {}
 
     /// Returns the counts of captured and dropped events since the source was opened.
     fn drops(&mut self) -> DropReport;
 
-    /// Returns the hooks of this source and their states.
+    /// Returns the source's hooks and their states.
     fn capabilities(&self) -> &CapabilityMatrix;
 }
 
-/// A source that never has an event.
+/// A source that never produces events.
 #[derive(Debug, Default)]
 pub struct NoEvents(CapabilityMatrix);
 
@@ -81,10 +81,10 @@ impl Source for NoEvents {
     }
 }
 
-/// A change by another process that the agent has reverted.
+/// A change made by another process and reverted by the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Repair {
-    /// A hook was detached; it is attached again.
+    /// A detached hook was reattached.
     Hook(&'static str),
     /// BPF maps that control what is captured were modified. Contains the number of restored
     /// entries.
@@ -103,11 +103,11 @@ pub struct ReadResult {
 /// State of a source after a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
-    /// The limit of the batch was reached; more events are ready.
+    /// The batch limit was reached, and more events are ready.
     More,
     /// All events that were ready have been read.
     CaughtUp,
-    /// The capture file has ended.
+    /// The end of the capture file was reached.
     Finished,
 }
 
@@ -117,11 +117,11 @@ pub enum SourceError {
     /// A BPF map could not be written.
     #[error("failed to update the captured system calls")]
     Configure(#[source] BpfMapError),
-    /// The kernel's BTF cannot be read; it is needed to attach further programs.
-    #[error("failed to read the BTF of the kernel")]
-    Types(#[source] aya::BtfError),
-    /// The BPF objects of the agent cannot be listed.
-    #[error("failed to list the BPF objects of the agent")]
+    /// The kernel's BTF, which is needed to attach additional programs, could not be read.
+    #[error("failed to read kernel BTF")]
+    Btf(#[source] aya::BtfError),
+    /// The agent's BPF objects could not be listed.
+    #[error("failed to list the agent's BPF objects")]
     BpfObjects(#[source] std::io::Error),
     /// The source cannot be read.
     #[error("failed to read events")]

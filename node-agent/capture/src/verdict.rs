@@ -1,4 +1,4 @@
-//! The one answer to "does capture work?", for `doctor`, `/readyz` and the cluster.
+//! The single source of truth for capture health, used by `doctor`, `/readyz` and the cluster.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -7,10 +7,10 @@ use tiercel_health::State;
 
 use super::{CapabilityMatrix, Hook, HookState};
 
-/// How many of the affected rules a verdict names.
+/// Maximum number of affected rules to list in a verdict.
 const NAMED_RULES_MAX: usize = 3;
 
-/// The state of the component `capture`, with the reason for people.
+/// The `capture` component's state, with a human-readable reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     pub state: State,
@@ -18,11 +18,12 @@ pub struct Verdict {
 }
 
 impl CapabilityMatrix {
-    /// Judges the capture of this kernel.
+    /// Determines capture health on this kernel.
     ///
-    /// Capture has failed without an essential hook, or if no probe arrives. It is degraded if an
-    /// optional hook has failed. A hook that the kernel cannot provide is only mentioned, because
-    /// it would keep every node with that kernel degraded.
+    /// The state is `Failed` if an essential hook failed or probes aren't arriving, and `Degraded`
+    /// if an optional hook failed or the agent can't see other processes. Unsupported hooks are
+    /// only mentioned in the reason, since they would otherwise leave every node with that kernel
+    /// permanently degraded.
     pub fn verdict(&self, now: Instant) -> Verdict {
         let (essential, optional): (Vec<&Hook>, Vec<&Hook>) = self
             .hooks
@@ -33,44 +34,44 @@ impl CapabilityMatrix {
         let (state, reason) = if !essential.is_empty() {
             (State::Failed, self.describe_missing(&essential))
         } else if !self.has_passed_probe(now) {
-            let reason = "the hooks are attached, but the agent's own test event does not arrive, \
-                so all rules are affected; run `tiercel-agent doctor`, and check for dropped events";
+            let reason = "the hooks are attached, but the agent's test events are not arriving, so all \
+                 rules are affected; run `tiercel-agent doctor` and check for dropped events";
             (State::Failed, reason.to_owned())
         } else if !optional.is_empty() {
             (State::Degraded, self.describe_missing(&optional))
         } else if self.sees_only_itself {
-            let reason = "the agent is alone in its PID namespace, and captures no process outside \
-                of it; share the PID namespace of the node (hostPID: true), or mount the node's \
-                /proc below HOST_ROOT";
+            let reason = "the agent is alone in its PID namespace and cannot capture processes outside it; \
+                 share the node's PID namespace (hostPID: true) or mount the node's /proc under \
+                 HOST_ROOT";
             (State::Degraded, reason.to_owned())
         } else {
-            (State::Ok, self.describe_working())
+            (State::Ok, self.describe_healthy())
         };
         Verdict { state, reason }
     }
 
-    /// Returns whether a recent probe has arrived.
+    /// Returns whether a probe arrived recently.
     pub fn has_passed_probe(&self, now: Instant) -> bool {
         self.probe.are_recent(self.captures_syscalls, now)
     }
 
-    fn describe_working(&self) -> String {
+    fn describe_healthy(&self) -> String {
         let unsupported: Vec<&Hook> = self
             .hooks
             .iter()
             .filter(|hook| matches!(hook.state, HookState::Unsupported(_)))
             .collect();
 
-        let mut sentences = vec!["a test event has passed from the kernel to detection".to_owned()];
+        let mut parts = vec!["a test event from the kernel reached detection".to_owned()];
         if !unsupported.is_empty() {
-            sentences.push(self.describe_missing(&unsupported));
+            parts.push(self.describe_missing(&unsupported));
         }
-        sentences.extend(self.notes.iter().cloned());
-        sentences.join("; ")
+        parts.extend(self.notes.iter().cloned());
+        parts.join("; ")
     }
 
-    /// Says what is not captured without these hooks, why, and which rules that affects. The reason
-    /// is that of the first hook, because hooks usually fail for the same one.
+    /// Describes why these hooks are missing and which rules are affected. Uses the first hook's
+    /// reason, since hooks usually share a cause.
     fn describe_missing(&self, hooks: &[&Hook]) -> String {
         let names: Vec<&str> = hooks.iter().map(|hook| hook.name).collect();
         let rules: BTreeSet<&str> = hooks
@@ -79,15 +80,15 @@ impl CapabilityMatrix {
             .map(|rule| &**rule)
             .collect();
 
-        let reason = match (&hooks[0].state, &self.obstacle) {
-            (HookState::Failed(_), Some(obstacle)) => obstacle.clone(),
+        let reason = match (&hooks[0].state, &self.failure_hint) {
+            (HookState::Failed(_), Some(hint)) => hint.clone(),
             (HookState::Failed(error), None) => {
-                format!("{error}; update the kernel or the agent, or report this error")
+                format!("{error}; upgrade the kernel or the agent, or report this error")
             }
             (state, _) => state.to_string(),
         };
         format!(
-            "{reason}; without the hooks {}, {}",
+            "{reason}; missing hooks: {}; {}",
             names.join(", "),
             describe_rules(&rules)
         )
@@ -95,18 +96,18 @@ impl CapabilityMatrix {
 }
 
 fn describe_rules(rules: &BTreeSet<&str>) -> String {
-    let named: Vec<String> = rules
+    let names: Vec<String> = rules
         .iter()
         .take(NAMED_RULES_MAX)
         .map(|rule| format!("\"{rule}\""))
         .collect();
 
     match rules.len() {
-        0 => "no rule misses events, but alerts can lack details".to_owned(),
-        1 => format!("the rule {} can miss events", named[0]),
+        0 => "no rules will miss events, but alerts may have less detail".to_owned(),
+        1 => format!("rule {} may miss events", names[0]),
         count => format!(
-            "{count} rules can miss events, such as {}",
-            named.join(", ")
+            "{count} rules may miss events, including {}",
+            names.join(", ")
         ),
     }
 }
@@ -116,11 +117,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{BackEnd, ProbeArrivals};
+    use crate::{Backend, ProbeArrivals};
 
-    const ATTACHED: HookState = HookState::Attached(BackEnd::Typed);
+    const ATTACHED: HookState = HookState::Attached(Backend::Typed);
 
-    /// Returns the capabilities with an essential and an optional hook, just after a probe.
+    /// Returns capabilities with one essential and one optional hook, right after a probe.
     fn matrix(essential: HookState, optional: HookState) -> CapabilityMatrix {
         let hook = |name, is_essential, rule: &str, state| Hook {
             name,
@@ -142,10 +143,10 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(matrix: &CapabilityMatrix, state: State, part_of_reason: &str) {
+    fn check(matrix: &CapabilityMatrix, state: State, expected_substring: &str) {
         let verdict = matrix.verdict(Instant::now());
         assert_eq!(verdict.state, state, "{verdict:?}");
-        assert!(verdict.reason.contains(part_of_reason), "{verdict:?}");
+        assert!(verdict.reason.contains(expected_substring), "{verdict:?}");
     }
 
     #[test]
@@ -153,19 +154,19 @@ mod tests {
         let failed = || HookState::Failed("rejected".to_owned());
         let unsupported = HookState::Unsupported("too old");
 
-        check(&matrix(ATTACHED, ATTACHED), State::Ok, "has passed");
+        check(&matrix(ATTACHED, ATTACHED), State::Ok, "reached detection");
         check(&matrix(ATTACHED, unsupported), State::Ok, "too old");
         check(&matrix(ATTACHED, failed()), State::Degraded, "\"Connect\"");
         check(&matrix(failed(), failed()), State::Failed, "Shadow read");
     }
 
     #[test]
-    fn known_obstacle_replaces_the_error_of_the_kernel() {
+    fn failure_hint_replaces_kernel_error() {
         let locked_down = CapabilityMatrix {
-            obstacle: Some("lockdown".to_owned()),
+            failure_hint: Some("lockdown".to_owned()),
             ..matrix(HookState::Failed("rejected".to_owned()), ATTACHED)
         };
-        check(&locked_down, State::Failed, "lockdown; without the hooks");
+        check(&locked_down, State::Failed, "lockdown; missing hooks");
     }
 
     #[test]
@@ -175,6 +176,6 @@ mod tests {
         assert_eq!(matrix.verdict(later).state, State::Failed);
 
         matrix.probe = ProbeArrivals::default();
-        check(&matrix, State::Failed, "does not arrive");
+        check(&matrix, State::Failed, "not arriving");
     }
 }

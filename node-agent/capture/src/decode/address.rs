@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::text::{empty, lossy, until_zero};
+use super::text::{empty, lossy, until_nul};
 use crate::kernel_event::{Address, Text};
 
 pub(super) fn v4(bytes: [u8; 16]) -> IpAddr {
@@ -13,7 +13,7 @@ pub(super) fn v6(bytes: [u8; 16]) -> IpAddr {
     Ipv6Addr::from(bytes).to_canonical()
 }
 
-/// Returns an endpoint of an internet socket; `None` if it has neither an address nor a port.
+/// Returns an IP socket endpoint, or `None` if both the address and the port are unset.
 pub(super) fn endpoint(ip: IpAddr, port: u16) -> Option<Address> {
     (port != 0 || !ip.is_unspecified()).then_some(Address::Ip(ip, port))
 }
@@ -23,7 +23,7 @@ pub(super) fn socket_address(bytes: &[u8]) -> Option<Address> {
     let (family, rest) = bytes.split_first_chunk::<2>()?;
     let family = u16::from_ne_bytes(*family);
 
-    // Both internet families have the port directly after the family.
+    // In both IPv4 and IPv6, the port immediately follows the family.
     let port = || rest.first_chunk::<2>().copied().map(u16::from_be_bytes);
 
     Some(match i32::from(family) {
@@ -41,7 +41,7 @@ pub(super) fn socket_address(bytes: &[u8]) -> Option<Address> {
     })
 }
 
-/// Decodes a path up to its zero byte, or an abstract name, which is prefixed with `@`.
+/// Decodes a NUL-terminated path or an abstract name. Abstract names get an `@` prefix.
 fn unix_name(bytes: &[u8]) -> Text {
     match bytes.split_first() {
         None => empty(),
@@ -49,7 +49,7 @@ fn unix_name(bytes: &[u8]) -> Text {
         Some((0, name)) => {
             format!("@{}", String::from_utf8_lossy(name).trim_end_matches('\0')).into()
         }
-        Some(_) => lossy(until_zero(bytes)),
+        Some(_) => lossy(until_nul(bytes)),
     }
 }
 
@@ -58,21 +58,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_each_family() {
+    fn decodes_each_address_family() {
         #[track_caller]
         fn check(bytes: &[u8], expected: Option<Address>) {
             assert_eq!(socket_address(bytes), expected);
         }
 
-        // Each input is a `sockaddr`, whose first two bytes are the family. IPv4 is 2, followed by
-        // the port (0x1f90 is 8080) and the address.
+        // `AF_INET` (2), port 8080 (0x1f90), address.
         check(
             b"\x02\0\x1f\x90\x7f\0\0\x01",
             Some(Address::Ip(Ipv4Addr::LOCALHOST.into(), 8080)),
         );
 
-        // IPv6 is 10, followed by the port (0x50 is 80), four bytes of flow information, and the
-        // address. This one is `::ffff:10.0.0.1`, a mapped IPv4 address, and is returned as IPv4.
+        // `AF_INET6` (10), port 80 (0x50), four bytes of flow info, address. The IPv4-mapped
+        // address `::ffff:10.0.0.1` decodes as IPv4.
         let mapped = [
             &b"\x0a\0\x00\x50\0\0\0\0"[..],
             &[0; 10],
@@ -84,7 +83,7 @@ mod tests {
             Some(Address::Ip(Ipv4Addr::new(10, 0, 0, 1).into(), 80)),
         );
 
-        // Unix is 1. A path ends at its first zero byte, and an abstract name begins with one.
+        // `AF_UNIX` (1). Paths are NUL-terminated, and abstract names start with a NUL.
         check(
             b"\x01\0/run/a.sock\0junk",
             Some(Address::Unix("/run/a.sock".into())),
@@ -92,7 +91,7 @@ mod tests {
         check(b"\x01\0\0name", Some(Address::Unix("@name".into())));
         check(b"\x01\0", Some(Address::Unix("".into())));
 
-        // Of another family, only the number is kept.
+        // Other families keep only the family number.
         check(b"\x10\0whatever", Some(Address::Other(16)));
 
         // Truncated addresses are rejected.

@@ -1,4 +1,4 @@
-//! Decodes records of the BPF programs into kernel events. No input can cause a panic.
+//! Decodes BPF records into kernel events. Never panics, regardless of input.
 
 mod address;
 mod tail;
@@ -8,29 +8,28 @@ use std::net::IpAddr;
 
 use tiercel_ebpf::abi;
 
-use self::tail::{Tail, is_cut};
+use self::tail::{Tail, is_truncated};
 use self::text::empty;
 use super::kernel_event::{
-    CgroupChange, Class, Dns, Dup, Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Network,
-    Open, PathCall, PathChange, Scalar,
+    CgroupChange, Class, Dns, Dup, EntryPoint, Exec, Exit, Fork, KernelEvent, KernelEventData,
+    Network, Open, PathCall, PathChange, Scalar,
 };
 
-/// A record that cannot be decoded.
+/// Why a record couldn't be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Malformed {
-    /// The record is shorter than its fixed part.
-    #[error("record of {0} bytes is too short")]
-    Short(usize),
-    /// The record type is unknown.
-    #[error("record kind {0} is unknown")]
-    Kind(u16),
-    #[error("record class {0} is unknown")]
-    Class(u8),
+pub(crate) enum DecodeError {
+    /// The record is shorter than its fixed-size part.
+    #[error("record is too short ({0} bytes)")]
+    TooShort(usize),
+    #[error("unknown record kind {0}")]
+    UnknownKind(u16),
+    #[error("unknown record class {0}")]
+    UnknownClass(u8),
 }
 
 /// Decodes one record.
-pub(crate) fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, Malformed> {
-    let header = abi::RecordHeader::read(bytes).ok_or(Malformed::Short(bytes.len()))?;
+pub(crate) fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, DecodeError> {
+    let header = abi::RecordHeader::read(bytes).ok_or(DecodeError::TooShort(bytes.len()))?;
     let class = class(header.class)?;
 
     let data = match header.kind {
@@ -45,9 +44,9 @@ pub(crate) fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, Malformed> {
         abi::RECORD_PATH_CHANGE => path_change(bytes),
         abi::RECORD_CGROUP => cgroup(bytes),
         abi::RECORD_DNS => dns(bytes),
-        other => return Err(Malformed::Kind(other)),
+        other => return Err(DecodeError::UnknownKind(other)),
     }
-    .ok_or(Malformed::Short(bytes.len()))?;
+    .ok_or(DecodeError::TooShort(bytes.len()))?;
 
     Ok(KernelEvent {
         boot_ns: header.boot_ns,
@@ -59,35 +58,35 @@ pub(crate) fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, Malformed> {
         started_boot_ns: header.started_boot_ns,
         uid: header.uid,
         gid: header.gid,
-        entry: entry(header.flags),
+        entry: entry_point(header.flags),
         data,
     })
 }
 
-fn entry(flags: u8) -> Entry {
+fn entry_point(flags: u8) -> EntryPoint {
     if flags & abi::HEADER_IO_URING != 0 {
-        Entry::IoUring
+        EntryPoint::IoUring
     } else if flags & abi::HEADER_COMPAT != 0 {
-        Entry::Compat
+        EntryPoint::Compat
     } else {
-        Entry::Syscall
+        EntryPoint::Syscall
     }
 }
 
-fn class(class: u8) -> Result<Class, Malformed> {
+fn class(class: u8) -> Result<Class, DecodeError> {
     match class {
         abi::CLASS_CRITICAL => Ok(Class::Critical),
         abi::CLASS_NORMAL => Ok(Class::Normal),
         abi::CLASS_BULK => Ok(Class::Bulk),
-        other => Err(Malformed::Class(other)),
+        other => Err(DecodeError::UnknownClass(other)),
     }
 }
 
-/// Decodes the record of an exec. Returns `None` if the record is too short.
+/// Decodes an exec record. Returns `None` if it is too short.
 fn exec(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::ExecRecord::read(bytes)?;
 
-    // Texts and lists follow the fixed part of the record, which has only their positions.
+    // Strings and lists follow the fixed-size part, which holds only their spans.
     let tail = Tail::after::<abi::ExecRecord>(bytes);
     let exe = tail.file(&record.exe).unwrap_or_default();
 
@@ -99,7 +98,7 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         exe_path: exe.path,
         arguments: tail.strings(record.arguments),
         environment: tail.strings(record.environment),
-        // The record of a failed exec has no working directory.
+        // Failed execs don't record a working directory.
         cwd: if record.header.result < 0 {
             empty()
         } else {
@@ -115,7 +114,7 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         exe_lower_layer: exe.lower_layer,
         exe_from_memfd: record.flags & abi::EXEC_FROM_MEMFD != 0,
         exe_privileged: record.flags & abi::EXEC_PRIVILEGED != 0,
-        truncated: is_cut(record.arguments) || is_cut(record.environment),
+        truncated: is_truncated(record.arguments) || is_truncated(record.environment),
         descriptors: tail.descriptors(&record.descriptors),
         inherited: tail.inherited(record.inherited),
         exe_generation: record.exe_generation,
@@ -146,7 +145,7 @@ fn exit(bytes: &[u8]) -> Option<KernelEventData> {
 fn open(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::OpenRecord::read(bytes)?;
     let tail = Tail::after::<abi::OpenRecord>(bytes);
-    let path = tail.given(&record.path);
+    let path = tail.user_path(&record.path);
     Some(KernelEventData::Open(Open {
         syscall: record.header.syscall.into(),
         result: record.header.result,
@@ -158,7 +157,7 @@ fn open(bytes: &[u8]) -> Option<KernelEventData> {
         resolve: record.resolve,
         created: record.created != 0,
         file: tail.file(&record.file),
-        origin: (record.origin.length != 0).then(|| tail.path(record.origin)),
+        real_path: (record.real_path.length != 0).then(|| tail.path(record.real_path)),
         uncertain: record.uncertain != 0,
         generation: record.generation,
     }))
@@ -173,7 +172,7 @@ fn network(bytes: &[u8]) -> Option<KernelEventData> {
         fd: record.fd,
         arguments: record.arguments,
         socket: tail.socket(&record.socket),
-        given: address::socket_address(tail.bytes(record.given)),
+        given: address::socket_address(tail.bytes(record.raw)),
         data: tail.bytes(record.data).to_vec(),
     }))
 }
@@ -185,8 +184,9 @@ fn path(bytes: &[u8]) -> Option<KernelEventData> {
         syscall: record.header.syscall.into(),
         result: record.header.result,
         arguments: record.arguments,
-        first: tail.given(&record.first),
-        second: (record.second.flags & abi::GIVEN_PRESENT != 0).then(|| tail.given(&record.second)),
+        first: tail.user_path(&record.first),
+        second: (record.second.flags & abi::USER_PATH_PRESENT != 0)
+            .then(|| tail.user_path(&record.second)),
         file: tail.file(&record.file),
         text: tail.text(record.text),
     }))
@@ -224,8 +224,8 @@ fn path_change(bytes: &[u8]) -> Option<KernelEventData> {
     Some(KernelEventData::PathChange(PathChange {
         syscall: record.header.syscall.into(),
         result: record.header.result,
-        now: record.now.map(|path| tail.text(path)),
-        then: record.then.map(|path| tail.text(path)),
+        at_exit: record.at_exit.map(|path| tail.text(path)),
+        at_entry: record.at_entry.map(|path| tail.text(path)),
     }))
 }
 
@@ -235,7 +235,7 @@ fn cgroup(bytes: &[u8]) -> Option<KernelEventData> {
     Some(KernelEventData::Cgroup(CgroupChange {
         id: record.id,
         path,
-        created: record.made != 0,
+        created: record.created != 0,
     }))
 }
 
@@ -264,7 +264,7 @@ mod tests {
         fn random_bytes_are_decoded_or_rejected(bytes in prop::collection::vec(any::<u8>(), 0..2048)) {
             let decoded = kernel_event(&bytes);
             if bytes.len() < size_of::<abi::RecordHeader>() {
-                prop_assert_eq!(decoded.unwrap_err(), Malformed::Short(bytes.len()));
+                prop_assert_eq!(decoded.unwrap_err(), DecodeError::TooShort(bytes.len()));
             }
         }
 
@@ -286,7 +286,7 @@ mod tests {
             bytes[54] = abi::CLASS_BULK;
             bytes.truncate(length);
             let decoded = kernel_event(&bytes);
-            prop_assert!(decoded.is_ok() || matches!(decoded, Err(Malformed::Short(_))));
+            prop_assert!(decoded.is_ok() || matches!(decoded, Err(DecodeError::TooShort(_))));
         }
     }
 }

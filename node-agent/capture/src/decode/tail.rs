@@ -1,34 +1,34 @@
-//! The variable part of a record: texts, paths, and kernel objects that refer to them.
+//! The variable-length part of a record: strings, paths, and the kernel objects that refer to them.
 
 use tiercel_ebpf::abi::{self, Span};
 
 use super::address::{endpoint, socket_address, v4, v6};
-use super::text::{empty, lossy, until_zero};
+use super::text::{empty, lossy, until_nul};
 use crate::kernel_event::{
     Address, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject, TaskIdentity, Text,
     UserPath,
 };
 
-/// Prefix of a path whose first components are missing. It keeps rules from mistaking the rest for
-/// a complete path; otherwise a process in a very deep directory could choose how its paths look.
+/// Marks a path whose leading components are missing, so that rules don't mistake the remainder for
+/// a full path. Without it, a process in a very deep directory could spoof its paths.
 const TRUNCATED: &[u8] = b"<cut>";
 
-pub(super) fn is_cut(span: Span) -> bool {
-    span.length & abi::SPAN_CUT != 0
+pub(super) fn is_truncated(span: Span) -> bool {
+    span.length & abi::SPAN_TRUNCATED != 0
 }
 
-/// The bytes after the fixed part of a record. A span outside of them is treated as empty.
+/// The bytes after a record's fixed-size part. Out-of-bounds spans are treated as empty.
 pub(super) struct Tail<'a>(&'a [u8]);
 
 impl<'a> Tail<'a> {
-    /// Returns the tail of `bytes`, which begin with a fixed part of type `Record`.
+    /// Returns the bytes that follow a leading `Record`.
     pub(super) fn after<Record>(bytes: &'a [u8]) -> Self {
         Self(bytes.get(size_of::<Record>()..).unwrap_or_default())
     }
 
     pub(super) fn bytes(&self, span: Span) -> &'a [u8] {
         let start = usize::from(span.offset);
-        let length = usize::from(span.length & !abi::SPAN_CUT);
+        let length = usize::from(span.length & !abi::SPAN_TRUNCATED);
         self.0.get(start..start + length).unwrap_or_default()
     }
 
@@ -36,7 +36,7 @@ impl<'a> Tail<'a> {
         lossy(self.bytes(span))
     }
 
-    /// Splits zero-terminated strings; the last one of a truncated span may be incomplete.
+    /// Splits NUL-terminated strings. If the span is truncated, the last string may be incomplete.
     pub(super) fn strings(&self, span: Span) -> Vec<Text> {
         let bytes = self.bytes(span);
         if bytes.is_empty() {
@@ -50,7 +50,7 @@ impl<'a> Tail<'a> {
             .collect()
     }
 
-    /// Builds an absolute path from components that were written from the leaf to the root.
+    /// Builds an absolute path from components stored in leaf-to-root order.
     pub(super) fn path(&self, span: Span) -> Text {
         let bytes = self.bytes(span);
         let names = bytes.strip_suffix(b"\0").unwrap_or(bytes);
@@ -59,7 +59,7 @@ impl<'a> Tail<'a> {
         }
 
         let mut path = Vec::with_capacity(names.len() + TRUNCATED.len() + 1);
-        if is_cut(span) {
+        if is_truncated(span) {
             path.extend_from_slice(TRUNCATED);
         }
         for name in names.rsplit(|byte| *byte == 0) {
@@ -69,14 +69,14 @@ impl<'a> Tail<'a> {
         lossy(&path)
     }
 
-    /// Decodes a file of the record, with its path. Returns `None` if the record has no such file.
+    /// Decodes a file and its path. Returns `None` if the file is absent from the record.
     pub(super) fn file(&self, file: &abi::FileObject) -> Option<FileObject> {
         if file.flags & abi::FILE_PRESENT == 0 {
             return None;
         }
 
-        // Files without a path are named as in `/proc/PID/fd`. A pipe or a socket gets a name such
-        // as `pipe:[4711]`. A rootless file, such as a memfd, is in no directory tree.
+        // Name pathless files the way `/proc/PID/fd` does, such as `pipe:[4711]` for a pipe. A
+        // rootless file, such as a memfd, isn't part of any directory tree.
         let rootless = file.flags & abi::FILE_ROOTLESS != 0;
         let path = match pseudo_prefix(file.filesystem_magic) {
             Some(prefix) => format!("{prefix}:[{}]", file.inode).into(),
@@ -87,7 +87,7 @@ impl<'a> Tail<'a> {
         Some(FileObject {
             path,
             deleted: file.flags & abi::FILE_DELETED != 0,
-            truncated: is_cut(file.path),
+            truncated: is_truncated(file.path),
             device: file.device,
             inode: file.inode,
             links: file.links,
@@ -95,7 +95,7 @@ impl<'a> Tail<'a> {
             filesystem_magic: file.filesystem_magic,
             upper_layer: file.flags & abi::FILE_UPPER_LAYER != 0,
             lower_layer: file.flags & abi::FILE_LOWER_LAYER != 0,
-            // For a file of an overlay, this identifies the real file in its layer.
+            // On overlayfs, this identifies the underlying file in its layer.
             in_layer: abi::FileIdentity::read(self.bytes(file.layer))
                 .map(|file| (file.device, file.inode)),
         })
@@ -103,7 +103,7 @@ impl<'a> Tail<'a> {
 
     /// Returns the name of a file outside a directory tree, as in `/proc/PID/fd`.
     fn rootless_name(&self, file: &abi::FileObject) -> Text {
-        let name = until_zero(self.bytes(file.path));
+        let name = until_nul(self.bytes(file.path));
         let prefix = if file.filesystem_magic == ANON_INODE_MAGIC {
             "anon_inode:"
         } else {
@@ -112,7 +112,7 @@ impl<'a> Tail<'a> {
         format!("{prefix}{}", String::from_utf8_lossy(name)).into()
     }
 
-    /// Decodes the standard streams of a process; `None` if the record does not contain them.
+    /// Decodes a process's standard streams. Returns `None` if they are absent from the record.
     pub(super) fn descriptors(
         &self,
         descriptors: &abi::Descriptors,
@@ -136,8 +136,9 @@ impl<'a> Tail<'a> {
             .collect()
     }
 
-    pub(super) fn given(&self, path: &abi::GivenPath) -> UserPath {
-        let has_directory = path.flags & abi::GIVEN_RELATIVE != 0 && !is_cut(path.directory);
+    pub(super) fn user_path(&self, path: &abi::UserPath) -> UserPath {
+        let has_directory =
+            path.flags & abi::USER_PATH_RELATIVE != 0 && !is_truncated(path.directory);
         UserPath {
             directory_fd: path.directory_fd,
             directory: if has_directory {
@@ -145,7 +146,7 @@ impl<'a> Tail<'a> {
             } else {
                 empty()
             },
-            given: self.text(path.given),
+            given: self.text(path.raw),
         }
     }
 
@@ -171,11 +172,11 @@ impl<'a> Tail<'a> {
             ],
             pid_namespace_started_boot_ns: task.pid_namespace_started_boot_ns,
             cgroup: self.path(task.cgroup),
-            name: lossy(until_zero(&task.name)),
+            name: lossy(until_nul(&task.name)),
         }
     }
 
-    /// Decodes a socket of the record, with its endpoints. Returns `None` if the record has none.
+    /// Decodes a socket and its endpoints. Returns `None` if the socket is absent from the record.
     pub(super) fn socket(&self, socket: &abi::SocketObject) -> Option<SocketObject> {
         if socket.present == 0 {
             return None;
@@ -192,7 +193,7 @@ impl<'a> Tail<'a> {
             ),
             libc::AF_UNIX => (
                 Some(self.unix(socket.unix_local)),
-                // `unix_peer` is the kernel address of the peer, or 0 if there is none.
+                // `unix_peer` is the peer's kernel address, or 0 if there is no peer.
                 (socket.unix_peer != 0).then(|| self.unix(socket.unix_remote)),
             ),
             _ => (None, None),
@@ -230,16 +231,16 @@ fn inherited_descriptor(bytes: &[u8]) -> Option<InheritedDescriptor> {
         number: descriptor.number,
         mode: descriptor.mode,
         family: descriptor.family,
-        name: lossy(until_zero(&descriptor.name)),
+        name: lossy(until_nul(&descriptor.name)),
     })
 }
 
 const IPPROTO_TCP: u16 = 6;
-/// `ANON_INODE_FS_MAGIC` of `linux/magic.h`.
+/// `ANON_INODE_FS_MAGIC` from `linux/magic.h`.
 const ANON_INODE_MAGIC: u32 = 0x0904_1934;
 
-/// Returns the prefix for file systems whose files have no names (`linux/magic.h`); such files are
-/// named by inode number.
+/// Returns the name prefix for pseudo-filesystems whose files are identified only by inode number.
+/// The magic numbers are from `linux/magic.h`.
 fn pseudo_prefix(filesystem_magic: u32) -> Option<&'static str> {
     match filesystem_magic {
         0x5049_5045 => Some("pipe"),
@@ -277,7 +278,7 @@ mod tests {
                 length: 11
             }),
             "/",
-            "a span outside of the tail is empty"
+            "an out-of-bounds span is empty"
         );
     }
 
@@ -294,7 +295,7 @@ mod tests {
         assert_eq!(
             &*tail.path(Span {
                 offset: 0,
-                length: 13 | abi::SPAN_CUT
+                length: 13 | abi::SPAN_TRUNCATED
             }),
             "<cut>/usr/bin/prog"
         );
@@ -303,12 +304,12 @@ mod tests {
     #[test]
     fn empty_arguments_are_kept() {
         let tail = Tail(b"sh\0\0-c\0");
-        let texts = tail.strings(Span {
+        let arguments = tail.strings(Span {
             offset: 0,
             length: 7,
         });
         assert_eq!(
-            texts.iter().map(|text| &**text).collect::<Vec<_>>(),
+            arguments.iter().map(|text| &**text).collect::<Vec<_>>(),
             ["sh", "", "-c"]
         );
     }

@@ -1,15 +1,15 @@
-//! Converts the bytes of a record to text.
+//! Converts record bytes to strings.
 
 use crate::kernel_event::Text;
 
-/// Returns an empty text without an allocation. A record can contain thousands of empty texts.
+/// Returns an empty string without allocating. A single record can contain thousands of them.
 pub(super) fn empty() -> Text {
     Text::default()
 }
 
-/// Converts bytes to text, and replaces invalid UTF-8.
+/// Converts bytes to a string, replacing invalid UTF-8.
 pub(super) fn lossy(bytes: &[u8]) -> Text {
-    // The strict conversion is much faster for valid text.
+    // Strict conversion is much faster for valid UTF-8.
     match str::from_utf8(bytes) {
         Ok("") => empty(),
         Ok(text) => text.into(),
@@ -17,7 +17,7 @@ pub(super) fn lossy(bytes: &[u8]) -> Text {
     }
 }
 
-/// Returns the bytes before the first zero byte, or all bytes if there is none.
-pub(super) fn until_zero(bytes: &[u8]) -> &[u8] {
+/// Returns the bytes before the first NUL, or all of them if there is no NUL.
+pub(super) fn until_nul(bytes: &[u8]) -> &[u8] {
     bytes.split(|byte| *byte == 0).next().unwrap_or_default()
 }

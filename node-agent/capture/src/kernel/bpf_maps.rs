@@ -1,18 +1,18 @@
-//! BPF maps that the agent and the BPF programs share.
+//! Maps shared between the agent and its BPF programs.
 
 use std::collections::BTreeSet;
 
 use aya::Ebpf;
 use aya::maps::{Array, HashMap, MapData, MapError, PerCpuArray};
-use tiercel_ebpf::abi::{COUNTERS_OF_DNS, CallRow, CgroupAccount, ClassCounters};
+use tiercel_ebpf::abi::{CallRow, CgroupAccount, ClassCounters, DNS_COUNTERS_INDEX};
 
-use super::cgroups::CgroupNames;
+use super::cgroups::CgroupPaths;
 use super::filter_maps::FilterMaps;
 use super::map_value::MapValue;
-use crate::map_access::{BpfMapError, failed, take};
+use crate::map_access::{BpfMapError, map_error, take};
 use crate::{CgroupDrops, Class, ClassDrops, DropReport, FilteredSyscalls, RequiredSyscalls};
 
-/// Maps that select the captured system calls and processes, and the counters.
+/// The counter maps, and the maps that select which syscalls and processes to capture.
 pub(super) struct BpfMaps {
     calls: Array<MapData, MapValue<CallRow>>,
     /// Index of the first filter in [`FilterMaps`].
@@ -24,29 +24,29 @@ pub(super) struct BpfMaps {
     counters: PerCpuArray<MapData, MapValue<ClassCounters>>,
     cgroup_counters: HashMap<MapData, u64, MapValue<CgroupAccount>>,
     pub(super) filters: FilterMaps,
-    cgroup_names: CgroupNames,
-    /// The latest report. The counters of the cgroups are read only if the totals have changed.
-    last: DropReport,
+    cgroup_paths: CgroupPaths,
+    /// The latest report. Per-cgroup counters are reread only when the totals change.
+    last_report: DropReport,
 }
 
 impl BpfMaps {
-    pub(super) fn take(programs: &mut Ebpf) -> Result<Self, BpfMapError> {
+    pub(super) fn take(object: &mut Ebpf) -> Result<Self, BpfMapError> {
         Ok(Self {
-            calls: take(programs, "calls", Array::try_from)?,
+            calls: take(object, "calls", Array::try_from)?,
             first_filter: 0,
-            socketcalls: take(programs, "socketcalls", Array::try_from)?,
-            with_environment: take(programs, "with_environment", Array::try_from)?,
-            ring_operations: take(programs, "ring_operations", Array::try_from)?,
-            scope_tree: take(programs, "scope_tree", HashMap::try_from)?,
-            counters: take(programs, "counters", PerCpuArray::try_from)?,
-            cgroup_counters: take(programs, "cgroup_accounts", HashMap::try_from)?,
-            filters: FilterMaps::take(programs)?,
-            cgroup_names: CgroupNames::new(),
-            last: DropReport::default(),
+            socketcalls: take(object, "socketcalls", Array::try_from)?,
+            with_environment: take(object, "with_environment", Array::try_from)?,
+            ring_operations: take(object, "ring_operations", Array::try_from)?,
+            scope_tree: take(object, "scope_tree", HashMap::try_from)?,
+            counters: take(object, "counters", PerCpuArray::try_from)?,
+            cgroup_counters: take(object, "cgroup_accounts", HashMap::try_from)?,
+            filters: FilterMaps::take(object)?,
+            cgroup_paths: CgroupPaths::new(),
+            last_report: DropReport::default(),
         })
     }
 
-    /// Selects the system calls to capture. Entries that stay the same are not written.
+    /// Selects the syscalls to capture, skipping unchanged entries.
     pub(super) fn write_syscalls(
         &mut self,
         required: &RequiredSyscalls,
@@ -55,7 +55,7 @@ impl BpfMaps {
         self.write_entries(required).map(drop)
     }
 
-    /// Restores entries that another process has modified; returns their number.
+    /// Restores entries modified by another process and returns how many there were.
     pub(super) fn restore_syscalls(
         &mut self,
         required: &RequiredSyscalls,
@@ -69,22 +69,22 @@ impl BpfMaps {
     fn write_entries(&mut self, required: &RequiredSyscalls) -> Result<usize, BpfMapError> {
         let mut changed = 0;
         for (index, row) in (0..).zip(required.rows(self.first_filter)) {
-            let present = self.calls.get(&index, 0).map_err(failed("calls"))?;
-            if present.0 != row {
+            let current = self.calls.get(&index, 0).map_err(map_error("calls"))?;
+            if current.0 != row {
                 self.calls
                     .set(index, MapValue(row), 0)
-                    .map_err(failed("calls"))?;
+                    .map_err(map_error("calls"))?;
                 changed += 1;
             }
         }
 
         changed += write_numbers(&mut self.socketcalls, required.socketcalls())
-            .map_err(failed("socketcalls"))?;
+            .map_err(map_error("socketcalls"))?;
         changed += write_numbers(&mut self.ring_operations, required.ring_operations())
-            .map_err(failed("ring_operations"))?;
+            .map_err(map_error("ring_operations"))?;
         let with_environment = [u16::from(required.has_environment())];
         changed += write_numbers(&mut self.with_environment, with_environment)
-            .map_err(failed("with_environment"))?;
+            .map_err(map_error("with_environment"))?;
 
         Ok(changed)
     }
@@ -94,29 +94,30 @@ impl BpfMaps {
         processes
             .iter()
             .try_for_each(|pid| self.scope_tree.insert(pid, 1, 0))
-            .map_err(failed("scope_tree"))
+            .map_err(map_error("scope_tree"))
     }
 
-    /// Returns how many skipped runs the standbys have made up for.
+    /// Returns how many skipped runs the standbys recovered.
     pub(super) fn reruns(&self) -> Result<u64, BpfMapError> {
-        let cpus = self.counters.get(&0, 0).map_err(failed("counters"))?;
+        let cpus = self.counters.get(&0, 0).map_err(map_error("counters"))?;
         Ok(cpus.iter().map(|counters| counters.0.reruns).sum())
     }
 
-    /// Reads the counters of all CPUs, and of the cgroups that caused drops.
+    /// Reads the per-CPU counters and the counters for cgroups with drops.
     pub(super) fn drops(&mut self) -> Result<DropReport, BpfMapError> {
-        // Each entry of the map has a value for each CPU. The second 0 means no flags.
-        let cpus = self.counters.get(&0, 0).map_err(failed("counters"))?;
-        let of_dns = self
+        let cpus = self.counters.get(&0, 0).map_err(map_error("counters"))?;
+        let dns_counters = self
             .counters
-            .get(&COUNTERS_OF_DNS, 0)
-            .map_err(failed("counters"))?;
+            .get(&DNS_COUNTERS_INDEX, 0)
+            .map_err(map_error("counters"))?;
         let classes: Vec<_> = (0..)
-            .zip(cpus.iter().zip(of_dns.iter()))
-            .flat_map(|(cpu, (counters, of_dns))| class_drops(cpu, &counters.0, &of_dns.0))
+            .zip(cpus.iter().zip(dns_counters.iter()))
+            .flat_map(|(cpu, (counters, dns_counters))| {
+                class_drops(cpu, &counters.0, &dns_counters.0)
+            })
             .collect();
         let untracked = cpus.iter().map(|counters| counters.0.untracked).sum();
-        // The array `filtered` is indexed by the `FILTERED_*` constants of the BPF programs.
+        // `filtered` is indexed by the BPF programs' `FILTERED_*` constants.
         let filtered = FilteredSyscalls {
             values: cpus.iter().map(|counters| counters.0.filtered[0]).sum(),
             path: cpus.iter().map(|counters| counters.0.filtered[1]).sum(),
@@ -128,19 +129,18 @@ impl BpfMaps {
             ..DropReport::default()
         };
 
-        // The counters of the cgroups are read again only if there are new drops.
-        let has_new_drops = report.undelivered() != self.last.undelivered();
+        let has_new_drops = report.undelivered() != self.last_report.undelivered();
         report.cgroups = if has_new_drops {
             self.cgroup_drops()
         } else {
-            std::mem::take(&mut self.last.cgroups)
+            std::mem::take(&mut self.last_report.cgroups)
         };
-        self.last = report.clone();
+        self.last_report = report.clone();
         Ok(report)
     }
 
-    /// Returns the cgroups that have dropped events, with their paths. A cgroup that the kernel
-    /// evicts from the map while the map is being read is left out.
+    /// Returns the cgroups with dropped events, including their paths. Skips any cgroup that the
+    /// kernel evicts from the map during iteration.
     fn cgroup_drops(&mut self) -> Vec<CgroupDrops> {
         let accounts = self.cgroup_counters.iter().filter_map(Result::ok);
         let mut drops: Vec<_> = accounts
@@ -150,12 +150,13 @@ impl BpfMaps {
                 dropped: account.dropped.iter().sum(),
                 rate_limited: account.rate_limited,
             })
-            .filter(|row| row.undelivered() > 0)
+            .filter(|cgroup| cgroup.undelivered() > 0)
             .collect();
 
-        self.cgroup_names.look_up(drops.iter().map(|row| row.id));
-        for row in &mut drops {
-            row.path = self.cgroup_names.path_of(row.id);
+        self.cgroup_paths
+            .look_up(drops.iter().map(|cgroup| cgroup.id));
+        for cgroup in &mut drops {
+            cgroup.path = self.cgroup_paths.path_of(cgroup.id);
         }
         drops
     }
@@ -176,16 +177,20 @@ fn write_numbers(
     Ok(changed)
 }
 
-fn class_drops(cpu: u16, counters: &ClassCounters, of_dns: &ClassCounters) -> [ClassDrops; 3] {
-    // The arrays of counters are indexed by the `CLASS_*` constants, which have this order.
+fn class_drops(
+    cpu: u16,
+    counters: &ClassCounters,
+    dns_counters: &ClassCounters,
+) -> [ClassDrops; 3] {
+    // Same order as the `CLASS_*` constants that index the counter arrays.
     let classes = [Class::Critical, Class::Normal, Class::Bulk];
     std::array::from_fn(|index| ClassDrops {
         class: classes[index],
         cpu,
-        captured: counters.captured[index] + of_dns.captured[index],
-        dropped: counters.dropped[index] + of_dns.dropped[index],
+        captured: counters.captured[index] + dns_counters.captured[index],
+        dropped: counters.dropped[index] + dns_counters.dropped[index],
         rate_limited: if classes[index] == Class::Bulk {
-            counters.rate_limited + of_dns.rate_limited
+            counters.rate_limited + dns_counters.rate_limited
         } else {
             0
         },

@@ -1,32 +1,33 @@
-//! All BPF objects that the agent holds, as the kernel lists them, whichever module loaded them.
+//! The kernel's view of all BPF objects that the agent holds, regardless of which module loaded
+//! them.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::str::FromStr;
 use std::{fs, io};
 
-/// The key in the `fdinfo` of a program for the number of its skipped runs.
+/// The `fdinfo` key for a program's skipped run count.
 const SKIPPED_RUNS: &str = "recursion_misses";
 
-/// IDs of programs, maps and links.
+/// Program, map and link IDs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BpfObjects {
     pub programs: BTreeSet<u32>,
     pub maps: BTreeSet<u32>,
     pub links: BTreeSet<u32>,
-    /// Programs that a link attaches.
+    /// Programs attached through a link.
     pub attached: BTreeSet<u32>,
-    /// Times that the kernel did not run a program, because it was already running on the same CPU.
+    /// How many times the kernel skipped a program because it was already running on the same CPU.
     pub skipped_runs: u64,
 }
 
 impl BpfObjects {
-    /// Reads the BPF objects behind the file descriptors of the agent.
+    /// Lists the BPF objects behind the agent's file descriptors.
     pub fn read() -> io::Result<Self> {
         let mut objects = Self::default();
         for entry in fs::read_dir("/proc/self/fd")? {
             let entry = entry?;
-            // File descriptors can be closed while they are listed.
+            // A file descriptor may be closed during iteration.
             let Ok(target) = fs::read_link(entry.path()) else {
                 continue;
             };
@@ -42,13 +43,13 @@ impl BpfObjects {
         Ok(objects)
     }
 
-    /// Adds one object, given the text of its `fdinfo` file. The `fdinfo` of a link also contains
-    /// the ID of the attached program.
+    /// Adds the object described by an `fdinfo` file. A link's `fdinfo` also contains the attached
+    /// program's ID.
     fn add(&mut self, text: &str) {
         let id = |key| fdinfo_number(text, key);
         if let Some(link) = id("link_id") {
             self.links.insert(link);
-            // The link to a cgroup remains after another process has detached it.
+            // A cgroup link still exists after another process detaches it.
             let is_detached = fdinfo_number(text, "cgroup_id") == Some(0_u64);
             self.attached.extend(id("prog_id").filter(|_| !is_detached));
         } else if let Some(map) = id("map_id") {
@@ -60,13 +61,13 @@ impl BpfObjects {
     }
 }
 
-/// Returns how often the kernel has skipped a program; 0 on kernels that do not count that.
+/// Returns how many times the kernel skipped `program`, or 0 if the kernel doesn't track this.
 pub(super) fn skipped_runs(program: BorrowedFd<'_>) -> u64 {
     let text = fs::read_to_string(format!("/proc/self/fdinfo/{}", program.as_raw_fd()));
     fdinfo_number(&text.unwrap_or_default(), SKIPPED_RUNS).unwrap_or(0)
 }
 
-/// Returns the number in the line `key: number` of an `fdinfo` file.
+/// Parses the `key: number` line in an `fdinfo` file.
 fn fdinfo_number<N: FromStr>(text: &str, key: &str) -> Option<N> {
     let value = text
         .lines()

@@ -8,17 +8,17 @@ use aya::programs::ProgramFd;
 use aya_obj::generated::{bpf_attach_type, bpf_cmd};
 use nix::errno::Errno;
 
-/// Attaches a program beside those that the cgroup has.
+/// Attaches a program alongside the cgroup's existing programs.
 ///
-/// This function makes the system call itself, because aya creates a link only if the version
-/// number of the kernel is high enough. On a kernel with backports, such as that of RHEL 8, aya
-/// would replace the programs of others, and our program would outlive the agent.
+/// This makes the syscall directly because aya decides whether to create a link based on the kernel
+/// version. On kernels with backports, such as RHEL 8's, aya would replace third-party programs,
+/// and our program would outlive the agent.
 pub(super) fn create_link(
     program: &ProgramFd,
     cgroup: &File,
     attach_type: bpf_attach_type,
 ) -> io::Result<OwnedFd> {
-    // These are the first members of `link_create` in `union bpf_attr`.
+    // The leading fields of `link_create` in `union bpf_attr`.
     let attributes: [i32; 3] = [
         program.as_fd().as_raw_fd(),
         cgroup.as_raw_fd(),
@@ -35,6 +35,6 @@ pub(super) fn create_link(
         )
     };
     let link = RawFd::try_from(Errno::result(result)?).map_err(io::Error::other)?;
-    // SAFETY: the call has returned a new descriptor, which nothing else owns.
+    // SAFETY: the syscall returned a new file descriptor that nothing else owns.
     Ok(unsafe { OwnedFd::from_raw_fd(link) })
 }

@@ -1,7 +1,7 @@
-//! Attaches the programs that capture DNS (`dns.bpf.c`) to the root cgroup of the node.
+//! Attaches the DNS capture programs (`dns.bpf.c`) to the node's root cgroup.
 //!
-//! That needs `CAP_NET_ADMIN`, which the agent gives up during its start. So these programs are
-//! attached once, whatever the rules need, and cannot be attached again.
+//! This requires `CAP_NET_ADMIN`, which the agent drops during startup. The programs are therefore
+//! attached once, whether or not the rules need them, and can't be reattached.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -17,42 +17,42 @@ use tiercel_detection::event::kinds;
 use super::cgroup_link::create_link;
 use super::loader::find;
 use super::{kernel_support, standby};
-use crate::{BackEnd, Hook, HookState, RequiredSyscalls};
+use crate::{Backend, Hook, HookState, RequiredSyscalls};
 
-/// The programs that note which process directs a socket to port 53.
-const ON_DESTINATIONS: [(&str, bpf_attach_type); 4] = [
+/// Programs that record which process connects or sends to port 53.
+const SOCKET_PROGRAMS: [(&str, bpf_attach_type); 4] = [
     ("dns_connect4", bpf_attach_type::BPF_CGROUP_INET4_CONNECT),
     ("dns_connect6", bpf_attach_type::BPF_CGROUP_INET6_CONNECT),
     ("dns_sendmsg4", bpf_attach_type::BPF_CGROUP_UDP4_SENDMSG),
     ("dns_sendmsg6", bpf_attach_type::BPF_CGROUP_UDP6_SENDMSG),
 ];
 
-/// The programs that copy the packets of these sockets.
-const ON_PACKETS: [(&str, bpf_attach_type); 2] = [
+/// Programs that copy packets from the recorded sockets.
+const PACKET_PROGRAMS: [(&str, bpf_attach_type); 2] = [
     ("dns_egress", bpf_attach_type::BPF_CGROUP_INET_EGRESS),
     ("dns_ingress", bpf_attach_type::BPF_CGROUP_INET_INGRESS),
 ];
 
-/// Attaches the programs, and returns the state of the hook. The programs stay attached for as long
-/// as the descriptors in `links` are open.
+/// Attaches the programs and returns the hook's state. They remain attached as long as the file
+/// descriptors in `links` are open.
 pub(super) fn attach(object: &mut Ebpf, links: &mut Vec<OwnedFd>) -> HookState {
-    let held = capabilities(None).map(|sets| sets.effective);
-    if !held.is_ok_and(|held| held.contains(CapabilitySet::NET_ADMIN)) {
+    let effective = capabilities(None).map(|sets| sets.effective);
+    if !effective.is_ok_and(|set| set.contains(CapabilitySet::NET_ADMIN)) {
         return HookState::Unsupported(
-            "DNS is not captured, because the agent was started without the capability NET_ADMIN",
+            "DNS is not captured because the agent was started without the NET_ADMIN capability",
         );
     }
     let Some(root) = cgroup_roots().find_map(|directory| File::open(directory).ok()) else {
         return HookState::Unsupported(
-            "DNS is not captured, because the agent cannot open the root of cgroup v2 of this node; \
-             in a container, mount it at /sys/fs/cgroup",
+            "DNS is not captured because the agent cannot open the node's cgroup v2 root; in a \
+             container, mount it at /sys/fs/cgroup",
         );
     };
 
     match attach_to(&root, object) {
-        Ok(created) => {
-            *links = created;
-            HookState::Attached(BackEnd::Cgroup)
+        Ok(new_links) => {
+            *links = new_links;
+            HookState::Attached(Backend::Cgroup)
         }
         Err(error) => HookState::Failed(format!(
             "DNS is not captured: {}",
@@ -63,12 +63,12 @@ pub(super) fn attach(object: &mut Ebpf, links: &mut Vec<OwnedFd>) -> HookState {
 
 fn attach_to(cgroup: &File, object: &mut Ebpf) -> Result<Vec<OwnedFd>, ProgramError> {
     let mut links = Vec::new();
-    for (name, attach_type) in ON_PACKETS {
+    for (name, attach_type) in PACKET_PROGRAMS {
         let program = find::<CgroupSkb>(object, name)?;
         program.load()?;
         links.push(create_link(program.fd()?, cgroup, attach_type)?);
     }
-    for (name, attach_type) in ON_DESTINATIONS {
+    for (name, attach_type) in SOCKET_PROGRAMS {
         let program = find::<CgroupSockAddr>(object, name)?;
         program.load()?;
         links.push(create_link(program.fd()?, cgroup, attach_type)?);
@@ -76,20 +76,20 @@ fn attach_to(cgroup: &File, object: &mut Ebpf) -> Result<Vec<OwnedFd>, ProgramEr
     Ok(links)
 }
 
-/// Returns whether all programs are among the `attached` ones, which are IDs of programs.
+/// Returns whether every DNS program's ID is in `attached`.
 pub(super) fn is_attached(object: &Ebpf, attached: &BTreeSet<u32>) -> bool {
-    let mut programs = ON_DESTINATIONS.iter().chain(&ON_PACKETS);
-    programs.all(|(name, _)| standby::is_among(object, name, attached))
+    let mut programs = SOCKET_PROGRAMS.iter().chain(&PACKET_PROGRAMS);
+    programs.all(|(name, _)| standby::is_program_attached(object, name, attached))
 }
 
-/// Describes all programs together as one hook.
-pub(super) fn hook(state: HookState, calls: &RequiredSyscalls) -> Hook {
+/// Describes the DNS programs as a single hook.
+pub(super) fn hook(state: HookState, syscalls: &RequiredSyscalls) -> Hook {
     Hook {
         name: "dns",
         purpose: "DNS queries and answers",
-        needed_for: "events of DNS and the names of addresses".to_owned(),
+        needed_for: "DNS events and mapping addresses to names".to_owned(),
         is_essential: false,
-        rules: calls
+        rules: syscalls
             .rules_with(|used| used.contains(kinds::DNS) || used.contains(kinds::DNS_QUERY)),
         state,
     }

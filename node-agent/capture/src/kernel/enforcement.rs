@@ -14,12 +14,12 @@ use tiercel_agent_host::host_files::{has_host_pids, is_in_pod};
 use super::kernel_support;
 use super::loader::find;
 
-/// The name of a BPF program, and the LSM hook that it is attached to.
+/// A BPF program name and its LSM hook.
 type Program = (&'static str, &'static str);
 
 const PROGRAMS: [Program; 9] = [
     ("deny_signal", "task_kill"),
-    ("deny_trace", "ptrace_access_check"),
+    ("deny_ptrace", "ptrace_access_check"),
     ("deny_map", "bpf_map"),
     ("deny_bpf_link", "bpf"),
     ("deny_write", "inode_permission"),
@@ -29,26 +29,29 @@ const PROGRAMS: [Program; 9] = [
     ("deny_rename", "inode_rename"),
 ];
 
-/// The program that implements [`F_PROTECT`]. It is attached only while the agent starts.
+/// The program that implements [`F_PROTECT`]. It is attached only during startup.
 const PROTECT_FILE: Program = ("protect_file", "file_fcntl");
-/// Tiercel's own command for `fcntl`, which adds a file to the map of protected files.
+/// A custom `fcntl` command that adds a file to the protected files map.
 const F_PROTECT: libc::c_int = 0x7ce1;
 
-/// Enforcement could not be started, so accesses to the agent are not denied.
+/// Enforcement failed to start, so access to the agent is not blocked.
 #[derive(Debug, thiserror::Error)]
 pub enum EnforcementError {
     #[error(
-        "the agent runs in a container, whose runtime could neither stop it nor update its files"
+        "the agent is running in a container, and the container runtime would be unable to stop \
+         it or update its files"
     )]
     Container,
-    #[error("failed to read the BTF of the kernel: {0}")]
+    #[error("failed to read kernel BTF: {0}")]
     Btf(#[from] BtfError),
     #[error(
-        "the kernel rejected the LSM hook {hook}: {reason}; it needs CONFIG_BPF_LSM=y, and Linux 6.4 on arm64"
+        "the kernel rejected the {hook} LSM hook: {reason}; this requires CONFIG_BPF_LSM=y and, \
+         on arm64, Linux 6.4 or later"
     )]
     Attach { hook: &'static str, reason: String },
     #[error(
-        "BPF LSM is not active; add `bpf` to the kernel parameter `lsm` (see /sys/kernel/security/lsm)"
+        "BPF LSM is not active; add `bpf` to the `lsm` kernel parameter (see \
+         /sys/kernel/security/lsm)"
     )]
     Inactive,
     #[error("failed to protect {0}: {1}")]
@@ -77,41 +80,39 @@ pub(super) fn enforce(object: &mut Ebpf, paths: &[PathBuf]) -> Result<Vec<File>,
     Ok(files)
 }
 
-/// Opens a file or directory and adds it to the map of protected files.
+/// Opens a file or directory and adds it to the protected files map.
 fn protect(path: &Path) -> Result<File, EnforcementError> {
-    let failed = |error| EnforcementError::File(path.to_owned(), error);
+    let file_error = |error| EnforcementError::File(path.to_owned(), error);
     let file = File::options()
         .read(true)
         .custom_flags(libc::O_NONBLOCK)
         .open(path)
-        .map_err(failed)?;
+        .map_err(file_error)?;
 
-    // SAFETY: the descriptor is open, and the argument is a number.
+    // SAFETY: the file descriptor is open, and the argument is a plain integer.
     let result = unsafe { libc::fcntl(file.as_raw_fd(), F_PROTECT, file.as_raw_fd()) };
 
-    // The BPF program reports success as EALREADY. The kernel itself would not return that error,
-    // so it proves that the kernel runs BPF LSM programs.
+    // The BPF program signals success with `EALREADY`. The kernel itself would not return that
+    // error, so it proves that BPF LSM is active.
     match Errno::result(result) {
         Err(Errno::EALREADY) => Ok(file),
         Ok(_) | Err(Errno::EINVAL) => Err(EnforcementError::Inactive),
-        Err(error) => Err(failed(error.into())),
+        Err(error) => Err(file_error(error.into())),
     }
 }
 
 fn attach(object: &mut Ebpf, (name, hook): Program, btf: &Btf) -> Result<(), EnforcementError> {
-    let attached = find::<Lsm>(object, name)
+    let result = find::<Lsm>(object, name)
         .and_then(|program| program.load(hook, btf).and_then(|()| program.attach()));
-    attached
-        .map(drop)
-        .map_err(|error| EnforcementError::Attach {
-            hook,
-            reason: kernel_support::reason(&error),
-        })
+    result.map(drop).map_err(|error| EnforcementError::Attach {
+        hook,
+        reason: kernel_support::reason(&error),
+    })
 }
 
 fn unload(object: &mut Ebpf, programs: &[Program]) {
     for (name, _) in programs {
-        // Unloading fails for a program that is not loaded, which is harmless.
+        // Unloading a program that isn't loaded fails harmlessly.
         drop(find(object, name).and_then(Lsm::unload));
     }
 }

@@ -1,4 +1,4 @@
-//! Why the capture of kernel events could not be started.
+//! Errors that prevent kernel event capture from starting.
 
 use aya::EbpfError;
 
@@ -8,34 +8,35 @@ use crate::scope::ScopeError;
 /// [`KernelSource::open`](super::KernelSource::open) failed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The kernel lacks ring buffers for BPF programs.
+    /// The kernel doesn't support BPF ring buffers.
     #[error(
-        "failed to start capture: the kernel has no BPF ring buffers; update it to Linux 5.8 or later, or to a kernel \
-         with backports, such as that of RHEL 8.5"
+        "failed to start capture: the kernel does not support BPF ring buffers; upgrade to Linux \
+         5.8 or later, or to a distribution with backported support, such as RHEL 8.5"
     )]
     NoRingBuffers,
     /// The kernel has no BTF.
     #[error(
-        "failed to start capture: the kernel has no BTF (/sys/kernel/btf/vmlinux is missing); use a kernel built with \
-         CONFIG_DEBUG_INFO_BTF=y, as all current distributions do; in a container, mount /sys"
+        "failed to start capture: the kernel has no BTF (/sys/kernel/btf/vmlinux is missing); use \
+         a kernel built with CONFIG_DEBUG_INFO_BTF=y, the default in all current distributions; in \
+         a container, mount /sys"
     )]
     NoBtf,
-    /// The BTF of the kernel cannot be read.
-    #[error("failed to read the BTF of the kernel")]
+    /// The kernel's BTF could not be read.
+    #[error("failed to read kernel BTF")]
     Btf(#[source] aya::BtfError),
-    /// The agent lacks the privileges to load BPF programs.
+    /// The agent has insufficient privileges to load BPF programs.
     #[error(
-        "failed to start capture: not permitted to load BPF programs; run as root, or with the capabilities CAP_BPF and \
-         CAP_PERFMON, and allow the system call bpf in seccomp, AppArmor and SELinux"
+        "failed to start capture: not permitted to load BPF programs; run as root or with CAP_BPF \
+         and CAP_PERFMON, and allow the bpf syscall in seccomp, AppArmor and SELinux"
     )]
     NotAllowed,
-    /// The node is a container, and the agent cannot tell its processes from those of others.
+    /// The node is itself a container, and the agent can't determine which processes belong to it.
     #[error(
-        "failed to start capture: this node has its own PID namespace, which the agent may not read; share that \
-         namespace (hostPID: true), or grant the capability SYS_PTRACE"
+        "failed to start capture: this node has its own PID namespace, which the agent is not \
+         allowed to read; share that namespace (hostPID: true) or grant the SYS_PTRACE capability"
     )]
     HiddenPidNamespace,
-    /// The BPF maps exceed the limit of locked memory. The text says what to change.
+    /// The BPF maps exceed the locked memory limit. The message explains the fix.
     #[error("failed to start capture: {0}")]
     LockedMemory(String),
     /// The kernel or aya rejected the object file.

@@ -1,4 +1,4 @@
-//! BPF maps with the kernel filters.
+//! The BPF maps that hold the kernel filters.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,17 +11,17 @@ use tiercel_ebpf::abi::{FileIdentity, PathTrigrams, TRIGRAMS_MAX, VALUE_FILTERS_
 
 use super::map_value::MapValue;
 use crate::kernel_event::Text;
-use crate::map_access::{BpfMapError, failed, take};
+use crate::map_access::{BpfMapError, map_error, take};
 use crate::syscall::kernel_filter::SyscallFilters;
 
-/// How often the paths in rules are resolved to files again. `enrich` uses the same interval.
-const REFRESH: Duration = Duration::from_secs(10);
+/// How often the paths in rules are re-resolved to files. `enrich` uses the same interval.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Maps with the filters of the system calls.
+/// The syscall filter maps.
 ///
-/// Filters in use are never modified. The filters of new rules are written into the other half of
-/// the maps, and each system call switches to its new filter when its own entry is written. So a
-/// reload never loses a system call that both the old and the new rules can match.
+/// The maps are double-buffered, so active filters are never modified. New filters go into the
+/// unused half, and each syscall switches over when its own entry is written. As a result, a reload
+/// never loses a syscall that both the old and the new rules can match.
 pub(super) struct FilterMaps {
     filters: Array<MapData, MapValue<ValueFilter>>,
     trigrams: Array<MapData, MapValue<PathTrigrams>>,
@@ -29,21 +29,21 @@ pub(super) struct FilterMaps {
     container_processes: HashMap<MapData, u32, u8>,
     container_processes_state: Array<MapData, [u32; 2]>,
     uses_second_half: bool,
-    /// The content of the map `named_files`, as pairs of device and inode number.
+    /// The contents of `named_files`, as (device, inode) pairs.
     files: BTreeSet<(u64, u64)>,
-    /// The paths in rules from which `files` was determined.
+    /// The rule paths that `files` was resolved from.
     paths: Vec<Text>,
     refreshed_at: Instant,
 }
 
 impl FilterMaps {
-    pub(super) fn take(programs: &mut Ebpf) -> Result<Self, BpfMapError> {
+    pub(super) fn take(object: &mut Ebpf) -> Result<Self, BpfMapError> {
         Ok(Self {
-            filters: take(programs, "value_filters", Array::try_from)?,
-            trigrams: take(programs, "path_trigrams", Array::try_from)?,
-            named_files: take(programs, "named_files", HashMap::try_from)?,
-            container_processes: take(programs, "joined_host", HashMap::try_from)?,
-            container_processes_state: take(programs, "joined_host_states", Array::try_from)?,
+            filters: take(object, "value_filters", Array::try_from)?,
+            trigrams: take(object, "path_trigrams", Array::try_from)?,
+            named_files: take(object, "named_files", HashMap::try_from)?,
+            container_processes: take(object, "joined_host", HashMap::try_from)?,
+            container_processes_state: take(object, "joined_host_states", Array::try_from)?,
             uses_second_half: false,
             files: BTreeSet::new(),
             paths: Vec::new(),
@@ -54,40 +54,38 @@ impl FilterMaps {
     /// Writes the filters into the unused half of the maps; returns the index of the first filter.
     pub(super) fn write(&mut self, filters: &SyscallFilters) -> Result<u16, BpfMapError> {
         self.uses_second_half = !self.uses_second_half;
-        let [first, first_trigrams] = self.first_indices();
+        let [first_filter, first_trigrams] = self.first_indices();
         self.set_paths(filters)?;
 
         for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
             self.trigrams
                 .set(index, MapValue(**trigrams), 0)
-                .map_err(failed("path_trigrams"))?;
+                .map_err(map_error("path_trigrams"))?;
         }
-        for (index, filter) in (first..).zip(filters.filters(narrow(first_trigrams))) {
+        for (index, filter) in (first_filter..).zip(filters.filters(narrow(first_trigrams))) {
             self.filters
                 .set(index, MapValue(filter), 0)
-                .map_err(failed("value_filters"))?;
+                .map_err(map_error("value_filters"))?;
         }
-        Ok(narrow(first))
+        Ok(narrow(first_filter))
     }
 
-    /// Restores entries that another process has modified since `filters` were written; returns
-    /// their number.
+    /// Restores entries that another process modified since `filters` were written, and returns how
+    /// many there were.
     pub(super) fn restore(&mut self, filters: &SyscallFilters) -> Result<usize, BpfMapError> {
         let mut restored = 0;
 
-        // Only one half of the first two maps is in use, and it starts at these indices. The last
-        // argument of each access to a map, 0, means no flags.
         let [first_filter, first_trigrams] = self.first_indices();
 
         for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
             let stored = self
                 .trigrams
                 .get(&index, 0)
-                .map_err(failed("path_trigrams"))?;
+                .map_err(map_error("path_trigrams"))?;
             if stored.0 != **trigrams {
                 self.trigrams
                     .set(index, MapValue(**trigrams), 0)
-                    .map_err(failed("path_trigrams"))?;
+                    .map_err(map_error("path_trigrams"))?;
                 restored += 1;
             }
         }
@@ -96,21 +94,21 @@ impl FilterMaps {
             let stored = self
                 .filters
                 .get(&index, 0)
-                .map_err(failed("value_filters"))?;
+                .map_err(map_error("value_filters"))?;
             if stored.0 != filter {
                 self.filters
                     .set(index, MapValue(filter), 0)
-                    .map_err(failed("value_filters"))?;
+                    .map_err(map_error("value_filters"))?;
                 restored += 1;
             }
         }
 
-        // `named_files` is the set of the files that rules name, so its value 1 has no meaning.
+        // `named_files` is used as a set, so the value is irrelevant.
         for identity in &self.files {
-            if self.named_files.get(&file(*identity), 0).is_err() {
+            if self.named_files.get(&file_key(*identity), 0).is_err() {
                 self.named_files
-                    .insert(file(*identity), 1, 0)
-                    .map_err(failed("named_files"))?;
+                    .insert(file_key(*identity), 1, 0)
+                    .map_err(map_error("named_files"))?;
                 restored += 1;
             }
         }
@@ -118,30 +116,30 @@ impl FilterMaps {
         Ok(restored)
     }
 
-    /// Returns where the half in use starts in the map of filters, and in the map of trigrams.
+    /// Returns the start index of the active half in the filter map and in the trigram map.
     fn first_indices(&self) -> [u32; 2] {
         [VALUE_FILTERS_MAX, TRIGRAMS_MAX]
             .map(|size| if self.uses_second_half { size / 2 } else { 0 })
     }
 
-    /// Updates the files behind the paths in rules, at most once per [`REFRESH`].
+    /// Re-resolves the rule paths, at most once per [`REFRESH_INTERVAL`].
     pub(super) fn refresh(&mut self) -> Result<(), BpfMapError> {
-        if self.paths.is_empty() || self.refreshed_at.elapsed() < REFRESH {
+        if self.paths.is_empty() || self.refreshed_at.elapsed() < REFRESH_INTERVAL {
             return Ok(());
         }
 
-        let found = self.find_files();
-        self.add_files(&found)?;
-        for removed in self.files.difference(&found) {
+        let resolved = self.find_files();
+        self.add_files(&resolved)?;
+        for removed in self.files.difference(&resolved) {
             self.named_files
-                .remove(&file(*removed))
-                .map_err(failed("named_files"))?;
+                .remove(&file_key(*removed))
+                .map_err(map_error("named_files"))?;
         }
-        self.files = found;
+        self.files = resolved;
         Ok(())
     }
 
-    /// Marks processes that belong to a container although they have the namespaces of the host.
+    /// Marks processes that belong to a container but run in the host's namespaces.
     pub(super) fn add_container_processes(&mut self, processes: &[u32]) -> Result<(), BpfMapError> {
         if processes.is_empty() {
             return Ok(());
@@ -150,17 +148,17 @@ impl FilterMaps {
         processes
             .iter()
             .try_for_each(|pid| self.container_processes.insert(pid, 1, 0))
-            .map_err(failed("joined_host"))?;
+            .map_err(map_error("joined_host"))?;
 
-        // Tell the BPF programs that such processes exist, and that the map contains all of them.
-        let (any, unsure) = (1, 0);
+        // Signal to the BPF programs that the map is nonempty and complete.
+        let (is_nonempty, is_incomplete) = (1, 0);
         self.container_processes_state
-            .set(0, [any, unsure], 0)
-            .map_err(failed("joined_host_states"))
+            .set(0, [is_nonempty, is_incomplete], 0)
+            .map_err(map_error("joined_host_states"))
     }
 
-    /// Adds the files behind the paths in new rules. The files of the previous rules remain in the
-    /// map until the next refresh.
+    /// Adds the files referenced by new rules. The previous rules' files remain in the map until
+    /// the next refresh.
     fn set_paths(&mut self, filters: &SyscallFilters) -> Result<(), BpfMapError> {
         // `enrich` applies the same limit to the paths that it resolves.
         self.paths = filters
@@ -170,14 +168,14 @@ impl FilterMaps {
             .cloned()
             .collect();
 
-        let found = self.find_files();
-        self.add_files(&found)?;
-        self.files.extend(found);
+        let resolved = self.find_files();
+        self.add_files(&resolved)?;
+        self.files.extend(resolved);
         Ok(())
     }
 
-    /// Returns the entries that the map `named_files` should have: the files at the paths in rules,
-    /// and a hash of each path. If the lookup times out, the previous files are kept.
+    /// Returns the desired contents of `named_files`: the file at each rule path, plus a hash of
+    /// each path. Keeps the previous files if the lookup times out.
     fn find_files(&mut self) -> BTreeSet<(u64, u64)> {
         self.refreshed_at = Instant::now();
         if self.paths.is_empty() {
@@ -197,16 +195,15 @@ impl FilterMaps {
         files
     }
 
-    fn add_files(&mut self, found: &BTreeSet<(u64, u64)>) -> Result<(), BpfMapError> {
-        let mut new = found.difference(&self.files);
-        new.try_for_each(|identity| self.named_files.insert(file(*identity), 1, 0))
-            .map_err(failed("named_files"))
+    fn add_files(&mut self, resolved: &BTreeSet<(u64, u64)>) -> Result<(), BpfMapError> {
+        let mut new = resolved.difference(&self.files);
+        new.try_for_each(|identity| self.named_files.insert(file_key(*identity), 1, 0))
+            .map_err(map_error("named_files"))
     }
 }
 
-/// Returns the entry of `named_files` that stands for a path: device 0, and a hash in place of the
-/// inode number. Like `is_named_path` in the BPF programs, it hashes the names of the path from the
-/// leaf to the root.
+/// Returns the `named_files` key for a path: device 0, with a hash in place of the inode number.
+/// Like `is_named_path` in the BPF programs, it hashes the path components from leaf to root.
 fn path_identity(path: &str) -> (u64, u64) {
     const FNV_PRIME: u64 = 0x100_0000_01b3;
 
@@ -220,7 +217,7 @@ fn path_identity(path: &str) -> (u64, u64) {
     (0, hash)
 }
 
-fn file((device, inode): (u64, u64)) -> MapValue<FileIdentity> {
+fn file_key((device, inode): (u64, u64)) -> MapValue<FileIdentity> {
     MapValue(FileIdentity { device, inode })
 }
 

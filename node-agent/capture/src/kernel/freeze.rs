@@ -1,4 +1,5 @@
-//! Frozen BPF maps: BPF programs can still write them, but no process can, not even as root.
+//! Freezes BPF maps. BPF programs can still write to a frozen map, but user space can't, even as
+//! root.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -7,29 +8,29 @@ use aya::Ebpf;
 use aya::maps::{Map, MapData};
 use nix::errno::Errno;
 
-/// `BPF_MAP_FREEZE` of `enum bpf_cmd`.
+/// `BPF_MAP_FREEZE` from `enum bpf_cmd`.
 const MAP_FREEZE: libc::c_int = 22;
 
 /// Prefix of the maps that hold constants. aya freezes these maps itself when it loads them.
-const CONSTANTS: &str = ".rodata";
+const RODATA_PREFIX: &str = ".rodata";
 
-/// Freezes all maps of an object except `writable`. Ring buffers cannot be frozen, because their
-/// reader writes its position into them.
+/// Freezes all of an object's maps except `writable`. Ring buffers can't be frozen because the
+/// reader writes its position to them.
 ///
 /// # Errors
-/// If the kernel rejects the operation.
+/// Fails if the kernel rejects the operation.
 pub(crate) fn freeze_maps(object: &Ebpf, writable: &[&str]) -> io::Result<()> {
-    let is_frozen_here = |name: &str| !name.starts_with(CONSTANTS) && !writable.contains(&name);
-    for (name, map) in object.maps().filter(|(name, _)| is_frozen_here(name)) {
+    let should_freeze = |name: &str| !name.starts_with(RODATA_PREFIX) && !writable.contains(&name);
+    for (name, map) in object.maps().filter(|(name, _)| should_freeze(name)) {
         freeze_map(name, map)?;
     }
     Ok(())
 }
 
-/// Freezes one map; a ring buffer is left as it is.
+/// Freezes one map. This is a no-op for ring buffers.
 ///
 /// # Errors
-/// If the kernel rejects the operation.
+/// Fails if the kernel rejects the operation.
 pub(crate) fn freeze_map(name: &str, map: &Map) -> io::Result<()> {
     let Some(data) = freezable(map) else {
         return Ok(());
@@ -42,11 +43,11 @@ pub(crate) fn freeze_map(name: &str, map: &Map) -> io::Result<()> {
     })
 }
 
-/// Returns the data of a map whose type can be frozen.
+/// Returns the map's data if its type can be frozen.
 fn freezable(map: &Map) -> Option<&MapData> {
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "it has forty variants, and the programs use these"
+        reason = "`Map` has dozens of variants, and our programs use only these"
     )]
     match map {
         Map::Array(data)

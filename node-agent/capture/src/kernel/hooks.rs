@@ -1,4 +1,4 @@
-//! Hooks of the BPF programs: which ones the rules need, and how this kernel can attach them.
+//! Determines which BPF hooks the rules need and how to attach them on this kernel.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,93 +22,110 @@ use super::kernel_support::{self, has_type};
 use super::loader::find;
 use super::perf_event::{self, PerfEventError};
 use super::standby::{self, Preemptible, Standbys};
-use crate::syscall::{Call, call_of};
-use crate::{BackEnd, BpfObjects, CapabilityMatrix, Hook, HookState, Repair, RequiredSyscalls};
+use crate::syscall::{Call, find_call};
+use crate::{Backend, BpfObjects, CapabilityMatrix, Hook, HookState, Repair, RequiredSyscalls};
 
-/// How many system calls are named in the text that explains why a hook is needed. The text always
-/// gives their total number.
-const NAMED_MAX: usize = 3;
+/// How many syscalls to list by name when explaining why a hook is needed. The total count is
+/// always shown.
+const LISTED_SYSCALLS_MAX: usize = 3;
 
-/// Feature that needs a hook.
+/// A feature that needs a hook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Need {
-    /// The process table, independent of the rules.
+enum Feature {
+    /// The process table, regardless of the rules.
     Processes,
-    /// Container metadata, independent of the rules.
+    /// Container metadata, regardless of the rules.
     Containers,
-    /// System calls that rules use.
+    /// Syscalls that rules use.
     Syscalls,
-    /// System calls whose paths are read from user memory, where another thread can change them
-    /// during the call.
+    /// Syscalls whose paths are read from user memory, where another thread can change them during
+    /// the call.
     Paths,
-    /// System calls that connect a socket.
+    /// Syscalls that connect a socket.
     Connections,
-    /// System calls that are also io_uring operations.
+    /// Syscalls that have an io_uring equivalent.
     IoUring,
 }
 
-impl Need {
-    /// Returns the reason for which these system calls need the hook; `None` if they do not.
-    fn reason(self, calls: &RequiredSyscalls) -> Option<String> {
+impl Feature {
+    /// Returns why `syscalls` need this feature's hooks, or `None` if they don't.
+    fn reason(self, syscalls: &RequiredSyscalls) -> Option<String> {
         match self {
             Self::Processes => Some("process table".to_owned()),
             Self::Containers => Some("container metadata".to_owned()),
-            Self::Syscalls => list("system calls", calls, |_| true),
-            Self::Paths if !calls.compares_paths() => None,
-            Self::Paths => list(
+            Self::Syscalls => summarize_syscalls("system calls", syscalls, |_| true),
+            Self::Paths if !syscalls.compares_paths() => None,
+            Self::Paths => summarize_syscalls(
                 "system calls with path comparison",
-                calls,
-                Call::is_compared,
+                syscalls,
+                Call::has_compared_paths,
             ),
-            Self::Connections => list("connecting system calls", calls, Call::connects),
-            Self::IoUring => list("io_uring operations", calls, Call::has_operations),
+            Self::Connections => {
+                summarize_syscalls("connection system calls", syscalls, Call::connects)
+            }
+            Self::IoUring => summarize_syscalls(
+                "io_uring operations",
+                syscalls,
+                Call::has_io_uring_equivalent,
+            ),
         }
     }
 
-    /// Returns whether capture is useless without the hooks for this feature.
+    /// Returns whether capture is useless without this feature's hooks.
     fn is_essential(self) -> bool {
         matches!(self, Self::Processes | Self::Syscalls)
     }
 
-    /// Returns the names of the rules that can miss events without the hooks for this feature.
-    fn rules(self, calls: &RequiredSyscalls) -> Vec<Text> {
-        let about_calls = |matches: fn(&Call) -> bool| {
-            let captured = || calls.numbers().filter_map(|number| call_of(number.into()));
-            calls.rules_with(|kinds| {
+    /// Returns the names of the rules that could miss events without this feature's hooks.
+    fn rules(self, syscalls: &RequiredSyscalls) -> Vec<Text> {
+        let rules_using = |matches: fn(&Call) -> bool| {
+            let captured = || {
+                syscalls
+                    .numbers()
+                    .filter_map(|number| find_call(number.into()))
+            };
+            syscalls.rules_with(|kinds| {
                 captured().any(|call| matches(call) && kinds.contains(call.kind))
             })
         };
 
         match self {
-            Self::Processes => calls.rules_with(|_| true),
+            Self::Processes => syscalls.rules_with(|_| true),
             Self::Containers => Vec::new(),
-            Self::Syscalls => about_calls(|_| true),
-            Self::Paths => calls.rules_with(|kinds| kinds.contains(kinds::ASYNCEVENT)),
-            Self::Connections => about_calls(Call::connects),
-            Self::IoUring => about_calls(Call::has_operations),
+            Self::Syscalls => rules_using(|_| true),
+            Self::Paths => syscalls.rules_with(|kinds| kinds.contains(kinds::ASYNCEVENT)),
+            Self::Connections => rules_using(Call::connects),
+            Self::IoUring => rules_using(Call::has_io_uring_equivalent),
         }
     }
 
-    /// Returns the state of this feature's hooks if they cannot be attached to this kernel at all.
-    fn state_without_support(self, btf: &Btf) -> Option<HookState> {
-        // The programs for io_uring read the structures that requests have had since 5.19.
+    /// Returns the hook state to report if this kernel can't support the feature at all.
+    fn unsupported_state(self, btf: &Btf) -> Option<HookState> {
+        // The io_uring programs depend on request structures introduced in Linux 5.19.
         if self != Self::IoUring || has_type(btf, "io_cqe", BtfKind::Struct) {
             None
         } else if has_type(btf, "io_ring_ctx", BtfKind::Struct) {
             Some(HookState::Unsupported(
-                "requests of io_uring are not monitored on this kernel; update it to Linux 5.19 or later, or forbid \
-                 io_uring with seccomp",
+                "io_uring requests are not monitored on this kernel; upgrade to Linux 5.19 or \
+                 later, or block io_uring with seccomp",
             ))
         } else {
-            // A kernel without io_uring has no such requests to miss.
+            // Without io_uring, there are no requests to miss.
             Some(HookState::NotNeeded)
         }
     }
 }
 
-/// Returns the number and the first names of the matching system calls; `None` if there are none.
-fn list(what: &str, calls: &RequiredSyscalls, matches: impl Fn(&Call) -> bool) -> Option<String> {
-    let required = calls.numbers().filter_map(|number| call_of(number.into()));
+/// Formats the count and the first few names of the matching syscalls. Returns `None` if nothing
+/// matches.
+fn summarize_syscalls(
+    label: &str,
+    syscalls: &RequiredSyscalls,
+    matches: impl Fn(&Call) -> bool,
+) -> Option<String> {
+    let required = syscalls
+        .numbers()
+        .filter_map(|number| find_call(number.into()));
     let names: Vec<&str> = required
         .filter(|call| matches(call))
         .map(|call| call.kind.name())
@@ -117,37 +134,37 @@ fn list(what: &str, calls: &RequiredSyscalls, matches: impl Fn(&Call) -> bool) -
         return None;
     }
 
-    let (named, more) = names.split_at(names.len().min(NAMED_MAX));
-    let dots = if more.is_empty() { "" } else { ", ..." };
+    let (listed, more) = names.split_at(names.len().min(LISTED_SYSCALLS_MAX));
+    let ellipsis = if more.is_empty() { "" } else { ", ..." };
     Some(format!(
-        "{} {what} ({}{dots})",
+        "{} {label} ({}{ellipsis})",
         names.len(),
-        named.join(", ")
+        listed.join(", ")
     ))
 }
 
-/// A BPF program, in a typed and a raw variant, and the tracepoint that it is attached to.
+/// A BPF program's typed and raw variants, and its tracepoint.
 #[derive(Debug)]
 struct Program {
     typed: &'static str,
     raw: &'static str,
     tracepoint: &'static str,
     purpose: &'static str,
-    need: Need,
+    feature: Feature,
 }
 
 impl Program {
-    /// Returns whether an event can be lost if the kernel skips a run of this program. The other
-    /// programs only add details to events, or run under a lock that keeps other tasks out.
+    /// Returns whether a skipped run of this program can lose an event. The other programs either
+    /// only add detail to events or run under a lock that excludes other tasks.
     fn records_events(&self) -> bool {
         matches!(
-            self.need,
-            Need::Processes | Need::Syscalls | Need::Paths | Need::IoUring
+            self.feature,
+            Feature::Processes | Feature::Syscalls | Feature::Paths | Feature::IoUring
         ) && self.typed != "on_ring_overflow"
     }
 
     fn needs_standbys(&self, preemptible: Preemptible) -> bool {
-        let is_preemptible = if matches!(self.need, Need::Syscalls | Need::Paths) {
+        let is_preemptible = if matches!(self.feature, Feature::Syscalls | Feature::Paths) {
             preemptible.syscalls
         } else {
             preemptible.ordinary
@@ -155,9 +172,9 @@ impl Program {
         is_preemptible && self.records_events()
     }
 
-    /// Returns whether the program on a perf event should take the place of this one.
+    /// Returns whether the perf event program should be used instead of this one.
     fn prefers_perf_event(&self, preemptible: Preemptible) -> bool {
-        self.need == Need::Syscalls && preemptible.syscalls
+        self.feature == Feature::Syscalls && preemptible.syscalls
     }
 }
 
@@ -166,96 +183,96 @@ pub(super) fn standby_slots(preemptible: Preemptible) -> Vec<String> {
     PROGRAMS
         .iter()
         .filter(|program| program.needs_standbys(preemptible))
-        .map(|program| standby::slot_of(program.typed))
+        .map(|program| standby::slot_map_name(program.typed))
         .collect()
 }
 
-/// All programs, in the order in which they are attached: the process table must be up to date
-/// before system calls are captured.
+/// All programs, in attach order. The process table must be up to date before syscalls are
+/// captured.
 const PROGRAMS: &[Program] = &[
     Program {
         typed: "on_fork",
         raw: "raw_fork",
         tracepoint: "sched_process_fork",
         purpose: "new processes and threads",
-        need: Need::Processes,
+        feature: Feature::Processes,
     },
     Program {
         typed: "on_exit",
         raw: "raw_exit",
         tracepoint: "sched_process_exit",
-        purpose: "exits of processes and threads",
-        need: Need::Processes,
+        purpose: "process and thread exits",
+        feature: Feature::Processes,
     },
     Program {
         typed: "on_exec",
         raw: "raw_exec",
         tracepoint: "sched_process_exec",
         purpose: "executed programs",
-        need: Need::Processes,
+        feature: Feature::Processes,
     },
     Program {
         typed: "on_cgroup_mkdir",
         raw: "raw_cgroup_mkdir",
         tracepoint: "cgroup_mkdir",
         purpose: "new containers, before their first process",
-        need: Need::Containers,
+        feature: Feature::Containers,
     },
     Program {
         typed: "on_cgroup_rmdir",
         raw: "raw_cgroup_rmdir",
         tracepoint: "cgroup_rmdir",
         purpose: "removed containers",
-        need: Need::Containers,
+        feature: Feature::Containers,
     },
     Program {
         typed: "on_sys_enter",
         raw: "raw_sys_enter",
         tracepoint: "sys_enter",
         purpose: "paths changed during a system call",
-        need: Need::Paths,
+        feature: Feature::Paths,
     },
     Program {
         typed: "on_socket_state",
         raw: "raw_socket_state",
         tracepoint: "inet_sock_set_state",
-        purpose: "sockets of connect, even if the file descriptor is replaced",
-        need: Need::Connections,
+        purpose: "sockets passed to connect, even if the file descriptor is replaced",
+        feature: Feature::Connections,
     },
     Program {
         typed: "on_sys_exit",
         raw: "raw_sys_exit",
         tracepoint: "sys_exit",
         purpose: "system calls, including 32-bit ones",
-        need: Need::Syscalls,
+        feature: Feature::Syscalls,
     },
     Program {
         typed: "on_ring_complete",
         raw: "raw_ring_complete",
         tracepoint: "io_uring_complete",
         purpose: "completed io_uring requests",
-        need: Need::IoUring,
+        feature: Feature::IoUring,
     },
     Program {
         typed: "on_ring_overflow",
         raw: "raw_ring_overflow",
         tracepoint: "io_uring_cqe_overflow",
         purpose: "completed io_uring requests, if the completion queue is full",
-        need: Need::IoUring,
+        feature: Feature::IoUring,
     },
     Program {
         typed: "on_ring_submit",
         raw: "raw_ring_submit",
         tracepoint: "io_uring_submit_req",
-        purpose: "submitted io_uring requests, including those of polled rings",
-        need: Need::IoUring,
+        purpose: "submitted io_uring requests, including on polled rings",
+        feature: Feature::IoUring,
     },
 ];
 
-/// Returns the name that a tracepoint had in older kernels, or its current name.
+/// Returns a tracepoint's name on older kernels, or its current name if it was never renamed.
 fn former_name(tracepoint: &'static str) -> &'static str {
     match tracepoint {
-        // The tracepoint had this name up to Linux 6.2.
+        // Used through Linux 6.2.
         "io_uring_submit_req" => "io_uring_submit_sqe",
         other => other,
     }
@@ -267,7 +284,7 @@ pub enum Attachment {
     /// Typed tracepoints where the kernel supports them, otherwise raw ones.
     #[default]
     Best,
-    /// As on the oldest kernels: raw tracepoints, and helper calls to read kernel memory.
+    /// Raw tracepoints and helper-based memory reads, as on the oldest supported kernels.
     RawOnly,
 }
 
@@ -277,7 +294,7 @@ enum Link {
     Typed(BtfTracePointLinkId),
     Raw(RawTracePointLinkId),
     PerfEvent(TracePointLinkId),
-    /// The program is not attached. The state of its hook says why.
+    /// The program isn't attached, for the reason given by the state.
     Missing(HookState),
 }
 
@@ -294,33 +311,36 @@ struct Slot {
     /// `None` while the hook is not needed.
     link: Option<Link>,
     standbys: Standbys,
-    /// Why this hook does not use the perf event that it prefers.
+    /// Why this hook couldn't use its preferred perf event.
     perf_event_error: Option<PerfEventError>,
-    /// The program of this hook also calls the self-protection program, so the hook is needed even
-    /// if no rule needs it.
+    /// Whether this hook's program also calls the self-protection program. If so, the hook is
+    /// needed regardless of the rules.
     has_self_protection: bool,
 }
 
 impl Slot {
-    /// Returns the reason for which the hook is needed; `None` if it is not.
-    fn reason(&self, calls: &RequiredSyscalls) -> Option<String> {
+    /// Returns why the hook is needed, or `None` if it isn't.
+    fn reason(&self, syscalls: &RequiredSyscalls) -> Option<String> {
         let for_self_protection = || {
             self.has_self_protection
                 .then(|| "self-protection".to_owned())
         };
-        self.program.need.reason(calls).or_else(for_self_protection)
+        self.program
+            .feature
+            .reason(syscalls)
+            .or_else(for_self_protection)
     }
 
     /// Returns whether the hook is needed and has not been tried yet.
-    fn is_pending(&self, calls: &RequiredSyscalls) -> bool {
-        self.link.is_none() && self.reason(calls).is_some()
+    fn is_pending(&self, syscalls: &RequiredSyscalls) -> bool {
+        self.link.is_none() && self.reason(syscalls).is_some()
     }
 
-    /// Attaches the program on the perf event; `None` if the host does not permit that.
+    /// Attaches the perf event program. Returns `None` if the host doesn't allow it.
     fn attach_perf_event(&mut self, object: &mut Ebpf) -> Option<Link> {
         self.perf_event_error = None;
-        let attached = perf_event::attach(object).map(Link::PerfEvent);
-        attached
+        let result = perf_event::attach(object).map(Link::PerfEvent);
+        result
             .map_err(|error| self.perf_event_error = Some(error))
             .ok()
     }
@@ -335,8 +355,8 @@ impl Slot {
     ) {
         let program = self.program;
 
-        // The standbys are loaded before the main program is attached, because loading takes time.
-        // A run that the kernel skips before the standbys are attached is lost.
+        // Loading is slow, so load the standbys before attaching the main program. Any run skipped
+        // before the standbys are attached is lost.
         let loaded_standbys = program
             .needs_standbys(preemptible)
             .then(|| standby::load(object, program.typed, program.tracepoint, btf));
@@ -352,8 +372,8 @@ impl Slot {
         let (Link::Typed(_) | Link::PerfEvent(_), Some(loaded)) = (link, loaded_standbys) else {
             return;
         };
-        let added = loaded.and_then(|()| Ok(self.standbys.attach(object, program.typed)?));
-        if let Err(error) = added {
+        let result = loaded.and_then(|()| Ok(self.standbys.attach(object, program.typed)?));
+        if let Err(error) = result {
             tracing::warn!(
                 error = format!("{error:#}"),
                 hook = program.tracepoint,
@@ -362,17 +382,17 @@ impl Slot {
         }
     }
 
-    /// Attaches the programs of this hook again if another process has detached any of them, and
-    /// returns whether it has. `attached` has the IDs of the programs that still have a link.
+    /// Reattaches this hook's programs if another process detached any of them, and returns whether
+    /// a repair was needed. `attached` holds the IDs of the programs that still have a link.
     fn restore(&mut self, object: &mut Ebpf, attached: &BTreeSet<u32>) -> bool {
         let detached = self
             .link
             .take_if(|link| !is_attached(object, self.program, link, attached));
-        if detached.is_none() && self.standbys.are_among(object, attached) {
+        if detached.is_none() && self.standbys.all_attached(object, attached) {
             return false;
         }
 
-        // The standbys must come after the main program, and in their order.
+        // The standbys must be attached in order, after the main program.
         let has_standbys = !self.standbys.is_empty();
         let mut result = self.standbys.detach(object, attached);
         if let Some(link) = detached {
@@ -392,8 +412,8 @@ impl Slot {
         true
     }
 
-    /// Attaches a program whose link was closed by another process. The file descriptor of the old
-    /// link may already refer to another file, so it must not be closed here.
+    /// Reattaches a program whose link was closed by another process. The old link's file
+    /// descriptor may have been reused, so it must not be closed here.
     fn reattach(&mut self, object: &mut Ebpf, link: Link) -> Result<Link, ProgramError> {
         let program = self.program;
         match link {
@@ -410,8 +430,8 @@ impl Slot {
             Link::PerfEvent(link) => {
                 std::mem::forget(find::<TracePoint>(object, perf_event::PROGRAM)?.take_link(link)?);
 
-                // The agent gives up capabilities after its start, and may no longer be permitted
-                // to open a perf event. The hook then uses the typed tracepoint.
+                // The agent drops capabilities after startup and may no longer be allowed to open a
+                // perf event. If so, fall back to the typed tracepoint.
                 match self.attach_perf_event(object) {
                     Some(link) => Ok(link),
                     None => find::<BtfTracePoint>(object, program.typed)?
@@ -430,7 +450,7 @@ pub(super) struct Hooks {
     attachment: Attachment,
     preemptible: Preemptible,
     slots: Vec<Slot>,
-    /// The state of the programs for DNS; `None` unless they were requested.
+    /// The state of the DNS programs, or `None` if they weren't requested.
     dns: Option<HookState>,
     dns_links: Vec<OwnedFd>,
 }
@@ -447,7 +467,7 @@ impl Hooks {
             link: None,
             standbys: Standbys::default(),
             perf_event_error: None,
-            has_self_protection: self_protection && program.need == Need::Syscalls,
+            has_self_protection: self_protection && program.feature == Feature::Syscalls,
         });
         Self {
             object,
@@ -463,8 +483,8 @@ impl Hooks {
         self.preemptible
     }
 
-    /// Takes the map with this name, through which the capture calls the self-protection program.
-    /// Returns `None` if the hook uses a raw tracepoint, whose program cannot make that call.
+    /// Takes the named map, through which the sensor calls the self-protection program. Returns
+    /// `None` if the hook uses a raw tracepoint, which can't make that call.
     pub(super) fn take_self_protection_map(&mut self, name: &str) -> Option<Map> {
         let slot = self
             .slots
@@ -477,20 +497,28 @@ impl Hooks {
         self.object.take_map(name)
     }
 
-    /// Attaches the needed hooks that are not attached yet. A hook that failed is not tried again.
-    pub(super) fn attach_needed(&mut self, calls: &RequiredSyscalls, btf: &Btf) {
-        for slot in self.slots.iter_mut().filter(|slot| slot.is_pending(calls)) {
+    /// Attaches any needed hooks that aren't attached yet. Failed hooks aren't retried.
+    pub(super) fn attach_needed(&mut self, syscalls: &RequiredSyscalls, btf: &Btf) {
+        for slot in self
+            .slots
+            .iter_mut()
+            .filter(|slot| slot.is_pending(syscalls))
+        {
             slot.link = slot
                 .program
-                .need
-                .state_without_support(btf)
+                .feature
+                .unsupported_state(btf)
                 .map(Link::Missing);
         }
         if self.attachment == Attachment::Best {
-            self.load_needed(calls, btf);
+            self.load_needed(syscalls, btf);
         }
 
-        for slot in self.slots.iter_mut().filter(|slot| slot.is_pending(calls)) {
+        for slot in self
+            .slots
+            .iter_mut()
+            .filter(|slot| slot.is_pending(syscalls))
+        {
             slot.attach(&mut self.object, self.attachment, self.preemptible, btf);
         }
     }
@@ -499,15 +527,14 @@ impl Hooks {
         self.dns.as_ref()
     }
 
-    /// Attaches the programs for DNS.
     pub(super) fn attach_dns(&mut self) {
         self.dns = Some(dns::attach(&mut self.object, &mut self.dns_links));
     }
 
-    /// Loads the needed programs in parallel, because the kernel's verification takes time.
-    /// Errors are ignored here: a program that failed is loaded again when it is attached.
-    fn load_needed(&mut self, calls: &RequiredSyscalls, btf: &Btf) {
-        let needed = self.slots.iter().filter(|slot| slot.is_pending(calls));
+    /// Loads the needed programs in parallel because the verifier is slow. Errors are ignored here,
+    /// since loading is retried at attach time.
+    fn load_needed(&mut self, syscalls: &RequiredSyscalls, btf: &Btf) {
+        let needed = self.slots.iter().filter(|slot| slot.is_pending(syscalls));
         let needed: Vec<&Program> = needed.map(|slot| slot.program).collect();
         let prefers_perf_event = |program: &&Program| program.prefers_perf_event(self.preemptible);
         let tries_perf_event = needed.iter().any(prefers_perf_event) && perf_event::has_tracefs();
@@ -527,12 +554,12 @@ impl Hooks {
     }
 
     /// Returns whether a needed hook is not attached yet.
-    pub(super) fn is_incomplete(&self, calls: &RequiredSyscalls) -> bool {
-        self.slots.iter().any(|slot| slot.is_pending(calls))
+    pub(super) fn is_incomplete(&self, syscalls: &RequiredSyscalls) -> bool {
+        self.slots.iter().any(|slot| slot.is_pending(syscalls))
     }
 
-    /// Returns why the kernel rejected a program. Programs whose tracepoint does not exist in this
-    /// kernel are ignored; of the others, the first failure is returned.
+    /// Returns the error for the first program that the kernel rejected, ignoring programs whose
+    /// tracepoint doesn't exist on this kernel.
     pub(super) fn rejection(&self, btf: &Btf) -> Option<String> {
         self.slots.iter().find_map(|slot| {
             let Some(Link::Missing(HookState::Failed(reason))) = &slot.link else {
@@ -544,10 +571,10 @@ impl Hooks {
         })
     }
 
-    /// Detaches the hooks that these system calls do not need.
-    pub(super) fn detach_unneeded(&mut self, calls: &RequiredSyscalls) {
+    /// Detaches the hooks that `syscalls` don't need.
+    pub(super) fn detach_unneeded(&mut self, syscalls: &RequiredSyscalls) {
         for slot in &mut self.slots {
-            if slot.reason(calls).is_some() {
+            if slot.reason(syscalls).is_some() {
                 continue;
             }
             let Some(link) = slot.link.take() else {
@@ -559,8 +586,8 @@ impl Hooks {
         }
     }
 
-    /// Attaches hooks that another process has detached. The hook for DNS can only be marked as
-    /// failed, because the agent has given up the capability for it.
+    /// Reattaches hooks that another process detached. The DNS hook can only be marked as failed,
+    /// because the agent has dropped the required capability.
     pub(super) fn restore(&mut self) -> io::Result<Vec<Repair>> {
         let attached = BpfObjects::read()?.attached;
         let mut repairs = Vec::new();
@@ -573,14 +600,14 @@ impl Hooks {
         if matches!(self.dns, Some(HookState::Attached(_)))
             && !dns::is_attached(&self.object, &attached)
         {
-            let reason = "another process has detached the programs for DNS; restart the agent";
+            let reason = "another process detached the DNS programs; restart the agent";
             self.dns = Some(HookState::Failed(reason.to_owned()));
             tracing::error!("{reason}");
         }
         Ok(repairs)
     }
 
-    /// Returns how often the kernel has skipped the main programs that record events.
+    /// Returns how many times the kernel skipped a main program that records events.
     pub(super) fn skipped_runs(&self) -> u64 {
         PROGRAMS
             .iter()
@@ -605,23 +632,23 @@ impl Hooks {
         hex::encode(digest(&SHA256, &bytes))
     }
 
-    /// Returns the state of each hook and the reason for which it is needed.
-    pub(super) fn matrix(&self, calls: &RequiredSyscalls) -> CapabilityMatrix {
+    /// Returns each hook's state and why it is needed.
+    pub(super) fn matrix(&self, syscalls: &RequiredSyscalls) -> CapabilityMatrix {
         let hooks = self.slots.iter().map(|slot| Hook {
             name: slot.program.tracepoint,
             purpose: slot.program.purpose,
-            needed_for: slot.reason(calls).unwrap_or_default(),
-            is_essential: slot.program.need.is_essential(),
-            rules: slot.program.need.rules(calls),
+            needed_for: slot.reason(syscalls).unwrap_or_default(),
+            is_essential: slot.program.feature.is_essential(),
+            rules: slot.program.feature.rules(syscalls),
             state: match &slot.link {
                 None => HookState::NotNeeded,
-                Some(Link::Typed(_)) => HookState::Attached(BackEnd::Typed),
-                Some(Link::Raw(_)) => HookState::Attached(BackEnd::Raw),
-                Some(Link::PerfEvent(_)) => HookState::Attached(BackEnd::PerfEvent),
+                Some(Link::Typed(_)) => HookState::Attached(Backend::Typed),
+                Some(Link::Raw(_)) => HookState::Attached(Backend::Raw),
+                Some(Link::PerfEvent(_)) => HookState::Attached(Backend::PerfEvent),
                 Some(Link::Missing(state)) => state.clone(),
             },
         });
-        let dns_hook = self.dns.clone().map(|state| dns::hook(state, calls));
+        let dns_hook = self.dns.clone().map(|state| dns::hook(state, syscalls));
         let bpf_programs_sha256 = self.bpf_programs_sha256();
 
         let mut notes = kernel_support::notes();
@@ -631,8 +658,8 @@ impl Hooks {
             .filter_map(|slot| slot.perf_event_error.as_ref());
         notes.extend(perf_event_errors.map(|advice| {
             format!(
-                "on this kernel, many busy processes can make the agent drop system calls, which it reports; \
-                 to prevent that, {advice}"
+                "on this kernel, the agent can drop system calls when many processes are busy \
+                 (drops are reported); to prevent this, {advice}"
             )
         }));
 
@@ -640,7 +667,7 @@ impl Hooks {
             hooks: hooks.chain(dns_hook).collect(),
             notes,
             sees_only_itself: tiercel_agent_host::host_files::is_agent_alone(),
-            captures_syscalls: Need::Syscalls.reason(calls).is_some(),
+            captures_syscalls: Feature::Syscalls.reason(syscalls).is_some(),
             bpf_programs_sha256,
             ..CapabilityMatrix::default()
         }
@@ -666,7 +693,7 @@ fn attach(object: &mut Ebpf, program: &Program, attachment: Attachment, btf: &Bt
             tracing::warn!(
                 hook = program.tracepoint,
                 tp_btf = typed_error,
-                "attached as raw tracepoint, at a higher cost"
+                "fell back to a slower raw tracepoint"
             );
             Link::Raw(link)
         }
@@ -677,7 +704,7 @@ fn attach(object: &mut Ebpf, program: &Program, attachment: Attachment, btf: &Bt
     }
 }
 
-/// Returns whether the kernel still lists the link of a program.
+/// Returns whether the kernel still lists the program's link.
 fn is_attached(object: &Ebpf, program: &Program, link: &Link, attached: &BTreeSet<u32>) -> bool {
     let name = match link {
         Link::Typed(_) => program.typed,
@@ -686,7 +713,7 @@ fn is_attached(object: &Ebpf, program: &Program, link: &Link, attached: &BTreeSe
         // The program was never attached, so there is nothing to restore.
         Link::Missing(_) => return true,
     };
-    standby::is_among(object, name, attached)
+    standby::is_program_attached(object, name, attached)
 }
 
 fn attach_typed(
@@ -709,8 +736,8 @@ fn attach_raw(object: &mut Ebpf, program: &Program) -> Result<RawTracePointLinkI
     try_both_names(program.tracepoint, |name| tracepoint.attach(name))
 }
 
-/// Runs `operation` with the current name of a tracepoint and, if that fails, with its name in
-/// older kernels. If both fail, the error for the current name is returned.
+/// Runs `operation` with a tracepoint's current name, falling back to its name on older kernels. If
+/// both fail, returns the first error.
 fn try_both_names<T>(
     tracepoint: &'static str,
     mut operation: impl FnMut(&'static str) -> Result<T, ProgramError>,
@@ -722,7 +749,7 @@ fn try_both_names<T>(
     }
 }
 
-/// Detaches the standbys of a hook, and then its main program, which has this link.
+/// Detaches a hook's standbys, then its main program.
 fn detach(object: &mut Ebpf, slot: &mut Slot, link: Link) -> Result<(), ProgramError> {
     if !slot.standbys.is_empty() {
         slot.standbys
@@ -744,19 +771,18 @@ mod tests {
 
     use super::*;
 
-    /// Checks which hooks rules about these event types need.
     #[track_caller]
-    fn check(kinds: &[EventKind], expected: &[&str]) {
-        let calls = RequiredSyscalls::for_kinds(&kinds.iter().copied().collect());
+    fn assert_needed_hooks(kinds: &[EventKind], expected: &[&str]) {
+        let syscalls = RequiredSyscalls::for_kinds(&kinds.iter().copied().collect());
         let needed: Vec<&str> = PROGRAMS
             .iter()
-            .filter(|program| program.need.reason(&calls).is_some())
+            .filter(|program| program.feature.reason(&syscalls).is_some())
             .map(|program| program.tracepoint)
             .collect();
         assert_eq!(needed, expected);
     }
 
-    /// Hooks that are needed independent of the rules.
+    /// Hooks that are needed regardless of the rules.
     const ALWAYS: [&str; 5] = [
         "sched_process_fork",
         "sched_process_exit",
@@ -767,8 +793,8 @@ mod tests {
 
     #[test]
     fn process_rules_need_no_syscall_hook() {
-        check(&[], &ALWAYS);
-        check(
+        assert_needed_hooks(&[], &ALWAYS);
+        assert_needed_hooks(
             &[
                 kinds::CLONE,
                 kinds::CLONE3,
@@ -783,47 +809,47 @@ mod tests {
     #[test]
     fn syscall_rule_needs_sys_exit() {
         let all = [&ALWAYS[..], &["sys_exit"]].concat();
-        check(&[kinds::PTRACE], &all);
-        // A failed exec is captured only at the end of the system call.
-        check(&[kinds::EXECVE], &all);
+        assert_needed_hooks(&[kinds::PTRACE], &all);
+        // A failed exec is captured only on syscall exit.
+        assert_needed_hooks(&[kinds::EXECVE], &all);
     }
 
     #[test]
-    fn only_rules_about_changed_paths_need_sys_enter() {
+    fn only_path_change_rules_need_sys_enter() {
         let needed = |kinds: &[EventKind]| {
-            let calls = RequiredSyscalls::for_kinds(&kinds.iter().copied().collect());
-            Need::Paths.reason(&calls).is_some()
+            let syscalls = RequiredSyscalls::for_kinds(&kinds.iter().copied().collect());
+            Feature::Paths.reason(&syscalls).is_some()
         };
         assert!(!needed(&[kinds::UNLINKAT]));
         assert!(
             needed(&[kinds::ASYNCEVENT]),
-            "the system calls are captured as well, for comparison"
+            "path comparison also captures the underlying syscalls"
         );
     }
 
     #[test]
-    fn rules_about_io_uring_operations_need_its_hooks() {
-        const RINGS: [&str; 3] = [
+    fn openat_rule_needs_io_uring_hooks() {
+        const IO_URING_HOOKS: [&str; 3] = [
             "io_uring_complete",
             "io_uring_cqe_overflow",
             "io_uring_submit_req",
         ];
-        check(
+        assert_needed_hooks(
             &[kinds::OPENAT],
-            &[&ALWAYS[..], &["sys_exit"], &RINGS].concat(),
+            &[&ALWAYS[..], &["sys_exit"], &IO_URING_HOOKS].concat(),
         );
     }
 
     #[test]
     fn reason_lists_syscalls() {
-        let calls = RequiredSyscalls::for_kinds(&[kinds::PTRACE].into_iter().collect());
-        let reason = Need::Syscalls.reason(&calls).unwrap();
+        let syscalls = RequiredSyscalls::for_kinds(&[kinds::PTRACE].into_iter().collect());
+        let reason = Feature::Syscalls.reason(&syscalls).unwrap();
         assert!(
-            reason.starts_with(&format!("{} system calls (", calls.numbers().count())),
+            reason.starts_with(&format!("{} system calls (", syscalls.numbers().count())),
             "{reason}"
         );
         assert_eq!(
-            Need::Syscalls.reason(&RequiredSyscalls::for_kinds(&[].into_iter().collect())),
+            Feature::Syscalls.reason(&RequiredSyscalls::for_kinds(&[].into_iter().collect())),
             None
         );
     }

@@ -1,4 +1,4 @@
-//! Attaches the programs of `isolation.bpf.c` to cgroups, for the responder.
+//! Attaches the `isolation.bpf.c` programs to cgroups on behalf of the responder.
 
 use std::fs::File;
 use std::net::IpAddr;
@@ -18,10 +18,10 @@ const PROGRAMS: [(&str, bpf_attach_type); 2] = [
     ("isolate_ingress", bpf_attach_type::BPF_CGROUP_INET_INGRESS),
 ];
 
-/// The bits that precede an IPv4 address that is mapped into IPv6.
-const MAPPING_BITS: u32 = 96;
+/// Prefix length of an IPv4-mapped IPv6 address.
+const IPV4_MAPPED_PREFIX_BITS: u32 = 96;
 
-/// An isolation lasts while these descriptors are open, so it cannot outlive the responder.
+/// Isolation lasts only while these file descriptors are open, so it can't outlive the responder.
 pub type Links = Vec<OwnedFd>;
 
 /// The loaded programs.
@@ -34,15 +34,16 @@ impl Isolation {
 
         let map = object
             .map_mut("allowed_networks")
-            .context("the map is missing")?;
+            .context("the `allowed_networks` map is missing")?;
         let mut allowed = LpmTrie::<_, [u8; 16], u8>::try_from(map)?;
         for (address, prefix_bits) in allowed_networks {
             let prefix_bits = u32::from(*prefix_bits);
             let key = match address {
-                IpAddr::V4(it) => {
-                    Key::new(MAPPING_BITS + prefix_bits, it.to_ipv6_mapped().octets())
-                }
-                IpAddr::V6(it) => Key::new(prefix_bits, it.octets()),
+                IpAddr::V4(ipv4) => Key::new(
+                    IPV4_MAPPED_PREFIX_BITS + prefix_bits,
+                    ipv4.to_ipv6_mapped().octets(),
+                ),
+                IpAddr::V6(ipv6) => Key::new(prefix_bits, ipv6.octets()),
             };
             allowed.insert(&key, 1, 0)?;
         }

@@ -1,4 +1,4 @@
-//! Support of this host for BPF programs, and short reasons for errors of the kernel.
+//! Checks the host's BPF support and summarizes kernel errors.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -14,11 +14,11 @@ use tiercel_agent_host::host_files::{
 
 use super::error::OpenError;
 
-/// What the maps and programs occupy besides the ring buffers, as measured on Linux 5.10.
+/// Memory used by the maps and programs, excluding ring buffers, as measured on Linux 5.10.
 const FIXED_LOCKED_MIB: u64 = 48;
 
-/// Reads the types of the kernel, and checks that the BPF programs can work there. The version of
-/// the kernel does not matter, because distributions backport features.
+/// Reads the kernel's BTF and checks that it can run the BPF programs. The kernel version is
+/// ignored because distributions backport features.
 pub(super) fn read_btf() -> Result<Btf, OpenError> {
     if !Path::new("/sys/kernel/btf/vmlinux").exists() {
         return Err(OpenError::NoBtf);
@@ -35,18 +35,19 @@ pub(super) fn has_type(btf: &Btf, name: &str, kind: BtfKind) -> bool {
     btf.id_by_type_name_kind(name, kind).is_ok()
 }
 
-/// Returns limitations of this host that do not prevent the capture.
+/// Returns host limitations that don't prevent capture.
 pub(super) fn notes() -> Vec<String> {
     let nested = nested_pid_namespace().map(|_| {
-        "this node has its own PID namespace, and only the processes in it are captured".to_owned()
+        "this node has its own PID namespace, so only processes in that namespace are captured"
+            .to_owned()
     });
     Vec::from_iter(nested)
 }
 
-/// Returns advice if lockdown keeps BPF programs from reading the memory of the kernel. A pod may
-/// not see the setting, so `rejection`, the error from loading a program, is checked too. Under
-/// lockdown, the kernel rejects the `bpf_probe_read` helpers as unknown.
-pub(super) fn lockdown(rejection: &str) -> Option<String> {
+/// Returns a hint if lockdown prevents BPF programs from reading kernel memory. The setting may not
+/// be visible from a pod, so this also checks the load error in `rejection`: under lockdown, the
+/// kernel rejects the `bpf_probe_read` helpers as unknown.
+pub(super) fn lockdown_hint(rejection: &str) -> Option<String> {
     let setting = Path::new("/sys/kernel/security/lockdown");
     let is_set = [setting.to_owned(), host_path(setting)]
         .iter()
@@ -54,34 +55,34 @@ pub(super) fn lockdown(rejection: &str) -> Option<String> {
         .any(|modes| modes.contains("[confidentiality]"));
 
     (is_set || rejection.contains("bpf_probe_read")).then(|| {
-        "the kernel is locked down for confidentiality, which forbids BPF programs to read its memory; \
-         boot it with lockdown=integrity"
+        "kernel lockdown is in confidentiality mode, which prevents BPF programs from reading \
+         kernel memory; boot with lockdown=integrity"
             .to_owned()
     })
 }
 
-/// Returns advice if the limit of locked memory can be why the kernel has not permitted a map or a
-/// program. `ring_bytes` is the size of all ring buffers.
-pub(super) fn locked_memory_limit(btf: &Btf, ring_bytes: u64) -> Option<String> {
-    // Since 5.11, BPF objects count towards the memory of the cgroup instead.
+/// Returns a hint if the locked memory limit could explain why the kernel rejected a map or
+/// program. `ring_bytes` is the total ring buffer size.
+pub(super) fn locked_memory_hint(btf: &Btf, ring_bytes: u64) -> Option<String> {
+    // Since Linux 5.11, BPF objects are charged to the memory cgroup instead.
     let counts_as_locked = has_type(btf, "bpf_map_memory", BtfKind::Struct);
-    let may_load = capabilities(None).is_ok_and(|held| {
-        held.effective
+    let may_load = capabilities(None).is_ok_and(|sets| {
+        sets.effective
             .intersects(CapabilitySet::BPF | CapabilitySet::SYS_ADMIN)
     });
     let (limit, _) = getrlimit(Resource::RLIMIT_MEMLOCK).ok()?;
 
     (counts_as_locked && may_load && limit != RLIM_INFINITY).then(|| {
         format!(
-            "this kernel counts BPF maps as locked memory, and they need about {} MiB, but RLIMIT_MEMLOCK is {} KiB; \
-             grant the capability SYS_RESOURCE, or raise the limit",
+            "this kernel counts BPF maps as locked memory, and they need about {} MiB, but \
+             RLIMIT_MEMLOCK is {} KiB; grant the SYS_RESOURCE capability or raise the limit",
             FIXED_LOCKED_MIB + (ring_bytes >> 20),
             limit >> 10
         )
     })
 }
 
-/// Returns whether EPERM or EACCES is among the causes of an error.
+/// Returns whether the error chain contains `EPERM` or `EACCES`.
 pub(super) fn is_permission_error(error: &EbpfError) -> bool {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
     while let Some(current) = cause {
@@ -96,8 +97,8 @@ pub(super) fn is_permission_error(error: &EbpfError) -> bool {
     false
 }
 
-/// Shortens an error to one line. If the error contains a log of the verifier, the reason is the
-/// last line of that log before the statistics.
+/// Shortens an error to one line. If it includes a verifier log, the reason is the last line before
+/// the statistics.
 pub(super) fn reason(error: &ProgramError) -> String {
     let text = error.to_string();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
@@ -109,7 +110,7 @@ pub(super) fn reason(error: &ProgramError) -> String {
         "verification time ",
         "subprog ",
     ];
-    let last = lines.rfind(|line| !statistics.iter().any(|start| line.starts_with(start)));
+    let last = lines.rfind(|line| !statistics.iter().any(|prefix| line.starts_with(prefix)));
     let Some(last) = last else {
         return first.to_owned();
     };
@@ -118,8 +119,8 @@ pub(super) fn reason(error: &ProgramError) -> String {
     format!("{summary}: {last}")
 }
 
-/// Returns the inode number by which the BPF programs recognise the mount namespace of the host; 0
-/// if it is unknown, or if the host is itself in a nested PID namespace.
+/// Returns the inode number that the BPF programs use to recognize the host's mount namespace.
+/// Returns 0 if it is unknown or the host is itself in a nested PID namespace.
 pub(super) fn mount_namespace() -> u32 {
     match nested_pid_namespace() {
         Some(_) => 0,

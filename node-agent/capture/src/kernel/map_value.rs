@@ -1,14 +1,14 @@
-//! Structures of the BPF programs as keys and values of BPF maps.
+//! Lets the ABI structs be used as BPF map keys and values.
 
 use tiercel_ebpf::abi::{
     CallRow, CgroupAccount, ClassCounters, FileIdentity, PathTrigrams, ValueFilter,
 };
 use tiercel_ebpf::self_protection::{Actor, OwnObject, TamperEvent};
 
-/// A structure that can be copied to and from the kernel.
+/// A struct that can be copied to and from the kernel.
 ///
 /// # Safety
-/// The type is `repr(C)`, has no implicit padding, and consists of integers.
+/// The type must be `repr(C)`, have no implicit padding, and contain only integers.
 pub(super) unsafe trait Plain: Copy + 'static {}
 
 macro_rules! plain {
@@ -23,7 +23,7 @@ macro_rules! plain {
 
 plain!(CallRow CgroupAccount ClassCounters FileIdentity PathTrigrams ValueFilter Actor TamperEvent OwnObject);
 
-/// A key or value of a BPF map.
+/// A BPF map key or value.
 #[derive(Clone, Copy)]
 #[repr(transparent)]
 pub(super) struct MapValue<T>(pub(super) T);

@@ -1,5 +1,4 @@
-//! The event source of a live host: loads and attaches the BPF programs and reads their ring
-//! buffers.
+//! The live event source, which loads and attaches the BPF programs and reads their ring buffers.
 
 mod bpf_maps;
 mod bpf_objects;
@@ -37,7 +36,7 @@ pub use self_protection::SelfProtectionLevel;
 use self::bpf_maps::BpfMaps;
 use self::freeze::freeze_maps;
 use self::hooks::Hooks;
-use self::loader::{Loader, Reads};
+use self::loader::{Loader, ReadMode};
 use self::self_protection::{SelfProtectionError, SelfProtectionPrograms, SelfProtectionSlot};
 use self::standby::{LostRuns, Preemptible};
 use super::map_access::{self, BpfMapError};
@@ -48,17 +47,17 @@ use super::{
     SourceError,
 };
 
-/// Minimum ring buffer size in bytes: a few of the longest records.
+/// Minimum ring buffer size in bytes, enough for a few maximum-size records.
 const RING_BYTES_MIN: u32 = 128 * 1024;
 /// Maximum ring buffer size in bytes.
 const RING_BYTES_MAX: u32 = 1 << 30;
-/// Events that a cgroup may write above its rate limit: one burst of a build step or a package
+/// How many events a cgroup may burst above its rate limit, enough for a build step or a package
 /// installation.
 const CGROUP_BURST_EVENTS: u64 = 1_000;
 
-/// Maps that the agent writes while the programs run; all other maps are frozen.
-/// [`Source::verify_hooks`] restores entries of these maps that another process has modified,
-/// except in `joined_host` and `joined_host_states`.
+/// Maps that the agent writes at run time. All others are frozen. If another process modifies a
+/// writable map, [`Source::verify_hooks`] restores its entries, except in `joined_host` and
+/// `joined_host_states`.
 const WRITABLE_MAPS: [&str; 9] = [
     "calls",
     "socketcalls",
@@ -70,31 +69,31 @@ const WRITABLE_MAPS: [&str; 9] = [
     "joined_host",
     "joined_host_states",
 ];
-/// The map with the captured processes of [`Scope::ProcessTree`]. With that scope it is not frozen,
-/// because the agent writes it once more after the programs are attached.
+/// The map of processes captured by [`Scope::ProcessTree`]. It isn't frozen in that scope, because
+/// the agent writes to it again after attaching the programs.
 const SCOPE_MAP: &str = "scope_tree";
 
-/// Options of [`KernelSource`].
+/// Options for [`KernelSource`].
 #[derive(Debug, Clone)]
 pub struct KernelOptions {
-    /// Size of the ring buffer for bulk events in bytes, rounded up to a power of two. The ring
-    /// buffers for critical and normal events have half that size each.
+    /// Size of the bulk ring buffer in bytes, rounded up to a power of two. The critical and normal
+    /// ring buffers are each half this size.
     pub ring_buffer_size: u32,
-    /// A ring buffer wakes its reader for its first record, and when it contains this many bytes or
-    /// an eighth of its size; 0 disables wake-ups, so that only the timer reads it.
+    /// A ring buffer wakes its reader on the first record, and again when it holds this many bytes
+    /// or is one-eighth full. 0 disables wakeups, leaving only timer-based polling.
     pub wake_bytes: u32,
-    /// Bulk events per second of each cgroup while the bulk ring buffer is three quarters full; 0
-    /// disables the limit.
+    /// Per-cgroup limit on bulk events per second, applied while the bulk ring buffer is at least
+    /// three-quarters full. 0 disables the limit.
     pub cgroup_rate_limit: u32,
-    /// System calls to capture.
+    /// Syscalls to capture.
     pub syscalls: RequiredSyscalls,
-    /// Filter system calls in the kernel that no rule can match.
+    /// Whether the kernel filters out syscalls that no rule can match.
     pub kernel_filtering: bool,
     /// Processes to capture. The agent itself is always excluded.
     pub scope: Scope,
     /// Program types that may be used.
     pub attachment: Attachment,
-    /// The programs of self-protection to load together with the programs of the capture.
+    /// The self-protection programs to load alongside the capture programs.
     pub self_protection: Option<SelfProtectionLevel>,
     /// Whether self-protection includes the BPF LSM programs, which deny access to the agent.
     pub enforce: bool,
@@ -106,8 +105,8 @@ impl KernelOptions {
     }
 }
 
-/// Default of [`KernelOptions::cgroup_rate_limit`]: far above the rate of one service, far below
-/// the capacity of one core.
+/// The default [`KernelOptions::cgroup_rate_limit`]: well above one service's event rate, and well
+/// below what one core can process.
 pub const CGROUP_RATE_LIMIT_DEFAULT: u32 = 10_000;
 
 impl Default for KernelOptions {
@@ -116,7 +115,7 @@ impl Default for KernelOptions {
             ring_buffer_size: 8 << 20,
             wake_bytes: 1 << 20,
             cgroup_rate_limit: CGROUP_RATE_LIMIT_DEFAULT,
-            syscalls: RequiredSyscalls::state(),
+            syscalls: RequiredSyscalls::for_process_table(),
             kernel_filtering: true,
             scope: Scope::Host,
             attachment: Attachment::Best,
@@ -126,8 +125,8 @@ impl Default for KernelOptions {
     }
 }
 
-/// Reads events of the running kernel. Dropping it detaches and frees all BPF objects: nothing is
-/// pinned.
+/// Reads events from the running kernel. Nothing is pinned, so dropping the source detaches and
+/// frees all BPF objects.
 pub struct KernelSource {
     ring_buffers: RingBuffers,
     poll_interval: PollInterval,
@@ -138,7 +137,7 @@ pub struct KernelSource {
     process_iter: Option<ProcessIter>,
     self_protection: Option<Result<SelfProtectionPrograms, SelfProtectionError>>,
     has_direct_reads: bool,
-    /// The system calls that the maps currently select.
+    /// The syscalls that the maps currently select.
     syscalls: RequiredSyscalls,
     kernel_filtering: bool,
 }
@@ -156,7 +155,7 @@ impl KernelSource {
     /// [`Source::capabilities`].
     ///
     /// # Errors
-    /// If this host is not supported, or the maps cannot be created.
+    /// Fails if the host is unsupported or the maps cannot be created.
     pub fn open(options: &KernelOptions) -> Result<Self, OpenError> {
         if tiercel_agent_host::host_files::is_nested_namespace_hidden() {
             return Err(OpenError::HiddenPidNamespace);
@@ -170,55 +169,53 @@ impl KernelSource {
 
         // Try the faster variant first, and fall back if the kernel rejects it.
         if options.attachment == Attachment::Best {
-            match Self::open_with(options, scope_cgroup, Reads::Direct) {
+            match Self::open_with(options, scope_cgroup, ReadMode::Direct) {
                 Err(OpenError::DirectReads(error)) => {
                     tracing::warn!(
                         error,
-                        "BPF programs read kernel memory by helper calls, at a higher cost"
+                        "falling back to slower BPF helper calls for reading kernel memory"
                     );
                 }
                 result => return result,
             }
         }
-        Self::open_with(options, scope_cgroup, Reads::Portable)
+        Self::open_with(options, scope_cgroup, ReadMode::Portable)
     }
 
-    /// Loads and attaches one variant of the programs. `reads` selects it, but a kernel without
-    /// direct reads always gets the portable variant.
+    /// Loads and attaches the program variant selected by `read_mode`. Kernels that don't support
+    /// direct reads always get the portable variant.
     fn open_with(
         options: &KernelOptions,
         scope_cgroup: Option<u64>,
-        reads: Reads,
+        read_mode: ReadMode,
     ) -> Result<Self, OpenError> {
         let aya = loader_without_btf();
         let btf = kernel_support::read_btf()?;
 
-        // Only the variant with direct reads has standbys.
-        let has_direct_reads = reads == Reads::Direct && Reads::best_for(&btf) == Reads::Direct;
-        let (reads, preemptible) = if has_direct_reads {
-            (Reads::Direct, Preemptible::of(&btf))
+        // Only the direct-read variant has standbys.
+        let has_direct_reads =
+            read_mode == ReadMode::Direct && ReadMode::best_for(&btf) == ReadMode::Direct;
+        let (read_mode, preemptible) = if has_direct_reads {
+            (ReadMode::Direct, Preemptible::detect(&btf))
         } else {
-            (Reads::Portable, Preemptible::default())
+            (ReadMode::Portable, Preemptible::default())
         };
 
         let constants = Constants::new(options, scope_cgroup, preemptible);
-        let mut loader = Loader::new(constants.add_to(aya), &btf, reads);
-        let locked_memory_limit =
-            kernel_support::locked_memory_limit(&btf, constants.ring_bytes_total());
+        let mut loader = Loader::new(constants.add_to(aya), &btf, read_mode);
+        let locked_memory_hint =
+            kernel_support::locked_memory_hint(&btf, constants.ring_bytes_total());
         let mut object =
             load_sensor(&mut loader, options, preemptible).map_err(|error| {
-                match (error, &locked_memory_limit) {
-                    (OpenError::NotAllowed, Some(advice)) => {
-                        OpenError::LockedMemory(advice.clone())
-                    }
+                match (error, &locked_memory_hint) {
+                    (OpenError::NotAllowed, Some(hint)) => OpenError::LockedMemory(hint.clone()),
                     (error, _) => error,
                 }
             })?;
 
         let mut maps = BpfMaps::take(&mut object)?;
 
-        // The maps of the ring buffers are only taken here, without a conversion (`Ok`). They are
-        // mapped into memory last.
+        // Take the ring buffer maps without converting them. They are memory-mapped last.
         let ring_maps = ["critical", "normal", "bulk"]
             .map(|name| (name, map_access::take(&mut object, name, Ok)));
         let syscalls = with_filtering(&options.syscalls, options.kernel_filtering);
@@ -227,8 +224,8 @@ impl KernelSource {
             maps.add_to_scope(&BTreeSet::from([root]))?;
         }
 
-        // Verification by the kernel is slow. So a second thread attaches the hooks, while this
-        // thread loads the process iterator and self-protection.
+        // The verifier is slow, so attach the hooks on a second thread while this one loads the
+        // process iterator and self-protection.
         let mut hooks = Hooks::new(
             object,
             options.attachment,
@@ -256,11 +253,11 @@ impl KernelSource {
             return Err(OpenError::DirectReads(reason));
         }
 
-        // If the kernel has rejected a program, a setting of the host may be the cause.
-        let obstacle =
-            rejection.and_then(|reason| kernel_support::lockdown(&reason).or(locked_memory_limit));
+        // If the kernel rejected a program, a host setting may be the cause.
+        let failure_hint = rejection
+            .and_then(|reason| kernel_support::lockdown_hint(&reason).or(locked_memory_hint));
         let capabilities = CapabilityMatrix {
-            obstacle,
+            failure_hint,
             ..hooks.matrix(&options.syscalls)
         };
 
@@ -271,7 +268,7 @@ impl KernelSource {
 
         // Free the BTF before the ring buffers are mapped, to keep the peak memory usage low.
         drop(btf);
-        tiercel_agent_host::memory::release_free();
+        tiercel_agent_host::memory::trim_heap();
 
         Ok(Self {
             ring_buffers: map_ring_buffers(ring_maps)?,
@@ -292,8 +289,8 @@ impl KernelSource {
         })
     }
 
-    /// Captures DNS too, if this thread has `CAP_NET_ADMIN` and the node has cgroup v2. The hook
-    /// `dns` in [`Source::capabilities`] has the result.
+    /// Enables DNS capture, which requires `CAP_NET_ADMIN` on this thread and cgroup v2. The result
+    /// is reported as the `dns` hook in [`Source::capabilities`].
     pub fn capture_dns(&mut self) {
         self.hooks.attach_dns();
         self.update_capabilities();
@@ -304,8 +301,8 @@ impl KernelSource {
         self.process_iter.take()
     }
 
-    /// Returns the programs of self-protection, or why they could not be loaded; `None` if they
-    /// were not requested.
+    /// Returns the self-protection programs or their load error, or `None` if they weren't
+    /// requested.
     pub fn take_self_protection(
         &mut self,
     ) -> Option<Result<SelfProtectionPrograms, SelfProtectionError>> {
@@ -315,23 +312,24 @@ impl KernelSource {
         self.self_protection.take()
     }
 
-    /// Returns whether the programs read kernel memory by plain loads, which needs Linux 6.2.
+    /// Returns whether the programs read kernel memory with plain load instructions, which requires
+    /// Linux 6.2.
     pub fn has_direct_reads(&self) -> bool {
         self.has_direct_reads
     }
 
-    /// Marks processes that belong to a container although they have the namespaces of the host, so
-    /// that rules about containers apply to them. The BPF programs mark their descendants.
+    /// Marks processes that belong to a container but run in the host's namespaces, so that
+    /// container rules apply to them. The BPF programs mark their descendants.
     ///
     /// # Errors
-    /// If the map cannot be written.
+    /// Fails if the map cannot be written.
     pub fn add_container_processes(&mut self, processes: &[u32]) -> Result<(), BpfMapError> {
         self.maps.filters.add_container_processes(processes)
     }
 
     fn update_capabilities(&mut self) {
         self.capabilities = CapabilityMatrix {
-            obstacle: self.capabilities.obstacle.take(),
+            failure_hint: self.capabilities.failure_hint.take(),
             ..self.hooks.matrix(&self.syscalls)
         };
     }
@@ -372,7 +370,7 @@ impl Source for KernelSource {
 
     fn set_syscalls(&mut self, syscalls: &RequiredSyscalls) -> Result<(), SourceError> {
         if self.hooks.is_incomplete(syscalls) {
-            let btf = Btf::from_sys_fs().map_err(SourceError::Types)?;
+            let btf = Btf::from_sys_fs().map_err(SourceError::Btf)?;
             self.hooks.attach_needed(syscalls, &btf);
         }
 
@@ -405,24 +403,24 @@ impl Source for KernelSource {
 
     fn refresh(&mut self) {
         if let Err(error) = self.maps.filters.refresh() {
-            tracing::error!(%error, "failed to update the files that rules refer to in the BPF maps");
+            tracing::error!(%error, "failed to refresh the BPF map of files referenced by rules");
         }
     }
 
     fn drops(&mut self) -> DropReport {
-        let counted = self.read_drops().unwrap_or_else(|error| {
-            tracing::error!(%error, "failed to read the event counters of the BPF programs");
+        let report = self.read_drops().unwrap_or_else(|error| {
+            tracing::error!(%error, "failed to read the BPF event counters");
             DropReport::default()
         });
         DropReport {
             malformed: self.ring_buffers.malformed(),
-            ..counted
+            ..report
         }
     }
 
     fn send_probe(&mut self) {
         if let Err(error) = crate::probe::send_probe() {
-            tracing::warn!(%error, "failed to start the thread that tests capture");
+            tracing::warn!(%error, "failed to start the capture probe thread");
         }
     }
 
@@ -431,7 +429,7 @@ impl Source for KernelSource {
     }
 }
 
-/// Removes the filters of the system calls if kernel filtering is disabled.
+/// Strips the syscall filters if kernel filtering is disabled.
 fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscalls {
     if enabled {
         syscalls.clone()
@@ -440,8 +438,7 @@ fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscall
     }
 }
 
-/// Values that are set before the programs are loaded, by their names in `maps.h`: constants of 32
-/// and of 64 bits, and the sizes of the ring buffers.
+/// Load-time constants and ring buffer sizes, keyed by their names in `maps.h`.
 struct Constants {
     values_32_bit: [(&'static str, u32); 8],
     values_64_bit: [(&'static str, u64); 3],
@@ -450,18 +447,16 @@ struct Constants {
 }
 
 impl Constants {
-    /// Computes the sizes of the ring buffers and the constants of the BPF programs.
     fn new(options: &KernelOptions, scope_cgroup: Option<u64>, preemptible: Preemptible) -> Self {
-        // There are three ring buffers. The `bulk` ring gets the configured size, and each of the
-        // other two gets half of it.
+        // The bulk ring gets the configured size, and the other two get half as much each.
         let bulk_bytes = options
             .ring_buffer_size
             .clamp(RING_BYTES_MIN, RING_BYTES_MAX)
             .next_power_of_two();
         let other_bytes = (bulk_bytes / 2).max(RING_BYTES_MIN);
 
-        // The rate limit per cgroup is expressed as the time between two bulk events, and a burst
-        // as the time of that many events. An interval of 0 disables the limit.
+        // The per-cgroup rate limit is expressed as the interval between bulk events, and the burst
+        // as a multiple of that interval. An interval of 0 disables the limit.
         let fair_interval_ns = 1_000_000_000_u64
             .checked_div(options.cgroup_rate_limit.into())
             .unwrap_or(0);
@@ -479,11 +474,11 @@ impl Constants {
                     tiercel_agent_host::host_files::nested_pid_namespace().unwrap_or(0),
                 ),
                 ("config_preemptible", preemptible.bits()),
-                // The reader is woken at the latest when an eighth of the bulk ring is full.
+                // Wake the reader by the time the bulk ring is one-eighth full.
                 ("config_wake_bytes", options.wake_bytes.min(bulk_bytes / 8)),
                 ("config_host_mounts", kernel_support::mount_namespace()),
-                // Process events may fill half of a ring. The rate limit per cgroup applies once
-                // the bulk ring is three quarters full.
+                // Process events may fill half a ring. The per-cgroup rate limit applies once the
+                // bulk ring is three-quarters full.
                 ("config_process_bytes", other_bytes / 2),
                 ("config_fair_bytes", bulk_bytes / 4 * 3),
                 ("config_scope_tree", is_tree_scope.into()),
@@ -509,7 +504,7 @@ impl Constants {
             .sum()
     }
 
-    /// Makes a loader set these values in each object that has them.
+    /// Configures `loader` to set these values in every object that defines them.
     fn add_to<'a>(&'a self, mut loader: EbpfLoader<'a>) -> EbpfLoader<'a> {
         for (name, value) in &self.values_32_bit {
             loader.override_global(name, value, false);
@@ -527,15 +522,15 @@ impl Constants {
     }
 }
 
-/// Returns a loader that has freed aya's private copy of the BTF, about 25 MB. Call this before our
-/// own copy is parsed.
+/// Returns a loader without aya's private copy of the BTF, which takes about 25 MB. Call this
+/// before parsing our own copy.
 fn loader_without_btf<'a>() -> EbpfLoader<'a> {
     let mut loader = EbpfLoader::new();
     loader.btf(None);
     loader
 }
 
-/// Loads the object of the capture, and freezes the maps that the agent does not write.
+/// Loads the sensor object and freezes the maps that the agent doesn't write.
 fn load_sensor(
     loader: &mut Loader<'_>,
     options: &KernelOptions,
@@ -550,7 +545,7 @@ fn load_sensor(
     })?;
 
     let scope_map = matches!(options.scope, Scope::ProcessTree(_)).then_some(SCOPE_MAP);
-    // The self-protection module freezes its maps after it has written its programs into them.
+    // The self-protection module freezes its own maps after storing its programs in them.
     let self_protection_slots =
         SelfProtectionSlot::names(preemptible).filter(|_| options.protects_syscalls());
     let standby_slots = hooks::standby_slots(preemptible);
@@ -569,7 +564,7 @@ fn map_ring_buffers(
     maps: [(&'static str, Result<Map, BpfMapError>); 3],
 ) -> Result<RingBuffers, BpfMapError> {
     let [critical, normal, bulk] =
-        maps.map(|(name, map)| RingBuf::try_from(map?).map_err(map_access::failed(name)));
+        maps.map(|(name, map)| RingBuf::try_from(map?).map_err(map_access::map_error(name)));
     Ok(RingBuffers::new(critical?, normal?, bulk?))
 }
 
@@ -577,22 +572,22 @@ fn map_ring_buffers(
 mod tests {
     use super::*;
 
-    /// The loader ignores unknown names, because not every BPF object has every constant. So only
-    /// this test notices a misspelt name.
+    /// The loader ignores unknown names because not every BPF object defines every constant, so
+    /// only this test catches a misspelled name.
     #[test]
     fn constants_exist_in_the_object() {
         let constants = Constants::new(&KernelOptions::default(), None, Preemptible::default());
-        let short = constants
+        let globals_32_bit = constants
             .values_32_bit
             .map(|(name, _)| (name, ([0; 4].as_slice(), true)));
-        let long = constants
+        let globals_64_bit = constants
             .values_64_bit
             .map(|(name, _)| (name, ([0; 8].as_slice(), true)));
         let mut object =
             aya_obj::Object::parse(&tiercel_ebpf::link(tiercel_ebpf::SENSOR.direct(), |_| None))
                 .unwrap();
         object
-            .patch_map_data(short.into_iter().chain(long).collect())
+            .patch_map_data(globals_32_bit.into_iter().chain(globals_64_bit).collect())
             .unwrap();
         assert!(
             constants

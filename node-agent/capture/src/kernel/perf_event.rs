@@ -1,7 +1,7 @@
-//! Attaches the program for system calls to a perf event, where the kernel cannot preempt it.
+//! Attaches the syscall program to a perf event, where the kernel can't preempt it.
 //!
-//! `preemption.h` of the BPF programs explains why that matters on Linux 7.2 and newer. A host does
-//! not have to permit it: the agent then uses the typed tracepoint.
+//! See `preemption.h` for why this matters on Linux 7.2 and later. If the host doesn't allow perf
+//! events, the agent falls back to the typed tracepoint.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -16,28 +16,30 @@ use super::loader::find;
 /// The name of the BPF program.
 pub(super) const PROGRAM: &str = "perf_sys_exit";
 
-/// The file in tracefs from which aya reads the number of the perf event.
+/// The tracefs file that aya reads the perf event ID from.
 const EVENT_ID_FILE: &str = "/sys/kernel/tracing/events/raw_syscalls/sys_exit/id";
 
-/// Why the program is not attached to the perf event. The text says what the operator can change.
+/// Why the program couldn't be attached to the perf event. The messages are phrased as advice for
+/// the operator.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PerfEventError {
     #[error("mount tracefs at /sys/kernel/tracing")]
     NoTracefs,
-    /// The kernels of Debian and Ubuntu have levels of `kernel.perf_event_paranoid` above 2, and
-    /// use such a level by default.
+    /// Debian and Ubuntu kernels add `kernel.perf_event_paranoid` levels above 2 and default to one
+    /// of them.
     #[error(
-        "permit perf_event_open: set kernel.perf_event_paranoid to 2, or grant the capability SYS_ADMIN"
+        "allow perf_event_open: set kernel.perf_event_paranoid to 2 or grant the SYS_ADMIN \
+         capability"
     )]
     NotPermitted,
-    #[error("the agent needs a perf event, which has failed: {0}")]
+    #[error("fix the following perf event error: {0}")]
     Other(String),
 }
 
 impl From<ProgramError> for PerfEventError {
     fn from(error: ProgramError) -> Self {
-        if let ProgramError::SyscallError(failed) = &error
-            && failed.io_error.kind() == ErrorKind::PermissionDenied
+        if let ProgramError::SyscallError(syscall_error) = &error
+            && syscall_error.io_error.kind() == ErrorKind::PermissionDenied
         {
             return Self::NotPermitted;
         }
@@ -49,7 +51,7 @@ pub(super) fn has_tracefs() -> bool {
     Path::new(EVENT_ID_FILE).exists()
 }
 
-/// Attaches the program, and loads it first if necessary.
+/// Attaches the program, loading it first if necessary.
 pub(super) fn attach(object: &mut Ebpf) -> Result<TracePointLinkId, PerfEventError> {
     if !has_tracefs() {
         return Err(PerfEventError::NoTracefs);

@@ -1,4 +1,4 @@
-//! Lists all running processes by a BPF iterator.
+//! Lists running processes with a BPF iterator.
 
 use std::io::Read as _;
 
@@ -8,7 +8,7 @@ use aya::{Btf, Ebpf, EbpfError, EbpfLoader};
 use tiercel_agent_host::host_files::nested_pid_namespace;
 use tiercel_ebpf::abi::RunningProcess;
 
-use super::loader::{Loader, Reads, find};
+use super::loader::{Loader, ReadMode, find};
 
 /// Name of the program in the object file.
 const PROGRAM: &str = "process_iter";
@@ -30,8 +30,8 @@ pub enum ProcessIterError {
     Read(#[from] std::io::Error),
 }
 
-/// Lists all processes in a twentieth of the time that a scan of /proc takes. As with /proc, a
-/// process that runs during the whole read is always included.
+/// Lists all processes 20 times faster than scanning /proc. As with /proc, any process that is
+/// alive for the entire read is included.
 #[derive(Debug)]
 pub struct ProcessIter {
     object: Ebpf,
@@ -41,28 +41,28 @@ impl ProcessIter {
     /// Loads the program.
     ///
     /// # Errors
-    /// If the kernel does not support it; use /proc instead.
+    /// Fails if the kernel doesn't support it. Callers should fall back to /proc.
     pub(super) fn load(loader: &mut Loader<'_>) -> Result<Self, ProcessIterError> {
         let mut object = loader.load(tiercel_ebpf::PROCESS_ITER)?;
         find::<Iter>(&mut object, PROGRAM)?.load("task", loader.btf)?;
         Ok(Self { object })
     }
 
-    /// Loads the iterator without the programs of the capture. The responder needs this, because it
-    /// lists processes but captures no events.
-    pub fn load_alone() -> Result<Self, ProcessIterError> {
+    /// Loads the iterator without the capture programs. Used by the responder, which lists
+    /// processes but doesn't capture events.
+    pub fn load_standalone() -> Result<Self, ProcessIterError> {
         let btf = Btf::from_sys_fs().map_err(EbpfError::from)?;
         let namespace = nested_pid_namespace().unwrap_or(0);
 
         let mut aya = EbpfLoader::new();
         aya.override_global("config_node_pid_namespace", &namespace, true);
-        Self::load(&mut Loader::new(aya, &btf, Reads::Portable))
+        Self::load(&mut Loader::new(aya, &btf, ReadMode::Portable))
     }
 
-    /// Returns the processes that currently run, without kernel threads and zombies.
+    /// Returns the running processes, excluding kernel threads and zombies.
     ///
     /// # Errors
-    /// If the iterator returns an error.
+    /// Fails if the iterator returns an error.
     pub fn processes(&mut self) -> Result<Vec<RunningProcess>, ProcessIterError> {
         let program = find::<Iter>(&mut self.object, PROGRAM)?;
         let link = program.attach()?;

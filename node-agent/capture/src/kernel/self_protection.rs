@@ -22,23 +22,23 @@ use super::map_value::MapValue;
 use super::standby::Preemptible;
 use crate::BpfObjects;
 
-/// The name of a BPF program, and the tracepoint that it is attached to.
+/// A BPF program name and its tracepoint.
 type Program = (&'static str, &'static str);
 
-/// The programs of every level of self-protection, in the order in which they are attached.
+/// The programs used at every self-protection level, in attach order.
 const PROGRAMS: [Program; 2] = [
-    ("on_executed", "sched_process_exec"),
+    ("on_process_exec", "sched_process_exec"),
     ("on_signal", "signal_generate"),
 ];
 
-/// The only program that adds cost to every system call.
+/// The only program that adds overhead to every syscall.
 const SYSCALL_PROGRAM: Program = ("on_call", "sys_exit");
 
-/// The counterpart of [`SYSCALL_PROGRAM`] for a capture that uses a perf event.
+/// The equivalent of [`SYSCALL_PROGRAM`] when the sensor uses a perf event.
 const PERF_EVENT_PROGRAM: Program = ("on_perf_call", "raw_syscalls:sys_exit");
 
-/// Map entry through which a `sys_exit` program of the capture calls a program of self-protection.
-/// That call costs less than attaching a second program to the tracepoint.
+/// A map entry through which the sensor's `sys_exit` program tail-calls a self-protection program.
+/// This is cheaper than attaching a second program to the tracepoint.
 #[derive(Debug)]
 pub(super) struct SelfProtectionSlot {
     name: &'static str,
@@ -47,8 +47,7 @@ pub(super) struct SelfProtectionSlot {
 }
 
 impl SelfProtectionSlot {
-    /// Returns the name of each map in the object of the capture, and the program that belongs into
-    /// it.
+    /// Returns each slot's map name in the sensor object, and the program to store in it.
     fn contents(preemptible: Preemptible) -> impl Iterator<Item = (&'static str, Program)> {
         let perf_event = ("perf_self_protection", PERF_EVENT_PROGRAM);
         std::iter::once(("self_protection", SYSCALL_PROGRAM))
@@ -60,8 +59,8 @@ impl SelfProtectionSlot {
         Self::contents(preemptible).map(|(name, _)| name)
     }
 
-    /// Takes the slots from the capture. There are none if the programs of the capture cannot call
-    /// the programs of self-protection.
+    /// Takes the slots from the sensor. The result is empty if the sensor's programs can't call the
+    /// self-protection programs.
     pub(super) fn take_all(hooks: &mut Hooks) -> Vec<Self> {
         let contents = Self::contents(hooks.preemptible());
         let slots = contents.filter_map(|(name, program)| {
@@ -85,43 +84,44 @@ impl SelfProtectionSlot {
     }
 }
 
-/// The agent opens this file once, so that the BPF program can recognise files of this type.
+/// The agent opens this file once so that the BPF program can recognize files of the same type.
 const OWN_MEMORY: &str = "/proc/self/mem";
 
-/// The only map of self-protection that the agent writes, and so the only one that is not frozen.
+/// The only self-protection map that the agent writes, and therefore the only one that isn't
+/// frozen.
 const OWN_MAP_NAME: &str = "own_objects";
 
 /// Self-protection could not be started or queried.
 #[derive(Debug, thiserror::Error)]
 pub enum SelfProtectionError {
     /// The kernel or aya rejected the object file.
-    #[error("failed to load the BPF programs of self-protection")]
+    #[error("failed to load the self-protection BPF programs")]
     Load(#[from] EbpfError),
     /// The kernel rejected a program.
-    #[error("failed to attach self-protection to the tracepoint {tracepoint}: {reason}")]
+    #[error("failed to attach self-protection to the {tracepoint} tracepoint: {reason}")]
     Attach {
         tracepoint: &'static str,
         reason: String,
     },
     /// A BPF map is missing or cannot be accessed.
-    #[error("failed to access the BPF maps of self-protection")]
+    #[error("failed to access the self-protection BPF maps")]
     Map(#[from] MapError),
-    /// The BPF objects of the agent cannot be listed, or a map cannot be frozen.
-    #[error("failed to protect the BPF objects of the agent")]
+    /// The agent's BPF objects could not be listed, or a map could not be frozen.
+    #[error("failed to protect the agent's BPF objects")]
     Objects(#[from] std::io::Error),
 }
 
-/// The attached programs. Dropping it detaches them.
+/// The attached programs, which are detached on drop.
 pub struct SelfProtection {
     events: RingBuf<MapData>,
     unreported: Array<MapData, u64>,
-    own: HashMap<MapData, MapValue<OwnObject>, u8>,
-    executed: HashMap<MapData, u32, MapValue<Actor>>,
+    own_objects: HashMap<MapData, MapValue<OwnObject>, u8>,
+    recent_execs: HashMap<MapData, u32, MapValue<Actor>>,
     last_signal: Map,
     /// Keeps the programs attached.
     object: Ebpf,
     protected_files: Vec<File>,
-    /// Kept open, because the kernel removes the program from such a map when the map is closed.
+    /// Kept open because the kernel clears a program array when it is closed.
     _slots: Vec<SelfProtectionSlot>,
 }
 
@@ -135,8 +135,8 @@ impl std::fmt::Debug for SelfProtection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SelfProtectionLevel {
     Signals,
-    /// Signals, and also debuggers, memory accesses and bpf(2). This level needs the `sys_exit`
-    /// hook even if no rule does.
+    /// Signals, plus debuggers, memory access and bpf(2). This level needs the `sys_exit` hook even
+    /// if no rule does.
     Syscalls,
 }
 
@@ -144,7 +144,7 @@ pub enum SelfProtectionLevel {
 #[derive(Debug)]
 pub struct SelfProtectionPrograms {
     object: Ebpf,
-    /// Empty if the program for system calls must be attached by itself.
+    /// Empty if the syscall program must be attached directly.
     pub(super) slots: Vec<SelfProtectionSlot>,
 }
 
@@ -163,15 +163,15 @@ impl SelfProtectionPrograms {
         let mut object = loader.load(programs)?;
         freeze_maps(&object, &[OWN_MAP_NAME])?;
 
-        let syscalls = (level == SelfProtectionLevel::Syscalls).then_some(SYSCALL_PROGRAM);
-        for program @ (name, tracepoint) in PROGRAMS.into_iter().chain(syscalls) {
+        let syscall_program = (level == SelfProtectionLevel::Syscalls).then_some(SYSCALL_PROGRAM);
+        for program @ (name, tracepoint) in PROGRAMS.into_iter().chain(syscall_program) {
             let found = find::<BtfTracePoint>(&mut object, name);
             found
                 .and_then(|found| found.load(tracepoint, loader.btf))
                 .map_err(attach_error(program))?;
         }
 
-        if syscalls.is_some() && preemptible.syscalls {
+        if syscall_program.is_some() && preemptible.syscalls {
             find::<TracePoint>(&mut object, PERF_EVENT_PROGRAM.0)
                 .and_then(TracePoint::load)
                 .map_err(attach_error(PERF_EVENT_PROGRAM))?;
@@ -187,7 +187,7 @@ impl SelfProtection {
     /// Attaches the programs.
     ///
     /// # Errors
-    /// If the kernel rejects one of them.
+    /// Fails if the kernel rejects any of them.
     pub fn attach(programs: SelfProtectionPrograms) -> Result<Self, SelfProtectionError> {
         let SelfProtectionPrograms {
             mut object,
@@ -198,8 +198,8 @@ impl SelfProtection {
             attach(&mut object, program)?;
         }
 
-        // The program for system calls is loaded, and so has a file descriptor, only at the level
-        // `Syscalls`.
+        // The syscall program is loaded, and so has a file descriptor, only at the `Syscalls`
+        // level.
         let (syscall_program_name, _) = SYSCALL_PROGRAM;
         let has_syscall_program = find::<BtfTracePoint>(&mut object, syscall_program_name)
             .is_ok_and(|program| program.fd().is_ok());
@@ -210,8 +210,8 @@ impl SelfProtection {
         let mut protection = Self {
             events: RingBuf::try_from(take(&mut object, "tamper_events")?)?,
             unreported: Array::try_from(take(&mut object, "unreported_events")?)?,
-            own: HashMap::try_from(take(&mut object, OWN_MAP_NAME)?)?,
-            executed: HashMap::try_from(take(&mut object, "executed")?)?,
+            own_objects: HashMap::try_from(take(&mut object, OWN_MAP_NAME)?)?,
+            recent_execs: HashMap::try_from(take(&mut object, "recent_execs")?)?,
             last_signal: take(&mut object, "last_signal")?,
             object,
             protected_files: Vec::new(),
@@ -221,15 +221,14 @@ impl SelfProtection {
         Ok(protection)
     }
 
-    /// Denies accesses to the agent, and changes of these files and directories. Only init and the
-    /// agent's parent process are exempt.
+    /// Blocks access to the agent and changes to `paths`. Only init and the agent's parent process
+    /// are exempt.
     pub fn enforce(&mut self, paths: &[PathBuf]) -> Result<(), EnforcementError> {
         self.protected_files = enforcement::enforce(&mut self.object, paths)?;
         Ok(())
     }
 
-    /// Pins the map with the last signal in the BPF file system, so that the next run of the agent
-    /// can read it.
+    /// Pins the last-signal map in the BPF filesystem so that the agent's next run can read it.
     pub fn pin_last_signal(&self, path: &Path) -> Result<(), PinError> {
         self.last_signal.pin(path)
     }
@@ -241,16 +240,15 @@ impl SelfProtection {
             .and_then(|record| TamperEvent::read(&record))
     }
 
-    /// Returns how many events since the start were not reported for `reason`, which is one of the
+    /// Returns how many events have gone unreported since startup for `reason`, one of the
     /// `UNREPORTED_*` constants.
     pub fn unreported(&self, reason: u32) -> Result<u64, SelfProtectionError> {
         Ok(self.unreported.get(&reason, 0)?)
     }
 
-    /// Returns the process that last executed a program with this process ID, even if it has
-    /// exited.
-    pub fn executed(&self, pid: u32) -> Option<Actor> {
-        self.executed.get(&pid, 0).ok().map(|executed| executed.0)
+    /// Returns the last process to exec with this PID, even if it has exited.
+    pub fn last_exec(&self, pid: u32) -> Option<Actor> {
+        self.recent_execs.get(&pid, 0).ok().map(|actor| actor.0)
     }
 
     /// Updates the threads and BPF objects that the BPF programs treat as the agent's own.
@@ -265,19 +263,20 @@ impl SelfProtection {
         current.extend(objects.maps.iter().map(|id| (OWN_MAP, *id)));
         current.extend(objects.links.iter().map(|id| (OWN_LINK, *id)));
 
-        // The map is read each time, because another process may have changed it.
+        // Reread the map each time, because another process may have changed it.
         let mut stored = BTreeSet::new();
-        for key in self.own.keys() {
+        for key in self.own_objects.keys() {
             let MapValue(object) = key?;
             stored.insert((object.kind, object.id));
         }
 
-        // The map is used as a set, so the inserted value 1 has no meaning. The 0 means no flags.
+        // The map is used as a set, so the value is irrelevant.
         for &(kind, id) in stored.difference(&current) {
-            self.own.remove(&MapValue(OwnObject { kind, id }))?;
+            self.own_objects.remove(&MapValue(OwnObject { kind, id }))?;
         }
         for &(kind, id) in current.difference(&stored) {
-            self.own.insert(MapValue(OwnObject { kind, id }), 1, 0)?;
+            self.own_objects
+                .insert(MapValue(OwnObject { kind, id }), 1, 0)?;
         }
         Ok(())
     }
@@ -290,13 +289,13 @@ impl AsFd for SelfProtection {
     }
 }
 
-/// Returns the last signal that was sent to the previous run of the agent, from the pinned map.
+/// Reads the last signal sent to the agent's previous run from the pinned map.
 pub fn pinned_signal(path: &Path) -> Option<TamperEvent> {
     let data = MapData::from_pin(path).ok()?;
     let map = Array::<_, MapValue<TamperEvent>>::try_from(Map::Array(data)).ok()?;
     let MapValue(event) = map.get(&0, 0).ok()?;
 
-    // The entry is all zero if no signal was sent.
+    // The entry is zeroed if no signal was sent.
     (event.action != 0).then_some(event)
 }
 
@@ -306,8 +305,8 @@ fn take(object: &mut Ebpf, name: &'static str) -> Result<Map, MapError> {
     })
 }
 
-/// Starts the programs for system calls: through the slots in the capture's `sys_exit` programs if
-/// there are any, otherwise attached by itself.
+/// Activates the syscall programs through the sensor's `sys_exit` slots, or attaches directly if
+/// there are no slots.
 fn watch_syscalls(
     object: &mut Ebpf,
     slots: &mut [SelfProtectionSlot],
@@ -320,7 +319,8 @@ fn watch_syscalls(
     }
 
     if let Err(error) = File::open(OWN_MEMORY) {
-        debug!(%error, "failed to open {OWN_MEMORY}; self-protection checks every open in full");
+        debug!(%error, "failed to open {OWN_MEMORY}; self-protection will run the full check on every file \
+             open");
     }
     Ok(())
 }

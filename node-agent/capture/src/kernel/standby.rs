@@ -1,7 +1,7 @@
-//! Standby programs, which make up for the runs of a main program that the kernel skips.
+//! Standby programs, which rerun a main program when the kernel skips it.
 //!
-//! `preemption.h` of the BPF programs explains why the kernel skips runs, and how standbys work.
-//! This module attaches them, and counts the events that are lost in spite of them.
+//! See `preemption.h` for why the kernel skips runs and how standbys work. This module attaches the
+//! standbys and counts the events that are still lost.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +16,10 @@ use super::freeze::freeze_map;
 use super::kernel_support::has_type;
 use super::loader::find;
 
-/// `STANDBYS` of `preemption.h`.
+/// Must match `STANDBYS` in `preemption.h`.
 const STANDBYS: usize = 3;
 
-/// The kinds of tracepoints whose programs a kernel can preempt.
+/// The kinds of tracepoint programs that the kernel can preempt.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Preemptible {
     pub(super) ordinary: bool,
@@ -27,15 +27,15 @@ pub(super) struct Preemptible {
 }
 
 impl Preemptible {
-    /// Finds out which programs this kernel can preempt, by looking in its BTF for names that Linux
-    /// 7.0 and 7.2 have added. If a preemptible kernel is not recognised, the runs that it skips
-    /// still count as dropped events.
-    pub(super) fn of(btf: &Btf) -> Self {
-        // Since 7.0, tracepoints are protected by SRCU. Kernels up to 6.12 have the same variable
-        // for another use, but they lack the function `bpf_local_irq_save`.
+    /// Detects which programs this kernel can preempt by checking its BTF for symbols added in
+    /// Linux 7.0 and 7.2. If detection misses a preemptible kernel, its skipped runs still count as
+    /// dropped events.
+    pub(super) fn detect(btf: &Btf) -> Self {
+        // Since 7.0, tracepoints are protected by SRCU. Kernels through 6.12 use the same variable
+        // for another purpose, but don't have `bpf_local_irq_save`.
         let uses_srcu = has_type(btf, "tracepoint_srcu_srcu_data", BtfKind::Var)
             && has_type(btf, "bpf_local_irq_save", BtfKind::Func);
-        // Since 7.2, programs on the tracepoints of system calls may sleep.
+        // Since 7.2, syscall tracepoint programs may sleep.
         let syscalls = has_type(btf, "trace_call_bpf_faultable", BtfKind::Func);
 
         Self {
@@ -50,17 +50,17 @@ impl Preemptible {
     }
 }
 
-/// Returns the name of the map through which standbys call this main program.
-pub(super) fn slot_of(main: &str) -> String {
+/// Returns the name of the map through which standbys call `main`.
+pub(super) fn slot_map_name(main: &str) -> String {
     format!("{main}_slot")
 }
 
-/// Returns the names of the standbys of a main program, in the order in which they must run.
+/// Returns the names of a main program's standbys, in the order they must run.
 fn names(main: &str) -> impl Iterator<Item = String> {
     (1..=STANDBYS).map(move |number| format!("{main}_{number}"))
 }
 
-/// Loads the standbys of a loaded main program, unless they are loaded already.
+/// Loads any missing standbys for a main program that is already loaded.
 pub(super) fn load(
     object: &mut Ebpf,
     main: &str,
@@ -77,9 +77,9 @@ pub(super) fn load(
         return Ok(());
     }
 
-    // The slot is frozen, so that no other process can remove or replace the main program.
+    // Freeze the slot so that no other process can remove or replace the main program.
     let program = find::<BtfTracePoint>(object, main)?.fd()?.try_clone()?;
-    let slot_name = slot_of(main);
+    let slot_name = slot_map_name(main);
     let slot = object.map_mut(&slot_name).context("the slot is missing")?;
     ProgramArray::try_from(&mut *slot)?.set(0, &program, 0)?;
     freeze_map(&slot_name, slot)?;
@@ -90,16 +90,15 @@ pub(super) fn load(
     Ok(())
 }
 
-/// The attached standbys of one hook, each with the name of its program.
+/// One hook's attached standbys, with their program names.
 ///
-/// The kernel runs the programs of a tracepoint in the order in which they were attached. So the
-/// standbys must be attached after their main program, and again whenever that is attached again.
-/// Otherwise events would be recorded twice.
+/// The kernel runs a tracepoint's programs in attach order. Standbys must therefore be attached
+/// after their main program, and reattached whenever it is, or events would be recorded twice.
 #[derive(Debug, Default)]
 pub(super) struct Standbys(Vec<(String, BtfTracePointLinkId)>);
 
 impl Standbys {
-    /// Attaches the loaded standbys of a main program.
+    /// Attaches a main program's standbys, which must already be loaded.
     pub(super) fn attach(&mut self, object: &mut Ebpf, main: &str) -> Result<(), ProgramError> {
         for name in names(main) {
             let link = find::<BtfTracePoint>(object, &name)?.attach()?;
@@ -112,23 +111,23 @@ impl Standbys {
         self.0.is_empty()
     }
 
-    /// Returns whether all standbys are among the programs with these IDs.
-    pub(super) fn are_among(&self, object: &Ebpf, attached: &BTreeSet<u32>) -> bool {
+    /// Returns whether every standby's program ID is in `attached`.
+    pub(super) fn all_attached(&self, object: &Ebpf, attached: &BTreeSet<u32>) -> bool {
         self.0
             .iter()
-            .all(|(name, _)| is_among(object, name, attached))
+            .all(|(name, _)| is_program_attached(object, name, attached))
     }
 
-    /// Detaches the standbys. `attached` has the IDs of the programs that still have a link. The
-    /// link of any other standby was closed by another process, and its file descriptor may
-    /// already refer to another file, so it must not be closed again.
+    /// Detaches the standbys. `attached` holds the IDs of the programs that still have a link. Any
+    /// other standby's link was closed by another process and must not be closed again, because its
+    /// file descriptor may have been reused.
     pub(super) fn detach(
         &mut self,
         object: &mut Ebpf,
         attached: &BTreeSet<u32>,
     ) -> Result<(), ProgramError> {
         while let Some((name, link)) = self.0.pop() {
-            let is_open = is_among(object, &name, attached);
+            let is_open = is_program_attached(object, &name, attached);
             let link = find::<BtfTracePoint>(object, &name)?.take_link(link)?;
             if !is_open {
                 std::mem::forget(link);
@@ -138,34 +137,34 @@ impl Standbys {
     }
 }
 
-/// Returns whether the program with this name is among the programs with these IDs.
-pub(super) fn is_among(object: &Ebpf, name: &str, ids: &BTreeSet<u32>) -> bool {
+/// Returns whether the named program's ID is in `attached_ids`.
+pub(super) fn is_program_attached(object: &Ebpf, name: &str, attached_ids: &BTreeSet<u32>) -> bool {
     let info = object.program(name).and_then(|program| program.info().ok());
-    info.is_some_and(|info| ids.contains(&info.id()))
+    info.is_some_and(|info| attached_ids.contains(&info.id()))
 }
 
-/// The number of readings in a row that must show a loss before it counts.
+/// How many consecutive readings must show a loss before it is counted.
 const READINGS: usize = 3;
 
-/// Counts the runs of main programs that the kernel has skipped and no standby has made up for.
+/// Counts main program runs that the kernel skipped and no standby recovered.
 ///
-/// A task can be preempted after its main program was skipped and before a standby runs. Its event
-/// is then only late. So a difference between the two counts is a loss only if it lasts.
+/// A task can be preempted between the skipped run and the standby, in which case its event is
+/// merely late. A gap between the two counters is therefore a loss only if it persists.
 #[derive(Debug, Default)]
 pub(super) struct LostRuns {
-    latest_differences: [u64; READINGS],
+    recent_gaps: [u64; READINGS],
     total: u64,
 }
 
 impl LostRuns {
-    /// Takes the totals of skipped runs and of reruns, and returns the total of lost runs. `skipped`
-    /// must have been read first, so that runs between the two readings do not look lost.
+    /// Takes the cumulative skip and rerun counts and returns the total number of lost runs. Read
+    /// `skipped` first, so that runs between the two reads don't appear lost.
     pub(super) fn update(&mut self, skipped: u64, reruns: u64) -> u64 {
-        self.latest_differences.rotate_left(1);
-        self.latest_differences[READINGS - 1] = skipped.saturating_sub(reruns);
+        self.recent_gaps.rotate_left(1);
+        self.recent_gaps[READINGS - 1] = skipped.saturating_sub(reruns);
 
-        let lasting = self.latest_differences.into_iter().min().unwrap_or(0);
-        self.total = self.total.max(lasting);
+        let persistent_gap = self.recent_gaps.into_iter().min().unwrap_or(0);
+        self.total = self.total.max(persistent_gap);
         self.total
     }
 }
@@ -174,19 +173,19 @@ impl LostRuns {
 mod tests {
     use super::*;
 
-    /// Returns the lost runs after each reading of skipped runs and reruns.
+    /// Returns the lost run count after each `(skipped, reruns)` reading.
     fn lost<const N: usize>(readings: [(u64, u64); N]) -> [u64; N] {
         let mut runs = LostRuns::default();
         readings.map(|(skipped, reruns)| runs.update(skipped, reruns))
     }
 
     #[test]
-    fn late_reruns_are_no_loss() {
+    fn late_reruns_are_not_lost() {
         assert_eq!(lost([(5, 4), (9, 8), (9, 9), (12, 13)]), [0; 4]);
     }
 
     #[test]
-    fn lasting_difference_is_a_loss_that_never_shrinks() {
+    fn persistent_gap_counts_as_permanent_loss() {
         assert_eq!(lost([(5, 3), (9, 6), (9, 7), (20, 19)]), [0, 0, 2, 2]);
     }
 }

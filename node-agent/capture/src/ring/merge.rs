@@ -17,8 +17,8 @@ impl Merge {
         self.pending.push(event);
     }
 
-    /// Moves all events up to `horizon_ns` to `batch` in the order of their timestamps; events of
-    /// one CPU and class keep their order. Returns their number.
+    /// Moves all events up to `horizon_ns` into `batch` in timestamp order, and returns how many
+    /// were moved. Order is preserved within each CPU and class.
     pub(super) fn release(&mut self, horizon_ns: u64, batch: &mut Vec<KernelEvent>) -> usize {
         self.pending
             .sort_by_key(|event| (event.boot_ns, event.cpu, event.sequence));
@@ -34,9 +34,9 @@ impl Merge {
 mod tests {
     use super::*;
     use crate::Class;
-    use crate::kernel_event::{Entry, Exit, KernelEventData};
+    use crate::kernel_event::{EntryPoint, Exit, KernelEventData};
 
-    fn at(boot_ns: u64, cpu: u16, sequence: u64) -> KernelEvent {
+    fn event_at(boot_ns: u64, cpu: u16, sequence: u64) -> KernelEvent {
         KernelEvent {
             boot_ns,
             cpu,
@@ -47,26 +47,34 @@ mod tests {
             started_boot_ns: 0,
             uid: 0,
             gid: 0,
-            entry: Entry::Syscall,
+            entry: EntryPoint::Syscall,
             data: KernelEventData::Exit(Exit::default()),
         }
     }
 
     #[test]
-    fn events_are_sorted_and_those_after_the_horizon_are_kept() {
+    fn releases_events_in_order_up_to_horizon() {
         let mut merge = Merge::default();
-        [at(30, 0, 2), at(10, 1, 1), at(20, 0, 1), at(20, 1, 2)]
-            .into_iter()
-            .for_each(|one| merge.push(one));
+        [
+            event_at(30, 0, 2),
+            event_at(10, 1, 1),
+            event_at(20, 0, 1),
+            event_at(20, 1, 2),
+        ]
+        .into_iter()
+        .for_each(|event| merge.push(event));
         let mut batch = Vec::new();
         assert_eq!(merge.release(20, &mut batch), 3);
-        let order: Vec<_> = batch.iter().map(|one| (one.boot_ns, one.cpu)).collect();
+        let order: Vec<_> = batch
+            .iter()
+            .map(|event| (event.boot_ns, event.cpu))
+            .collect();
         assert_eq!(order, [(10, 1), (20, 0), (20, 1)]);
-        merge.push(at(25, 1, 3));
+        merge.push(event_at(25, 1, 3));
         batch.clear();
         merge.release(u64::MAX, &mut batch);
         assert_eq!(
-            batch.iter().map(|one| one.boot_ns).collect::<Vec<_>>(),
+            batch.iter().map(|event| event.boot_ns).collect::<Vec<_>>(),
             [25, 30]
         );
     }

@@ -13,22 +13,22 @@ pub(super) use poll_interval::PollInterval;
 use self::merge::Merge;
 use super::{KernelEvent, Progress, ReadResult, decode};
 
-/// Limit of records per ring buffer in one read; it takes about 4 ms at 1 µs per record.
+/// Maximum records to read from each ring buffer per pass. This takes about 4ms at 1µs per record.
 const RECORDS_PER_BUFFER_MAX: usize = 4096;
 
-/// Limit of events that wait in memory while detection is busy. The value is half the number of
-/// critical events that the mailbox of detection can hold.
+/// Maximum events to buffer in memory while detection is busy. This is half the number of critical
+/// events that the detection mailbox can hold.
 const BUFFERED_MAX: usize = 32_768;
 
-/// How long events are held back in [`Merge`], because older events may still be on their way. A
-/// BPF program takes the timestamp at its start and submits the record at its end, some
-/// microseconds later, with preemption disabled.
+/// How long [`Merge`] holds events back in case older ones are still in flight. A BPF program takes
+/// its timestamp on entry and submits the record a few microseconds later, with preemption
+/// disabled.
 pub(super) const SETTLE_NS: u64 = 200_000;
 
-/// Reads the ring buffers of all classes.
+/// Reads the ring buffers for all event classes.
 pub(super) struct RingBuffers {
-    /// The ring buffers in the order of reading: bulk, normal, critical. Because the critical one
-    /// is read last, an exec is never in a later batch than an open that followed it.
+    /// The ring buffers in read order: bulk, normal, critical. Reading the critical buffer last
+    /// ensures that an exec never lands in a later batch than an open that followed it.
     buffers: [RingBuf<MapData>; 3],
     merge: Merge,
     malformed: u64,
@@ -55,15 +55,15 @@ impl RingBuffers {
         }
     }
 
-    /// Appends the events that are ready in the order of their timestamps, up to the limit of each
-    /// ring buffer.
+    /// Appends ready events in timestamp order, up to the per-buffer limit.
     pub(super) fn drain(&mut self, batch: &mut Vec<KernelEvent>) -> ReadResult {
         let mut horizon_ns = boot_ns().saturating_sub(SETTLE_NS);
         let mut progress = Progress::CaughtUp;
 
         for ring in 0..self.buffers.len() {
             if let Some(last_ns) = self.read(ring, RECORDS_PER_BUFFER_MAX) {
-                // This ring buffer has unread records, so newer events of the others must wait.
+                // This ring buffer has unread records, so newer events from the other buffers must
+                // wait.
                 progress = Progress::More;
                 horizon_ns = horizon_ns.min(last_ns.saturating_sub(SETTLE_NS));
             }
@@ -81,8 +81,8 @@ impl RingBuffers {
         self.read(critical, space);
     }
 
-    /// Reads up to `limit` records of one ring buffer. Returns `None` if the ring buffer ran empty,
-    /// otherwise the timestamp of the last record that was read.
+    /// Reads up to `limit` records from one ring buffer. Returns the last record's timestamp, or
+    /// `None` if the buffer was drained.
     fn read(&mut self, ring: usize, limit: usize) -> Option<u64> {
         let mut last_ns = 0;
         for _ in 0..limit {

@@ -1,14 +1,15 @@
-//! Adapts the polling of the ring buffers to the load.
+//! Adapts the ring buffer poll interval to the load.
 
 use std::time::Duration;
 
-/// Interval under load; it determines the latency of an event.
+/// The interval under load, which determines event latency.
 const BUSY: Duration = Duration::from_millis(1);
-/// Interval on an idle host: 100 wake-ups per second. The first event wakes the reader at once.
+/// The interval on an idle host: 100 wakeups per second. The first event wakes the reader
+/// immediately.
 const IDLE: Duration = Duration::from_millis(10);
 
-/// Interval between two reads of the ring buffers: minimal after an event, doubled with each read
-/// without events.
+/// The time between ring buffer reads. It doubles after each empty read and resets when an event
+/// arrives.
 #[derive(Debug)]
 pub(crate) struct PollInterval(Duration);
 
@@ -19,7 +20,7 @@ impl Default for PollInterval {
 }
 
 impl PollInterval {
-    /// Updates the interval, given the number of events of the latest read.
+    /// Updates the interval after a read that returned `events` events.
     pub(crate) fn update(&mut self, events: usize) {
         self.0 = if events > 0 {
             BUSY
@@ -38,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interval_grows_while_idle_and_is_reset_by_an_event() {
+    fn backs_off_while_idle_and_resets_on_event() {
         let mut interval = PollInterval::default();
         let mut idle = Vec::new();
         for _ in 0..5 {

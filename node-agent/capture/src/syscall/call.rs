@@ -1,84 +1,82 @@
-//! System calls that can be captured: their numbers, event types, and the positions of their
-//! arguments.
+//! The table of capturable syscalls, with their numbers, event types and argument positions.
 //!
-//! The BPF programs are driven by this table. A new system call with an existing record type needs
-//! only a new row.
+//! This table drives the BPF programs. Adding a syscall with an existing record type only takes a
+//! new row.
 
 use tiercel_detection::event::{EventKind, KindSet, kinds};
 use tiercel_ebpf::abi::{
     self, CLASS_BULK, CLASS_CRITICAL, CLASS_NORMAL, CLASS_PROCESS, CallPlan,
-    DIRECTORY_CURRENT as CURRENT,
+    DIRECTORY_CWD as CURRENT,
 };
 
-/// Index of this architecture in the pairs of numbers in the table of system calls.
+/// This architecture's index into the syscall table's number pairs.
 pub(super) const ARCHITECTURE: usize = if IS_ARM64 { 1 } else { 0 };
 pub(super) const IS_ARM64: bool = cfg!(target_arch = "aarch64");
-/// Stands in for the number of a call that 64-bit programs do not have on an architecture.
+/// Placeholder for a syscall that isn't in an architecture's 64-bit ABI.
 const ABSENT: u16 = u16::MAX;
-/// The first row in the BPF map `calls` for system calls that only 32-bit programs have. These rows
-/// cannot collide with a native number on arm64: see `registers.h`.
-const FIRST_ROW_OF_ABSENT: u16 = 512;
+/// The first row in the `calls` BPF map for 32-bit-only syscalls. These rows can't collide with a
+/// native arm64 number; see `registers.h`.
+const FIRST_COMPAT_ONLY_ROW: u16 = 512;
 
 /// A system call that can be captured.
 #[derive(Debug)]
 pub(crate) struct Call {
     /// The number on x86-64. Records and kernel events use this number on every architecture.
     pub(crate) number: u16,
-    /// The event type of the call.
     pub(crate) kind: EventKind,
     /// The number for 64-bit programs on this architecture, or [`ABSENT`].
     pub(super) native: u16,
     /// The numbers for 32-bit programs on this architecture.
     pub(super) compat: &'static [u16],
-    /// The number of the call within i386's `socketcall`; 0 if there is none.
+    /// The i386 `socketcall` operation number, or 0 if there is none.
     pub(super) socketcall: u16,
     /// io_uring operations with the same effect (`enum io_uring_op`).
     pub(super) operations: &'static [u8],
-    /// The call changes the state of its process, so it is captured even if no rule needs it.
-    pub(super) state: bool,
+    /// Whether the call changes process state, in which case it is captured even if no rule needs
+    /// it.
+    pub(super) changes_state: bool,
     pub(super) plan: CallPlan,
 }
 
-/// Builds the [`CallPlan`] of a system call. Most methods set the position of an argument, counted
-/// from 0.
+/// Builds a syscall's [`CallPlan`]. Most methods set a zero-based argument position.
 #[derive(Clone, Copy)]
-struct Shape(CallPlan);
+struct PlanBuilder(CallPlan);
 
-/// Used in place of an argument position when the system call has no such argument.
-const NO: i8 = abi::ARGUMENT_NONE;
+/// The position used for an argument that the syscall doesn't have.
+const NO_ARG: i8 = abi::ARGUMENT_NONE;
 
-impl Shape {
+impl PlanBuilder {
     const fn new(handler: u8, class: u8) -> Self {
         Self(CallPlan {
             handler,
             class,
             filter: abi::FILTER_NONE,
             flags: 0,
-            first_directory: NO,
-            first_path: NO,
-            second_directory: NO,
-            second_path: NO,
-            fd: NO,
-            text: NO,
-            address: NO,
-            data: NO,
-            message: NO,
-            open_flags: NO,
-            open_mode: NO,
-            open_how: NO,
+            first_directory: NO_ARG,
+            first_path: NO_ARG,
+            second_directory: NO_ARG,
+            second_path: NO_ARG,
+            fd: NO_ARG,
+            text: NO_ARG,
+            address: NO_ARG,
+            data: NO_ARG,
+            message: NO_ARG,
+            open_flags: NO_ARG,
+            open_mode: NO_ARG,
+            open_how: NO_ARG,
             number: 0,
             values: 0,
         })
     }
 
-    /// Sets the positions of the first path and of the directory descriptor that it is relative to.
+    /// Sets the positions of the first path and its directory file descriptor.
     const fn first(mut self, directory: i8, path: i8) -> Self {
         self.0.first_directory = directory;
         self.0.first_path = path;
         self
     }
 
-    /// Sets the positions of the second path and of its directory descriptor.
+    /// Sets the positions of the second path and its directory file descriptor.
     const fn second(mut self, directory: i8, path: i8) -> Self {
         self.0.second_directory = directory;
         self.0.second_path = path;
@@ -132,72 +130,70 @@ impl Shape {
     }
 }
 
-/// Returns the plan of a call that is not captured.
+/// Returns the plan for a call that isn't captured.
 pub(super) const fn not_captured() -> CallPlan {
-    Shape::new(abi::HANDLER_NONE, CLASS_BULK).0
+    PlanBuilder::new(abi::HANDLER_NONE, CLASS_BULK).0
 }
 
-const fn failed_exec() -> Shape {
-    Shape::new(abi::HANDLER_FAILED_EXEC, CLASS_NORMAL)
+const fn failed_exec() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_FAILED_EXEC, CLASS_NORMAL)
 }
 
-const fn open() -> Shape {
-    Shape::new(abi::HANDLER_OPEN, CLASS_BULK)
+const fn open() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_OPEN, CLASS_BULK)
 }
 
-const fn socket() -> Shape {
-    Shape::new(abi::HANDLER_NETWORK, CLASS_NORMAL).fd(0)
+const fn socket() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_NETWORK, CLASS_NORMAL).fd(0)
 }
 
-const fn transfer() -> Shape {
-    Shape::new(abi::HANDLER_NETWORK, CLASS_BULK).fd(0)
+const fn transfer() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_NETWORK, CLASS_BULK).fd(0)
 }
 
-const fn path() -> Shape {
-    Shape::new(abi::HANDLER_PATH, CLASS_NORMAL)
+const fn path() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_PATH, CLASS_NORMAL)
 }
 
-const fn mounts() -> Shape {
-    Shape::new(abi::HANDLER_PATH, CLASS_CRITICAL)
+const fn mounts() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_PATH, CLASS_CRITICAL)
 }
 
-const fn dup() -> Shape {
-    Shape::new(abi::HANDLER_DUP, CLASS_BULK)
+const fn dup() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_DUP, CLASS_BULK)
 }
 
-const fn scalar() -> Shape {
-    Shape::new(abi::HANDLER_SCALAR, CLASS_NORMAL)
+const fn scalar() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_SCALAR, CLASS_NORMAL)
 }
 
-const fn critical() -> Shape {
-    Shape::new(abi::HANDLER_SCALAR, CLASS_CRITICAL)
+const fn critical() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_SCALAR, CLASS_CRITICAL)
 }
 
-/// A system call that changes credentials, namespaces or IDs of the process; its record contains
-/// the new state.
-const fn identity() -> Shape {
-    Shape::new(abi::HANDLER_SCALAR, CLASS_PROCESS).flag(abi::PLAN_TASK)
+/// Returns the plan for a syscall that changes the process's credentials, namespaces or IDs. Its
+/// record includes the new state.
+const fn identity() -> PlanBuilder {
+    PlanBuilder::new(abi::HANDLER_SCALAR, CLASS_PROCESS).flag(abi::PLAN_TASK)
 }
 
-/// Builds a row of the table. `numbers` has the numbers for x86-64 and arm64, and `compat` has the
-/// numbers for i386 and 32-bit Arm.
+/// Builds a table row. `numbers` is for x86-64 and arm64, and `compat` is for i386 and 32-bit Arm.
 const fn call(
     numbers: [u16; 2],
     kind: EventKind,
     compat: [&'static [u16]; 2],
-    shape: Shape,
+    builder: PlanBuilder,
 ) -> Call {
-    // Records use the number of x86-64 on every architecture. The plan tells the BPF program how to
-    // record the call. In it, `NO` means that the call has no such argument.
+    // Records use the x86-64 number on every architecture.
     let number = numbers[0];
-    let mut plan = shape.0;
+    let mut plan = builder.0;
     plan.number = number;
 
     // If a call has a path but no file descriptor, the path is read from user memory, where another
-    // thread can change it. So the path is compared between the start and the end of the call. For
-    // other calls, the kernel provides the resolved file.
-    if plan.handler == abi::HANDLER_PATH && plan.first_path != NO && plan.fd == NO {
-        plan.flags |= abi::PLAN_COMPARED;
+    // thread can change it. Compare it at entry and exit to detect this. For other calls, the
+    // kernel provides the resolved file.
+    if plan.handler == abi::HANDLER_PATH && plan.first_path != NO_ARG && plan.fd == NO_ARG {
+        plan.flags |= abi::PLAN_COMPARE_PATHS;
     }
 
     Call {
@@ -205,11 +201,9 @@ const fn call(
         kind,
         native: numbers[ARCHITECTURE],
         compat: compat[ARCHITECTURE],
-        // By default, a call is not part of `socketcall`, has no equivalent in `io_uring`, and does
-        // not change the state of its process.
         socketcall: 0,
         operations: &[],
-        state: false,
+        changes_state: false,
         plan,
     }
 }
@@ -220,25 +214,25 @@ impl Call {
         self
     }
 
-    /// Returns the index of this call in the BPF map `calls`.
+    /// Returns this call's index in the `calls` BPF map.
     pub(super) fn row(&self) -> u16 {
         if self.native != ABSENT {
             return self.native;
         }
 
-        // The calls without a native number get consecutive rows, in the order of the table.
+        // Calls without a native number get consecutive rows in table order.
         let earlier = CALLS
             .iter()
             .filter(|call| call.native == ABSENT && call.number < self.number);
-        earlier.fold(FIRST_ROW_OF_ABSENT, |row, _| row + 1)
+        earlier.fold(FIRST_COMPAT_ONLY_ROW, |row, _| row + 1)
     }
 
-    const fn ring(mut self, operations: &'static [u8]) -> Self {
+    const fn io_uring(mut self, operations: &'static [u8]) -> Self {
         self.operations = operations;
         self
     }
 
-    /// Returns the handler that writes the record of this call, one of `HANDLER_*`.
+    /// Returns the `HANDLER_*` that writes this call's record.
     pub(super) fn handler(&self) -> u8 {
         self.plan.handler
     }
@@ -258,9 +252,9 @@ impl Call {
         self.plan.address
     }
 
-    /// Returns whether the path arguments are compared between the start and the end of the call.
-    pub(crate) fn is_compared(&self) -> bool {
-        self.plan.flags & abi::PLAN_COMPARED != 0
+    /// Returns whether the path arguments are compared between syscall entry and exit.
+    pub(crate) fn has_compared_paths(&self) -> bool {
+        self.plan.flags & abi::PLAN_COMPARE_PATHS != 0
     }
 
     /// Returns whether the call connects a socket.
@@ -268,13 +262,12 @@ impl Call {
         self.has_flag(abi::PLAN_CONNECTS)
     }
 
-    /// Returns whether io_uring has an operation with the same effect.
-    pub(crate) fn has_operations(&self) -> bool {
+    pub(crate) fn has_io_uring_equivalent(&self) -> bool {
         !self.operations.is_empty()
     }
 
-    const fn state(mut self) -> Self {
-        self.state = true;
+    const fn stateful(mut self) -> Self {
+        self.changes_state = true;
         self
     }
 }
@@ -288,16 +281,16 @@ pub(super) static CALLS: &[Call] = &[
         [&[5], &[5]],
         open().first(CURRENT, 0).open(1, 2),
     ),
-    call([32, 23], kinds::DUP, [&[41], &[41]], dup()).ring(&[54]),
+    call([32, 23], kinds::DUP, [&[41], &[41]], dup()).io_uring(&[54]),
     call([33, ABSENT], kinds::DUP2, [&[63], &[63]], dup()),
     call(
         [41, 198],
         kinds::SOCKET,
         [&[359], &[281]],
-        socket().fd(NO).flag(abi::PLAN_RESULT_SOCKET),
+        socket().fd(NO_ARG).flag(abi::PLAN_RESULT_SOCKET),
     )
     .socketcall(1)
-    .ring(&[45]),
+    .io_uring(&[45]),
     call(
         [42, 203],
         kinds::CONNECT,
@@ -305,7 +298,7 @@ pub(super) static CALLS: &[Call] = &[
         socket().address(1).flag(abi::PLAN_CONNECTS),
     )
     .socketcall(3)
-    .ring(&[16]),
+    .io_uring(&[16]),
     call(
         [43, 202],
         kinds::ACCEPT,
@@ -320,7 +313,7 @@ pub(super) static CALLS: &[Call] = &[
         transfer().data(1).address(4),
     )
     .socketcall(11)
-    .ring(&[26, 47]),
+    .io_uring(&[26, 47]),
     call(
         [45, 207],
         kinds::RECVFROM,
@@ -328,7 +321,7 @@ pub(super) static CALLS: &[Call] = &[
         transfer().data(1).address(4).flag(abi::PLAN_RECEIVES),
     )
     .socketcall(12)
-    .ring(&[27]),
+    .io_uring(&[27]),
     call(
         [46, 211],
         kinds::SENDMSG,
@@ -336,7 +329,7 @@ pub(super) static CALLS: &[Call] = &[
         transfer().message(1),
     )
     .socketcall(16)
-    .ring(&[9, 48]),
+    .io_uring(&[9, 48]),
     call(
         [47, 212],
         kinds::RECVMSG,
@@ -344,10 +337,10 @@ pub(super) static CALLS: &[Call] = &[
         transfer().message(1).flag(abi::PLAN_RECEIVES),
     )
     .socketcall(17)
-    .ring(&[10]),
+    .io_uring(&[10]),
     call([48, 210], kinds::SHUTDOWN, [&[373], &[293]], socket())
         .socketcall(13)
-        .ring(&[34]),
+        .io_uring(&[34]),
     call(
         [49, 200],
         kinds::BIND,
@@ -355,10 +348,10 @@ pub(super) static CALLS: &[Call] = &[
         socket().address(1),
     )
     .socketcall(2)
-    .ring(&[56]),
+    .io_uring(&[56]),
     call([50, 201], kinds::LISTEN, [&[363], &[284]], socket())
         .socketcall(4)
-        .ring(&[57]),
+        .io_uring(&[57]),
     call(
         [59, 221],
         kinds::EXECVE,
@@ -384,15 +377,15 @@ pub(super) static CALLS: &[Call] = &[
         [&[93, 194], &[93, 194]],
         path().fd(0),
     )
-    .ring(&[55]),
+    .io_uring(&[55]),
     call(
         [80, 49],
         kinds::CHDIR,
         [&[12], &[12]],
         path().first(CURRENT, 0).fd(abi::FILE_CWD),
     )
-    .state(),
-    call([81, 50], kinds::FCHDIR, [&[133], &[133]], path().fd(0)).state(),
+    .stateful(),
+    call([81, 50], kinds::FCHDIR, [&[133], &[133]], path().fd(0)).stateful(),
     call(
         [82, ABSENT],
         kinds::RENAME,
@@ -415,7 +408,7 @@ pub(super) static CALLS: &[Call] = &[
         [85, ABSENT],
         kinds::CREAT,
         [&[8], &[8]],
-        open().first(CURRENT, 0).open(NO, 1),
+        open().first(CURRENT, 0).open(NO_ARG, 1),
     ),
     call(
         [86, ABSENT],
@@ -429,12 +422,12 @@ pub(super) static CALLS: &[Call] = &[
         [&[10], &[10]],
         path().first(CURRENT, 0),
     ),
-    // The target of a symbolic link is not relative to a directory file descriptor.
+    // A symlink's target isn't relative to a directory file descriptor.
     call(
         [88, ABSENT],
         kinds::SYMLINK,
         [&[83], &[83]],
-        path().first(NO, 0).second(CURRENT, 1),
+        path().first(NO_ARG, 0).second(CURRENT, 1),
     ),
     call(
         [90, ABSENT],
@@ -469,42 +462,42 @@ pub(super) static CALLS: &[Call] = &[
         [&[23, 213], &[23, 213]],
         identity(),
     )
-    .state(),
+    .stateful(),
     call(
         [106, 144],
         kinds::SETGID,
         [&[46, 214], &[46, 214]],
         identity(),
     )
-    .state(),
+    .stateful(),
     call(
         [109, 154],
         kinds::SETPGID,
         [&[57], &[57]],
         scalar().flag(abi::PLAN_TASK),
     )
-    .state(),
+    .stateful(),
     call(
         [112, 157],
         kinds::SETSID,
         [&[66], &[66]],
         scalar().flag(abi::PLAN_TASK),
     )
-    .state(),
+    .stateful(),
     call(
         [113, 145],
         kinds::SETREUID,
         [&[70, 203], &[70, 203]],
         identity(),
     )
-    .state(),
+    .stateful(),
     call(
         [114, 143],
         kinds::SETREGID,
         [&[71, 204], &[71, 204]],
         identity(),
     )
-    .state(),
+    .stateful(),
     call(
         [116, 159],
         kinds::SETGROUPS,
@@ -517,14 +510,14 @@ pub(super) static CALLS: &[Call] = &[
         [&[164, 208], &[164, 208]],
         identity(),
     )
-    .state(),
+    .stateful(),
     call(
         [119, 149],
         kinds::SETRESGID,
         [&[170, 210], &[170, 210]],
         identity(),
     )
-    .state(),
+    .stateful(),
     call(
         [122, 151],
         kinds::SETFSUID,
@@ -537,7 +530,7 @@ pub(super) static CALLS: &[Call] = &[
         [&[139, 216], &[139, 216]],
         identity(),
     ),
-    call([126, 91], kinds::CAPSET, [&[185], &[185]], identity()).state(),
+    call([126, 91], kinds::CAPSET, [&[185], &[185]], identity()).stateful(),
     call(
         [129, 138],
         kinds::RT_SIGQUEUEINFO,
@@ -572,14 +565,14 @@ pub(super) static CALLS: &[Call] = &[
             .filter(abi::FILTER_PRCTL)
             .flag(abi::PLAN_TASK),
     )
-    .state(),
+    .stateful(),
     call(
         [161, 51],
         kinds::CHROOT,
         [&[61], &[61]],
         mounts().first(CURRENT, 0).fd(abi::FILE_ROOT),
     )
-    .state(),
+    .stateful(),
     call(
         [163, 89],
         kinds::ACCT,
@@ -590,7 +583,7 @@ pub(super) static CALLS: &[Call] = &[
         [165, 40],
         kinds::MOUNT,
         [&[21], &[21]],
-        mounts().first(NO, 0).second(CURRENT, 1).text(2),
+        mounts().first(NO_ARG, 0).second(CURRENT, 1).text(2),
     ),
     call(
         [166, 39],
@@ -630,7 +623,7 @@ pub(super) static CALLS: &[Call] = &[
         [&[226], &[226]],
         path().first(CURRENT, 0).text(1),
     )
-    .ring(&[42]),
+    .io_uring(&[42]),
     call(
         [189, 6],
         kinds::LSETXATTR,
@@ -643,7 +636,7 @@ pub(super) static CALLS: &[Call] = &[
         [&[228], &[228]],
         path().fd(0).text(1),
     )
-    .ring(&[41]),
+    .io_uring(&[41]),
     call(
         [197, 14],
         kinds::REMOVEXATTR,
@@ -690,14 +683,14 @@ pub(super) static CALLS: &[Call] = &[
         [&[295], &[322]],
         open().first(0, 1).open(2, 3),
     )
-    .ring(&[18]),
+    .io_uring(&[18]),
     call(
         [258, 34],
         kinds::MKDIRAT,
         [&[296], &[323]],
         path().first(0, 1),
     )
-    .ring(&[37]),
+    .io_uring(&[37]),
     call(
         [259, 33],
         kinds::MKNODAT,
@@ -722,7 +715,7 @@ pub(super) static CALLS: &[Call] = &[
         [&[301], &[328]],
         path().first(0, 1),
     )
-    .ring(&[36]),
+    .io_uring(&[36]),
     call(
         [264, 38],
         kinds::RENAMEAT,
@@ -735,14 +728,14 @@ pub(super) static CALLS: &[Call] = &[
         [&[303], &[330]],
         path().first(0, 1).second(2, 3),
     )
-    .ring(&[39]),
+    .io_uring(&[39]),
     call(
         [266, 36],
         kinds::SYMLINKAT,
         [&[304], &[331]],
-        path().first(NO, 0).second(1, 2),
+        path().first(NO_ARG, 0).second(1, 2),
     )
-    .ring(&[38]),
+    .io_uring(&[38]),
     call(
         [268, 53],
         kinds::FCHMODAT,
@@ -754,10 +747,11 @@ pub(super) static CALLS: &[Call] = &[
         [275, 76],
         kinds::SPLICE,
         [&[313], &[340]],
-        Shape::new(abi::HANDLER_SCALAR, CLASS_BULK).fd(2),
+        PlanBuilder::new(abi::HANDLER_SCALAR, CLASS_BULK).fd(2),
     )
-    .ring(&[30]),
-    // Without a path, the call changes the file of its descriptor, which is recorded as the directory.
+    .io_uring(&[30]),
+    // With a null path, the call acts on the file descriptor itself, which is recorded as the
+    // directory.
     call(
         [280, 88],
         kinds::UTIMENSAT,
@@ -771,7 +765,7 @@ pub(super) static CALLS: &[Call] = &[
         socket().flag(abi::PLAN_RESULT_SOCKET),
     )
     .socketcall(18)
-    .ring(&[13]),
+    .io_uring(&[13]),
     call([292, 24], kinds::DUP3, [&[330], &[358]], dup()),
     call(
         [297, 240],
@@ -791,7 +785,7 @@ pub(super) static CALLS: &[Call] = &[
         [&[337, 417], &[365, 417]],
         transfer()
             .message(1)
-            .flag(abi::PLAN_RECEIVES | abi::PLAN_MANY),
+            .flag(abi::PLAN_RECEIVES | abi::PLAN_MMSG),
     )
     .socketcall(19),
     call(
@@ -810,13 +804,13 @@ pub(super) static CALLS: &[Call] = &[
         [304, 265],
         kinds::OPEN_BY_HANDLE_AT,
         [&[342], &[371]],
-        open().open(2, NO),
+        open().open(2, NO_ARG),
     ),
     call(
         [307, 269],
         kinds::SENDMMSG,
         [&[345], &[374]],
-        transfer().message(1).flag(abi::PLAN_MANY),
+        transfer().message(1).flag(abi::PLAN_MMSG),
     )
     .socketcall(20),
     call(
@@ -825,7 +819,7 @@ pub(super) static CALLS: &[Call] = &[
         [&[346], &[375]],
         identity().fd(0).flag(abi::PLAN_JOINS_HOST),
     )
-    .state(),
+    .stateful(),
     call(
         [310, 270],
         kinds::PROCESS_VM_READV,
@@ -850,7 +844,7 @@ pub(super) static CALLS: &[Call] = &[
         [&[353], &[382]],
         path().first(0, 1).second(2, 3),
     )
-    .ring(&[35]),
+    .io_uring(&[35]),
     call([317, 277], kinds::SECCOMP, [&[354], &[383]], critical()),
     call(
         [319, 279],
@@ -928,7 +922,7 @@ pub(super) static CALLS: &[Call] = &[
         [&[437], &[437]],
         open().first(0, 1).how(2),
     )
-    .ring(&[28]),
+    .io_uring(&[28]),
     call([438, 438], kinds::PIDFD_GETFD, [&[438], &[438]], critical()),
     call(
         [442, 442],
@@ -968,25 +962,25 @@ pub(super) const X32_NUMBERS: &[(u16, u16)] = &[
     (545, 322),
 ];
 
-/// i386 number of `socketcall`.
+/// The i386 syscall number for `socketcall`.
 pub(super) const SOCKETCALL: u16 = 102;
 
-/// Returns the system call with this number.
-pub(crate) fn call_of(number: u32) -> Option<&'static Call> {
+/// Looks up a syscall by its x86-64 number.
+pub(crate) fn find_call(number: u32) -> Option<&'static Call> {
     let index = CALLS
         .binary_search_by_key(&number, |call| u32::from(call.number))
         .ok()?;
     CALLS.get(index)
 }
 
-/// Returns the event type of a system call.
-pub fn kind_of(number: u32) -> Option<EventKind> {
-    call_of(number).map(|call| call.kind)
+/// Returns a syscall's event type.
+pub fn syscall_kind(number: u32) -> Option<EventKind> {
+    find_call(number).map(|call| call.kind)
 }
 
 /// Returns all event types that the BPF programs can capture: system calls and tracepoints.
 pub fn recorded_kinds() -> KindSet {
-    let of_other_hooks = [
+    let other_hook_kinds = [
         kinds::EXECVE,
         kinds::CLONE,
         kinds::CLONE3,
@@ -1000,6 +994,6 @@ pub fn recorded_kinds() -> KindSet {
     CALLS
         .iter()
         .map(|call| call.kind)
-        .chain(of_other_hooks)
+        .chain(other_hook_kinds)
         .collect()
 }

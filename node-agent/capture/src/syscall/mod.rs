@@ -1,4 +1,4 @@
-//! Selects the system calls that the rules need, and builds the content of the BPF maps for them.
+//! Selects the syscalls that the rules need and builds the corresponding BPF map contents.
 
 mod call;
 pub(super) mod kernel_filter;
@@ -10,75 +10,74 @@ use tiercel_detection::RuleSet;
 use tiercel_detection::event::{KindSet, kinds};
 use tiercel_detection::field::FieldId;
 use tiercel_ebpf::abi::{
-    self, CALLS_MAX, COMPAT_NONE, COMPAT_SOCKETCALL, CallPlan, CallRow, RING_OPERATIONS_MAX,
-    SOCKETCALLS_MAX,
+    self, COMPAT_NONE, COMPAT_SOCKETCALL, CallPlan, CallRow, SOCKETCALLS_MAX, SYSCALLS_MAX,
+    URING_OPCODES_MAX,
 };
 
-pub(crate) use call::{Call, call_of};
-pub use call::{kind_of, recorded_kinds};
+pub(crate) use call::{Call, find_call};
+pub use call::{recorded_kinds, syscall_kind};
 
 use self::call::{CALLS, IS_ARM64, SOCKETCALL, X32_NUMBERS, not_captured};
 use self::kernel_filter::SyscallFilters;
 
-/// System calls to capture, with their kernel filters.
+/// The syscalls to capture, with their kernel filters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequiredSyscalls {
-    /// A bit set of the system call numbers.
-    numbers: [u64; (CALLS_MAX / 64) as usize],
-    /// Whether path arguments are compared between the start and the end of a call.
-    compared: bool,
-    /// Whether changes of the standard streams are captured, whatever the filters are.
+    /// A bitset of syscall numbers.
+    numbers: [u64; (SYSCALLS_MAX / 64) as usize],
+    /// Whether path arguments are compared between syscall entry and exit.
+    compare_paths: bool,
+    /// Whether changes to the standard streams are captured, regardless of the filters.
     streams: bool,
     /// Whether exec events contain the environment.
     environment: bool,
-    /// Filters for system calls that no rule can match.
+    /// Filters that discard calls that no rule can match.
     filters: Arc<SyscallFilters>,
-    /// The names and event types of the enabled rules, if the system calls were derived from rules.
+    /// The names and event types of the enabled rules, if the syscalls were derived from rules.
     rules: Arc<[(Text, KindSet)]>,
 }
 
 impl RequiredSyscalls {
-    /// Returns the system calls that are needed to keep the process table up to date.
-    pub fn state() -> Self {
-        Self::of(|call| call.state)
+    /// Returns the syscalls that are needed to keep the process table up to date.
+    pub fn for_process_table() -> Self {
+        Self::matching(|call| call.changes_state)
     }
 
-    /// Returns the system calls of these event types, plus the calls that keep the process table up
-    /// to date. If no event type is a system call, the result is empty: exec, fork and exit events
-    /// are then sufficient.
+    /// Returns the syscalls for these event types, plus the ones that keep the process table up to
+    /// date. If none of the types is a syscall, the result is empty, because exec, fork and exit
+    /// events are enough.
     pub fn for_kinds(required: &KindSet) -> Self {
-        // Comparing paths needs the `sys_enter` hook, which adds cost to every system call of the
-        // host. So paths are compared only if a rule asks for the event that reports a change.
-        let compared = required.contains(kinds::ASYNCEVENT);
+        // Comparing paths requires the `sys_enter` hook, which adds overhead to every syscall on
+        // the host. Enable it only if a rule uses the path change event.
+        let compare_paths = required.contains(kinds::ASYNCEVENT);
 
-        let is_required =
-            |call: &Call| required.contains(call.kind) || compared && call.is_compared();
+        let is_required = |call: &Call| {
+            required.contains(call.kind) || compare_paths && call.has_compared_paths()
+        };
         let needs_syscalls = CALLS.iter().any(is_required);
         Self {
-            compared,
-            ..Self::of(|call| needs_syscalls && (call.state || is_required(call)))
+            compare_paths,
+            ..Self::matching(|call| needs_syscalls && (call.changes_state || is_required(call)))
         }
     }
 
-    /// Returns all system calls.
+    /// Returns all supported syscalls.
     pub fn all() -> Self {
         Self {
-            compared: true,
+            compare_paths: true,
             streams: true,
-            ..Self::of(|_| true)
+            ..Self::matching(|_| true)
         }
     }
 
-    /// Returns the system calls that the rules need, with filters that exclude those that no rule
-    /// can match.
+    /// Returns the syscalls that the rules need, with filters that discard calls no rule can match.
     pub fn for_rules(rules: &RuleSet) -> Self {
         Self::for_rules_and(rules, KindSet::EMPTY)
     }
 
-    /// Like [`Self::for_rules`], and all calls of the `unfiltered` event types in addition.
+    /// Like [`Self::for_rules`], but also captures every call for the `unfiltered` event types.
     pub fn for_rules_and(rules: &RuleSet, unfiltered: KindSet) -> Self {
-        // `streams` says whether a rule reads a field about stdin, stdout or stderr.
-        let streams = rules.reads(FieldId::is_about_streams);
+        let streams = rules.reads(FieldId::depends_on_stdio);
         let mut required = rules.required_kinds().union(unfiltered);
         if streams {
             // The dup calls can replace a standard stream.
@@ -89,34 +88,34 @@ impl RequiredSyscalls {
                 required.insert(call.kind);
             }
         }
-        let calls = Self::for_kinds(&required);
+        let syscalls = Self::for_kinds(&required);
 
-        // Two further kinds of calls must not be filtered: those that update the process table (`state`),
-        // and those whose path is compared between their start and their end.
-        let filterable = calls.calls().filter(|call| {
-            let compares_paths = calls.compared && call.is_compared();
-            !call.state && !compares_paths && !unfiltered.contains(call.kind)
+        // Never filter calls that update the process table or whose paths are compared between
+        // entry and exit.
+        let filterable = syscalls.calls().filter(|call| {
+            let compares_paths = syscalls.compare_paths && call.has_compared_paths();
+            !call.changes_state && !compares_paths && !unfiltered.contains(call.kind)
         });
         let filters = Arc::new(SyscallFilters::new(filterable, rules));
 
-        let rules_of_kernel = rules
+        let syscall_rules = rules
             .rules()
             .iter()
             .filter(|rule| rule.enabled && &*rule.source == "syscall");
         Self {
             streams,
             filters,
-            rules: rules_of_kernel
+            rules: syscall_rules
                 .map(|rule| (rule.name.clone(), rule.kinds))
                 .collect(),
             environment: reads_environment(rules),
-            ..calls
+            ..syscalls
         }
     }
 
-    /// Returns the names of the rules for whose event types `selects` is true.
-    pub(super) fn rules_with(&self, selects: impl Fn(&KindSet) -> bool) -> Vec<Text> {
-        let selected = self.rules.iter().filter(|(_, kinds)| selects(kinds));
+    /// Returns the names of the rules whose event types satisfy `predicate`.
+    pub(super) fn rules_with(&self, predicate: impl Fn(&KindSet) -> bool) -> Vec<Text> {
+        let selected = self.rules.iter().filter(|(_, kinds)| predicate(kinds));
         selected.map(|(name, _)| name.clone()).collect()
     }
 
@@ -134,7 +133,7 @@ impl RequiredSyscalls {
         self.environment
     }
 
-    /// Returns the same system calls without filters.
+    /// Returns the same syscalls without filters.
     #[must_use]
     pub fn unfiltered(self) -> Self {
         Self {
@@ -148,14 +147,14 @@ impl RequiredSyscalls {
         &self.filters
     }
 
-    fn of(is_required: impl Fn(&Call) -> bool) -> Self {
-        let mut numbers = [0; (CALLS_MAX / 64) as usize];
+    fn matching(is_required: impl Fn(&Call) -> bool) -> Self {
+        let mut numbers = [0; (SYSCALLS_MAX / 64) as usize];
         for call in CALLS.iter().filter(|call| is_required(call)) {
             numbers[usize::from(call.number) / 64] |= 1 << (call.number % 64);
         }
         Self {
             numbers,
-            compared: false,
+            compare_paths: false,
             streams: false,
             environment: false,
             filters: Arc::default(),
@@ -163,35 +162,35 @@ impl RequiredSyscalls {
         }
     }
 
-    /// Returns whether path arguments are compared between the start and the end of a call.
+    /// Returns whether path arguments are compared between syscall entry and exit.
     pub(crate) fn compares_paths(&self) -> bool {
-        self.compared
+        self.compare_paths
     }
 
-    /// Returns the numbers of the system calls in ascending order.
+    /// Returns the syscall numbers in ascending order.
     pub fn numbers(&self) -> impl Iterator<Item = u16> {
         self.calls().map(|call| call.number)
     }
 
-    /// Returns whether this system call is captured.
+    /// Returns whether the given syscall is captured.
     pub fn contains(&self, number: u16) -> bool {
         self.numbers
             .get(usize::from(number) / 64)
             .is_some_and(|word| word & (1 << (number % 64)) != 0)
     }
 
-    /// Returns the content of the BPF map `calls`, indexed by the system call numbers of this
-    /// architecture. `first_filter` is the index of the first filter in the map of filters.
+    /// Returns the contents of the `calls` BPF map, indexed by native syscall number.
+    /// `first_filter` is where the active filters start in the filter map.
     pub(super) fn rows(&self, first_filter: u16) -> Vec<CallRow> {
         let unused_row = CallRow {
             plan: not_captured(),
             compat: COMPAT_NONE,
             padding: 0,
         };
-        let mut rows = vec![unused_row; CALLS_MAX as usize];
+        let mut rows = vec![unused_row; SYSCALLS_MAX as usize];
 
         for call in self.calls() {
-            rows[usize::from(call.row())].plan = self.plan_of(call, first_filter);
+            rows[usize::from(call.row())].plan = self.plan_for(call, first_filter);
             for number in call.compat {
                 rows[usize::from(*number)].compat = call.row();
             }
@@ -200,16 +199,16 @@ impl RequiredSyscalls {
             }
         }
 
-        // x32 uses the x86-64 numbers with an additional bit, which the BPF programs clear. Only
-        // calls whose structures differ have numbers of their own, and these need rows too.
+        // x32 uses the x86-64 numbers with an extra bit, which the BPF programs clear. Calls with
+        // different struct layouts have their own x32 numbers, which need rows too.
         for (x32, native) in X32_NUMBERS.iter().filter(|_| !IS_ARM64) {
             rows[usize::from(*x32)].plan = rows[usize::from(*native)].plan;
         }
         rows
     }
 
-    /// Returns the plan of a call, with the filter and the flags that depend on the rules.
-    fn plan_of(&self, call: &Call, first_filter: u16) -> CallPlan {
+    /// Returns a call's plan, with the rule-dependent filter and flags filled in.
+    fn plan_for(&self, call: &Call, first_filter: u16) -> CallPlan {
         let mut plan = call.plan;
         let filter_index = self.filters.index_of(call.number);
         plan.values = filter_index.map_or(0, |index| first_filter + index + 1);
@@ -219,8 +218,8 @@ impl RequiredSyscalls {
         plan
     }
 
-    /// Returns the content of the BPF map `socketcalls`: for each call that i386's `socketcall`
-    /// multiplexes, its row in the map `calls`.
+    /// Returns the contents of the `socketcalls` BPF map, which maps each i386 `socketcall`
+    /// operation to its row in `calls`.
     pub(super) fn socketcalls(&self) -> Vec<u16> {
         let mut numbers = vec![COMPAT_NONE; SOCKETCALLS_MAX as usize];
         for call in self.calls().filter(|call| call.socketcall != 0) {
@@ -229,10 +228,10 @@ impl RequiredSyscalls {
         numbers
     }
 
-    /// Returns the content of the BPF map `ring_operations`: for each io_uring operation, the row
-    /// of the equivalent system call in the map `calls`.
+    /// Returns the contents of the `ring_operations` BPF map, which maps each io_uring operation to
+    /// the equivalent syscall's row in `calls`.
     pub(super) fn ring_operations(&self) -> Vec<u16> {
-        let mut numbers = vec![COMPAT_NONE; RING_OPERATIONS_MAX as usize];
+        let mut numbers = vec![COMPAT_NONE; URING_OPCODES_MAX as usize];
         for call in self.calls() {
             for operation in call.operations {
                 numbers[usize::from(*operation)] = call.row();
@@ -246,8 +245,8 @@ impl RequiredSyscalls {
     }
 }
 
-/// Returns whether a rule reads the environment of processes. The environment is captured only
-/// then, because it adds up to 4 KiB to each exec event.
+/// Returns whether any rule reads the process environment. It is captured only on demand because it
+/// adds up to 4 KiB to each exec event.
 pub fn reads_environment(rules: &RuleSet) -> bool {
     let has_argument = |text: &str| text.contains("arg.env") || text.contains("arg[env]");
     rules.reads(|field| matches!(field, FieldId::ProcEnv | FieldId::ProcAenv))
@@ -265,8 +264,8 @@ mod tests {
 
     const OPENAT: u16 = [257, 56][ARCHITECTURE];
 
-    /// Returns the number of the system call with this event type; `None` if it cannot be captured.
-    fn number_of(kind: EventKind) -> Option<u32> {
+    /// Returns the syscall number for an event type, or `None` if it can't be captured.
+    fn syscall_number(kind: EventKind) -> Option<u32> {
         CALLS
             .iter()
             .find(|call| call.kind == kind)
@@ -278,12 +277,12 @@ mod tests {
         assert!(CALLS.windows(2).all(|pair| pair[0].number < pair[1].number));
         for call in CALLS {
             assert_eq!(
-                number_of(call.kind),
+                syscall_number(call.kind),
                 Some(u32::from(call.number)),
                 "{:?}",
                 call.kind
             );
-            assert_eq!(kind_of(u32::from(call.number)), Some(call.kind));
+            assert_eq!(syscall_kind(u32::from(call.number)), Some(call.kind));
         }
     }
 
@@ -300,7 +299,7 @@ mod tests {
         ];
         for (number, kind) in pairs {
             assert_eq!(
-                i64::from(call_of(number_of(kind).unwrap()).unwrap().native),
+                i64::from(find_call(syscall_number(kind).unwrap()).unwrap().native),
                 number
             );
         }
@@ -348,7 +347,7 @@ mod tests {
         assert!(required.contains(257));
         assert!(
             required.contains(80),
-            "chdir is needed for the current directory"
+            "chdir is needed to track the working directory"
         );
         assert!(!required.contains(2), "no rule needs open");
         let rows = required.rows(0);

@@ -1,11 +1,11 @@
-//! Converts the filter of an event type into the lookup tables by which the BPF programs filter a
-//! system call.
+//! Compiles an event type's filter into the lookup tables that the BPF programs use to filter a
+//! syscall.
 //!
-//! A filter is a list of alternatives, and a system call passes if it meets all tests of at least
-//! one alternative. Each alternative owns some bits of a mask. For each value of the system call, a
-//! table has the mask of the alternatives that remain possible with that value.
+//! A filter is a list of alternatives, and a syscall passes if it satisfies every test in at least
+//! one of them. Each alternative owns some bits in a mask. A table maps each argument or result
+//! value to the mask of alternatives that can still match.
 //!
-//! Tests that the tables cannot express are omitted, so that more events pass.
+//! Tests that the tables can't express are omitted, which only lets more events through.
 
 use tiercel_detection::event::flags::{CHMOD_MODE, FILE_FLAGS, ppm_open_flags, ppm_ptrace_request};
 use tiercel_detection::event::{EventKind, FdKind, kinds};
@@ -13,40 +13,40 @@ use tiercel_detection::kernel_filter::{
     DESCRIPTOR_KINDS, KernelTest, KindFilter, PathSubject, Quantity, Ranges,
 };
 use tiercel_ebpf::abi::{
-    ARGUMENT_NONE, BIT_NO_DIRECTORY, BitTest, CHOICE_MESSAGE_ADDRESS, CHOICE_RESULT, HANDLER_DUP,
+    ARGUMENT_NONE, BIT_NOT_DIRECTORY, BitTest, CHOICE_MESSAGE_ADDRESS, CHOICE_RESULT, HANDLER_DUP,
     HANDLER_NETWORK, HANDLER_OPEN, PLAN_TASK, PathTrigrams, PortRange, ValueFilter,
 };
 
 use super::trigrams::{self, Trigram};
-use crate::kernel_event::CONNECT_CONTINUES;
+use crate::kernel_event::CONNECT_INTERRUPTED;
 use crate::syscall::call::Call;
 
-/// `EINPROGRESS`: the socket table treats such a connection like an established one.
+/// `EINPROGRESS`. The socket table treats an in-progress connection as established.
 const IN_PROGRESS: usize = 115;
 
-/// Bits of a mask that are divided among the alternatives of a filter. A filter always has fewer
+/// Number of mask bits to divide among a filter's alternatives. A filter always has fewer
 /// alternatives than this.
 const BITS_MAX: usize = 31;
 
-/// Number of access modes of an open; each has its own bit in the tested word.
+/// Number of file access modes. Each has its own bit in the tested word.
 const ACCESS_MODES: u32 = 4;
 
-/// The bits for reading and writing in Falco's flags of an open.
+/// The read and write bits in Falco's open flags.
 const READ_WRITE: u64 = 3;
-/// Falco's flag for an open that created the file. It is known only at the end of the call.
+/// Falco's flag for an open that created the file, which is known only on syscall exit.
 const CREATED: u64 = 0x4000;
-/// Falco's flags for a file in a layer of an overlay. They do not depend on the call's arguments.
+/// Falco's overlay layer flags, which don't depend on the call's arguments.
 const LAYERS: u64 = 0x1_8000;
-/// `O_CREAT` and the bit of `O_TMPFILE`; without one of them no file is created.
-const CREATING: u32 = 0o20_000_100;
+/// `O_CREAT` and the `O_TMPFILE` bit. Creating a file requires one of them.
+const CREATE_FLAGS: u32 = 0o20_000_100;
 
-/// Builds the filter of one system call. At first every value allows all alternatives; each test
-/// then clears the bits of its alternative for the values that fail the test.
+/// Builds one syscall's filter. Every value starts out allowing all alternatives, and each test
+/// clears its alternative's bits for the values that fail it.
 pub(super) struct FilterBuilder<'a> {
     call: &'a Call,
-    /// Successful calls change state that the agent tracks, so they must not be filtered.
+    /// Whether successful calls change state that the agent tracks, and so must not be filtered.
     updates_state: bool,
-    /// The mask with the bits of all alternatives.
+    /// A mask covering every alternative.
     all: u32,
     filter: ValueFilter,
     /// Number of used entries in `filter.bits`.
@@ -56,12 +56,13 @@ pub(super) struct FilterBuilder<'a> {
     /// Alternatives that require a port.
     by_port: u32,
     paths: PathTrigrams,
-    /// Alternatives that require a path which can be tested by trigrams.
+    /// Alternatives that require a path that can be tested with trigrams.
     by_path: u32,
 }
 
-/// Returns the filter of a system call, with the trigrams of its paths if it tests any; `None` if
-/// it would filter nothing. `tracks_sockets` tells whether later events need the state of sockets.
+/// Compiles a syscall's filter, along with a trigram table if it tests paths. Returns `None` if the
+/// filter would exclude nothing. `tracks_sockets` indicates whether later events depend on socket
+/// state.
 pub(super) fn compile(
     call: &Call,
     filter: &KindFilter,
@@ -77,7 +78,7 @@ pub(super) fn compile(
             .iter()
             .map(|term| path_trigrams(call, term.tests())),
     );
-    let widths = divide_bits(&Vec::from_iter(pairs.iter().map(Vec::len)));
+    let widths = allocate_bits(&Vec::from_iter(pairs.iter().map(Vec::len)));
     let mut builder = FilterBuilder::new(
         call,
         widths.iter().sum(),
@@ -97,9 +98,8 @@ pub(super) fn compile(
     builder.finish()
 }
 
-/// Translates the first usable path test among `tests` into pairs of trigrams. A path can pass that
-/// test only if it contains both trigrams of at least one pair. The result is empty if no path test
-/// is usable.
+/// Translates the first usable path test into trigram pairs. A path can pass only if it contains
+/// both trigrams of at least one pair. The result is empty if no path test is usable.
 fn path_trigrams(call: &Call, tests: &[KernelTest]) -> Vec<[Trigram; 2]> {
     let mut patterns = tests.iter().filter_map(|test| match test {
         KernelTest::Path(PathSubject::Given | PathSubject::Descriptor, patterns)
@@ -109,17 +109,19 @@ fn path_trigrams(call: &Call, tests: &[KernelTest]) -> Vec<[Trigram; 2]> {
         }
         KernelTest::Number(..) | KernelTest::Bits { .. } | KernelTest::Path(..) => None,
     });
-    patterns.find_map(trigrams::of_patterns).unwrap_or_default()
+    patterns
+        .find_map(trigrams::for_patterns)
+        .unwrap_or_default()
 }
 
-/// Returns how many bits of a mask each alternative owns, given the number of its path patterns. Each
-/// gets one, and each further bit goes to the alternative in which most patterns share a bit.
-fn divide_bits(pattern_counts: &[usize]) -> Vec<usize> {
+/// Allocates mask bits to alternatives based on their path pattern counts. Each gets one bit, and
+/// each remaining bit goes to the alternative with the most patterns per bit.
+fn allocate_bits(pattern_counts: &[usize]) -> Vec<usize> {
     let mut widths = vec![1; pattern_counts.len()];
     for _ in widths.len()..BITS_MAX {
-        let sharing = |index: &usize| pattern_counts[*index].div_ceil(widths[*index]);
-        match (0..widths.len()).max_by_key(sharing) {
-            Some(index) if sharing(&index) > 1 => widths[index] += 1,
+        let patterns_per_bit = |index: &usize| pattern_counts[*index].div_ceil(widths[*index]);
+        match (0..widths.len()).max_by_key(patterns_per_bit) {
+            Some(index) if patterns_per_bit(&index) > 1 => widths[index] += 1,
             Some(_) | None => break,
         }
     }
@@ -127,14 +129,11 @@ fn divide_bits(pattern_counts: &[usize]) -> Vec<usize> {
 }
 
 impl<'a> FilterBuilder<'a> {
-    /// Starts a filter that lets every call pass. A call is recorded if it satisfies one of the
-    /// alternatives of the filter. Each table entry is a mask of the alternatives that are possible
-    /// with that value, and at first allows all of them. `bits` is the number of mask bits that the
-    /// alternatives own together.
+    /// Creates a filter that passes every call. `bits` is the total number of mask bits allocated
+    /// to the alternatives.
     ///
-    /// `updates_state` says that the agent tracks the effect of the call, so that it must pass
-    /// whenever it succeeds. The tables of ports and paths start empty, because no alternative
-    /// requires a port or a path yet. The lengths of all tables are fixed by the BPF programs.
+    /// The port and path tables start empty because no alternative requires a port or path yet.
+    /// Table sizes are fixed by the BPF programs.
     fn new(call: &'a Call, bits: usize, updates_state: bool) -> Self {
         let all = (1 << bits) - 1;
         let filter = ValueFilter {
@@ -173,23 +172,22 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Adds one test of an alternative to the tables of the filter. A call is recorded if it passes
-    /// all tests of one alternative, so a test that the tables cannot express is safely omitted.
-    /// `alternative` is the mask with the bits of that alternative.
+    /// Adds a test to the alternative whose mask is `alternative`, unless the tables can't express
+    /// the test.
     fn add(&mut self, alternative: u32, test: &KernelTest) {
         match test {
             KernelTest::Number(Quantity::Result, ranges) => {
                 self.restrict_results(alternative, ranges)
             }
 
-            // `Renamed` (the call has changed the name of its socket) and `Contained` (the process
-            // is in a container) are 0 or 1, so ranges without 0 require them to be true. Only a
-            // call with an address can change the name of its socket.
-            KernelTest::Number(Quantity::Renamed, ranges) if !ranges.contains(0) => {
+            // `NameChanged` (the call changed its socket's name) and `InContainer` (the process is in a
+            // container) are booleans, so a range that excludes 0 requires them to be true. Only a
+            // call with an address can change its socket's name.
+            KernelTest::Number(Quantity::NameChanged, ranges) if !ranges.contains(0) => {
                 self.require_address(alternative)
             }
-            // The remaining tests are skipped for calls that update the agent's state, because
-            // these must pass whenever they succeed.
+            // Calls that update the agent's state must pass whenever they succeed, so skip the
+            // remaining tests.
             _ if self.updates_state => {}
             KernelTest::Number(Quantity::Port, ranges)
                 if self.call.handler() == HANDLER_NETWORK =>
@@ -202,10 +200,10 @@ impl<'a> FilterBuilder<'a> {
             KernelTest::Number(Quantity::DescriptorKind, ranges) if is_open(self.call) => {
                 self.restrict_kind(alternative, ranges);
             }
-            KernelTest::Number(Quantity::Contained, ranges) if !ranges.contains(0) => {
+            KernelTest::Number(Quantity::InContainer, ranges) if !ranges.contains(0) => {
                 self.filter.in_containers |= alternative;
             }
-            KernelTest::Number(Quantity::Choice(name, _), ranges) => {
+            KernelTest::Number(Quantity::EnumParameter(name, _), ranges) => {
                 self.restrict_choice(alternative, name, ranges)
             }
             KernelTest::Bits {
@@ -222,7 +220,7 @@ impl<'a> FilterBuilder<'a> {
                 table: Some(table),
                 any,
             } if *table == CHMOD_MODE => {
-                // The mode is the third argument of fchmodat, and the second one otherwise.
+                // The mode is the third argument to fchmodat, and the second otherwise.
                 let position = if self.call.kind == kinds::FCHMODAT {
                     2
                 } else {
@@ -232,18 +230,18 @@ impl<'a> FilterBuilder<'a> {
                     self.require_bits(alternative, position, any);
                 }
             }
-            // `require_path` handles all tests of paths together.
+            // `require_path` handles all path tests together.
             KernelTest::Number(..) | KernelTest::Bits { .. } | KernelTest::Path(..) => {}
         }
     }
 
     /// Restricts an alternative to calls whose result is in `ranges`.
     fn restrict_results(&mut self, alternative: u32, ranges: &Ranges) {
-        for (error, passing) in (0..).zip(&mut self.filter.by_errno) {
-            let possible = if error == 0 {
-                reaches(ranges, 0)
+        for (errno, passing) in (0..).zip(&mut self.filter.by_errno) {
+            let possible = if errno == 0 {
+                has_value_at_least(ranges, 0)
             } else {
-                ranges.contains(-error)
+                ranges.contains(-errno)
             };
             if !possible {
                 *passing &= !alternative;
@@ -262,7 +260,7 @@ impl<'a> FilterBuilder<'a> {
     /// counts as descriptor -1.
     fn restrict_descriptor(&mut self, alternative: u32, ranges: &Ranges) {
         let [success, errors @ ..] = &mut self.filter.by_errno;
-        if !reaches(ranges, 0) {
+        if !has_value_at_least(ranges, 0) {
             *success &= !alternative;
         }
         if !ranges.contains(-1) {
@@ -272,45 +270,45 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Restricts an alternative to opens of the file types in `ranges`. Failed opens still pass,
-    /// because the type of their file is unknown.
+    /// Restricts an alternative to opens of the file types in `ranges`. Failed opens still pass
+    /// because their file type is unknown.
     fn restrict_kind(&mut self, alternative: u32, ranges: &Ranges) {
         let allows_files = contains_kind(ranges, FdKind::File);
         let allows_directories = contains_kind(ranges, FdKind::Directory);
         match (allows_files, allows_directories) {
             (false, false) => self.filter.by_errno[0] &= !alternative,
             (true, false) => {
-                self.require_bits(alternative, self.call.open_flags(), BIT_NO_DIRECTORY)
+                self.require_bits(alternative, self.call.open_flags(), BIT_NOT_DIRECTORY)
             }
             (_, true) => {}
         }
     }
 
-    /// Restricts an alternative to calls whose parameter `name` is in `ranges`. Only three
-    /// parameters are supported, and each is the first argument of its call.
+    /// Restricts an alternative to calls whose `name` parameter is in `ranges`. Only three
+    /// parameters are supported, and each is its call's first argument.
     fn restrict_choice(&mut self, alternative: u32, name: &str, ranges: &Ranges) {
         // The ranges contain Falco's values, which can differ from the kernel's.
-        let portable: fn(u64) -> u64 = match (self.call.kind, name) {
+        let to_falco: fn(u64) -> u64 = match (self.call.kind, name) {
             (kinds::PTRACE, "request") => ppm_ptrace_request,
             (kinds::SOCKET, "domain") | (kinds::BPF, "cmd") => |value| value,
             _ => return,
         };
 
-        // `by_choice` can test only one value. An argument is more selective than the result, so
-        // it replaces a test of the result.
+        // `by_choice` can test only one value. An argument is more selective than the result, so it
+        // takes precedence.
         if self.filter.choice == CHOICE_RESULT {
             self.filter.by_choice = [self.all; 64];
         }
         self.filter.choice = 0;
 
         self.restrict_choices(alternative, |value| {
-            let value = u64::try_from(value).map(portable).unwrap_or(u64::MAX);
+            let value = u64::try_from(value).map(to_falco).unwrap_or(u64::MAX);
             i64::try_from(value).is_ok_and(|value| ranges.contains(value))
         });
     }
 
-    /// Removes an alternative from the rows of `by_choice` whose value `contains` rejects. The last
-    /// row stands for all other values, so it keeps all alternatives.
+    /// Clears an alternative from each `by_choice` row whose value fails `contains`. The last row
+    /// is a catch-all, so it keeps every alternative.
     fn restrict_choices(&mut self, alternative: u32, contains: impl Fn(i64) -> bool) {
         let last = self.filter.by_choice.len() - 1;
         for (value, passing) in (0..).zip(&mut self.filter.by_choice[..last]) {
@@ -320,9 +318,9 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Restricts an alternative to calls whose argument at `position` has one of the bits in `any`.
-    /// Equal tests share an entry of the table. A test is omitted if the table is full or already
-    /// tests another argument.
+    /// Restricts an alternative to calls whose argument at `position` has at least one bit from
+    /// `any` set. Identical tests share a table entry. The test is omitted if the table is full or
+    /// already tests another argument.
     fn require_bits(&mut self, alternative: u32, position: i8, any: u32) {
         if position == ARGUMENT_NONE
             || ![ARGUMENT_NONE, position].contains(&self.filter.bits_argument)
@@ -332,8 +330,8 @@ impl<'a> FilterBuilder<'a> {
         self.filter.bits_argument = position;
 
         let used = &mut self.filter.bits[..self.bit_tests];
-        if let Some(known) = used.iter_mut().find(|test| test.any == any) {
-            known.otherwise &= !alternative;
+        if let Some(existing) = used.iter_mut().find(|test| test.any == any) {
+            existing.otherwise &= !alternative;
         } else if let Some(free) = self.filter.bits.get_mut(self.bit_tests) {
             *free = BitTest {
                 any,
@@ -373,8 +371,6 @@ impl<'a> FilterBuilder<'a> {
             .chain(closed)
             .collect();
 
-        // `port_ranges` counts the used entries of the table. `by_port` and `alternative` are
-        // masks, and `by_port` has the bits of the alternatives that test a port.
         let free_entries = &mut self.filter.ports[self.port_ranges..];
         if self.by_port & alternative != 0 || intervals.len() > free_entries.len() {
             return;
@@ -391,17 +387,18 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Restricts an alternative to paths that contain one of these pairs of trigrams, if there are any.
+    /// Restricts an alternative to paths that contain one of the trigram pairs. Does nothing if
+    /// `pairs` is empty.
     fn require_path(&mut self, alternative: u32, pairs: Vec<[Trigram; 2]>) {
         if pairs.is_empty() {
             return;
         }
         self.by_path |= alternative;
 
-        // If two patterns share a bit, a path also passes with one trigram from each of them. So
-        // the patterns are spread over all bits of the alternative.
+        // When two patterns share a bit, a path with one trigram from each also passes. Spread the
+        // patterns across the alternative's bits to reduce these false positives.
         let bits = (0..BITS_MAX)
-            .map(|at| 1 << at)
+            .map(|position| 1 << position)
             .filter(|bit| bit & alternative != 0)
             .cycle();
         for (pair, bit) in pairs.into_iter().zip(bits) {
@@ -409,14 +406,10 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Returns the filter, with its trigrams if it tests paths; `None` if it would filter nothing.
-    ///
-    /// Each table entry is a mask of the alternatives that a call with that value can still match.
-    /// `all` has all alternatives, and `by_path` and `by_port` those that require a path or a port.
-    /// The choice is an argument that is tested against a set of values.
+    /// Returns the filter, along with its trigrams if it tests paths, or `None` if it would exclude
+    /// nothing.
     fn finish(mut self) -> Option<(ValueFilter, Option<Box<PathTrigrams>>)> {
-        // A call that updates state always passes if it has succeeded (error number 0) or is in
-        // progress.
+        // A call that updates state always passes if it succeeded (errno 0) or is in progress.
         if self.updates_state {
             self.filter.by_errno[0] = self.all;
             self.filter.by_errno[IN_PROGRESS] = self.all;
@@ -425,8 +418,8 @@ impl<'a> FilterBuilder<'a> {
             // Events report these errors as a connection in progress, so they pass wherever
             // EINPROGRESS passes.
             let in_progress = self.filter.by_errno[IN_PROGRESS];
-            for (error, passing) in (0_i64..).zip(&mut self.filter.by_errno) {
-                if CONNECT_CONTINUES.contains(&-error) {
+            for (errno, passing) in (0_i64..).zip(&mut self.filter.by_errno) {
+                if CONNECT_INTERRUPTED.contains(&-errno) {
                     *passing |= in_progress;
                 }
             }
@@ -460,19 +453,18 @@ impl<'a> FilterBuilder<'a> {
     }
 }
 
-/// Returns whether successful calls change the state of sockets or tasks, on which later events
-/// depend.
+/// Returns whether successful calls change socket or task state that later events depend on.
 ///
-/// A new socket has no state yet. The state of a closed socket with the same inode number need not
-/// be removed here: inode numbers repeat only after four billion sockets.
+/// A new socket has no state yet. There is no need to clear the state of a closed socket with the
+/// same inode number here, because inode numbers repeat only after four billion sockets.
 fn updates_state(call: &Call, tracks_sockets: bool) -> bool {
     tracks_sockets && call.handler() == HANDLER_NETWORK && call.kind != kinds::SOCKET
         || call.has_flag(PLAN_TASK)
 }
 
-/// Returns whether the event of a system call depends on earlier calls on its socket.
+/// Returns whether a syscall's event depends on earlier calls on its socket.
 pub(super) fn uses_socket_state(call: &Call) -> bool {
-    const OTHERS: [EventKind; 6] = [
+    const INDEPENDENT_KINDS: [EventKind; 6] = [
         kinds::SOCKET,
         kinds::CONNECT,
         kinds::ACCEPT,
@@ -481,7 +473,7 @@ pub(super) fn uses_socket_state(call: &Call) -> bool {
         kinds::LISTEN,
     ];
     call.handler() == HANDLER_DUP
-        || (call.handler() == HANDLER_NETWORK && !OTHERS.contains(&call.kind))
+        || (call.handler() == HANDLER_NETWORK && !INDEPENDENT_KINDS.contains(&call.kind))
 }
 
 fn is_open(call: &Call) -> bool {
@@ -489,51 +481,50 @@ fn is_open(call: &Call) -> bool {
 }
 
 fn creates_descriptor(call: &Call) -> bool {
-    const OTHERS: [EventKind; 2] = [kinds::SOCKET, kinds::OPEN_BY_HANDLE_AT];
-    is_open(call) || OTHERS.contains(&call.kind)
+    const OTHER_KINDS: [EventKind; 2] = [kinds::SOCKET, kinds::OPEN_BY_HANDLE_AT];
+    is_open(call) || OTHER_KINDS.contains(&call.kind)
 }
 
-/// Returns whether `ranges`, a set of positions in [`DESCRIPTOR_KINDS`], contains this kind.
+/// Returns whether `ranges`, a set of indices into [`DESCRIPTOR_KINDS`], contains `kind`.
 fn contains_kind(ranges: &Ranges, kind: FdKind) -> bool {
     (0..)
         .zip(DESCRIPTOR_KINDS)
-        .any(|(position, known)| known == kind && ranges.contains(position))
+        .any(|(position, candidate)| candidate == kind && ranges.contains(position))
 }
 
-/// Returns whether the set contains a number not less than `least`.
-fn reaches(ranges: &Ranges, least: i64) -> bool {
+fn has_value_at_least(ranges: &Ranges, minimum: i64) -> bool {
     ranges
         .intervals()
         .last()
-        .is_some_and(|(_, high)| *high >= least)
+        .is_some_and(|(_, high)| *high >= minimum)
 }
 
-/// Converts a test of Falco's open flags into a test of the kernel's. `any` holds the Falco flags
-/// of which the rule requires at least one. An open can match only if it has one of the returned
-/// bits. Returns `None` if a flag in `any` does not depend on the arguments of the call.
+/// Converts a test on Falco's open flags into one on the kernel's. The rule requires at least one
+/// of the Falco flags in `any`, and an open can match only if it has one of the returned bits.
+/// Returns `None` if a flag in `any` doesn't depend on the call's arguments.
 fn open_bits(any: u64) -> Option<u32> {
     if any & LAYERS != 0 {
         return None;
     }
 
-    // Converts kernel open flags to Falco's, and keeps those that the rule tests. The three `false`
-    // arguments mean that no file is created, and that the file is in neither overlay layer.
+    // Convert kernel flags to Falco's and keep the ones that the rule tests, assuming an existing
+    // file that isn't on an overlay.
     let tested_flags = |flags: u32| ppm_open_flags(flags, false, false, false) & any;
     let mut bits = 0;
 
-    // The BPF program represents the access mode `n` (such as `O_RDWR`) by bit `n`.
+    // The BPF program encodes access mode `n` (such as `O_RDWR`) as bit `n`.
     for mode in 0..ACCESS_MODES {
         if tested_flags(mode) & READ_WRITE != 0 {
             bits |= 1 << mode;
         }
     }
 
-    // The remaining kernel flags are examined bit by bit. A bit matters if it alone causes a tested
-    // flag, or if a tested flag is lost without it. The second case finds flags that consist of
-    // several bits, such as `O_TMPFILE`.
+    // Check the remaining kernel flags one bit at a time. A bit matters if it sets a tested flag on
+    // its own, or if clearing it removes one. The second case catches multi-bit flags such as
+    // `O_TMPFILE`.
     let tested_non_mode_flags = |flags: u32| tested_flags(flags) & !READ_WRITE;
     let all_non_mode_bits = !(ACCESS_MODES - 1);
-    // The bit after those of the access modes is skipped, because it is `BIT_NO_DIRECTORY`.
+    // Skip the bit after the access modes, which is `BIT_NOT_DIRECTORY`.
     for position in ACCESS_MODES + 1..u32::BITS {
         let bit = 1 << position;
         if tested_non_mode_flags(bit) != 0
@@ -544,9 +535,9 @@ fn open_bits(any: u64) -> Option<u32> {
         }
     }
 
-    // Whether a file is created is known only afterwards, but it needs a flag in `CREATING`.
+    // File creation is known only after the call, but it requires one of `CREATE_FLAGS`.
     if any & CREATED != 0 {
-        bits |= CREATING;
+        bits |= CREATE_FLAGS;
     }
     Some(bits)
 }
@@ -565,14 +556,14 @@ mod tests {
             (open_bits(READ), open_bits(WRITE)),
             (Some(0b101), Some(0b110))
         );
-        // Falco's 0x4 is O_CREAT. Its 0x2000 is O_TMPFILE, which includes the bit of O_DIRECTORY.
+        // Falco's 0x4 is O_CREAT. Its 0x2000 is O_TMPFILE, which includes the O_DIRECTORY bit.
         assert_eq!(
             (open_bits(0x4), open_bits(0x2000)),
             (Some(0o100), Some(0o20_200_000))
         );
         assert_eq!(
             (open_bits(CREATED), open_bits(LAYERS)),
-            (Some(CREATING), None)
+            (Some(CREATE_FLAGS), None)
         );
     }
 }

@@ -1,10 +1,10 @@
-//! Kernel filters: they exclude system calls that no rule can match, before an event is captured.
+//! Kernel filters, which discard syscalls that no rule can match before an event is captured.
 //!
-//! Detection derives filters of event types from the rules ([`tiercel_detection::kernel_filter`]).
-//! This module converts them into lookup tables for the BPF programs (`value_filter.h`,
-//! `path_filter.h`): one entry for each value of a system call, with bits for each alternative of
-//! the condition. A system call is excluded only if it cannot match any rule and does not change
-//! state that the agent tracks.
+//! Detection derives a filter for each event type from the rules
+//! ([`tiercel_detection::kernel_filter`]). This module compiles those filters into lookup tables
+//! for the BPF programs (`value_filter.h`, `path_filter.h`). The tables have one entry per argument
+//! or result value, with bits for each alternative in the condition. A syscall is discarded only if
+//! it can't match any rule and doesn't change state that the agent tracks.
 
 mod compile;
 mod trigrams;
@@ -16,46 +16,47 @@ use tiercel_ebpf::abi::{PathTrigrams, TRIGRAMS_MAX, VALUE_FILTERS_MAX, ValueFilt
 
 use super::call::Call;
 
-/// Filters of the captured system calls, by index.
+/// The filters for the captured syscalls.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SyscallFilters {
     /// The system call numbers, in the same order as `filters`.
     numbers: Vec<u16>,
     filters: Vec<ValueFilter>,
-    /// The distinct tables of trigrams. Related system calls usually share one table.
+    /// Deduplicated trigram tables. Related syscalls usually share one.
     trigrams: Vec<Box<PathTrigrams>>,
-    /// Paths in rules whose files must be recognised under any name.
+    /// Literal paths from the rules. These files must be recognized even when accessed under
+    /// another name.
     paths: Vec<Text>,
 }
 
 impl SyscallFilters {
-    /// Builds the filters of the given system calls. If the maps are full, a system call has no
-    /// filter.
+    /// Builds filters for the given syscalls. Once the maps are full, the remaining syscalls are
+    /// left unfiltered.
     pub(crate) fn new<'a>(calls: impl Iterator<Item = &'a Call>, rules: &RuleSet) -> Self {
-        let of_kinds = rules.value_filters();
+        let kind_filters = rules.value_filters();
         let calls: Vec<&Call> = calls.collect();
 
-        // The event of `connect` depends on earlier calls on the socket if a rule tests whether its
-        // name has changed.
+        // If a rule tests whether a socket's name changed, `connect` events depend on earlier calls
+        // on that socket.
         let tracks_sockets = calls.iter().any(|call| compile::uses_socket_state(call))
             || rules.reads(|field| field == FieldId::FdNameChanged);
 
-        let mut all = Self {
+        let mut result = Self {
             paths: rules.literal_paths().into_iter().collect(),
             ..Self::default()
         };
         for call in calls {
             if let Some((filter, trigrams)) =
-                compile::compile(call, of_kinds.of(call.kind), tracks_sockets)
+                compile::compile(call, kind_filters.for_kind(call.kind), tracks_sockets)
             {
-                all.add(call.number, filter, trigrams);
+                result.add(call.number, filter, trigrams);
             }
         }
-        all
+        result
     }
 
-    /// Returns a copy with the paths but without filters. The paths are needed even without
-    /// filtering, because events about their files have reserved space in the ring buffers.
+    /// Returns a copy with only the paths. They are needed even without filtering, because events
+    /// for their files get reserved ring buffer space.
     pub(crate) fn only_paths(&self) -> Self {
         Self {
             paths: self.paths.clone(),
@@ -65,8 +66,8 @@ impl SyscallFilters {
 
     fn add(&mut self, number: u16, mut filter: ValueFilter, trigrams: Option<Box<PathTrigrams>>) {
         if let Some(trigrams) = trigrams {
-            let known = self.trigrams.iter().position(|known| *known == trigrams);
-            let index = known.unwrap_or_else(|| {
+            let existing = self.trigrams.iter().position(|known| *known == trigrams);
+            let index = existing.unwrap_or_else(|| {
                 self.trigrams.push(trigrams);
                 self.trigrams.len() - 1
             });
@@ -82,20 +83,20 @@ impl SyscallFilters {
         }
     }
 
-    /// Returns the index of the filter of a system call.
+    /// Returns the index of a syscall's filter.
     pub(crate) fn index_of(&self, number: u16) -> Option<u16> {
         self.numbers
             .iter()
-            .position(|known| *known == number)
+            .position(|candidate| *candidate == number)
             .and_then(|index| u16::try_from(index).ok())
     }
 
-    /// Returns the filters; the indices of their trigrams start at `first_trigrams`.
-    pub(crate) fn filters(&self, first_trigrams: u16) -> impl Iterator<Item = ValueFilter> {
+    /// Returns the filters with `trigram_offset` added to their trigram table indices.
+    pub(crate) fn filters(&self, trigram_offset: u16) -> impl Iterator<Item = ValueFilter> {
         self.filters.iter().copied().map(move |mut filter| {
             // 0 means that the filter has no trigrams.
             if filter.trigrams != 0 {
-                filter.trigrams += first_trigrams;
+                filter.trigrams += trigram_offset;
             }
             filter
         })
@@ -105,7 +106,7 @@ impl SyscallFilters {
         &self.trigrams
     }
 
-    /// Returns the paths whose files must be recognised under any name.
+    /// Returns the literal paths from the rules.
     pub(crate) fn paths(&self) -> &[Text] {
         &self.paths
     }

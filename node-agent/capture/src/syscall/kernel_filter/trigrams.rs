@@ -1,5 +1,5 @@
-//! Trigrams of the path patterns in rules: a BPF program can test many patterns in one pass over a
-//! path.
+//! Extracts trigrams from the rules' path patterns, so that a BPF program can test many patterns in
+//! one pass over a path.
 
 use std::sync::LazyLock;
 
@@ -13,18 +13,17 @@ const COMMON: &[u8] = b"/usr/lib/x86_64-linux-gnu/libc.so.6/libstdc++.so/usr/sha
     /home/user/src/main/target/debug/deps/include/linux/node_modules/index.js/package.json/tmp/run/systemd/log/\
     /app/config.yaml/private/archive/usr/bin/";
 
-/// How often each byte occurs in [`COMMON`]. Of two equally rare trigrams, the one with the rarer
-/// bytes is chosen.
+/// How often each byte occurs in [`COMMON`]. Used to break ties between equally rare trigrams.
 static BYTE_COUNTS: LazyLock<[usize; 256]> = LazyLock::new(|| {
     std::array::from_fn(|byte| {
         COMMON
             .iter()
-            .filter(|known| usize::from(**known) == byte)
+            .filter(|other| usize::from(**other) == byte)
             .count()
     })
 });
 
-/// How often each hash occurs among the trigrams of [`COMMON`].
+/// How often each trigram hash occurs in [`COMMON`].
 static HASH_COUNTS: LazyLock<Vec<usize>> = LazyLock::new(|| {
     let mut counts = vec![0; 1 << HASH_BITS];
     for trigram in COMMON.array_windows() {
@@ -36,21 +35,21 @@ static HASH_COUNTS: LazyLock<Vec<usize>> = LazyLock::new(|| {
 /// The number of bits that [`hash`] returns.
 const HASH_BITS: u32 = 12;
 
-/// Three bytes within one path component and its slashes. BPF programs read the components from the
-/// leaf to the root, so a trigram cannot span two of them.
+/// Three bytes from one path component and its surrounding slashes. The BPF programs read
+/// components from leaf to root, so a trigram can't span two of them.
 pub(super) type Trigram = [u8; 3];
 
-/// Returns two trigrams for each pattern; every path that matches the pattern contains them. `None`
-/// if a pattern is too short, or is not a text comparison.
-pub(super) fn of_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> {
+/// Returns two trigrams per pattern that every matching path must contain. Returns `None` if any
+/// pattern is too short or isn't a string comparison.
+pub(super) fn for_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> {
     if patterns.has_top_level() {
         return None;
     }
     let lists = [
-        patterns.exact_texts(),
-        patterns.beginnings(),
-        patterns.endings(),
-        patterns.contained(),
+        patterns.exact_paths(),
+        patterns.prefix_patterns(),
+        patterns.suffix_patterns(),
+        patterns.substring_patterns(),
     ];
     lists
         .into_iter()
@@ -59,29 +58,31 @@ pub(super) fn of_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> 
         .collect()
 }
 
-/// Returns the two trigrams of a text that are rarest in common paths. If the text has only one
-/// usable trigram, that trigram is returned twice.
+/// Returns the two trigrams in `text` that are rarest in common paths. If only one is usable, it is
+/// returned twice.
 fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
-    // In events, U+FFFD stands for invalid bytes. The BPF program sees the original bytes, so it
-    // would not find the trigrams of such a text.
-    if text.windows(3).any(|three| three == "\u{fffd}".as_bytes()) {
+    // In events, U+FFFD replaces invalid bytes. The BPF program sees the original bytes, so it
+    // would never find these trigrams.
+    if text
+        .windows(3)
+        .any(|window| window == "\u{fffd}".as_bytes())
+    {
         return None;
     }
 
     let candidates = text
         .windows(3)
-        .filter(|three| three[1] != b'/' && !three.contains(&0));
-    let first = candidates.clone().min_by_key(|three| frequency(three))?;
+        .filter(|window| window[1] != b'/' && !window.contains(&0));
+    let first = candidates.clone().min_by_key(|window| frequency(window))?;
     let second = candidates
         .rev()
-        .filter(|three| *three != first)
-        .min_by_key(|three| frequency(three))
+        .filter(|window| *window != first)
+        .min_by_key(|window| frequency(window))
         .unwrap_or(first);
     Some([first.try_into().ok()?, second.try_into().ok()?])
 }
 
-/// Returns how common a trigram is: how often it or another with its hash occurs in [`COMMON`], and
-/// how often its bytes do.
+/// Returns how often a trigram's hash occurs in [`COMMON`], and how often its bytes do.
 fn frequency(trigram: &[u8]) -> (usize, usize) {
     let occurrences = HASH_COUNTS[hash([trigram[0], trigram[1], trigram[2]])];
     let byte_occurrences = trigram
@@ -93,8 +94,8 @@ fn frequency(trigram: &[u8]) -> (usize, usize) {
 
 /// Adds an alternative that requires both trigrams.
 pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], alternative: u32) {
-    // The BPF program sees a zero byte instead of a slash at both ends of the given path, and
-    // between the names of a path that it walks from leaf to root. So both forms are added.
+    // The BPF program sees a NUL instead of a slash at both ends of a user-supplied path, and
+    // between components when it walks a path from leaf to root. Add both forms.
     let forms = |byte| [byte, if byte == b'/' { 0 } else { byte }];
 
     // The first trigram uses the lower half of an entry, the second trigram the upper half.
@@ -107,7 +108,7 @@ pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], alternative:
     }
 }
 
-/// Returns the index of a trigram, as `alternatives_of_trigram` does in the BPF program.
+/// Returns a trigram's table index. Must match `match_trigram` in the BPF program.
 fn hash([first, second, third]: Trigram) -> usize {
     let product = u32::from_le_bytes([first, second, third, 0]).wrapping_mul(0xc2b2_af00);
     (product >> (u32::BITS - HASH_BITS)) as usize
@@ -117,10 +118,10 @@ fn hash([first, second, third]: Trigram) -> usize {
 mod tests {
     use super::*;
 
-    /// The official rules search for `../`. That pattern is a single trigram, so a hash collision
-    /// with a common trigram would let most paths pass.
+    /// Falco's official rules search for `../`. That pattern is a single trigram, so a hash
+    /// collision with a common trigram would let most paths pass.
     #[test]
-    fn parent_directory_collides_with_no_common_trigram() {
+    fn parent_directory_does_not_collide_with_common_trigrams() {
         let mut table = PathTrigrams {
             alternatives: [0; 4096],
         };
@@ -129,20 +130,20 @@ mod tests {
             .iter()
             .map(|byte| if *byte == b'/' { 0 } else { *byte })
             .collect();
-        for three in COMMON.windows(3).chain(from_kernel.windows(3)) {
+        for window in COMMON.windows(3).chain(from_kernel.windows(3)) {
             assert_eq!(
-                table.alternatives[hash(three.try_into().unwrap())],
+                table.alternatives[hash(window.try_into().unwrap())],
                 0,
                 "{}",
-                three.escape_ascii()
+                window.escape_ascii()
             );
         }
     }
 
-    /// A built-in rule watches reads of `/bin/sh`. Two trigrams of `/bin/` would let the reads of all
-    /// programs pass.
+    /// A built-in rule watches reads of `/bin/sh`. Picking both trigrams from `/bin/` would let
+    /// reads of every program through.
     #[test]
-    fn short_name_of_a_program_is_among_its_trigrams() {
+    fn trigrams_include_short_program_name() {
         for path in [&b"/bin/sh"[..], b"/usr/bin/sh"] {
             assert!(rarest(path).unwrap().contains(b"/sh"));
         }
@@ -150,7 +151,7 @@ mod tests {
 
     #[test]
     fn rarest_trigrams_are_selected() {
-        // The trigram "had" is as rare as the selected ones, but has the hash of a common trigram.
+        // "had" is just as rare as the selected trigrams, but its hash collides with a common one.
         assert_eq!(rarest(b"/etc/shadow"), Some([*b"dow", *b"ado"]));
         assert_eq!(rarest(b"../"), Some([*b"../"; 2]));
         assert_eq!(
