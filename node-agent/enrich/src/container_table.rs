@@ -1,4 +1,4 @@
-//! Containers on this node, by the cgroup paths of their processes.
+//! Maps cgroup paths to the containers on this node.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,42 +14,43 @@ use crate::accounts::AccountScope;
 use crate::containers::describe::{self, ContainerUpdate, RuntimeContainer};
 use crate::host::Host;
 
-/// Limit of cgroup paths; above it, the least recently used half is evicted.
+/// Maximum number of cached cgroup paths. When the table is full, the least recently used half is
+/// evicted.
 const CGROUPS_MAX: usize = 16_384;
 
-/// How long the container of a cgroup is cached if the cgroup has a plain name instead of a
-/// container ID. Names can be reused, so the runtime's state file is then read again.
-const CONFIRMED_NS: u64 = 10_000_000_000;
+/// How long to cache the container for a cgroup that has a plain name instead of a container ID.
+/// Names can be reused, so the runtime's state file is reread after this long.
+const PLAIN_NAME_TTL_NS: u64 = 10_000_000_000;
 
-/// Interval at which metadata is fetched while requests are pending.
-const POLL_NS: u64 = 2_000_000;
+/// How often to poll for metadata while requests are pending.
+const POLL_INTERVAL_NS: u64 = 2_000_000;
 
-/// Time for which a removed container is kept; longer than events may wait for its metadata.
-const REMOVED_KEPT_NS: u64 = 30_000_000_000;
+/// How long a removed container is kept. This is longer than an event can wait for metadata.
+const REMOVED_RETENTION_NS: u64 = 30_000_000_000;
 
-/// Interval at which missing metadata is requested again, and at which each runtime is checked.
-const REPEAT_SECONDS: u64 = 10;
+/// How often to retry requests for missing metadata and check each runtime's health.
+const RETRY_INTERVAL_SECONDS: u64 = 10;
 
-/// The container of a cgroup path.
+/// The cached lookup result for a cgroup path.
 #[derive(Debug, Clone)]
 struct Cgroup {
     /// Full container ID; `None` for the host.
     container_id: Option<Text>,
-    /// Time after which a runtime must confirm the container again; `None` if the path is
-    /// sufficient.
+    /// When the entry must be revalidated with the runtime; `None` if the path alone identifies the
+    /// container.
     valid_until_ns: Option<u64>,
-    used_ns: u64,
-    /// Whether runc was seen to start a container in this cgroup, which has a plain name.
+    last_used_ns: u64,
+    /// Whether we saw runc start a container in this cgroup. Only set for plain names.
     is_started_by_runc: bool,
 }
 
-/// Metadata of a container that is still to be received.
+/// How much of a container's metadata is still outstanding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pending {
     Nothing,
-    /// All metadata. Events of the container wait for it.
+    /// All of it. The container's events wait until it arrives.
     Metadata,
-    /// Metadata that was not available at first. Events do not wait for it.
+    /// Only the part that wasn't initially available. Events don't wait for it.
     Remainder,
 }
 
@@ -59,20 +60,20 @@ struct KnownContainer {
     /// The container as described by a state file, if it has a plain name.
     from_state: Option<Arc<Container>>,
     pending: Pending,
-    /// Whether the container's cgroup was removed. A later cgroup with the same name belongs to
-    /// another or a restarted container.
+    /// Whether the container's cgroup was removed. If the name reappears, it belongs to a new or
+    /// restarted container.
     is_removed: bool,
     /// The value of [`Containers::seconds`] when the container was added.
     added_at: u64,
 }
 
-/// Counters of containers.
+/// Container table counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TableCounts {
-    /// Processes in the cgroup of a container that do not belong to it, because they have all
-    /// namespaces of the host.
+    /// Processes in a container's cgroup that weren't attributed to the container because they run
+    /// in the host's namespaces.
     pub spoofed: u64,
-    /// Processes that belong to a container although they have left its cgroup.
+    /// Processes still attributed to a container after leaving its cgroup.
     pub outside_cgroup: u64,
     /// Cgroup paths evicted because the table was full.
     pub evicted: u64,
@@ -80,14 +81,14 @@ pub struct TableCounts {
     pub prefetched: u64,
 }
 
-/// Attributes of a process that determine its container.
-pub(super) struct ProcessOrigin<'a> {
+/// The process attributes that determine container membership.
+pub(super) struct ProcessContext<'a> {
     pub(super) cgroup: &'a Text,
     pub(super) namespaces: [u32; 4],
-    /// The container of the parent process, or of the process itself before an exec.
+    /// The parent's container or, for an exec, the process's previous container.
     pub(super) inherited: Option<&'a Arc<Container>>,
-    /// Whether a runtime must confirm a plain name again after [`CONFIRMED_NS`].
-    pub(super) confirm: bool,
+    /// Whether to revalidate a plain name with the runtime after [`PLAIN_NAME_TTL_NS`].
+    pub(super) revalidate: bool,
 }
 
 /// Containers and their metadata.
@@ -95,20 +96,19 @@ pub(super) struct ProcessOrigin<'a> {
 pub(super) struct Containers {
     host_namespaces: [u32; 4],
     cgroups: FxHashMap<Text, Cgroup>,
-    /// The containers by their full ID.
+    /// Keyed by full container ID.
     containers: FxHashMap<Text, KnownContainer>,
     /// Number of containers with pending metadata.
     pending: usize,
     polled_ns: u64,
-    /// The age of the table in seconds, counted by the calls of [`Containers::renew`].
+    /// The table's age in seconds, advanced by [`Containers::tick`].
     seconds: u64,
-    /// IDs of removed containers and the time of their removal, in ascending order.
+    /// Removal times and IDs of removed containers, oldest first.
     removed: VecDeque<(u64, Text)>,
     counts: TableCounts,
 }
 
 impl Containers {
-    /// Creates an empty table, given the namespaces of the host.
     pub(super) fn new(host_namespaces: [u32; 4]) -> Self {
         Self {
             host_namespaces,
@@ -121,20 +121,19 @@ impl Containers {
         self.containers.len()
     }
 
-    /// Returns the counters.
     pub(super) fn counts(&self) -> TableCounts {
         self.counts
     }
 
-    /// Updates the table when a cgroup is created or removed. The metadata of a new container is
-    /// requested immediately, so that it can arrive before the runtime starts the first process.
+    /// Handles cgroup creation and removal. A new container's metadata is prefetched so that it can
+    /// arrive before the runtime starts the first process.
     pub(super) fn track_cgroup(&mut self, change: &CgroupChange, now_ns: u64, host: &mut dyn Host) {
         self.expire_removed(now_ns);
 
         match cgroup::membership(&change.path) {
             Membership::Host => {}
-            // A cgroup with a plain name cannot be looked up yet, because the runtime writes its
-            // state file later. Its cached container is forgotten, because names are reused.
+            // A plain name can't be looked up yet, because the runtime writes its state file later.
+            // Names are reused, so invalidate any cached container.
             Membership::Candidate(_) => self.remove_cgroup(&change.path, now_ns),
             Membership::Container { engine, id }
                 if cgroup::is_container_root(&change.path, &id) =>
@@ -153,7 +152,7 @@ impl Containers {
         }
     }
 
-    /// Adds the container of a new cgroup and requests its metadata, unless it is already known.
+    /// Adds the container for a new cgroup and requests its metadata, unless it's already known.
     fn prefetch(
         &mut self,
         path: &Text,
@@ -162,8 +161,8 @@ impl Containers {
         now_ns: u64,
         host: &mut dyn Host,
     ) {
-        // One container causes several calls: each hierarchy of cgroup v1 has a cgroup with its
-        // name, and podman creates a second cgroup within the first.
+        // This runs several times per container: cgroup v1 has one cgroup per hierarchy, and Podman
+        // nests a second cgroup inside the first.
         let known = self.containers.get(id);
         if known.is_some_and(|known| !known.is_removed) {
             return;
@@ -195,11 +194,12 @@ impl Containers {
         }
     }
 
-    /// Deletes containers that were removed longer ago than [`REMOVED_KEPT_NS`], with all their
-    /// cgroup paths.
+    /// Deletes containers removed more than [`REMOVED_RETENTION_NS`] ago, along with their cgroup
+    /// paths.
     fn expire_removed(&mut self, now_ns: u64) {
-        let is_expired =
-            |(removed_ns, _): &(u64, Text)| now_ns.saturating_sub(*removed_ns) > REMOVED_KEPT_NS;
+        let is_expired = |(removed_ns, _): &(u64, Text)| {
+            now_ns.saturating_sub(*removed_ns) > REMOVED_RETENTION_NS
+        };
         if !self.removed.front().is_some_and(is_expired) {
             return;
         }
@@ -227,19 +227,18 @@ impl Containers {
         }
     }
 
-    /// Returns the container of a process.
+    /// Returns the container that a process belongs to.
     ///
-    /// Root can move a process to any cgroup, so the cgroup path is not sufficient. A process with
-    /// the PID and mount namespaces of the host belongs to a container only if it was started from
-    /// that container. A process that was started from a container and has its own namespaces stays
-    /// in the container, whatever its cgroup is.
-    pub(super) fn of(
+    /// Root can move a process to any cgroup, so the cgroup path alone isn't enough. A process in
+    /// the host's PID and mount namespaces belongs to a container only if it was started from that
+    /// container. Conversely, a process that was started from a container and has its own
+    /// namespaces still belongs to it after leaving its cgroup.
+    pub(super) fn for_process(
         &mut self,
-        process: &ProcessOrigin<'_>,
+        process: &ProcessContext<'_>,
         now_ns: u64,
         host: &mut dyn Host,
     ) -> Option<Arc<Container>> {
-        // `inherited` is the container from which the process was started, if any.
         let inherited = process.inherited;
         match self.by_cgroup(process, now_ns, host) {
             Some(container) if !self.has_host_namespaces(process.namespaces) => Some(container),
@@ -248,12 +247,12 @@ impl Containers {
             {
                 Some(container)
             }
-            // The process has the namespaces of the host and was only moved into the cgroup.
+            // A host process that was merely moved into the cgroup.
             Some(_) => {
                 self.counts.spoofed += 1;
                 inherited.cloned()
             }
-            // The process has left the cgroup of its container.
+            // The process left its container's cgroup.
             None if self.has_own_namespaces(process.namespaces) && inherited.is_some() => {
                 self.counts.outside_cgroup += 1;
                 inherited.cloned()
@@ -262,30 +261,27 @@ impl Containers {
         }
     }
 
-    /// Returns the container that the cgroup path of a process refers to, and caches the result.
+    /// Resolves a process's cgroup path to a container and caches the result.
     fn by_cgroup(
         &mut self,
-        process: &ProcessOrigin<'_>,
+        process: &ProcessContext<'_>,
         now_ns: u64,
         host: &mut dyn Host,
     ) -> Option<Arc<Container>> {
         let path = process.cgroup;
 
-        // Only the entry of a cgroup with a plain name, such as `web`, expires, because such a name
-        // can be reused. An expired entry is still used unless `process.confirm` asks for a new
-        // confirmation by the runtime.
+        // Only entries for plain names, such as `web`, expire.
         if let Some(cgroup) = self.cgroups.get_mut(path)
-            && (!process.confirm
+            && (!process.revalidate
                 || cgroup
                     .valid_until_ns
                     .is_none_or(|until_ns| now_ns < until_ns))
         {
-            cgroup.used_ns = now_ns;
+            cgroup.last_used_ns = now_ns;
             let id = cgroup.container_id.as_ref()?;
             return self.containers.get(id).map(|known| known.container.clone());
         }
 
-        // `insert_cgroup` takes the path, its container, and the time at which the entry expires.
         self.make_room();
         match cgroup::membership(path) {
             Membership::Host => {
@@ -299,7 +295,7 @@ impl Containers {
             }
             // The path has a plain name, which only a runtime's state file can confirm.
             Membership::Candidate(candidate) => {
-                // A process with the namespaces of the host is in no such container.
+                // Ignore plain names for processes in the host's namespaces.
                 if !self.has_own_namespaces(process.namespaces) {
                     return None;
                 }
@@ -308,15 +304,15 @@ impl Containers {
                 };
                 let from_state = describe::from_state(&state);
                 let container = self.by_state(from_state, host);
-                let valid_until_ns = now_ns.saturating_add(CONFIRMED_NS);
+                let valid_until_ns = now_ns.saturating_add(PLAIN_NAME_TTL_NS);
                 self.insert_cgroup(path, Some(&container), Some(valid_until_ns), now_ns);
                 Some(container)
             }
         }
     }
 
-    /// Records that runc starts a process in a cgroup, and returns the full ID of the container.
-    /// This confirms a plain name even if the state file is deleted before the agent can read it.
+    /// Records that runc is starting a process in a cgroup, and returns the full container ID. This
+    /// confirms a plain name even if the state file is deleted before the agent can read it.
     pub(super) fn record_runc_start(
         &mut self,
         path: &Text,
@@ -340,19 +336,19 @@ impl Containers {
         };
         self.by_state(describe::from_state(&state), host);
 
-        // The entry is inserted as already expired, so that the next lookup still tries the state
-        // file of the runtime, which has more metadata.
+        // Insert the entry as already expired so that the next lookup still tries the runtime's
+        // state file, which has more metadata.
         let cgroup = Cgroup {
             container_id: Some(name.clone()),
             valid_until_ns: Some(0),
-            used_ns: now_ns,
+            last_used_ns: now_ns,
             is_started_by_runc: true,
         };
         self.cgroups.insert(path.clone(), cgroup);
         Some(name)
     }
 
-    /// Returns the container that [`Self::record_runc_start`] has recorded for a cgroup.
+    /// Returns the container that [`Self::record_runc_start`] recorded for a cgroup.
     fn started_by_runc(&self, path: &Text) -> Option<Arc<Container>> {
         let cgroup = self
             .cgroups
@@ -362,13 +358,13 @@ impl Containers {
         Some(known.container.clone())
     }
 
-    /// Returns the PID, mount, network and user namespaces of the host.
+    /// Returns the host's PID, mount, network and user namespaces.
     pub(super) fn host_namespaces(&self) -> [u32; 4] {
         self.host_namespaces
     }
 
-    /// Returns the container that a state file describes. If it is new or has changed, further
-    /// metadata is requested from containerd.
+    /// Returns the container described by a state file. If it's new or has changed, requests
+    /// additional metadata from containerd.
     fn by_state(&mut self, from_state: Arc<Container>, host: &mut dyn Host) -> Arc<Container> {
         let id = from_state.full_id.clone();
         if let Some(known) = self.containers.get(&id)
@@ -399,7 +395,7 @@ impl Containers {
         container
     }
 
-    /// Creates the entry for a container, and counts it as pending if its metadata `is_requested`.
+    /// Creates a table entry and updates the pending count.
     fn new_container(
         &mut self,
         container: Arc<Container>,
@@ -421,16 +417,16 @@ impl Containers {
         }
     }
 
-    /// Fetches metadata at most once per [`POLL_NS`]; returns the updated containers.
+    /// Calls [`Self::take_updates`] at most once per [`POLL_INTERVAL_NS`].
     pub(super) fn refresh(&mut self, now_ns: u64, host: &mut dyn Host) -> Vec<Arc<Container>> {
-        if self.pending == 0 || now_ns.saturating_sub(self.polled_ns) < POLL_NS {
+        if self.pending == 0 || now_ns.saturating_sub(self.polled_ns) < POLL_INTERVAL_NS {
             return Vec::new();
         }
         self.polled_ns = now_ns;
         self.take_updates(host)
     }
 
-    /// Fetches metadata; returns the updated containers.
+    /// Applies any metadata that has arrived and returns the updated containers.
     pub(super) fn take_updates(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
         if self.pending == 0 {
             return Vec::new();
@@ -441,9 +437,9 @@ impl Containers {
             .collect()
     }
 
-    /// Applies received metadata and changes of pods, and repeats the requests that are due.
-    /// Returns the updated containers. Must be called once per second.
-    pub(super) fn renew(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
+    /// Applies metadata and pod updates, and resends any requests that are due. Returns the updated
+    /// containers. Must be called once per second.
+    pub(super) fn tick(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
         self.seconds += 1;
         let updates = host.container_updates();
         let mut updated: Vec<_> = updates
@@ -451,8 +447,8 @@ impl Containers {
             .filter_map(|update| self.update(update, host))
             .collect();
 
-        // Missing metadata is requested again for each container. A container with metadata is
-        // requested only as a health check, and one such request for each runtime is enough.
+        // Retry every container that is missing metadata. The rest are only queried as a health
+        // check, so one request per runtime is enough.
         let mut checked_engines = FxHashSet::default();
         let running = self
             .containers
@@ -467,16 +463,15 @@ impl Containers {
             } = &*known.container;
             let has_metadata = image_repository.is_some();
             let is_due = if has_metadata {
-                // The check asks about a running container, because any other request would start
-                // a Docker daemon that was stopped.
-                self.seconds.is_multiple_of(REPEAT_SECONDS)
+                // Only check runtimes that have a running container, because a request would start
+                // a stopped Docker daemon.
+                self.seconds.is_multiple_of(RETRY_INTERVAL_SECONDS)
                     && checked_engines.insert(engine.clone())
             } else {
-                (self.seconds - known.added_at).is_multiple_of(REPEAT_SECONDS)
+                (self.seconds - known.added_at).is_multiple_of(RETRY_INTERVAL_SECONDS)
             };
 
-            // `Pending::Remainder` means that an answer is outstanding, but events do not wait for
-            // it. `self.pending` counts the containers with any outstanding answer.
+            // Events shouldn't wait for a retry, so mark it as `Pending::Remainder`.
             if is_due
                 && known.pending != Pending::Remainder
                 && host.repeat_request(full_id, engine, has_metadata)
@@ -493,7 +488,7 @@ impl Containers {
         updated
     }
 
-    /// Applies the answer of a runtime. Returns the container if its metadata has changed.
+    /// Applies a runtime's response. Returns the container if its metadata changed.
     fn update(&mut self, update: &ContainerUpdate, host: &dyn Host) -> Option<Arc<Container>> {
         let known = self.containers.get_mut(&update.id)?;
         if known.pending != Pending::Nothing {
@@ -511,7 +506,7 @@ impl Containers {
         (previous != container).then_some(container)
     }
 
-    /// Returns whether events of the container with this full ID must wait for its metadata.
+    /// Returns whether a container's events must wait for its metadata. Takes the full ID.
     pub(super) fn awaits_metadata(&self, id: &str) -> bool {
         self.pending > 0
             && self
@@ -527,8 +522,8 @@ impl Containers {
             .map(|known| known.container.clone())
     }
 
-    /// Returns whose users and groups apply to a process. `through_pid` is a process in the
-    /// container's root directory.
+    /// Selects the account database for a process. `through_pid` must be using the container's root
+    /// directory.
     pub(super) fn account_scope(
         &self,
         container: Option<&Arc<Container>>,
@@ -546,12 +541,12 @@ impl Containers {
         }
     }
 
-    /// Returns whether a process is known to have another PID or mount namespace than the host.
+    /// Returns whether a process is known to be outside the host's PID or mount namespace.
     fn has_own_namespaces(&self, namespaces: [u32; 4]) -> bool {
         namespaces[PID_NAMESPACE] != 0 && !self.has_host_namespaces(namespaces)
     }
 
-    /// Returns whether a process is known to have the PID and mount namespaces of the host.
+    /// Returns whether a process is known to be in the host's PID and mount namespaces.
     pub(super) fn has_host_namespaces(&self, namespaces: [u32; 4]) -> bool {
         namespaces[PID_NAMESPACE] != 0
             && namespaces[PID_NAMESPACE] == self.host_namespaces[PID_NAMESPACE]
@@ -571,24 +566,29 @@ impl Containers {
             Cgroup {
                 container_id,
                 valid_until_ns,
-                used_ns: now_ns,
+                last_used_ns: now_ns,
                 is_started_by_runc: false,
             },
         );
     }
 
-    /// Evicts the least recently used half of a full table, and the containers without a remaining
-    /// cgroup path.
+    /// If the table is full, evicts the least recently used half, plus any containers left without
+    /// a cgroup path.
     fn make_room(&mut self) {
         if self.cgroups.len() < CGROUPS_MAX {
             return;
         }
 
-        let mut used: Vec<u64> = self.cgroups.values().map(|cgroup| cgroup.used_ns).collect();
-        let middle = used.len() / 2;
-        let (_, median_ns, _) = used.select_nth_unstable(middle);
+        let mut last_used: Vec<u64> = self
+            .cgroups
+            .values()
+            .map(|cgroup| cgroup.last_used_ns)
+            .collect();
+        let middle = last_used.len() / 2;
+        let (_, median_ns, _) = last_used.select_nth_unstable(middle);
         let before = self.cgroups.len();
-        self.cgroups.retain(|_, cgroup| cgroup.used_ns > *median_ns);
+        self.cgroups
+            .retain(|_, cgroup| cgroup.last_used_ns > *median_ns);
         self.counts.evicted += (before - self.cgroups.len()) as u64;
 
         let remaining: FxHashSet<Text> = self
@@ -606,7 +606,7 @@ impl Containers {
     }
 }
 
-/// Returns the container with the current objects of its pod, if they have changed.
+/// Returns an updated container if its pod's Kubernetes objects have changed.
 fn with_current_pod(container: &Container, host: &dyn Host) -> Option<Arc<Container>> {
     let pod_objects = host.pod_objects(container.pod_uid.as_ref()?)?;
     if pod_objects == container.pod_objects {

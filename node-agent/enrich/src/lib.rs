@@ -1,10 +1,24 @@
-//! Converts kernel events into events for the rules: adds processes and their ancestors, users,
-//! containers, file names and Falco's parameters.
+//! Turns kernel events into the events that rules see, by adding process ancestry, users,
+//! containers, file names and Falco's event parameters.
 //!
-//! Start reading at [`Enricher::handle`]. The enricher keeps tables of processes, containers,
-//! accounts, sockets and DNS names, and gets everything that is not in an event from a [`Host`].
-//! [`LinuxHost`] is the real host, and [`HostRecording`] replays one. [`containers`] fetches metadata
-//! from container runtimes and Kubernetes. [`Options`] holds the settings.
+//! The entry point is [`Enricher::handle`], which processes events in timestamp order on a single
+//! thread. The enricher tracks processes, containers, accounts, sockets and DNS names, and queries
+//! a [`Host`] for anything that events don't carry. [`LinuxHost`] is the real host, and runs any
+//! read that can block in a helper process, with a timeout. [`HostRecording`] replays a recorded
+//! host. [`Options`] holds the settings.
+//!
+//! # Modules
+//!
+//! - `enricher` applies events to the process table (`process`), and resyncs the table with the
+//!   kernel after events are dropped.
+//! - `parameters` builds event parameters and the `fd.*` fields.
+//! - `container_table` maps cgroups to containers, and [`containers`] fetches their metadata from
+//!   container runtimes and Kubernetes.
+//! - `origin` determines which login, scheduled job or service is behind each process. Alerts
+//!   report the result in their `origin.*` fields.
+//! - `accounts` resolves user and group names.
+//! - `dns` maps IP addresses to the hostnames that processes resolved.
+//! - `on_demand` lazily reads data that few rules need, such as executable hashes.
 
 mod accounts;
 mod container_table;
@@ -31,26 +45,26 @@ pub use accounts::name_service::NameService;
 pub use container_table::TableCounts;
 pub use dns::DnsCounts;
 pub use enricher::{Corrections, Counters, Enricher, Options};
-pub use host::recording::{Answer, AnswerLog, HostRecorder, HostRecording};
+pub use host::recording::{HostRecorder, HostRecording, HostResponse, HostResponseLog};
 pub use host::{
     Account, AccountTables, Host, HostChange, RunningProcess, RunningProcesses, ScannedProcess,
     Snapshot,
 };
 pub use linux_host::LinuxHost;
-pub use linux_host::cgroups::select as cgroup_of;
+pub use linux_host::cgroups::select as select_cgroup;
 pub use metrics::EnrichMetrics;
 pub use on_demand::{Hashes, OnDemandState, Sha256, ip_sockets, is_running};
 
-/// All lookups that worker processes can run. A worker finds a lookup in this list by its name.
+/// All lookups that worker processes can run. Workers dispatch on the lookup's name.
 pub const LOOKUPS: &[&dyn AnyLookup] = &[
     &NAMED_FILES,
     &linux_host::CONTAINER,
-    &linux_host::accounts::OF_CONTAINER,
-    &linux_host::accounts::IN_DIRECTORY,
-    &linux_host::accounts::OF_HOST,
+    &linux_host::accounts::CONTAINER_ACCOUNTS,
+    &linux_host::accounts::ROOTFS_ACCOUNTS,
+    &linux_host::accounts::HOST_ACCOUNTS,
     &linux_host::resolv_conf::SERVERS,
     &linux_host::resolve::RESOLVE,
-    &linux_host::scan::BRIEF,
+    &linux_host::scan::SUMMARY,
     &linux_host::scan::PROCESS,
     &linux_host::units::HAS_UNIT,
     &accounts::name_service::getent::GETENT,
@@ -59,5 +73,5 @@ pub const LOOKUPS: &[&dyn AnyLookup] = &[
     &on_demand::FD_KINDS,
     &on_demand::REMOTE_ADDRESS,
     &on_demand::RESOURCES,
-    &on_demand::hashes::file::SHA256_OF,
+    &on_demand::hashes::file::HASH_FILE,
 ];

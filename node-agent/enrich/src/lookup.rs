@@ -1,12 +1,11 @@
-//! Rate limit for lookups of unknown processes.
+//! Rate limiting for host lookups.
 
-/// Limit of lookups per second. A lookup takes about 0.2 ms, so at the limit lookups use 2 % of a
-/// core.
+/// A lookup takes about 0.2ms, so this caps lookups at 2% of a core.
 const LOOKUPS_PER_SECOND: u32 = 100;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Counts the lookups in the current second, to enforce [`LOOKUPS_PER_SECOND`].
+/// A fixed-window rate limiter that enforces [`LOOKUPS_PER_SECOND`].
 #[derive(Debug, Default)]
 pub(super) struct LookupBudget {
     second: u64,
@@ -31,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limit_applies_to_each_second() {
+    fn budget_resets_every_second() {
         let mut budget = LookupBudget::default();
         let granted = |budget: &mut LookupBudget, now_ns| {
             (0..1_000).filter(|_| budget.try_take(now_ns)).count()

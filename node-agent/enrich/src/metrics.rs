@@ -1,21 +1,21 @@
-//! Metrics of enrichment: the process table, DNS, containers and lookups of container metadata.
+//! Enrichment metrics for the process table, DNS, containers and container metadata lookups.
 
 use metrics::{Counter, Gauge};
 use tiercel_agent_host::metrics::{counter, counter_with, gauge};
 
 use super::{Corrections, Enricher};
 
-/// Results of metadata lookups, as values of the label `result`.
+/// `result` label values for metadata lookups.
 const LOOKUP_RESULTS: [&str; 4] = ["found", "unknown", "failed", "rejected"];
 
-/// Kinds of DNS packets, as values of the label `kind`.
+/// `kind` label values for DNS packets.
 const DNS_KINDS: [&str; 4] = ["query", "answer", "untrusted_answer", "malformed"];
 
-/// Metrics of an [`Enricher`].
+/// Metrics for an [`Enricher`].
 #[derive(Debug)]
 pub struct EnrichMetrics {
     processes: Gauge,
-    /// The same counter under Tiercel's name and under Falco's.
+    /// Exported under both the Tiercel and Falco metric names.
     processes_evicted: [Counter; 2],
     corrections: [Counter; 4],
     containers: Gauge,
@@ -26,7 +26,7 @@ pub struct EnrichMetrics {
     lookups: Counter,
     lookup_retries: Counter,
     lookup_results: [Counter; 4],
-    /// In the order of [`DNS_KINDS`].
+    /// In the same order as [`DNS_KINDS`].
     dns_packets: [Counter; 4],
     dns_names_evicted: Counter,
 }
@@ -42,11 +42,11 @@ impl Default for EnrichMetrics {
             .map(|name| {
                 counter(
                     name,
-                    "Running processes evicted from the full process table.",
+                    "Running processes evicted because the process table was full.",
                 )
             }),
             corrections: Corrections::default().by_kind().map(|(kind, _)| {
-                let description = "Corrections of the process table after dropped events, by kind.";
+                let description = "Process table corrections after dropped events, by kind.";
                 counter_with(
                     "tiercel_agent_process_table_corrections_total",
                     description,
@@ -63,26 +63,26 @@ impl Default for EnrichMetrics {
             ),
             spoofed: counter(
                 "tiercel_agent_container_spoofed_total",
-                "Processes in the cgroup of a container that run in the namespaces of the host.",
+                "Processes in a container's cgroup that run in the host's namespaces.",
             ),
             outside_cgroup: counter(
                 "tiercel_agent_container_processes_outside_cgroup_total",
-                "Processes attributed to a container although they left its cgroup.",
+                "Processes still attributed to a container after leaving its cgroup.",
             ),
             cgroups_evicted: counter(
                 "tiercel_agent_container_cgroups_evicted_total",
-                "Cgroups evicted from the full container table.",
+                "Cgroups evicted because the container table was full.",
             ),
             lookups: counter(
                 "tiercel_agent_container_lookups_total",
-                "Metadata lookups at container runtimes.",
+                "Container runtime metadata lookups.",
             ),
             lookup_retries: counter(
                 "tiercel_agent_container_lookup_retries_total",
-                "Retried metadata lookups.",
+                "Container metadata lookup retries.",
             ),
             lookup_results: LOOKUP_RESULTS.map(|result| {
-                let description = "Finished metadata lookups, by result.";
+                let description = "Completed container metadata lookups, by result.";
                 counter_with(
                     "tiercel_agent_container_lookup_results_total",
                     description,
@@ -90,19 +90,20 @@ impl Default for EnrichMetrics {
                 )
             }),
             dns_packets: DNS_KINDS.map(|kind| {
-                let description = "Captured DNS packets, by kind. An untrusted answer is not from a configured resolver, and names no address.";
+                let description = "Captured DNS packets, by kind. Untrusted answers are not from a configured \
+                     resolver and are not used to map addresses to names.";
                 counter_with("tiercel_agent_dns_packets_total", description, &[("kind", kind)])
             }),
             dns_names_evicted: counter(
                 "tiercel_agent_dns_names_evicted_total",
-                "Names of addresses that were forgotten because a table was full.",
+                "DNS names evicted because a cache was full.",
             ),
         }
     }
 }
 
 impl EnrichMetrics {
-    /// Publishes the counters of the enricher, which are cumulative.
+    /// Publishes the enricher's cumulative counters.
     pub fn publish(&self, enricher: &Enricher) {
         let counters = enricher.counters();
         self.processes.set(counters.processes as f64);

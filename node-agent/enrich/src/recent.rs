@@ -1,12 +1,13 @@
-//! A map that forgets the entries that have not been used for the longest time.
+//! An approximate LRU map.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Keeps at least the `CAPACITY` entries that were used last, and at most twice as many.
+/// Holds at least the `CAPACITY` most recently used entries, and at most twice that many.
 ///
-/// The entries are in two generations. When the young generation is full, it replaces the old one.
-/// Other processes choose parts of the keys, so the maps use the keyed hash of the standard library.
+/// Entries are split into two generations. When the young generation fills up, it replaces the old
+/// one. Keys are partly controlled by other processes, so the maps use the standard library's keyed
+/// hasher.
 #[derive(Debug)]
 pub(super) struct RecentMap<K, V, const CAPACITY: usize> {
     young: HashMap<K, V>,
@@ -25,7 +26,7 @@ impl<K, V, const CAPACITY: usize> Default for RecentMap<K, V, CAPACITY> {
 }
 
 impl<K: Eq + Hash, V, const CAPACITY: usize> RecentMap<K, V, CAPACITY> {
-    /// Returns a value, and marks its entry as used.
+    /// Returns a value and marks it as recently used.
     pub(super) fn get(&mut self, key: &K) -> Option<&V> {
         if let Some((key, value)) = self.old.remove_entry(key) {
             self.insert(key, value);
@@ -42,7 +43,7 @@ impl<K: Eq + Hash, V, const CAPACITY: usize> RecentMap<K, V, CAPACITY> {
         self.young.insert(key, value);
     }
 
-    /// Returns the number of entries that were forgotten so far.
+    /// Returns the total number of evicted entries.
     pub(super) fn evicted(&self) -> u64 {
         self.evicted
     }
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entry_in_use_outlives_a_flood_of_others() {
+    fn hot_entry_survives_flood() {
         let mut map = RecentMap::<u32, &str, 4>::default();
         map.insert(0, "in use");
         map.insert(1, "unused");

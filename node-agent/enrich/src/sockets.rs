@@ -1,7 +1,7 @@
-//! State of sockets, and the `fd.*` fields of events on them.
+//! Tracks socket state and builds the `fd.*` fields for socket events.
 //!
-//! A record contains the addresses of a socket, but neither which side connected nor the previous
-//! peer of an unconnected UDP socket. This module tracks them by the inode number of the socket.
+//! Kernel events include a socket's addresses, but not which side initiated the connection or an
+//! unconnected UDP socket's previous peer. This module tracks both by socket inode.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -11,24 +11,24 @@ use tiercel_agent_capture::kernel_event::{Address, SocketObject};
 use tiercel_alert::Text;
 use tiercel_detection::event::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
 
-/// Limit of tracked sockets; the oldest is evicted first.
+/// Maximum number of tracked sockets; the oldest is evicted first.
 const SOCKETS_MAX: usize = 65_536;
 
-/// First port for outgoing connections in Linux (`net.ipv4.ip_local_port_range`).
+/// The start of Linux's default ephemeral port range (`net.ipv4.ip_local_port_range`).
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
-/// Address families of `socket.h`.
+/// Address families from `socket.h`.
 pub(super) const AF_UNIX: u16 = 1;
 const AF_INET: u16 = 2;
 const AF_INET6: u16 = 10;
 const AF_NETLINK: u16 = 16;
 
-/// Socket types of `socket.h`.
+/// Socket types from `socket.h`.
 const SOCK_STREAM: u16 = 1;
 const SOCK_DGRAM: u16 = 2;
 const SOCK_RAW: u16 = 3;
 
-/// State of a socket after earlier system calls.
+/// Socket state accumulated from earlier syscalls.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct SocketState {
     /// Client or server.
@@ -39,7 +39,7 @@ pub(super) struct SocketState {
     pub(super) connected: bool,
 }
 
-/// State of sockets by inode number.
+/// Socket state, keyed by inode number.
 #[derive(Debug, Default)]
 pub(super) struct SocketTable {
     states: FxHashMap<u64, SocketState>,
@@ -51,7 +51,7 @@ impl SocketTable {
         self.states.get(&socket.inode).copied()
     }
 
-    /// Returns the state of a socket, or infers it from the addresses if it is not in the table.
+    /// Returns a socket's state, inferring it from the addresses if the socket isn't tracked.
     pub(super) fn get_or_infer(&self, socket: &SocketObject) -> SocketState {
         self.get(socket).unwrap_or_else(|| infer(socket))
     }
@@ -70,14 +70,14 @@ impl SocketTable {
         }
     }
 
-    /// Removes the state of a socket whose inode number has been reused.
+    /// Clears stale state when a socket's inode number is reused.
     pub(super) fn remove(&mut self, socket: &SocketObject) {
         self.states.remove(&socket.inode);
     }
 }
 
-/// Returns the type of the file descriptor. An IPv6 socket with an IPv4 peer counts as IPv4, as in
-/// Falco.
+/// Returns the file descriptor type. As in Falco, an IPv6 socket with an IPv4 peer is treated as
+/// IPv4.
 pub(super) fn kind(socket: &SocketObject, peer: Option<Endpoint>) -> FdKind {
     match socket.family {
         AF_UNIX => FdKind::Unix,
@@ -94,7 +94,7 @@ pub(super) fn kind(socket: &SocketObject, peer: Option<Endpoint>) -> FdKind {
     }
 }
 
-/// Returns the transport protocol of a socket.
+/// Returns a socket's transport protocol.
 pub(super) fn protocol(socket: &SocketObject) -> L4Protocol {
     const ICMP: u16 = 1;
     const TCP: u16 = 6;
@@ -114,7 +114,7 @@ pub(super) fn protocol(socket: &SocketObject) -> L4Protocol {
     }
 }
 
-/// Returns the IP address and port of an address.
+/// Extracts the IP address and port from a socket address.
 pub(super) fn endpoint(address: Option<&Address>) -> Option<Endpoint> {
     match address? {
         Address::Ip(address, port) => Some(Endpoint {
@@ -126,7 +126,7 @@ pub(super) fn endpoint(address: Option<&Address>) -> Option<Endpoint> {
 }
 
 /// Formats an address as in `evt.arg.addr`.
-pub(super) fn address_text(address: &Address) -> Option<String> {
+pub(super) fn format_address(address: &Address) -> Option<String> {
     match address {
         Address::Ip(..) => endpoint(Some(address)).map(|end| end.to_string()),
         Address::Unix(path) => Some(path.to_string()),
@@ -135,7 +135,7 @@ pub(super) fn address_text(address: &Address) -> Option<String> {
 }
 
 /// Formats a connection as `source->destination`.
-pub(super) fn tuple_text(from: Option<Endpoint>, to: Option<Endpoint>) -> Option<String> {
+pub(super) fn format_tuple(from: Option<Endpoint>, to: Option<Endpoint>) -> Option<String> {
     let to = to?;
     let from = from.unwrap_or(Endpoint {
         address: unspecified_like(to.address),
@@ -144,8 +144,8 @@ pub(super) fn tuple_text(from: Option<Endpoint>, to: Option<Endpoint>) -> Option
     Some(format!("{from}->{to}"))
 }
 
-/// Formats a Unix socket: kernel addresses of both sockets, and the path of the server.
-pub(super) fn unix_tuple_text(socket: &SocketObject, given: Option<&Address>) -> String {
+/// Formats a Unix socket as the kernel addresses of both ends, followed by the server's path.
+pub(super) fn format_unix_tuple(socket: &SocketObject, given: Option<&Address>) -> String {
     let path = [given, socket.remote.as_ref(), socket.local.as_ref()]
         .into_iter()
         .flatten()
@@ -159,11 +159,11 @@ pub(super) fn unix_tuple_text(socket: &SocketObject, given: Option<&Address>) ->
     format!("{own:x}->{peer:x} {}", path.as_deref().unwrap_or_default())
 }
 
-/// Returns the file descriptor of a socket. In Falco, a socket whose role is unknown has no
-/// transport protocol, and rules depend on that.
+/// Builds the `fd.*` fields for a socket. Falco reports no transport protocol when the role is
+/// unknown, and rules depend on that.
 pub(super) fn descriptor(number: i64, socket: &SocketObject, state: SocketState) -> FileDescriptor {
     let local = endpoint(socket.local.as_ref());
-    let ip = matches!(socket.family, AF_INET | AF_INET6);
+    let is_ip = matches!(socket.family, AF_INET | AF_INET6);
     let protocol = if state.role == Role::Unknown {
         L4Protocol::Unknown
     } else {
@@ -175,7 +175,7 @@ pub(super) fn descriptor(number: i64, socket: &SocketObject, state: SocketState)
         kind: Some(kind(socket, state.peer)),
         name: name(socket, state, local),
         inode: socket.inode,
-        socket: ip.then_some(Socket {
+        socket: is_ip.then_some(Socket {
             protocol,
             role: state.role,
             local,
@@ -188,23 +188,23 @@ pub(super) fn descriptor(number: i64, socket: &SocketObject, state: SocketState)
     }
 }
 
-/// Returns `fd.name` of a socket. The name of a connection begins with the client.
+/// Returns a socket's `fd.name`. Connection names list the client first.
 fn name(socket: &SocketObject, state: SocketState, local: Option<Endpoint>) -> Text {
     let text = match socket.family {
         AF_INET | AF_INET6 => match (state.role, state.peer) {
-            (Role::Server, Some(peer)) => tuple_text(Some(peer), local),
-            (Role::Client | Role::Unknown, Some(peer)) => tuple_text(local, Some(peer)),
+            (Role::Server, Some(peer)) => format_tuple(Some(peer), local),
+            (Role::Client | Role::Unknown, Some(peer)) => format_tuple(local, Some(peer)),
             (Role::Server, None) => local.map(|end| end.to_string()),
             (Role::Client | Role::Unknown, None) => None,
         },
-        AF_UNIX if state.connected => Some(unix_tuple_text(socket, None)),
+        AF_UNIX if state.connected => Some(format_unix_tuple(socket, None)),
         _ => None,
     };
     text.unwrap_or_default().into()
 }
 
-/// Infers the state of a socket that was opened before the capture started. The side with an
-/// ephemeral port is taken as the client.
+/// Infers the state of a socket opened before capture started. The side with an ephemeral port is
+/// assumed to be the client.
 fn infer(socket: &SocketObject) -> SocketState {
     let local = endpoint(socket.local.as_ref());
     let peer = endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);

@@ -1,4 +1,4 @@
-//! The format of `/etc/passwd` and `/etc/group`, which `getent` prints as well.
+//! Parsers for the `/etc/passwd` and `/etc/group` formats, which `getent` also uses.
 
 use tiercel_detection::event::User;
 
@@ -51,8 +51,8 @@ pub(crate) fn parse_group(text: &str) -> Vec<Account> {
         .collect()
 }
 
-/// Splits each line into its fields. Skips comments, and lines that start with `+` or `-`, which
-/// are instructions for NSS.
+/// Splits each line into fields, skipping comments and NSS directives (lines that start with `+` or
+/// `-`).
 fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
     text.lines()
         .filter(|line| !line.starts_with(['+', '-', '#']))

@@ -1,4 +1,4 @@
-//! Names of users and groups, for the host and for each container.
+//! User and group names for the host and each container.
 
 pub(super) mod files;
 pub(crate) mod name_service;
@@ -15,18 +15,18 @@ use self::name_service::NameService;
 use super::host::{Account, AccountTables, Host};
 use super::lookup::LookupBudget;
 
-/// Limit of containers whose users and groups are cached; the oldest is evicted first. Nodes run
-/// fewer containers, and the memory is acceptable even if all of them reach the size limit.
+/// Maximum number of containers with cached accounts; the oldest is evicted first. This is more
+/// than a node runs, and memory use is acceptable even if every container hits the size limit.
 const CONTAINERS_MAX: usize = 512;
 
-/// Age at which the files of an active container are read again.
-const RELOAD_NS: u64 = 1_000_000_000;
+/// How often an active container's account files are reloaded.
+const RELOAD_INTERVAL_NS: u64 = 1_000_000_000;
 
-/// Falco's name for an ID without an entry.
+/// Falco's placeholder name for an unknown ID.
 const NO_NAME: &str = "<NA>";
 static NOT_AVAILABLE: LazyLock<Text> = LazyLock::new(|| NO_NAME.into());
 
-/// Selects the users and groups of the host or of a container.
+/// The account database to use: the host's or a container's.
 #[derive(Debug, Clone)]
 pub(super) enum AccountScope {
     Host,
@@ -34,13 +34,12 @@ pub(super) enum AccountScope {
     Container {
         /// Full container ID.
         id: Text,
-        /// A process in the root directory of the container; `None` if no such process is known
-        /// yet.
+        /// A process that is using the container's root directory, if one is known yet.
         through_pid: Option<u32>,
     },
 }
 
-/// Users and groups of the host and of containers.
+/// The account databases for the host and its containers.
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     host: Database,
@@ -54,11 +53,11 @@ pub(super) struct Accounts {
 struct ContainerAccounts {
     database: Database,
     /// When the container's files were last reloaded; 0 before the first reload.
-    read_ns: u64,
+    reloaded_ns: u64,
     /// Whether a process has started or changed its credentials since the last reload.
     has_new_process: bool,
-    /// Whether the files have not been read through a process yet. Only a process shows the files
-    /// that are mounted into the container.
+    /// True until the files are read through a process, which is the only way to see files that are
+    /// mounted into the container.
     is_provisional: bool,
 }
 
@@ -69,7 +68,6 @@ struct Database {
 }
 
 impl Accounts {
-    /// Starts with the users and groups of the host.
     pub(super) fn new(host: &AccountTables, name_service: Option<&'static NameService>) -> Self {
         Self {
             host: Database::from(host),
@@ -78,33 +76,32 @@ impl Accounts {
         }
     }
 
-    /// Replaces the users and groups of the host.
     pub(super) fn replace_host(&mut self, tables: &AccountTables) {
         self.host = Database::from(tables);
     }
 
-    /// Called when a process starts or changes its credentials. Reads the users and groups of its
-    /// container if they are not cached and a process can provide the files. If they are cached,
-    /// marks them for [`Self::take_reload`], because the user may have just been added.
+    /// Loads a container's accounts when one of its processes starts or changes credentials. If
+    /// they're already cached, flags them for [`Self::take_reload`] instead, since the user may
+    /// have just been added.
     pub(super) fn load(&mut self, scope: &AccountScope, host: &mut dyn Host) {
         let AccountScope::Container { id, through_pid } = scope else {
             return;
         };
 
-        if let Some(known) = self.containers.get_mut(id) {
-            known.has_new_process = true;
-            if !known.is_provisional {
+        if let Some(cached) = self.containers.get_mut(id) {
+            cached.has_new_process = true;
+            if !cached.is_provisional {
                 return;
             }
         }
 
-        if let Some(tables) = through_pid.and_then(|pid| host.accounts_of(pid)) {
+        if let Some(tables) = through_pid.and_then(|pid| host.accounts_for_pid(pid)) {
             self.insert(id, ContainerAccounts::new(&tables));
         }
     }
 
-    /// Sets the users and groups that apply to a new container until one of its processes provides
-    /// the files. They replace those of an earlier container with the same name.
+    /// Sets provisional accounts for a new container, used until its files can be read through one
+    /// of its processes. Replaces the accounts of any earlier container with the same name.
     pub(super) fn start_container(&mut self, id: &Text, tables: &AccountTables) {
         let accounts = ContainerAccounts {
             is_provisional: true,
@@ -113,64 +110,62 @@ impl Accounts {
         self.insert(id, accounts);
     }
 
-    /// Returns whether the users and groups of a container are cached.
     pub(super) fn has_container(&self, id: &str) -> bool {
         self.containers.contains_key(id)
     }
 
-    /// Returns whether the account files of a container should be read again now, and if so records
-    /// the reload. `lacks_name` says that an event has a user or group ID without a name.
-    pub(super) fn take_reload(&mut self, id: &str, lacks_name: bool, now_ns: u64) -> bool {
-        let Some(known) = self.containers.get_mut(id) else {
+    /// Returns whether a container's account files are due for a reload, and if so, records the
+    /// reload.
+    pub(super) fn take_reload(&mut self, id: &str, has_unnamed_id: bool, now_ns: u64) -> bool {
+        let Some(cached) = self.containers.get_mut(id) else {
             return false;
         };
 
-        let is_old = now_ns.saturating_sub(known.read_ns) >= RELOAD_NS;
-        let may_have_name_now = lacks_name && known.has_new_process;
-        let is_due = (is_old || may_have_name_now) && self.reloads.try_take(now_ns);
+        let is_stale = now_ns.saturating_sub(cached.reloaded_ns) >= RELOAD_INTERVAL_NS;
+        let may_have_name_now = has_unnamed_id && cached.has_new_process;
+        let is_due = (is_stale || may_have_name_now) && self.reloads.try_take(now_ns);
 
         if is_due {
-            known.read_ns = now_ns;
-            known.has_new_process = false;
+            cached.reloaded_ns = now_ns;
+            cached.has_new_process = false;
         }
         is_due
     }
 
-    /// Replaces the users and groups of a container.
     pub(super) fn replace_container(&mut self, id: &str, tables: &AccountTables) {
-        if let Some(known) = self.containers.get_mut(id) {
-            known.database = Database::from(tables);
-            known.is_provisional = false;
+        if let Some(cached) = self.containers.get_mut(id) {
+            cached.database = Database::from(tables);
+            cached.is_provisional = false;
         }
     }
 
     pub(super) fn user(&self, scope: &AccountScope, id: u32) -> Arc<User> {
         self.find(scope, AccountId::User(id))
-            .unwrap_or_else(|| Arc::new(without_entry(id, "/root")))
+            .unwrap_or_else(|| Arc::new(placeholder(id, "/root")))
     }
 
     pub(super) fn group(&self, scope: &AccountScope, id: u32) -> Arc<User> {
         self.find(scope, AccountId::Group(id))
-            .unwrap_or_else(|| Arc::new(without_entry(id, "")))
+            .unwrap_or_else(|| Arc::new(placeholder(id, "")))
     }
 
-    /// Returns the name of a user or group that is an argument of a system call. Requests no new ID
-    /// from the name service, because any user can pass any ID.
-    pub(super) fn known_name(&self, scope: &AccountScope, account: AccountId) -> Text {
+    /// Resolves a user or group ID passed as a syscall argument. Never sends a new ID to the name
+    /// service, because any user can pass arbitrary IDs.
+    pub(super) fn cached_name(&self, scope: &AccountScope, account: AccountId) -> Text {
         let found = match scope {
             AccountScope::Host => self
                 .host
                 .get(account)
-                .or_else(|| self.name_service?.find_known(account)),
+                .or_else(|| self.name_service?.find_cached(account)),
             AccountScope::Container { .. } => self.find(scope, account),
         };
 
         let (AccountId::User(id) | AccountId::Group(id)) = account;
-        found.map_or_else(|| without_entry(id, "").name, |user| user.name.clone())
+        found.map_or_else(|| placeholder(id, "").name, |user| user.name.clone())
     }
 
-    /// Returns a user or group. An ID that is missing in the files of the host is requested from
-    /// the host's name service. An ID of a container is not, because it means something else there.
+    /// Looks up a user or group. Host IDs fall back to the host's name service. Container IDs
+    /// don't, because the same ID means something different on the host.
     pub(super) fn find(&self, scope: &AccountScope, account: AccountId) -> Option<Arc<User>> {
         match scope {
             AccountScope::Host => self
@@ -182,8 +177,8 @@ impl Accounts {
     }
 
     fn insert(&mut self, id: &Text, accounts: ContainerAccounts) {
-        if let Some(known) = self.containers.get_mut(id) {
-            *known = accounts;
+        if let Some(cached) = self.containers.get_mut(id) {
+            *cached = accounts;
             return;
         }
 
@@ -202,7 +197,7 @@ impl ContainerAccounts {
     fn new(tables: &AccountTables) -> Self {
         Self {
             database: Database::from(tables),
-            read_ns: 0,
+            reloaded_ns: 0,
             has_new_process: false,
             is_provisional: false,
         }
@@ -227,7 +222,7 @@ impl From<&AccountTables> for Database {
     }
 }
 
-/// Indexes accounts by ID. The first entry for an ID applies, as with `getpwuid`.
+/// Indexes accounts by ID. The first entry wins, as with `getpwuid`.
 fn by_id(accounts: &[Account]) -> FxHashMap<u32, Arc<User>> {
     let mut entries = FxHashMap::default();
     for account in accounts {
@@ -243,8 +238,8 @@ pub(super) fn is_unnamed(id: u32, name: &str) -> bool {
     id != u32::MAX && name == NO_NAME
 }
 
-/// Returns a placeholder for an ID that has no entry. ID 0 is `root` even without an entry.
-fn without_entry(id: u32, root_home: &str) -> User {
+/// Returns a placeholder for an unknown ID. ID 0 is always `root`.
+fn placeholder(id: u32, root_home: &str) -> User {
     match id {
         0 => User {
             id,

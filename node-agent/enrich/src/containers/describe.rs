@@ -1,4 +1,5 @@
-//! Container metadata of events, from a cgroup path, a state file of the runtime, or its API.
+//! Builds an event's container metadata from a cgroup path, a runtime state file or a runtime API
+//! response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use tiercel_detection::event::{Container, Mount};
 /// Labels and annotations, sorted by key.
 pub(super) type Labels = Vec<(Text, Text)>;
 
-/// A mount of a container.
+/// A container mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerMount {
     /// Path on the host.
@@ -25,66 +26,66 @@ pub struct ContainerMount {
     pub propagation: Text,
 }
 
-/// Container metadata from the API of a runtime.
+/// Container metadata from a runtime's API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerDetails {
-    /// Falco's name of the engine.
+    /// Falco's name for the engine.
     pub engine: Text,
     pub name: Text,
     /// Image reference, as passed to the runtime.
     pub image: Text,
     /// Image ID, 64 hexadecimal digits.
     pub image_id: Text,
-    /// Image without tag and digest.
+    /// Image name without the tag or digest.
     pub image_repository: Text,
     pub image_tag: Text,
     pub image_digest: Text,
     pub privileged: bool,
-    /// Whether the container uses the network namespace of the host.
+    /// Whether the container uses the host's network namespace.
     pub host_network: bool,
-    /// Whether the container uses the PID namespace of the host.
+    /// Whether the container uses the host's PID namespace.
     pub host_pid: bool,
-    /// Whether the container uses the IPC namespace of the host.
+    /// Whether the container uses the host's IPC namespace.
     pub host_ipc: bool,
-    /// Mounts, in the order of the runtime.
+    /// Mounts, in the order reported by the runtime.
     pub mounts: Vec<ContainerMount>,
     pub labels: Vec<(Text, Text)>,
     /// First IPv4 address.
     pub ip: Text,
-    /// Full ID of the pod sandbox; empty outside of pods.
+    /// Full pod sandbox ID; empty if not in a pod.
     pub sandbox_id: Text,
-    /// IPv4 address of the pod.
+    /// The pod's IPv4 address.
     pub pod_ip: Text,
-    /// Labels of the pod; `None` outside pods.
+    /// `None` if not in a pod.
     pub pod_labels: Option<Vec<(Text, Text)>>,
 }
 
-/// New metadata of a container.
+/// A container metadata update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerUpdate {
     /// Full container ID.
     pub id: Text,
-    /// The metadata; `None` if no runtime knows the container.
+    /// `None` if the container wasn't found in any runtime.
     pub details: Option<Box<ContainerDetails>>,
     /// Another update will follow, for example with the IP address.
     pub is_partial: bool,
 }
 
-/// A container, read from the state files of its runtime.
+/// Container metadata from a runtime's state files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuntimeContainer {
     pub id: Text,
     /// The runtime: `runc` or `containerd`.
     pub engine: Text,
-    /// Whether the container has all capabilities and no masked or read-only paths; `None` if the
-    /// state files do not say.
+    /// Whether the container has all capabilities and no masked or read-only paths; `None` if
+    /// unknown.
     pub privileged: Option<bool>,
     /// Annotations and labels, sorted by key.
     pub labels: Vec<(Text, Text)>,
 }
 
-/// Returns a container that is known only by its cgroup path. If the path has a plain name instead
-/// of a hexadecimal ID, that name serves as both name and ID.
+/// Builds a container from just the ID in its cgroup path. If the path has a plain name instead of
+/// a hexadecimal ID, the name doubles as the ID.
 pub(crate) fn from_id(engine: &'static str, id: &str) -> Arc<Container> {
     Arc::new(Container {
         id: short_id(id).into(),
@@ -95,7 +96,7 @@ pub(crate) fn from_id(engine: &'static str, id: &str) -> Arc<Container> {
     })
 }
 
-/// Returns a container from the state files of a runtime.
+/// Builds a container from a runtime's state files.
 pub(crate) fn from_state(runtime: &RuntimeContainer) -> Arc<Container> {
     let label = |key: &str| find_label(&runtime.labels, key);
     Arc::new(Container {
@@ -112,7 +113,7 @@ pub(crate) fn from_state(runtime: &RuntimeContainer) -> Arc<Container> {
     })
 }
 
-/// Returns a container from the API of a runtime.
+/// Builds a container from a runtime's API response.
 pub(crate) fn from_details(id: &Text, details: &ContainerDetails) -> Arc<Container> {
     let label = |key: &str| find_label(&details.labels, key);
     let some = |text: &Text| Some(text.clone());
@@ -131,7 +132,7 @@ pub(crate) fn from_details(id: &Text, details: &ContainerDetails) -> Arc<Contain
         host_network: Some(details.host_network),
         host_pid: Some(details.host_pid),
         host_ipc: Some(details.host_ipc),
-        mounts: Some(details.mounts.iter().map(mount).collect()),
+        mounts: Some(details.mounts.iter().map(convert_mount).collect()),
         labels: Some(Arc::from(details.labels.as_slice())),
         ip: some(&details.ip),
         pod_name: label("io.kubernetes.pod.name"),
@@ -159,7 +160,7 @@ pub(super) fn sorted_labels(labels: BTreeMap<String, String>) -> Labels {
         .collect()
 }
 
-fn mount(mount: &ContainerMount) -> Mount {
+fn convert_mount(mount: &ContainerMount) -> Mount {
     let ContainerMount {
         source,
         destination,

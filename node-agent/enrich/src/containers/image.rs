@@ -17,7 +17,7 @@ pub(super) fn parse(reference: &str) -> ImageReference {
         return ImageReference::default();
     }
 
-    // A colon before the last slash belongs to the port number of the registry.
+    // A colon before the last slash introduces the registry port, not a tag.
     let (repository, tag) = match name.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => (repository, tag),
         _ => (name, ""),
@@ -29,7 +29,7 @@ pub(super) fn parse(reference: &str) -> ImageReference {
     }
 }
 
-/// Returns an image ID without the name of its hash algorithm.
+/// Strips the hash algorithm prefix from an image ID.
 pub(super) fn bare_id(id: &str) -> &str {
     id.strip_prefix("sha256:").unwrap_or(id)
 }
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_are_parsed() {
+    fn parses_references() {
         for (text, repository, tag, digest) in [
             ("busybox", "busybox", "", ""),
             (

@@ -1,11 +1,11 @@
-//! Metadata of containers and pods, from the runtimes and from the Kubernetes API.
+//! Container and pod metadata from container runtimes and the Kubernetes API.
 
 pub(crate) mod describe;
 mod image;
 mod kubernetes;
 mod lookup;
+mod oci_spec;
 mod sockets;
-mod specification;
 mod state_files;
 
 pub use tiercel_detection::event::cgroup::{ContainerCandidate, container_id_in_path};

@@ -1,4 +1,4 @@
-//! Options for container metadata, and the sockets of the runtimes.
+//! Container metadata options and runtime socket discovery.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,16 +8,16 @@ use tiercel_agent_host::host_files::{host_path, resolve_on_host};
 
 use super::kubernetes::ApiServer;
 
-/// Directory with the sockets of rootless podman: `/run/user/UID/podman/podman.sock`.
+/// Where to find rootless Podman sockets: `/run/user/UID/podman/podman.sock`.
 const USER_DIRECTORIES: &str = "/run/user";
 
-/// Limit of users whose sockets are used.
+/// Maximum number of users to check for a socket.
 const USERS_MAX: usize = 64;
 
 /// Options for container metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerOptions {
-    /// Time for which events of a new container wait for its metadata; zero disables waiting.
+    /// How long a new container's events wait for its metadata. Zero disables waiting.
     pub metadata_timeout: Duration,
     /// Labels with longer values are omitted.
     pub label_max_len: usize,
@@ -28,8 +28,8 @@ pub struct ContainerOptions {
 
 impl Default for ContainerOptions {
     fn default() -> Self {
-        // A runtime on a busy node answers within tens of milliseconds. 100 bytes per label is
-        // Falco's default.
+        // Even on a busy node, runtimes respond within tens of milliseconds. The 100-byte label
+        // limit is Falco's default.
         Self {
             metadata_timeout: Duration::from_millis(500),
             label_max_len: 100,
@@ -39,16 +39,16 @@ impl Default for ContainerOptions {
     }
 }
 
-/// Paths of the sockets of container runtimes, by protocol. Sockets that do not exist are ignored.
+/// Container runtime socket paths, by protocol. Missing sockets are ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeSockets {
     /// Docker Engine API.
     pub docker: Vec<PathBuf>,
-    /// Docker Engine API of podman.
+    /// Podman's Docker-compatible API.
     pub podman: Vec<PathBuf>,
-    /// Also use the sockets of rootless podman.
+    /// Whether to also use rootless Podman sockets.
     pub podman_rootless: bool,
-    /// Container Runtime Interface (CRI) of Kubernetes.
+    /// Kubernetes Container Runtime Interface (CRI).
     pub cri: Vec<PathBuf>,
 }
 
@@ -71,25 +71,25 @@ impl Default for RuntimeSockets {
     }
 }
 
-/// Protocol of a socket.
+/// The protocol that a socket speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum Engine {
     Docker,
     Podman,
-    /// Container Runtime Interface (CRI) of Kubernetes.
+    /// Kubernetes Container Runtime Interface (CRI).
     Cri,
 }
 
 impl Engine {
-    /// Returns the name of the protocol, as in the configuration.
+    /// Returns the protocol name used in the configuration.
     pub fn name(self) -> &'static str {
         self.into()
     }
 
-    /// Returns whether this socket may know containers of the given engine. Docker and containerd
-    /// use the same cgroup paths, also in pods.
-    pub(super) fn may_know(self, engine: &str) -> bool {
+    /// Returns whether this kind of socket might serve `engine` containers. Docker and containerd
+    /// use the same cgroup paths, even in pods.
+    pub(super) fn may_serve(self, engine: &str) -> bool {
         match self {
             Self::Podman => engine == "podman",
             Self::Docker => matches!(engine, "docker" | "containerd"),
@@ -98,18 +98,17 @@ impl Engine {
     }
 }
 
-/// A socket of a container runtime.
+/// A container runtime socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Socket {
-    /// Protocol.
+    /// The protocol to use on this socket.
     pub engine: Engine,
     pub path: PathBuf,
 }
 
 impl RuntimeSockets {
-    /// Returns the existing sockets, with the paths at which the agent can open them. The sockets
-    /// of rootless podman are last, so that a user can only describe containers that no runtime of
-    /// the system knows.
+    /// Returns the sockets that exist, with paths that the agent can open. Rootless Podman sockets
+    /// are last so that a user can't supply metadata for a system runtime's containers.
     pub(crate) fn existing(&self) -> Vec<Socket> {
         let rootless = if self.podman_rootless {
             rootless_sockets(Path::new(USER_DIRECTORIES))
@@ -133,15 +132,15 @@ impl RuntimeSockets {
         sockets
     }
 
-    /// Returns the sockets that may know containers of this engine.
+    /// Returns the sockets that might serve `engine` containers.
     pub(super) fn for_engine(&self, engine: &str) -> Vec<Socket> {
         let mut sockets = self.existing();
-        sockets.retain(|socket| socket.engine.may_know(engine));
+        sockets.retain(|socket| socket.engine.may_serve(engine));
         sockets
     }
 }
 
-/// Returns the path that the socket of rootless podman would have for each user in `directory`.
+/// Returns the expected rootless Podman socket path for each user in `directory`.
 fn rootless_sockets(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(host_path(directory))
         .into_iter()
@@ -160,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_existing_sockets_of_the_engine_are_used() {
+    fn selects_existing_sockets_by_engine() {
         let directory = tempfile::tempdir().unwrap();
         let make = |name: &str| {
             let path = directory.path().join(name);
@@ -173,16 +172,16 @@ mod tests {
             podman_rootless: false,
             cri: make("cri"),
         };
-        let used = |engine: &str| -> Vec<_> {
+        let sockets_for = |engine: &str| -> Vec<_> {
             sockets
                 .for_engine(engine)
                 .iter()
                 .map(|socket| socket.engine.name())
                 .collect()
         };
-        assert_eq!(used("docker"), ["docker", "cri"]);
-        assert_eq!(used("containerd"), ["docker", "cri"]);
-        assert_eq!(used("podman"), ["podman"]);
-        assert_eq!(used("lxc"), [""; 0]);
+        assert_eq!(sockets_for("docker"), ["docker", "cri"]);
+        assert_eq!(sockets_for("containerd"), ["docker", "cri"]);
+        assert_eq!(sockets_for("podman"), ["podman"]);
+        assert_eq!(sockets_for("lxc"), [""; 0]);
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the state files of runc and containerd, for containers with plain names.
+//! Reads runc and containerd state files for containers with plain names.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,43 +9,45 @@ use serde::de::DeserializeOwned;
 use tiercel_agent_host::host_files::host_path;
 
 use super::describe::sorted_labels;
-use super::specification::{Specification, is_privileged};
+use super::oci_spec::{OciSpec, is_privileged};
 use super::{ContainerCandidate, RuntimeContainer};
 
-const RUNC_STATES: &str = "/run/runc";
+const RUNC_STATE_DIR: &str = "/run/runc";
 
-/// The states of the runc that containerd starts, by namespace.
-const CONTAINERD_RUNC_STATES: &str = "/run/containerd/runc";
+/// Holds one runc state directory per containerd namespace.
+const CONTAINERD_RUNC_STATE_DIR: &str = "/run/containerd/runc";
 
-/// Bundles of containerd, by namespace.
+/// containerd bundle directories, one per namespace.
 const CONTAINERD_BUNDLES: &str = "/run/containerd/io.containerd.runtime.v2.task";
 
-/// Larger files are not read. Typical state files have 20 KiB.
+/// Maximum state file size. A typical file is 20 KiB.
 const STATE_BYTES_MAX: u64 = 4 << 20;
 
-/// Looks up a candidate in the state files of containerd and runc.
+/// Looks up a candidate in the containerd and runc state files.
 pub(crate) fn find(candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
     containerd(&host_path(Path::new(CONTAINERD_BUNDLES)), candidate)
-        .or_else(|| runc(&host_path(Path::new(RUNC_STATES)), candidate))
-        .or_else(|| runc_in_any_namespace(&host_path(Path::new(CONTAINERD_RUNC_STATES)), candidate))
+        .or_else(|| runc(&host_path(Path::new(RUNC_STATE_DIR)), candidate))
+        .or_else(|| {
+            runc_in_any_namespace(&host_path(Path::new(CONTAINERD_RUNC_STATE_DIR)), candidate)
+        })
 }
 
-/// Finds a container of containerd whose cgroup is not named after its namespace, such as
+/// Finds a containerd container whose cgroup isn't named after its namespace, such as
 /// `/podruntime/kubelet` on Talos.
 fn runc_in_any_namespace(
-    states: &Path,
+    state_dir: &Path,
     candidate: &ContainerCandidate,
 ) -> Option<RuntimeContainer> {
-    std::fs::read_dir(states)
+    std::fs::read_dir(state_dir)
         .ok()?
         .flatten()
         .find_map(|namespace| runc(&namespace.path(), candidate))
 }
 
-/// Reads the state file of runc for a cgroup that may be a container. Returns `None` unless the
-/// file lists that cgroup among those that runc has created.
-fn runc(states: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
-    let state: RuncState = read(&states.join(&*candidate.name).join("state.json"))?;
+/// Reads a candidate's runc state file. Returns `None` unless the file lists the candidate's
+/// cgroup.
+fn runc(state_dir: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
+    let state: RuncState = read(&state_dir.join(&*candidate.name).join("state.json"))?;
     let is_created_by_runc = state
         .cgroup_paths
         .values()
@@ -76,11 +78,11 @@ fn runc(states: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContaine
     })
 }
 
-/// Reads a candidate from its bundle in containerd.
+/// Reads a candidate's containerd bundle.
 fn containerd(bundles: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
     let namespace = candidate.namespace.as_ref()?;
     let directory = bundles.join(&**namespace).join(&*candidate.name);
-    let bundle: Specification = read(&directory.join("config.json"))?;
+    let bundle: OciSpec = read(&directory.join("config.json"))?;
     Some(RuntimeContainer {
         id: candidate.name.clone(),
         engine: "containerd".into(),
@@ -144,42 +146,42 @@ mod tests {
     }
 
     #[test]
-    fn runc_confirms_only_its_own_cgroups() {
-        let states = tempfile::tempdir().unwrap();
+    fn runc_state_must_list_the_cgroup() {
+        let state_dir = tempfile::tempdir().unwrap();
         let text = r#"{"id": "web", "init_process_pid": 7,
             "cgroup_paths": {"": "/sys/fs/cgroup/unified/web", "memory": "/sys/fs/cgroup/memory/process_api/web"},
             "config": {"capabilities": {"Bounding": ["CAP_KILL"], "Ambient": null},
                        "mask_paths": ["/proc/kcore"], "readonly_paths": null,
                        "labels": ["bundle=/b", "a.b=c=d"]}}"#;
-        write(&states.path().join("web"), "state.json", text);
-        let found = runc(states.path(), &candidate("/web")).unwrap();
+        write(&state_dir.path().join("web"), "state.json", text);
+        let found = runc(state_dir.path(), &candidate("/web")).unwrap();
         assert_eq!(&*found.id, "web");
         assert_eq!(found.privileged, Some(false));
         assert_eq!(
             found.labels,
             [("a.b".into(), "c=d".into()), ("bundle".into(), "/b".into())]
         );
-        assert!(runc(states.path(), &candidate("/process_api/web")).is_some());
-        assert_eq!(runc(states.path(), &candidate("/system/web")), None);
+        assert!(runc(state_dir.path(), &candidate("/process_api/web")).is_some());
+        assert_eq!(runc(state_dir.path(), &candidate("/system/web")), None);
     }
 
     #[test]
-    fn cgroup_need_not_be_named_after_the_namespace() {
-        let states = tempfile::tempdir().unwrap();
+    fn finds_container_in_any_namespace() {
+        let state_dir = tempfile::tempdir().unwrap();
         let text =
             r#"{"id": "web", "config": {}, "cgroup_paths": {"": "/sys/fs/cgroup/podruntime/web"}}"#;
-        write(&states.path().join("system/web"), "state.json", text);
+        write(&state_dir.path().join("system/web"), "state.json", text);
 
-        let found = runc_in_any_namespace(states.path(), &candidate("/podruntime/web"));
+        let found = runc_in_any_namespace(state_dir.path(), &candidate("/podruntime/web"));
         assert_eq!(&*found.unwrap().id, "web");
         assert_eq!(
-            runc_in_any_namespace(states.path(), &candidate("/other/web")),
+            runc_in_any_namespace(state_dir.path(), &candidate("/other/web")),
             None
         );
     }
 
     #[test]
-    fn containerd_confirms_containers_with_a_bundle() {
+    fn finds_container_in_containerd_bundle() {
         let bundles = tempfile::tempdir().unwrap();
         let all: Vec<_> = (0..41).map(|n| format!("\"CAP_{n}\"")).collect();
         let text = format!(
@@ -201,9 +203,9 @@ mod tests {
 
     #[test]
     fn missing_or_invalid_state_files_are_ignored() {
-        let states = tempfile::tempdir().unwrap();
-        assert_eq!(runc(states.path(), &candidate("/web")), None);
-        write(&states.path().join("web"), "state.json", "{\"id\": ");
-        assert_eq!(runc(states.path(), &candidate("/web")), None);
+        let state_dir = tempfile::tempdir().unwrap();
+        assert_eq!(runc(state_dir.path(), &candidate("/web")), None);
+        write(&state_dir.path().join("web"), "state.json", "{\"id\": ");
+        assert_eq!(runc(state_dir.path(), &candidate("/web")), None);
     }
 }

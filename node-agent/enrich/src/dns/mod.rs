@@ -1,10 +1,11 @@
-//! The names of addresses, from the DNS answers that processes have received.
+//! Maps IP addresses to hostnames by observing DNS responses.
 //!
-//! Many names share an address. So a connection gets the name that its own process has asked for
-//! last, and only otherwise a name from another process in the same [`Network`].
+//! Many names can share an address, so a connection is labeled with the name that its own process
+//! most recently resolved. Failing that, it gets a name resolved by another process in the same
+//! [`Network`].
 //!
-//! Any process can ask a server of its own, which answers whatever the process wants. So only the
-//! answers of the configured resolvers give an address a name.
+//! Any process can query a server that it controls and get whatever answer it wants, so only
+//! responses from configured resolvers are trusted.
 
 mod resolvers;
 
@@ -18,30 +19,30 @@ use super::host::Host;
 use super::recent::RecentMap;
 use resolvers::Resolvers;
 
-/// Each of the two tables keeps at least this many names, and needs at most 6 MiB.
-const NAMES_KEPT: usize = 8_192;
+/// Each of the two tables holds at least this many names and uses at most 6 MiB.
+const NAME_CAPACITY: usize = 8_192;
 
-/// How long a name stays with an address that no process uses. Programs keep using addresses long
-/// after their TTL, but in a cloud an address soon belongs to somebody else.
-const UNUSED_NAME_KEPT_NS: u64 = 6 * 3_600 * 1_000_000_000;
+/// How long an unused mapping is kept. Programs keep using addresses long past their TTL, but cloud
+/// addresses are quickly reassigned.
+const NAME_IDLE_TIMEOUT_NS: u64 = 6 * 3_600 * 1_000_000_000;
 
-/// How many of the latest queries are kept, and the time within which another process's query for
-/// the same name counts as a repetition, as when a local resolver forwards the query.
-const QUERIES_KEPT: usize = 1_024;
-const REPEATED_WITHIN_NS: u64 = 10 * 1_000_000_000;
+/// Capacity and time window for detecting repeated queries. A query is a repeat if another process
+/// just queried the same name, as happens when a local resolver forwards it.
+const QUERY_CAPACITY: usize = 1_024;
+const REPEAT_WINDOW_NS: u64 = 10 * 1_000_000_000;
 
-/// The processes that share their resolvers, and so their names.
+/// A group of processes that use the same resolvers and therefore share names.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Network {
-    /// The full ID of the container. A container in the network namespace of the host has its own
-    /// `resolv.conf`, with which it must not forge names for the host.
+    /// The full container ID. A container on the host network still has its own `resolv.conf` and
+    /// must not be able to spoof names for the host.
     container: Option<Text>,
-    /// The network namespace; `None` for that of the host.
+    /// The network namespace; `None` for the host's.
     namespace: Option<u32>,
 }
 
 impl Network {
-    fn is_of_host(&self) -> bool {
+    fn is_host(&self) -> bool {
         self.container.is_none() && self.namespace.is_none()
     }
 }
@@ -49,59 +50,60 @@ impl Network {
 #[derive(Debug, Clone)]
 struct KnownName {
     name: Text,
-    used_ns: u64,
+    last_used_ns: u64,
 }
 
-/// Counters of DNS messages.
+/// DNS message counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DnsCounts {
     pub queries: u64,
-    /// Answers of configured resolvers.
+    /// Responses from configured resolvers.
     pub answers: u64,
-    /// Answers of other servers, which name no address.
+    /// Responses from other servers. These aren't cached.
     pub untrusted_answers: u64,
-    /// Packets to or from port 53 that contain no query or answer.
+    /// Packets to or from port 53 that aren't a valid query or response.
     pub malformed: u64,
-    /// Names that were forgotten because a table was full.
+    /// Names evicted because a table was full.
     pub names_evicted: u64,
 }
 
-/// The process that has sent or received a DNS message.
+/// The process that sent or received a DNS message.
 pub(super) struct DnsClient<'a> {
     pub(super) process: &'a Process,
-    /// The network namespace of the socket.
+    /// The socket's network namespace.
     pub(super) namespace: u32,
     /// Processes that see the same `resolv.conf`, including the process itself.
     pub(super) pids: &'a [u32],
 }
 
-/// The names that DNS has returned for addresses.
+/// Address-to-name mappings observed in DNS responses.
 #[derive(Debug)]
 pub(super) struct ObservedNames {
-    by_process: RecentMap<(ProcessKey, Option<u32>, IpAddr), KnownName, NAMES_KEPT>,
-    by_network: RecentMap<(Network, IpAddr), KnownName, NAMES_KEPT>,
-    /// The first process that has recently asked for each name, and when it has last done so.
-    queries: RecentMap<Text, (ProcessKey, u64), QUERIES_KEPT>,
+    by_process: RecentMap<(ProcessKey, Option<u32>, IpAddr), KnownName, NAME_CAPACITY>,
+    by_network: RecentMap<(Network, IpAddr), KnownName, NAME_CAPACITY>,
+    /// For each recently queried name, the first process to query it and the time of that process's
+    /// latest query.
+    queries: RecentMap<Text, (ProcessKey, u64), QUERY_CAPACITY>,
     resolvers: Resolvers,
     host_namespace: u32,
     counts: DnsCounts,
 }
 
 impl ObservedNames {
-    /// `further_resolvers` are trusted in addition to the servers in each `resolv.conf`.
-    pub(super) fn new(host_namespace: u32, further_resolvers: Vec<IpNet>) -> Self {
+    /// `extra_resolvers` are trusted in addition to the servers in each `resolv.conf`.
+    pub(super) fn new(host_namespace: u32, extra_resolvers: Vec<IpNet>) -> Self {
         Self {
             by_process: RecentMap::default(),
             by_network: RecentMap::default(),
             queries: RecentMap::default(),
-            resolvers: Resolvers::new(further_resolvers),
+            resolvers: Resolvers::new(extra_resolvers),
             host_namespace,
             counts: DnsCounts::default(),
         }
     }
 
-    /// Sets `is_server_configured` and `is_repeated` in a DNS message. If the message is an answer
-    /// of a configured resolver, stores its name for each of its addresses.
+    /// Sets `is_server_configured` and `is_repeated` on a DNS message. If it's a response from a
+    /// configured resolver, maps each of its addresses to the queried name.
     pub(super) fn observe(
         &mut self,
         message: &mut DnsMessage,
@@ -109,20 +111,16 @@ impl ObservedNames {
         host: &mut dyn Host,
         now_ns: u64,
     ) {
-        let network = self.network_of(client.process, client.namespace);
-        // A process of the host can mount another `resolv.conf` for itself, which does not count.
-        let pids = if network.is_of_host() {
-            &[]
-        } else {
-            client.pids
-        };
+        let network = self.network_for(client.process, client.namespace);
+        // Ignore any private `resolv.conf` that a host process may have mounted.
+        let pids = if network.is_host() { &[] } else { client.pids };
         message.is_server_configured =
             self.resolvers
                 .contains(&network, message.server, now_ns, || host.resolvers(pids));
 
         if message.rcode.is_none() {
             self.counts.queries += 1;
-            message.is_repeated = self.note_query(&message.name, client.process.key, now_ns);
+            message.is_repeated = self.record_query(&message.name, client.process.key, now_ns);
             return;
         }
         if !message.is_server_configured {
@@ -133,13 +131,13 @@ impl ObservedNames {
         self.counts.answers += 1;
         let known = KnownName {
             name: message.name.clone(),
-            used_ns: now_ns,
+            last_used_ns: now_ns,
         };
         for address in &message.addresses {
-            let own_key = (client.process.key, network.namespace, *address);
-            self.by_process.insert(own_key, known.clone());
+            let process_key = (client.process.key, network.namespace, *address);
+            self.by_process.insert(process_key, known.clone());
 
-            // Filtering resolvers answer with these addresses for any blocked name.
+            // Filtering resolvers return loopback or unspecified addresses for every blocked name.
             if !address.is_loopback() && !address.is_unspecified() {
                 self.by_network
                     .insert((network.clone(), *address), known.clone());
@@ -147,10 +145,10 @@ impl ObservedNames {
         }
     }
 
-    /// Stores a query, and returns whether another process has just asked for the same name.
-    fn note_query(&mut self, name: &Text, process: ProcessKey, now_ns: u64) -> bool {
-        let is_repeated = self.queries.get(name).is_some_and(|(first, asked_ns)| {
-            *first != process && now_ns < asked_ns + REPEATED_WITHIN_NS
+    /// Records a query and returns whether another process recently queried the same name.
+    fn record_query(&mut self, name: &Text, process: ProcessKey, now_ns: u64) -> bool {
+        let is_repeated = self.queries.get(name).is_some_and(|(first, queried_ns)| {
+            *first != process && now_ns < queried_ns + REPEAT_WINDOW_NS
         });
         if !is_repeated {
             self.queries.insert(name.clone(), (process, now_ns));
@@ -158,32 +156,37 @@ impl ObservedNames {
         is_repeated
     }
 
-    /// Returns the name of an address to which a process has a connection.
-    pub(super) fn name_of(
+    /// Returns the hostname for an address that a process is connected to.
+    pub(super) fn hostname(
         &mut self,
         process: &Process,
         address: IpAddr,
         now_ns: u64,
     ) -> Option<Text> {
-        let network = self.network_of(process, process.net_namespace);
-        let own_key = (process.key, network.namespace, address);
+        let network = self.network_for(process, process.net_namespace);
+        let process_key = (process.key, network.namespace, address);
         let network_key = (network, address);
 
-        let is_fresh = |known: &&KnownName| now_ns < known.used_ns + UNUSED_NAME_KEPT_NS;
-        let renewed = |known: &KnownName| KnownName {
+        let is_fresh = |known: &&KnownName| now_ns < known.last_used_ns + NAME_IDLE_TIMEOUT_NS;
+        let touch = |known: &KnownName| KnownName {
             name: known.name.clone(),
-            used_ns: now_ns,
+            last_used_ns: now_ns,
         };
 
-        if let Some(known) = self.by_process.get(&own_key).filter(is_fresh).map(renewed) {
-            self.by_process.insert(own_key, known.clone());
+        if let Some(known) = self
+            .by_process
+            .get(&process_key)
+            .filter(is_fresh)
+            .map(touch)
+        {
+            self.by_process.insert(process_key, known.clone());
             return Some(known.name);
         }
         let known = self
             .by_network
             .get(&network_key)
             .filter(is_fresh)
-            .map(renewed)?;
+            .map(touch)?;
         self.by_network.insert(network_key, known.clone());
         Some(known.name)
     }
@@ -199,8 +202,8 @@ impl ObservedNames {
         }
     }
 
-    /// Returns the network of a process that uses this network namespace, which is 0 if unknown.
-    fn network_of(&self, process: &Process, namespace: u32) -> Network {
+    /// Returns a process's network. `namespace` is 0 if unknown.
+    fn network_for(&self, process: &Process, namespace: u32) -> Network {
         let container = process.container.as_ref();
         Network {
             container: container.map(|container| container.full_id.clone()),

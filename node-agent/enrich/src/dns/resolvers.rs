@@ -1,4 +1,4 @@
-//! The configured resolvers of the host and of each container.
+//! Tracks the configured resolvers for the host and each container.
 
 use std::net::IpAddr;
 
@@ -8,15 +8,15 @@ use super::Network;
 use crate::lookup::LookupBudget;
 use crate::recent::RecentMap;
 
-/// The number of networks whose resolvers are cached. A node has fewer containers than this.
-const NETWORKS_KEPT: usize = 1_024;
+/// How many networks to cache resolvers for. This is more than the number of containers on a node.
+const NETWORK_CAPACITY: usize = 1_024;
 
-/// When `resolv.conf` is read again, so that a server that was removed from it loses its trust.
-const REREAD_NS: u64 = 60_000_000_000;
+/// How often to reread `resolv.conf`, so that removed servers stop being trusted.
+const REREAD_INTERVAL_NS: u64 = 60_000_000_000;
 
-/// When `resolv.conf` is read again if a process uses a server that was not in it. DHCP or a VPN
-/// may have just added that server.
-const REREAD_FOR_NEW_SERVER_NS: u64 = 1_000_000_000;
+/// A shorter interval for when a process uses an unlisted server, which DHCP or a VPN may have just
+/// added.
+const UNLISTED_REREAD_INTERVAL_NS: u64 = 1_000_000_000;
 
 #[derive(Debug)]
 struct ResolverList {
@@ -26,23 +26,23 @@ struct ResolverList {
 
 #[derive(Debug)]
 pub(super) struct Resolvers {
-    /// The setting `dns.resolvers`, which applies to all networks.
-    further: Vec<IpNet>,
-    lists: RecentMap<Network, ResolverList, NETWORKS_KEPT>,
+    /// The `dns.resolvers` setting, which applies to all networks.
+    extra: Vec<IpNet>,
+    lists: RecentMap<Network, ResolverList, NETWORK_CAPACITY>,
     budget: LookupBudget,
 }
 
 impl Resolvers {
-    pub(super) fn new(further: Vec<IpNet>) -> Self {
+    pub(super) fn new(extra: Vec<IpNet>) -> Self {
         Self {
-            further,
+            extra,
             lists: RecentMap::default(),
             budget: LookupBudget::default(),
         }
     }
 
-    /// Returns whether a server is a resolver of this network. `read` returns the servers in the
-    /// network's `resolv.conf`, or `None` if it cannot be read any more.
+    /// Returns whether `server` is one of the network's resolvers. `read` returns the servers in
+    /// the network's `resolv.conf`, or `None` if it's no longer readable.
     pub(super) fn contains(
         &mut self,
         network: &Network,
@@ -50,19 +50,19 @@ impl Resolvers {
         now_ns: u64,
         read: impl FnOnce() -> Option<Vec<IpAddr>>,
     ) -> bool {
-        if self.further.iter().any(|trusted| trusted.contains(&server)) {
+        if self.extra.iter().any(|trusted| trusted.contains(&server)) {
             return true;
         }
 
-        let known = self.lists.get(network);
-        let was_listed = known.is_some_and(|list| list.servers.contains(&server));
-        let valid_ns = if was_listed {
-            REREAD_NS
+        let cached = self.lists.get(network);
+        let was_listed = cached.is_some_and(|list| list.servers.contains(&server));
+        let ttl_ns = if was_listed {
+            REREAD_INTERVAL_NS
         } else {
-            REREAD_FOR_NEW_SERVER_NS
+            UNLISTED_REREAD_INTERVAL_NS
         };
-        let is_valid = known.is_some_and(|list| now_ns < list.read_ns + valid_ns);
-        if is_valid || !self.budget.try_take(now_ns) {
+        let is_fresh = cached.is_some_and(|list| now_ns < list.read_ns + ttl_ns);
+        if is_fresh || !self.budget.try_take(now_ns) {
             return was_listed;
         }
 

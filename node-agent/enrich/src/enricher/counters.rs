@@ -1,9 +1,9 @@
-//! Counters of enrichment.
+//! Enrichment statistics.
 
 use super::Corrections;
 use crate::dns::DnsCounts;
 
-/// Counters of enrichment.
+/// A snapshot of the enricher's counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     /// Kernel events handled.
@@ -16,19 +16,19 @@ pub struct Counters {
     pub processes_evicted: u64,
     /// Processes whose exit was not captured.
     pub processes_replaced: u64,
-    /// Corrections of the process table after dropped events.
+    /// Process table corrections made after dropped events.
     pub corrections: Corrections,
     /// Processes read from `/proc` because they were unknown.
     pub lookups: u64,
     /// Lookups of processes that had already exited.
     pub lookups_failed: u64,
-    /// Lookups omitted because of the rate limit.
+    /// Lookups skipped because of the rate limit.
     pub lookups_rate_limited: u64,
     /// Events whose process was not in the process table.
     pub unknown_processes: u64,
-    /// Events of system calls without an event type.
+    /// Events for syscalls that have no event type.
     pub unknown_syscalls: u64,
-    /// Events of processes outside the captured process tree.
+    /// Events from outside the captured process tree.
     pub out_of_scope: u64,
     pub dns: DnsCounts,
 }

@@ -1,16 +1,16 @@
-//! Parses DNS messages, and adds the names that they give to connections.
+//! Parses DNS messages and labels connections with the resolved hostnames.
 
 use tiercel_agent_capture::kernel_event::{KernelEvent, KernelEventData};
 use tiercel_detection::event::{DnsMessage, DnsPacket, FileDescriptor, Process};
 
 use super::Enricher;
 use crate::dns::DnsClient;
-use crate::parameters::with_same_mounts;
+use crate::parameters::pids_sharing_mounts;
 use crate::process::ProcessInstance;
 
 impl Enricher {
-    /// Returns the DNS message of an event, and stores the names in it. Returns `None` for any
-    /// other event, and for a packet that is no message.
+    /// Parses an event's DNS message and records the names in it. Returns `None` for non-DNS events
+    /// and malformed packets.
     pub(super) fn observe_dns(
         &mut self,
         id: ProcessInstance,
@@ -30,11 +30,11 @@ impl Enricher {
             return None;
         };
 
-        let process = self.process_of(id, kernel_event);
+        let process = self.process_or_placeholder(id, kernel_event);
         let client = DnsClient {
             process: &process,
             namespace: captured.net_namespace,
-            pids: &with_same_mounts(&process, &self.processes.lineage(id)),
+            pids: &pids_sharing_mounts(&process, &self.processes.lineage(id)),
         };
         let host = self.host.as_mut();
         self.observed_names
@@ -42,8 +42,8 @@ impl Enricher {
         Some(Box::new(message))
     }
 
-    /// Sets the name of the remote address, if the descriptor is a socket that has one.
-    pub(super) fn name_remote_end(
+    /// Sets the remote hostname if `fd` is a socket with a remote address.
+    pub(super) fn set_remote_name(
         &mut self,
         fd: &mut FileDescriptor,
         process: &Process,
@@ -52,7 +52,9 @@ impl Enricher {
         if let Some(socket) = &mut fd.socket
             && let Some(remote) = socket.remote
         {
-            socket.remote_name = self.observed_names.name_of(process, remote.address, now_ns);
+            socket.remote_name = self
+                .observed_names
+                .hostname(process, remote.address, now_ns);
         }
     }
 }

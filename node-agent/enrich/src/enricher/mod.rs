@@ -1,5 +1,4 @@
-//! Converts kernel events into events for the rules, and tracks the state of the host that this
-//! requires.
+//! Tracks host state and uses it to turn kernel events into the events that rules see.
 
 mod container_start;
 mod counters;
@@ -17,12 +16,12 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use rustc_hash::FxHashMap;
 use tiercel_agent_capture::Scope;
-use tiercel_agent_capture::kernel_event::{Entry, Fork, KernelEvent, KernelEventData};
+use tiercel_agent_capture::kernel_event::{EntryPoint, Fork, KernelEvent, KernelEventData};
 use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE};
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
     Container, DnsMessage, Event, EventContext, EventKind, HostState, KindSet, PathAlias, Process,
-    SyscallInterface, Trust, kind_of, kinds,
+    SyscallInterface, Trust, kind_for_syscall, kinds,
 };
 
 use super::container_table::{Containers, TableCounts};
@@ -35,7 +34,7 @@ use crate::file_identity::FileIdentities;
 use crate::host::{Host, Snapshot};
 use crate::lookup::LookupBudget;
 use crate::on_demand::OnDemandState;
-use crate::parameters::{self, Built, ParameterContext};
+use crate::parameters::{self, EventPayload, ParameterContext};
 use crate::process::{ProcessInstance, ProcessTable};
 use crate::sockets::SocketTable;
 use open_logins::OpenLogins;
@@ -44,45 +43,48 @@ use resync::Resync;
 pub use counters::Counters;
 pub use resync::Corrections;
 
-/// Interval at which users, groups and the clock of the host are checked.
-const HOST_CHECK_NS: u64 = 1_000_000_000;
+/// How often to check the host for account and clock changes.
+const HOST_CHECK_INTERVAL_NS: u64 = 1_000_000_000;
 
-/// The parent of all kernel threads. They execute no program, and Falco does not report them.
+/// The parent of all kernel threads. Kernel threads have no executable, and Falco doesn't report
+/// them.
 const KTHREADD_PID: u32 = 2;
 
-/// Options of the [`Enricher`].
+/// Configuration for an [`Enricher`].
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Returns only events of this process and its descendants.
+    /// Only emit events from this process and its descendants.
     pub process_tree: Option<u32>,
-    /// Returns only events of these types; the others still update the state.
+    /// Only emit these event types. Other events still update state.
     pub event_kinds: KindSet,
-    /// Provides host state that rules read during evaluation; `None` during a replay.
+    /// Host state that rules read during evaluation; `None` during replay.
     pub host_state: Option<Arc<OnDemandState>>,
-    /// Whether `host_state` resolves the host names in rules itself, as Falco does.
+    /// Whether `host_state` actively resolves the hostnames used in rules, as Falco does.
     pub resolves_names_in_rules: bool,
-    /// DNS servers that may name addresses, besides those in `resolv.conf`.
-    pub further_resolvers: Vec<IpNet>,
-    /// Provides the users and groups that are not in the files of the host; `None` during a replay.
+    /// DNS servers to trust in addition to those in `resolv.conf`.
+    pub extra_resolvers: Vec<IpNet>,
+    /// Resolves users and groups that aren't in the host's account files; `None` during replay.
     pub name_service: Option<&'static NameService>,
-    /// The parent process of the agent's workers. Their open events are ignored: workers open files
-    /// to enrich events, so each such event would cause further ones.
+    /// The parent of the agent's worker processes. Workers open files to enrich events, so their
+    /// open events are ignored to avoid a feedback loop.
     pub supervisor_pid: Option<u32>,
-    /// The responder. Its events and those of its collectors are ignored, as those of the agent are.
+    /// Events from the responder and its collectors are ignored, like the agent's own.
     pub responder_pid: Option<u32>,
-    /// The period from loading the hooks to the end of the snapshot, in nanoseconds since boot.
+    /// The period between loading the hooks and finishing the snapshot, in nanoseconds since boot.
     ///
-    /// The snapshot can be newer than an event of this period. For example, runc mounts file systems
-    /// and then executes the application, and the snapshot shows only the application. So the events
-    /// of this period update the state, but are not passed on. Successful execs are the exception,
-    /// because an exec names its own program.
+    /// Events in this period may predate the snapshot. For example, runc mounts filesystems and
+    /// then execs the application, but the snapshot only shows the application. These events
+    /// therefore update state but aren't emitted. Successful execs are the exception, since they
+    /// identify their own program.
     pub snapshot_period_ns: Range<u64>,
 }
 
 impl Options {
-    /// Returns the options for the scope of capture. If the scope is a process tree, an event must
-    /// pass two filters. The BPF programs track the tree from the time they are loaded. The process
-    /// table also knows the older processes of the tree, from /proc.
+    /// Returns the options for a capture scope.
+    ///
+    /// A process tree scope is filtered twice: by the BPF programs, which track the tree from the
+    /// time they're loaded, and by the process table, which also includes older processes from
+    /// `/proc`.
     pub fn for_scope(scope: &Scope) -> Self {
         let process_tree = match scope {
             Scope::ProcessTree(pid) => Some(*pid),
@@ -102,7 +104,7 @@ impl Default for Options {
             event_kinds: KindSet::all(),
             host_state: None,
             resolves_names_in_rules: false,
-            further_resolvers: Vec::new(),
+            extra_resolvers: Vec::new(),
             name_service: None,
             supervisor_pid: None,
             responder_pid: None,
@@ -111,14 +113,14 @@ impl Default for Options {
     }
 }
 
-/// Returns whether an event is a fork by kthreadd. In a node that is a container, an ordinary
-/// process has the ID of kthreadd.
+/// Returns whether an event is a fork by kthreadd. The namespace check is needed because PID 2 is
+/// an ordinary process when the node is itself a container.
 fn starts_kernel_thread(event: &KernelEvent) -> bool {
     matches!(&event.data, KernelEventData::Fork(fork)
         if event.pid == KTHREADD_PID && fork.child.namespaces[PID_NAMESPACE] == INITIAL_PID_NAMESPACE)
 }
 
-/// Tracks the state of the host and adds it to events.
+/// Tracks host state and adds it to events.
 #[derive(Debug)]
 pub struct Enricher {
     processes: ProcessTable,
@@ -132,22 +134,22 @@ pub struct Enricher {
     options: Options,
     boot_offset_ns: u64,
     host_checked_ns: u64,
-    /// Limits the lookups of unknown processes in `/proc`.
-    budget: LookupBudget,
-    /// Limits how often a change of the user causes the accounts of a container to be read.
-    user_changes: LookupBudget,
+    /// Rate-limits `/proc` lookups for unknown processes.
+    process_lookup_budget: LookupBudget,
+    /// Rate-limits container account reads triggered by UID changes.
+    uid_change_budget: LookupBudget,
     resync: Resync,
     /// Whether a rule reads host state during evaluation.
     reads_host_state: bool,
-    /// Whether a rule needs symbolic links resolved in the paths of calls such as rename.
+    /// Whether any rule needs symlinks resolved in the path arguments of syscalls such as `rename`.
     resolves_paths: bool,
-    /// Times of the first and the latest event.
+    /// Timestamps of the first and most recent events.
     event_times: Option<(Timestamp, Timestamp)>,
     counters: Counters,
 }
 
 impl Enricher {
-    /// Starts with a snapshot of the host.
+    /// Creates an enricher from a host snapshot.
     pub fn new(snapshot: &Snapshot, host: Box<dyn Host>, options: Options) -> Self {
         let mut enricher = Self {
             processes: ProcessTable::default(),
@@ -157,15 +159,15 @@ impl Enricher {
             sockets: SocketTable::default(),
             observed_names: ObservedNames::new(
                 snapshot.namespaces[NET_NAMESPACE],
-                options.further_resolvers.clone(),
+                options.extra_resolvers.clone(),
             ),
             open_logins: OpenLogins::default(),
             host,
             options,
             boot_offset_ns: snapshot.boot_offset_ns,
             host_checked_ns: 0,
-            budget: LookupBudget::default(),
-            user_changes: LookupBudget::default(),
+            process_lookup_budget: LookupBudget::default(),
+            uid_change_budget: LookupBudget::default(),
             resync: Resync::default(),
             reads_host_state: false,
             resolves_paths: true,
@@ -173,29 +175,29 @@ impl Enricher {
             counters: Counters::default(),
         };
 
-        // Parents first, because a process inherits its scope and can inherit its container.
+        // Add parents first, because a process inherits its scope and may inherit its container.
         let mut remaining: FxHashMap<u32, _> = snapshot
             .processes
             .iter()
             .map(|process| (process.pid, process))
             .collect();
         for process in &snapshot.processes {
-            // The process and its ancestors, as far as they have not been added yet.
-            let family: Vec<_> = std::iter::successors(remaining.remove(&process.pid), |child| {
+            // The process and any ancestors that haven't been added yet.
+            let chain: Vec<_> = std::iter::successors(remaining.remove(&process.pid), |child| {
                 remaining.remove(&child.parent_pid)
             })
             .collect();
-            for member in family.into_iter().rev() {
-                // No event has been handled yet, so the time of events is still 0.
+            for scanned in chain.into_iter().rev() {
+                // Event time is 0 until the first event is handled.
                 let now_ns = 0;
-                enricher.add_scanned(member, now_ns);
+                enricher.add_scanned(scanned, now_ns);
             }
         }
 
         enricher
     }
 
-    /// Sets the absolute paths in the rules. Called at the start and when the rules change.
+    /// Sets the absolute paths that rules refer to. Called at startup and when the rules change.
     pub fn set_paths(&mut self, paths: impl IntoIterator<Item = Text>) {
         self.identities.set_paths(paths);
     }
@@ -205,19 +207,19 @@ impl Enricher {
         self.options.event_kinds = kinds;
     }
 
-    /// Sets whether rules read host state during evaluation, and the host names in the rules.
+    /// Sets whether rules read host state during evaluation, and which hostnames they refer to.
     /// Called when the rules change.
-    pub fn set_host_state_use(&mut self, reads_host_state: bool, host_names: BTreeSet<Text>) {
+    pub fn configure_host_state(&mut self, reads_host_state: bool, hostnames: BTreeSet<Text>) {
         self.reads_host_state = reads_host_state;
         if self.options.resolves_names_in_rules
             && let Some(host_state) = &self.options.host_state
         {
-            self.reads_host_state |= !host_names.is_empty();
-            host_state.set_host_names(host_names);
+            self.reads_host_state |= !hostnames.is_empty();
+            host_state.set_hostnames(hostnames);
         }
     }
 
-    /// Returns the state that rules read during evaluation; `None` during a replay.
+    /// Returns the state that rules read during evaluation; `None` during replay.
     pub fn host_state(&self) -> Option<&Arc<OnDemandState>> {
         self.options.host_state.as_ref()
     }
@@ -245,32 +247,31 @@ impl Enricher {
         self.processes.iter()
     }
 
-    /// Returns the running processes, without those outside of a process tree that is the scope.
+    /// Returns the running processes, limited to the captured process tree if there is one.
     pub fn processes_in_scope(&self) -> Vec<Arc<Process>> {
         let ids = self.processes.ids().filter(|id| self.is_in_scope(*id));
         ids.filter_map(|id| self.processes.get(id).cloned())
             .collect()
     }
 
-    /// Returns the counters of containers and of requests to their runtimes.
+    /// Returns the container table and runtime lookup counters.
     pub(crate) fn container_counts(&self) -> (TableCounts, LookupCounts) {
         (self.containers.counts(), self.host.lookup_counts())
     }
 
-    /// Returns whether the metadata of the container with this full ID is still pending.
-    pub fn awaits_metadata_of(&self, id: &str) -> bool {
+    /// Returns whether a container's metadata is still pending. Takes the full ID.
+    pub fn awaits_container_metadata(&self, id: &str) -> bool {
         self.containers.awaits_metadata(id)
     }
 
-    /// Returns whether the metadata of the event's container or the name of a user or group is
-    /// still pending.
+    /// Returns whether an event is still waiting for container metadata or a user or group name.
     pub fn awaits_metadata(&self, event: &Event) -> bool {
         let container = event.process.container.as_ref();
         container.is_some_and(|container| self.containers.awaits_metadata(&container.full_id))
             || self.awaits_names(event)
     }
 
-    /// Updates an event with metadata received in the meantime.
+    /// Fills in any metadata that has arrived since the event was built.
     pub fn complete(&self, event: &mut Event) {
         self.complete_names(event);
 
@@ -281,17 +282,17 @@ impl Enricher {
         }
     }
 
-    /// Processes container metadata received from runtimes. Called regularly, so that it also
-    /// happens without events.
+    /// Applies container metadata received from runtimes. Called periodically so that updates are
+    /// applied even when there are no events.
     pub fn update_containers(&mut self) {
         let updated = self.containers.take_updates(self.host.as_mut());
         self.apply_containers(updated);
     }
 
-    /// Requests missing container metadata again, and applies changes of pods. Must be called once
+    /// Retries requests for missing container metadata and applies pod updates. Must be called once
     /// per second.
-    pub fn renew_containers(&mut self) {
-        let updated = self.containers.renew(self.host.as_mut());
+    pub fn refresh_containers(&mut self) {
+        let updated = self.containers.tick(self.host.as_mut());
         self.apply_containers(updated);
     }
 
@@ -301,8 +302,8 @@ impl Enricher {
         }
     }
 
-    /// Updates the state and returns the event, unless it is filtered. Events are passed in the
-    /// order of their timestamps, except for small deviations between CPUs.
+    /// Updates state and returns the enriched event, unless it's filtered out. Events are expected
+    /// in timestamp order, apart from slight reordering between CPUs.
     pub fn handle(&mut self, kernel_event: &KernelEvent) -> Option<Event> {
         self.counters.events += 1;
         if starts_kernel_thread(kernel_event) {
@@ -327,7 +328,7 @@ impl Enricher {
         if let Some(event) = &mut event {
             self.find_missing_names(id, event, kernel_event.boot_ns);
 
-            // If a lookup on the host has timed out for this event, the event can lack names.
+            // The event may be missing names if any of its host lookups timed out.
             event.context.is_incomplete = self.host.timeouts() > timeouts_before;
         }
 
@@ -342,18 +343,18 @@ impl Enricher {
         event
     }
 
-    /// Returns whether the snapshot can be newer than an event of this time.
+    /// Returns whether an event at `boot_ns` may predate the snapshot.
     fn precedes_snapshot(&self, boot_ns: u64) -> bool {
         self.options.snapshot_period_ns.contains(&boot_ns)
     }
 
-    /// Performs periodic work. Its schedule depends only on the timestamps of events, so that a
-    /// replay has the same result.
+    /// Runs periodic housekeeping. The schedule depends only on event timestamps, so replay is
+    /// deterministic.
     fn refresh(&mut self, now_ns: u64) {
         self.processes.expire(now_ns);
         self.continue_resync(now_ns);
 
-        if now_ns.saturating_sub(self.host_checked_ns) >= HOST_CHECK_NS {
+        if now_ns.saturating_sub(self.host_checked_ns) >= HOST_CHECK_INTERVAL_NS {
             self.host_checked_ns = now_ns;
             if let Some(change) = self.host.host_change() {
                 self.boot_offset_ns = change.boot_offset_ns;
@@ -365,10 +366,10 @@ impl Enricher {
 
         let updated = self.containers.refresh(now_ns, self.host.as_mut());
         self.apply_containers(updated);
-        self.identities.refresh_if_old(now_ns, self.host.as_mut());
+        self.identities.refresh_if_stale(now_ns, self.host.as_mut());
     }
 
-    /// Builds the event, unless it is filtered. `dns` is the message in the kernel event, if any.
+    /// Builds the event, unless it's filtered out.
     fn build_event(
         &mut self,
         id: ProcessInstance,
@@ -383,17 +384,17 @@ impl Enricher {
         let in_scope = self.is_in_scope(id);
         self.counters.out_of_scope += u64::from(!in_scope);
         let is_exec = matches!(&kernel_event.data, KernelEventData::Exec(exec) if exec.result >= 0);
-        let knows_program = is_exec || !self.precedes_snapshot(kernel_event.boot_ns);
-        let is_required = in_scope && knows_program && self.options.event_kinds.contains(kind);
-        // A network event is built even if it is not required, because building it updates the
-        // state of its socket. It is discarded further below.
+        let is_program_known = is_exec || !self.precedes_snapshot(kernel_event.boot_ns);
+        let is_required = in_scope && is_program_known && self.options.event_kinds.contains(kind);
+        // Always build network events, because doing so updates the socket table. If the event
+        // isn't required, it's discarded below.
         if !is_required && !matches!(kernel_event.data, KernelEventData::Network(_)) {
             return None;
         }
 
-        let process = self.process_of(id, kernel_event);
+        let process = self.process_or_placeholder(id, kernel_event);
 
-        // The workers of the agent's helper open files for lookups. These opens are not reported.
+        // Ignore files that the agent's own workers open for lookups.
         let is_worker = self
             .options
             .supervisor_pid
@@ -408,18 +409,19 @@ impl Enricher {
             return None;
         }
 
-        // `build` returns the part of the event that depends on its type, and fills `path_aliases`.
         let lineage = self.processes.lineage(id);
         let mut path_aliases = Vec::new();
-        let mut built = match &dns {
+        let mut payload = match &dns {
             Some(message) => parameters::dns(kind, message),
-            None => self.build(kind, &process, &lineage, kernel_event, &mut path_aliases)?,
+            None => {
+                self.build_payload(kind, &process, &lineage, kernel_event, &mut path_aliases)?
+            }
         };
         if !is_required {
             return None;
         }
-        if let Some(fd) = &mut built.fd {
-            self.name_remote_end(fd, &process, kernel_event.boot_ns);
+        if let Some(fd) = &mut payload.fd {
+            self.set_remote_name(fd, &process, kernel_event.boot_ns);
         }
 
         let time = Timestamp(self.boot_offset_ns.saturating_add(kernel_event.boot_ns));
@@ -428,16 +430,16 @@ impl Enricher {
             number: self.counters.events,
             time,
             cpu: kernel_event.cpu,
-            kind: built.kind,
-            via: via(kernel_event.entry),
-            trust: trust(built.trust, kernel_event),
+            kind: payload.kind,
+            via: syscall_interface(kernel_event.entry),
+            trust: trust(payload.trust, kernel_event),
             thread_id: i64::from(kernel_event.tid),
             virtual_thread_id: process_attributes::virtual_thread_id(&process, kernel_event),
             process,
             lineage,
-            result: built.result,
-            parameters: built.parameters,
-            fd: built.fd,
+            result: payload.result,
+            parameters: payload.parameters,
+            fd: payload.fd,
             dns,
             path_aliases,
             context,
@@ -445,8 +447,8 @@ impl Enricher {
         })
     }
 
-    /// Returns the times of the first and the previous event, and the host state. Timestamps of
-    /// different CPUs can be slightly out of order.
+    /// Builds an event's context and records its timestamp. Timestamps from different CPUs can be
+    /// slightly out of order.
     fn context(&mut self, time: Timestamp, process: &Process) -> EventContext {
         let (first, previous) = self.event_times.unwrap_or((time, time));
         self.event_times = Some((first, time));
@@ -462,7 +464,7 @@ impl Enricher {
             host,
             boot_offset_ns: self.boot_offset_ns,
             is_incomplete: false,
-            open_logins: self.open_logins.sharing(process),
+            open_logins: self.open_logins.shared_session_addresses(process),
         }
     }
 
@@ -470,7 +472,11 @@ impl Enricher {
         self.options.process_tree.is_none() || self.processes.in_scope(id)
     }
 
-    fn process_of(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) -> Arc<Process> {
+    fn process_or_placeholder(
+        &mut self,
+        id: ProcessInstance,
+        kernel_event: &KernelEvent,
+    ) -> Arc<Process> {
         match self.processes.get(id) {
             Some(process) => process.clone(),
             None => {
@@ -483,17 +489,17 @@ impl Enricher {
         }
     }
 
-    /// Builds the part of an event that depends on its type. For a call that changes files by name,
-    /// also sets `aliases` to its paths with symbolic links resolved.
-    fn build(
+    /// Builds the type-specific part of an event. For syscalls that modify files by name, also sets
+    /// `aliases` to the symlink-resolved paths.
+    fn build_payload(
         &mut self,
         kind: EventKind,
         process: &Arc<Process>,
         lineage: &[Arc<Process>],
         kernel_event: &KernelEvent,
         aliases: &mut Vec<PathAlias>,
-    ) -> Option<Built> {
-        let scope = self.scope_of(process);
+    ) -> Option<EventPayload> {
+        let scope = self.account_scope(process);
         let mut context = ParameterContext {
             process,
             lineage,
@@ -522,42 +528,42 @@ impl Enricher {
             KernelEventData::Dup(dup) => parameters::dup(kind, dup, &mut context),
             KernelEventData::Scalar(call) => parameters::scalar(kind, call, &mut context),
             KernelEventData::PathChange(change) => parameters::path_change(change),
-            // A packet of DNS gets here only if it contains no message.
+            // Only malformed DNS packets reach this point.
             KernelEventData::Cgroup(_) | KernelEventData::Dns(_) => return None,
         })
     }
 }
 
-fn via(entry: Entry) -> SyscallInterface {
+fn syscall_interface(entry: EntryPoint) -> SyscallInterface {
     match entry {
-        Entry::Syscall => SyscallInterface::Syscall,
-        Entry::Compat => SyscallInterface::Compat,
-        Entry::IoUring => SyscallInterface::IoUring,
+        EntryPoint::Syscall => SyscallInterface::Syscall,
+        EntryPoint::Compat => SyscallInterface::Compat,
+        EntryPoint::IoUring => SyscallInterface::IoUring,
     }
 }
 
-/// Returns how far the parameters of an event can be trusted. The paths of an io_uring request are
-/// copied by the kernel, so the program cannot change them afterwards.
-fn trust(built: Trust, kernel_event: &KernelEvent) -> Trust {
+/// Returns the trust level for an event's parameters. The kernel copies the paths in an io_uring
+/// request, so the process can't change them afterward.
+fn trust(payload_trust: Trust, kernel_event: &KernelEvent) -> Trust {
     match (kernel_event.entry, &kernel_event.data) {
-        (Entry::IoUring, KernelEventData::Path(_)) => Trust::Kernel,
-        _ => built,
+        (EntryPoint::IoUring, KernelEventData::Path(_)) => Trust::Kernel,
+        _ => payload_trust,
     }
 }
 
-/// Returns the event type. As in Falco, a successful execveat is an execve.
+/// Returns the event type. As in Falco, a successful `execveat` is reported as `execve`.
 fn event_kind(data: &KernelEventData) -> Option<EventKind> {
     match data {
         KernelEventData::Exec(exec) if exec.result >= 0 => Some(kinds::EXECVE),
-        KernelEventData::Exec(exec) => kind_of(exec.syscall),
+        KernelEventData::Exec(exec) => kind_for_syscall(exec.syscall),
         KernelEventData::Fork(Fork { syscall: 0, .. }) => Some(kinds::CLONE),
-        KernelEventData::Fork(fork) => kind_of(fork.syscall),
+        KernelEventData::Fork(fork) => kind_for_syscall(fork.syscall),
         KernelEventData::Exit(_) => Some(kinds::PROCEXIT),
-        KernelEventData::Open(open) => kind_of(open.syscall),
-        KernelEventData::Network(call) => kind_of(call.syscall),
-        KernelEventData::Path(call) => kind_of(call.syscall),
-        KernelEventData::Dup(dup) => kind_of(dup.syscall),
-        KernelEventData::Scalar(call) => kind_of(call.syscall),
+        KernelEventData::Open(open) => kind_for_syscall(open.syscall),
+        KernelEventData::Network(call) => kind_for_syscall(call.syscall),
+        KernelEventData::Path(call) => kind_for_syscall(call.syscall),
+        KernelEventData::Dup(dup) => kind_for_syscall(dup.syscall),
+        KernelEventData::Scalar(call) => kind_for_syscall(call.syscall),
         KernelEventData::PathChange(_) => Some(kinds::ASYNCEVENT),
         KernelEventData::Dns(packet) if packet.is_answer => Some(kinds::DNS),
         KernelEventData::Dns(_) => Some(kinds::DNS_QUERY),

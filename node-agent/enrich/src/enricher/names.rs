@@ -1,4 +1,4 @@
-//! Adds the names of users and groups that were unknown when a process was started.
+//! Fills in user and group names that were unknown when a process started.
 
 use std::sync::Arc;
 
@@ -13,24 +13,24 @@ use crate::process::ProcessInstance;
 use crate::process::process_attributes::AccountNames;
 
 impl Enricher {
-    /// Returns whether the name service has not yet answered for some ID.
-    pub fn awaits_any_name(&self) -> bool {
+    /// Returns whether any name service lookup is pending.
+    pub fn has_pending_names(&self) -> bool {
         self.options
             .name_service
             .is_some_and(NameService::has_pending)
     }
 
-    /// Returns whether the name service has not yet answered for an ID in the event.
+    /// Returns whether a name service lookup is pending for any ID in the event.
     pub(super) fn awaits_names(&self, event: &Event) -> bool {
         let Some(service) = self.options.name_service else {
             return false;
         };
         service.has_pending()
             && any_unnamed(event, |id| service.is_pending(id))
-            && matches!(self.scope_of(&event.process), AccountScope::Host)
+            && matches!(self.account_scope(&event.process), AccountScope::Host)
     }
 
-    /// Looks for the names that an event lacks, and stores them in the process table.
+    /// Looks up an event's missing names and stores them in the process table.
     pub(super) fn find_missing_names(
         &mut self,
         id: ProcessInstance,
@@ -41,7 +41,7 @@ impl Enricher {
             return;
         }
 
-        let scope = self.scope_of(&event.process);
+        let scope = self.account_scope(&event.process);
         self.reload_accounts(&scope, true, now_ns);
         if self.complete_names(event) {
             let names = self.current_names(&event.process);
@@ -49,11 +49,11 @@ impl Enricher {
         }
     }
 
-    /// Fills in the user and group names that the event lacks and that are known by now. Returns
-    /// whether any name was added.
+    /// Fills in any missing user and group names that have since been resolved. Returns whether the
+    /// event changed.
     pub fn complete_names(&self, event: &mut Event) -> bool {
         let has_new_name = any_unnamed(event, |id| {
-            let scope = self.scope_of(&event.process);
+            let scope = self.account_scope(&event.process);
             self.accounts.find(&scope, id).is_some()
         });
         if !has_new_name {
@@ -63,10 +63,10 @@ impl Enricher {
         let names = self.current_names(&event.process);
         names.apply(Arc::make_mut(&mut event.process));
 
-        let scope = self.scope_of(&event.process);
+        let scope = self.account_scope(&event.process);
 
-        // An ID whose name is lacking has a placeholder as its name, so each name is looked up
-        // again. `None` is left as it is: it belongs to the ID -1, which refers to no account.
+        // Unresolved IDs have placeholder names, so look up every name again. Skip `None`, which
+        // stands for ID -1 (no account).
         for parameter in &mut event.parameters {
             if let ParameterValue::Uid { id, name } = &mut parameter.value
                 && let Some(name) = name
@@ -81,25 +81,30 @@ impl Enricher {
         true
     }
 
-    /// Reads `/etc/passwd` and `/etc/group` of a container again if this is due. The files are read
-    /// through the container's oldest process: a short command has exited by now, and other
-    /// processes can have changed their root directory.
-    pub(super) fn reload_accounts(&mut self, scope: &AccountScope, lacks_name: bool, now_ns: u64) {
+    /// Reloads a container's `/etc/passwd` and `/etc/group` if a reload is due. Reads them through
+    /// the container's oldest process, because short-lived commands will already have exited and
+    /// other processes may have changed their root directory.
+    pub(super) fn reload_accounts(
+        &mut self,
+        scope: &AccountScope,
+        has_unnamed_id: bool,
+        now_ns: u64,
+    ) {
         let AccountScope::Container { id, .. } = scope else {
             return;
         };
-        if !self.accounts.take_reload(id, lacks_name, now_ns) {
+        if !self.accounts.take_reload(id, has_unnamed_id, now_ns) {
             return;
         }
 
         if let Some(pid) = self.oldest_process_in(id)
-            && let Some(tables) = self.host.accounts_of(pid)
+            && let Some(tables) = self.host.accounts_for_pid(pid)
         {
             self.accounts.replace_container(id, &tables);
         }
     }
 
-    /// Returns the ID of the oldest process that uses the accounts of the container with this ID.
+    /// Returns the PID of the oldest process that uses this container's accounts.
     fn oldest_process_in(&self, id: &Text) -> Option<u32> {
         self.processes
             .iter()
@@ -107,32 +112,31 @@ impl Enricher {
                 let container = process.container.as_ref();
                 container.is_some_and(|container| container.full_id == *id)
             })
-            .filter(|process| !matches!(self.scope_of(process), AccountScope::Host))
+            .filter(|process| !matches!(self.account_scope(process), AccountScope::Host))
             .min_by_key(|process| (process.key.started_boot_ns, process.key.pid))
             .map(|process| process.key.pid)
     }
 
     fn current_names(&self, process: &Process) -> AccountNames {
         let ids = [process.user.id, process.group.id, process.login_user.id];
-        AccountNames::find(&self.accounts, &self.scope_of(process), ids)
+        AccountNames::find(&self.accounts, &self.account_scope(process), ids)
     }
 
-    /// Returns whose users and groups apply to a process.
-    pub(super) fn scope_of(&self, process: &Process) -> AccountScope {
+    pub(super) fn account_scope(&self, process: &Process) -> AccountScope {
         self.containers
             .account_scope(process.container.as_ref(), process.mount_namespace, None)
     }
 }
 
-/// Returns whether the event has a user or group without a name for which `test` is true. Checks
-/// the IDs of the process, and also the IDs in the parameters unless the call has failed.
+/// Returns whether any unnamed user or group ID in the event matches `predicate`. Checks the
+/// process's IDs and, unless the syscall failed, the IDs in its parameters.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the other values are no accounts"
+    reason = "other values are not account IDs"
 )]
-fn any_unnamed(event: &Event, test: impl Fn(AccountId) -> bool) -> bool {
-    let user = |id, name: &str| is_unnamed(id, name) && test(AccountId::User(id));
-    let group = |id, name: &str| is_unnamed(id, name) && test(AccountId::Group(id));
+fn any_unnamed(event: &Event, predicate: impl Fn(AccountId) -> bool) -> bool {
+    let user = |id, name: &str| is_unnamed(id, name) && predicate(AccountId::User(id));
+    let group = |id, name: &str| is_unnamed(id, name) && predicate(AccountId::Group(id));
 
     let process = &event.process;
     if user(process.user.id, &process.user.name)

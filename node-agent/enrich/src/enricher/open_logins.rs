@@ -1,4 +1,5 @@
-//! The SSH logins that are open. Any of them can be typing in a tmux of the same user.
+//! Tracks open SSH logins. Any of a user's logins could be the one typing in that user's tmux
+//! session.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +10,13 @@ use tiercel_detection::event::{Origin, Process};
 use crate::origin;
 use crate::process::{ProcessInstance, ProcessTable};
 
-/// The open logins. There are at most as many as the process table has processes.
+/// The set of open logins, bounded by the size of the process table.
 #[derive(Debug, Default)]
 pub(super) struct OpenLogins {
-    /// The logins by the process of their SSH server.
+    /// Keyed by the login's SSH server process.
     by_server: FxHashMap<ProcessInstance, OpenLogin>,
-    /// The value of `origin.address` for each user ID. An entry is made when an event needs it,
-    /// and removed when a login opens or closes.
+    /// Caches `origin.address` by UID. Populated lazily, and cleared whenever a login opens or
+    /// closes.
     addresses: FxHashMap<u32, Option<Text>>,
 }
 
@@ -26,7 +27,7 @@ struct OpenLogin {
 }
 
 impl OpenLogins {
-    /// Adds the login to which a process belongs, if that login is new and still open.
+    /// Records a process's login if it's new and still open.
     pub(super) fn add(&mut self, id: ProcessInstance, processes: &ProcessTable) {
         let Some(process) = processes.get(id) else {
             return;
@@ -37,14 +38,14 @@ impl OpenLogins {
 
         let server = ProcessInstance::new(connection.server.pid, connection.server.started_boot_ns);
 
-        // Before the login begins, the server can run a helper under another user.
+        // The server may run a helper as a different user before the login starts.
         let known = self.by_server.get(&server);
         let is_known = known.is_some_and(|login| login.uid == user.id);
         if is_known || !processes.is_running(server) || process.container.is_some() {
             return;
         }
 
-        // The table can lose a process without an exit event, for example when it is full.
+        // A process can leave the table without an exit event, for example by being evicted.
         self.by_server
             .retain(|server, _| processes.is_running(*server));
 
@@ -56,17 +57,18 @@ impl OpenLogins {
         self.addresses.clear();
     }
 
-    /// Removes the login of a process that has exited, if that process was an SSH server.
+    /// Closes the corresponding login if the exited process was an SSH server.
     pub(super) fn remove(&mut self, id: ProcessInstance) {
         if self.by_server.remove(&id).is_some() {
             self.addresses.clear();
         }
     }
 
-    /// Returns the addresses of the logins that share the session of a process, sorted and joined
-    /// by commas. Returns `None` if the process is in no shared session, or if no login is open.
+    /// Returns a sorted, comma-separated list of addresses for the logins that share a process's
+    /// session. Returns `None` if the process isn't in a shared session or there are no open
+    /// logins.
     #[inline]
-    pub(super) fn sharing(&mut self, process: &Process) -> Option<Text> {
+    pub(super) fn shared_session_addresses(&mut self, process: &Process) -> Option<Text> {
         let Some(Origin::SharedSession { user, .. }) = process.origin.as_deref() else {
             return None;
         };
@@ -87,8 +89,8 @@ fn join_addresses<'a>(logins: impl Iterator<Item = &'a OpenLogin>, uid: u32) -> 
         return None;
     }
 
-    // Loopback addresses go last, because a long list is cut. Otherwise any user could push the
-    // real addresses out of the list, by logging in from many loopback addresses.
+    // Sort loopback addresses last, because long lists are truncated. Otherwise, any user could
+    // push the real addresses off the list by logging in from many loopback addresses.
     let mut addresses = Vec::from_iter(addresses);
     addresses.sort_by_key(|address| address.starts_with("127.") || *address == "::1");
     Some(origin::address_list(&addresses))

@@ -1,11 +1,11 @@
-//! Reads processes from `/proc` that are not in the process table.
+//! Falls back to `/proc` for processes that are missing from the process table.
 
 use tiercel_agent_capture::kernel_event::{KernelEvent, KernelEventData};
 use tiercel_agent_host::host_files::{MOUNT_NAMESPACE, USER_NAMESPACE};
 use tiercel_detection::event::Process;
 
 use super::Enricher;
-use crate::container_table::ProcessOrigin;
+use crate::container_table::ProcessContext;
 use crate::host::ScannedProcess;
 use crate::origin;
 use crate::process::ProcessInstance;
@@ -14,17 +14,17 @@ use crate::process::process_attributes::{self, AccountNames};
 
 /// Result of looking up a process in `/proc`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lookup {
+pub(super) enum LookupResult {
     Found,
     Exited,
     /// The lookup exceeded the rate limit or timed out.
-    Unanswered,
+    Inconclusive,
 }
 
 impl Enricher {
-    /// Adds the process of an event to the process table if it is missing.
+    /// Adds an event's process to the process table if it's missing.
     pub(super) fn ensure_process(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) {
-        let skips_lookup = match &kernel_event.data {
+        let skip_lookup = match &kernel_event.data {
             // The event contains all attributes.
             KernelEventData::Exec(exec) => exec.result >= 0,
             // The process is no longer in `/proc`.
@@ -39,26 +39,27 @@ impl Enricher {
             | KernelEventData::Cgroup(_)
             | KernelEventData::Dns(_) => false,
         };
-        if skips_lookup || self.processes.get(id).is_some() {
+        if skip_lookup || self.processes.get(id).is_some() {
             return;
         }
 
-        // A placeholder prevents another lookup at the next event of an exited process.
-        if self.look_up(id, kernel_event.boot_ns) == Lookup::Exited {
+        // Insert a placeholder so that later events from the exited process don't repeat the
+        // lookup.
+        if self.look_up(id, kernel_event.boot_ns) == LookupResult::Exited {
             let process = process_attributes::unknown(kernel_event, self.boot_offset_ns);
             let unknown_parent = ProcessInstance::default();
             self.processes.insert(
                 process,
                 id,
                 unknown_parent,
-                self.starts_in_scope(id),
+                self.is_scope_root(id),
                 kernel_event.boot_ns,
             );
         }
     }
 
-    /// Returns running processes that belong to a container although they have the namespaces of
-    /// the host, because they were started from the container.
+    /// Returns the processes that run in the host's namespaces but belong to a container because
+    /// they were started from it.
     pub fn container_processes_in_host_namespaces(&self) -> Vec<u32> {
         self.processes
             .iter()
@@ -70,10 +71,10 @@ impl Enricher {
             .collect()
     }
 
-    /// Sets whether rules read the environment of processes. If this has changed, the environments
-    /// of the running processes are read or discarded.
-    pub fn set_environment_use(&mut self, is_used: bool) {
-        if !self.host.set_environment_use(is_used) {
+    /// Sets whether rules read process environments. On a change, loads or discards the environment
+    /// of every running process.
+    pub fn set_reads_environment(&mut self, enabled: bool) {
+        if !self.host.set_reads_environment(enabled) {
             return;
         }
 
@@ -82,41 +83,42 @@ impl Enricher {
             .iter()
             .map(|process| process.key.pid)
             .collect();
-        for found in pids.into_iter().filter_map(|pid| self.host.process(pid)) {
+        for scanned in pids.into_iter().filter_map(|pid| self.host.process(pid)) {
             let id = ProcessInstance {
-                pid: found.pid,
-                start_ticks: found.start_ticks,
+                pid: scanned.pid,
+                start_ticks: scanned.start_ticks,
             };
-            self.processes
-                .update(id, |process| process.environment = found.environment.into());
+            self.processes.update(id, |process| {
+                process.environment = scanned.environment.into()
+            });
         }
     }
 
     /// Reads a process from `/proc` and adds it to the process table.
-    pub(super) fn look_up(&mut self, id: ProcessInstance, now_ns: u64) -> Lookup {
-        if !self.budget.try_take(now_ns) {
+    pub(super) fn look_up(&mut self, id: ProcessInstance, now_ns: u64) -> LookupResult {
+        if !self.process_lookup_budget.try_take(now_ns) {
             self.counters.lookups_rate_limited += 1;
-            return Lookup::Unanswered;
+            return LookupResult::Inconclusive;
         }
 
         self.counters.lookups += 1;
-        let timeouts = self.host.timeouts();
+        let timeouts_before = self.host.timeouts();
         match self.host.process(id.pid) {
-            None if self.host.timeouts() > timeouts => Lookup::Unanswered,
-            Some(found) if id.start_ticks == 0 || found.start_ticks == id.start_ticks => {
-                self.add_scanned(&found, now_ns);
-                Lookup::Found
+            None if self.host.timeouts() > timeouts_before => LookupResult::Inconclusive,
+            Some(scanned) if id.start_ticks == 0 || scanned.start_ticks == id.start_ticks => {
+                self.add_scanned(&scanned, now_ns);
+                LookupResult::Found
             }
             _ => {
                 self.counters.lookups_failed += 1;
-                Lookup::Exited
+                LookupResult::Exited
             }
         }
     }
 
     /// Adds a process that was read from `/proc` to the process table.
-    pub(super) fn add_scanned(&mut self, found: &ScannedProcess, now_ns: u64) {
-        let (mut process, parent) = self.describe_scanned(found, now_ns);
+    pub(super) fn add_scanned(&mut self, scanned: &ScannedProcess, now_ns: u64) {
+        let (mut process, parent) = self.describe_scanned(scanned, now_ns);
         let known_parent = self.processes.get(parent).map(AsRef::as_ref);
         if let Some(parent) = known_parent {
             process.descend_from(parent);
@@ -124,53 +126,55 @@ impl Enricher {
         origin::reconstruct(&mut process, known_parent, self.host.as_mut());
 
         let id = ProcessInstance {
-            pid: found.pid,
-            start_ticks: found.start_ticks,
+            pid: scanned.pid,
+            start_ticks: scanned.start_ticks,
         };
-        let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
+        let in_scope = self.is_scope_root(id) || self.processes.in_scope(parent);
         self.processes.insert(process, id, parent, in_scope, now_ns);
         self.open_logins.add(id, &self.processes);
 
-        let [permitted, ..] = found.capabilities;
+        let [permitted, ..] = scanned.capabilities;
         let privileges =
-            Privileges::of_running(found.uid, permitted, found.namespaces[USER_NAMESPACE]);
+            Privileges::for_running(scanned.uid, permitted, scanned.namespaces[USER_NAMESPACE]);
         self.processes.set_privileges(id, privileges);
     }
 
-    /// Converts a process from `/proc`, and adds its users, groups and container. Also returns the
-    /// key of its parent.
+    /// Converts a process scanned from `/proc`, adding its users, groups and container. Also
+    /// returns its parent's key.
     pub(super) fn describe_scanned(
         &mut self,
-        found: &ScannedProcess,
+        scanned: &ScannedProcess,
         now_ns: u64,
     ) -> (Process, ProcessInstance) {
-        let parent = ProcessInstance::with_unknown_start(found.parent_pid);
+        let parent = ProcessInstance::with_unknown_start(scanned.parent_pid);
         let inherited = self
             .processes
             .get(parent)
             .and_then(|parent| parent.container.clone());
-        let origin = ProcessOrigin {
-            cgroup: &found.cgroup,
-            namespaces: found.namespaces,
+        let context = ProcessContext {
+            cgroup: &scanned.cgroup,
+            namespaces: scanned.namespaces,
             inherited: inherited.as_ref(),
-            confirm: true,
+            revalidate: true,
         };
-        let container = self.containers.of(&origin, now_ns, self.host.as_mut());
+        let container = self
+            .containers
+            .for_process(&context, now_ns, self.host.as_mut());
 
-        let mount_namespace = found.namespaces[MOUNT_NAMESPACE];
+        let mount_namespace = scanned.namespaces[MOUNT_NAMESPACE];
         let scope =
             self.containers
-                .account_scope(container.as_ref(), mount_namespace, Some(found.pid));
+                .account_scope(container.as_ref(), mount_namespace, Some(scanned.pid));
         self.accounts.load(&scope, self.host.as_mut());
-        let ids = [found.uid, found.gid, found.login_uid];
+        let ids = [scanned.uid, scanned.gid, scanned.login_uid];
         let names = AccountNames::find(&self.accounts, &scope, ids);
 
-        let process = process_attributes::scanned(found, names, container, self.boot_offset_ns);
+        let process = process_attributes::from_scan(scanned, names, container, self.boot_offset_ns);
         (process, parent)
     }
 
     /// Returns whether this process is the root of the captured process tree.
-    pub(super) fn starts_in_scope(&self, id: ProcessInstance) -> bool {
+    pub(super) fn is_scope_root(&self, id: ProcessInstance) -> bool {
         self.options.process_tree.is_some_and(|root| root == id.pid)
     }
 }

@@ -1,4 +1,4 @@
-//! Resynchronises the process table with the kernel after exec, fork or exit events were dropped.
+//! Resyncs the process table with the kernel after exec, fork or exit events are dropped.
 
 use std::collections::VecDeque;
 
@@ -8,29 +8,29 @@ use tiercel_detection::event::Process;
 use super::Enricher;
 use crate::host::{RunningProcess, RunningProcesses, ScannedProcess};
 use crate::origin::{self, PreviousProgram};
-use crate::process::{ProcessInstance, ticks_of};
+use crate::process::{ProcessInstance, boot_ns_to_ticks};
 
-/// Parent of orphaned processes whose actual parent is not known yet.
+/// The fallback parent for orphans whose real parent isn't known yet.
 const INIT_PID: u32 = 1;
 
-/// Limit of lookups in one tick without events; one takes about 0.2 ms.
+/// Maximum number of lookups per idle tick. Each takes about 0.2ms.
 const LOOKUPS_PER_TICK: usize = 25;
 
-/// Corrections of the process table.
+/// Process table corrections, by kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Corrections {
     /// Running processes that were missing.
     pub added: u64,
     /// Processes that had already exited.
     pub removed: u64,
-    /// Processes whose parent in the table was wrong.
+    /// Processes that had the wrong parent.
     pub parents: u64,
-    /// Processes that have executed another program.
+    /// Processes whose exec was missed.
     pub programs: u64,
 }
 
 impl Corrections {
-    /// Returns each counter with its label in metrics.
+    /// Returns each counter with its metric label.
     pub(crate) fn by_kind(self) -> [(&'static str, u64); 4] {
         [
             ("added", self.added),
@@ -50,35 +50,32 @@ impl Corrections {
     }
 }
 
-/// Progress of a resynchronisation.
+/// The current stage of a resync.
 #[derive(Debug, Default)]
 enum Stage {
-    /// No resynchronisation is in progress.
     #[default]
     Idle,
-    /// The running processes have been listed. The table is compared with the list once all events
-    /// up to the time of the list have been handled.
+    /// The running processes have been listed. Waiting for event processing to catch up with the
+    /// list before comparing it to the table.
     Listed(RunningProcesses),
-    /// These processes are looked up one by one. Parents are compared at the end, when all
-    /// processes are known.
+    /// Looking up the queued processes one at a time. Parents are checked last, once all processes
+    /// are known.
     LookUp(VecDeque<ProcessInstance>, RunningProcesses),
 }
 
-/// State of the resynchronisation.
 #[derive(Debug, Default)]
 pub(super) struct Resync {
     stage: Stage,
-    /// Further events were dropped after the list was created, so another resynchronisation is
-    /// needed.
+    /// More events were dropped after the processes were listed, so another resync is needed.
     repeat: bool,
     /// Time of the latest event.
     now_ns: u64,
-    /// No event was dropped before this time.
+    /// No events were dropped before this time.
     complete_until_ns: u64,
-    /// Exec events after this time may have been dropped; `None` if there are none.
+    /// If set, exec events after this time may have been dropped.
     execs_missing_from_ns: Option<u64>,
     corrections: Corrections,
-    /// The value of `corrections` at the end of the previous resynchronisation.
+    /// The value of `corrections` at the end of the previous resync.
     logged: Corrections,
 }
 
@@ -89,8 +86,7 @@ impl Resync {
 }
 
 impl Enricher {
-    /// Takes note of whether events about processes were dropped since the previous call, and if so
-    /// starts a resynchronisation.
+    /// Records whether process events were dropped since the last call, and starts a resync if so.
     pub fn report_drops(&mut self, dropped: bool) {
         if dropped {
             self.processes.reset_privileges();
@@ -103,8 +99,7 @@ impl Enricher {
         self.resync.complete_until_ns = self.resync.now_ns;
     }
 
-    /// Starts a resynchronisation of the process table. It takes effect when all events up to now
-    /// have been handled.
+    /// Starts a process table resync. It takes effect once all earlier events have been handled.
     pub fn start_resync(&mut self) {
         if !matches!(self.resync.stage, Stage::Idle) {
             self.resync.repeat = true;
@@ -113,15 +108,15 @@ impl Enricher {
         }
     }
 
-    /// Continues a resynchronisation while there are no events.
+    /// Advances a resync while no events are arriving.
     pub fn continue_resync_when_idle(&mut self) {
         for _ in 0..LOOKUPS_PER_TICK {
             self.look_up_next();
         }
     }
 
-    /// Continues a resynchronisation by one step for each event, so that it does not delay the
-    /// reading of the ring buffers.
+    /// Advances a resync by one step per event, so that it doesn't hold up draining the ring
+    /// buffers.
     pub(super) fn continue_resync(&mut self, now_ns: u64) {
         self.resync.now_ns = now_ns;
         match std::mem::take(&mut self.resync.stage) {
@@ -141,15 +136,14 @@ impl Enricher {
         }
     }
 
-    /// Marks processes as exited if they are in the table, but not in the list of running
-    /// processes.
+    /// Marks processes as exited if they're in the table but not in `running`.
     fn remove_unlisted(&mut self, running: &RunningProcesses) {
         let listed: FxHashMap<u32, u64> = running
             .processes
             .iter()
             .map(|process| (process.pid, process.start_ticks))
             .collect();
-        let scan_start = ticks_of(running.from_ns);
+        let scan_start = boot_ns_to_ticks(running.from_ns);
         let exited: Vec<ProcessInstance> = self
             .processes
             .ids()
@@ -157,7 +151,7 @@ impl Enricher {
                 let is_listed = listed
                     .get(&id.pid)
                     .is_some_and(|ticks| id.start_ticks == 0 || *ticks == id.start_ticks);
-                // A process that started during the scan can be running without being listed.
+                // The scan may have missed processes that started while it was running.
                 !is_listed && id.start_ticks < scan_start
             })
             .collect();
@@ -169,16 +163,15 @@ impl Enricher {
         }
     }
 
-    /// Returns the running processes that must be read from `/proc`, and clears the time from which
-    /// exec events are missing.
+    /// Returns the processes that need to be read from `/proc`, and resets `execs_missing_from_ns`.
     fn take_candidates(&mut self, running: &RunningProcesses) -> VecDeque<ProcessInstance> {
         let from_ns = self.resync.execs_missing_from_ns.take();
-        let execs_missing_from = from_ns.map_or(u64::MAX, ticks_of);
+        let execs_missing_from = from_ns.map_or(u64::MAX, boot_ns_to_ticks);
         let mut candidates: Vec<_> = running
             .processes
             .iter()
             .filter(|process| self.needs_lookup(process, execs_missing_from))
-            .map(id_of)
+            .map(instance_id)
             .collect();
 
         // Parents must be added before their children.
@@ -186,18 +179,18 @@ impl Enricher {
         candidates.into()
     }
 
-    /// Returns whether a running process is missing in the table, or may run another program than
-    /// the table says. `execs_missing_from` is in clock ticks since boot.
+    /// Returns whether a running process is missing from the table or may have had an exec dropped.
+    /// `execs_missing_from` is in clock ticks since boot.
     fn needs_lookup(&self, process: &RunningProcess, execs_missing_from: u64) -> bool {
-        let Some(known) = self.processes.get(id_of(process)) else {
+        let Some(known) = self.processes.get(instance_id(process)) else {
             return true;
         };
-        let other_program = process.exe_inode != 0 && process.exe_inode != known.exe_inode;
-        self.processes.is_running(id_of(process))
-            && (other_program || process.start_ticks >= execs_missing_from)
+        let exe_changed = process.exe_inode != 0 && process.exe_inode != known.exe_inode;
+        self.processes.is_running(instance_id(process))
+            && (exe_changed || process.start_ticks >= execs_missing_from)
     }
 
-    /// Corrects the next candidate from `/proc`, or finishes the resynchronisation if none is left.
+    /// Corrects the next candidate from `/proc`, or finishes the resync if there are none left.
     fn look_up_next(&mut self) {
         let Stage::LookUp(candidates, running) = &mut self.resync.stage else {
             return;
@@ -207,7 +200,7 @@ impl Enricher {
             if let Some(found) = self.host.process(id.pid)
                 && found.start_ticks == id.start_ticks
             {
-                self.correct(id, &found);
+                self.correct_process(id, &found);
             }
             return;
         }
@@ -217,16 +210,15 @@ impl Enricher {
         self.finish_resync();
     }
 
-    /// Adds a missing process, or updates the program of a known one. `found` is the process as
-    /// `/proc` shows it now.
-    fn correct(&mut self, id: ProcessInstance, found: &ScannedProcess) {
+    /// Adds a missing process, or updates a known process's program to match `/proc`.
+    fn correct_process(&mut self, id: ProcessInstance, scanned: &ScannedProcess) {
         let now_ns = self.resync.now_ns;
         let Some(known) = self.processes.get(id).cloned() else {
             self.resync.corrections.added += 1;
-            return self.add_scanned(found, now_ns);
+            return self.add_scanned(scanned, now_ns);
         };
 
-        let (process, _) = self.describe_scanned(found, now_ns);
+        let (process, _) = self.describe_scanned(scanned, now_ns);
         let is_same_program =
             process.exe_path == known.exe_path && process.arguments_text == known.arguments_text;
         if is_same_program || !self.processes.is_running(id) {
@@ -235,14 +227,14 @@ impl Enricher {
 
         self.resync.corrections.programs += 1;
         self.processes.update(id, |known| {
-            let previous_program = PreviousProgram::of(known);
+            let previous_program = PreviousProgram::new(known);
 
-            // The history of the process is not in `/proc`, so it is kept.
+            // Preserve the process's history, which isn't available from `/proc`.
             let previous = std::mem::take(known);
             *known = Process {
                 key: previous.key,
                 exited_ancestors: previous.exited_ancestors,
-                forebears: previous.forebears,
+                fork_chain: previous.fork_chain,
                 inherited_tree: previous.inherited_tree,
                 origin: previous.origin,
                 launcher: previous.launcher,
@@ -253,17 +245,17 @@ impl Enricher {
         self.open_logins.add(id, &self.processes);
     }
 
-    /// Sets the parent of each process to its parent in the list. Ignores parents that have exited
-    /// since the list was created: the new parent is then known from the exit event.
+    /// Updates each process's parent to match `running`. Skips parents that have exited since the
+    /// scan, because the exit event already provided the new parent.
     fn correct_parents(&mut self, running: &RunningProcesses) {
         for process in &running.processes {
-            let id = id_of(process);
+            let id = instance_id(process);
             let parent = ProcessInstance::with_unknown_start(process.parent_pid);
-            let differs = self
+            let parent_changed = self
                 .processes
                 .parent_of(id)
                 .is_some_and(|known| known.pid != parent.pid);
-            if differs && (parent.pid == 0 || self.processes.is_running(parent)) {
+            if parent_changed && (parent.pid == 0 || self.processes.is_running(parent)) {
                 self.resync.corrections.parents += 1;
                 self.processes.set_parent(id, parent);
                 self.processes
@@ -288,7 +280,7 @@ impl Enricher {
                 removed,
                 parents,
                 programs,
-                "process table resynchronised after dropped events"
+                "process table resynchronized after dropped events"
             );
         }
 
@@ -298,7 +290,7 @@ impl Enricher {
     }
 }
 
-fn id_of(process: &RunningProcess) -> ProcessInstance {
+fn instance_id(process: &RunningProcess) -> ProcessInstance {
     ProcessInstance {
         pid: process.pid,
         start_ticks: process.start_ticks,

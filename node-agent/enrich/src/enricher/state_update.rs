@@ -1,4 +1,4 @@
-//! Updates the state of the host according to kernel events.
+//! Applies kernel events to the tracked host state.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use tiercel_agent_capture::kernel_event::{
 };
 use tiercel_agent_host::host_files::MOUNT_NAMESPACE;
 use tiercel_alert::Text;
-use tiercel_detection::event::{Container, Process, ProcessKey, kind_of, kinds, path};
+use tiercel_detection::event::{Container, Process, ProcessKey, kind_for_syscall, kinds, path};
 
 use super::Enricher;
 use crate::accounts::AccountScope;
-use crate::container_table::ProcessOrigin;
+use crate::container_table::ProcessContext;
 use crate::origin::{self, PreviousProgram};
 use crate::parameters;
 use crate::process::ProcessInstance;
@@ -19,12 +19,12 @@ use crate::process::privileges::Privileges;
 use crate::process::process_attributes::{self, AccountNames};
 
 impl Enricher {
-    /// Updates the state of the host. This applies what an event changes, such as a new process,
-    /// program, user or working directory. `id` is the process of the event.
+    /// Applies the effects of an event from process `id`, such as a new process, program, user or
+    /// working directory.
     pub(super) fn update_state(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) {
         match &kernel_event.data {
             KernelEventData::Exec(exec) if exec.result >= 0 => {
-                return self.execute(id, exec, kernel_event);
+                return self.handle_exec(id, exec, kernel_event);
             }
             KernelEventData::Scalar(Scalar {
                 task: Some(task),
@@ -33,10 +33,10 @@ impl Enricher {
             }) => {
                 return self.update_identity(id, task, kernel_event.boot_ns);
             }
-            // A DNS event has the user and group that the process had when it chose the server.
-            // They may be outdated, so they must not be copied to the process.
+            // A DNS event carries the credentials that the process had when it chose the server.
+            // They may be stale, so don't copy them to the process.
             KernelEventData::Dns(_) => return,
-            KernelEventData::Fork(fork) => self.fork(id, fork, kernel_event.boot_ns),
+            KernelEventData::Fork(fork) => self.handle_fork(id, fork, kernel_event.boot_ns),
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),
             KernelEventData::Dup(Dup {
                 descriptors: Some(open),
@@ -53,35 +53,34 @@ impl Enricher {
             | KernelEventData::Scalar(_) => {}
         }
 
-        // A successful exec or change of identity has returned above, after setting the credentials
-        // itself. For all other events, they are taken from the header of the event.
+        // Successful execs and identity changes set the credentials themselves and return early.
+        // For everything else, use the credentials in the event header.
         self.update_credentials(id, kernel_event);
     }
 
     /// Updates a process after a successful exec, and adds it to the table if it is missing.
-    fn execute(&mut self, id: ProcessInstance, exec: &Exec, kernel_event: &KernelEvent) {
+    fn handle_exec(&mut self, id: ProcessInstance, exec: &Exec, kernel_event: &KernelEvent) {
         let now_ns = kernel_event.boot_ns;
         let task = &exec.task;
         let parent = ProcessInstance::new(task.parent_pid, task.parent_started_boot_ns);
 
-        // A parent that is missing in the table is read from `/proc`. The ID 0 means no parent.
+        // Read an unknown parent from `/proc`. PID 0 means there is no parent.
         if parent.pid != 0 && self.processes.get(parent).is_none() {
             self.look_up(parent, now_ns);
         }
 
-        // `scope` says whose user and group names apply: the host's or the container's.
         let container = self.container_after_exec(id, parent, task, now_ns);
         let mount_namespace = task.namespaces[MOUNT_NAMESPACE];
         let scope =
             self.containers
                 .account_scope(container.as_ref(), mount_namespace, Some(id.pid));
 
-        // No name is known to be lacking here, so the account files are read only if they are old.
-        let lacks_name = false;
-        self.reload_accounts(&scope, lacks_name, now_ns);
-        let names = self.names_of(task, &scope);
+        // There's no unresolved ID yet, so only reload the account files if they're stale.
+        let has_unnamed_id = false;
+        self.reload_accounts(&scope, has_unnamed_id, now_ns);
+        let names = self.resolve_names(task, &scope);
 
-        // A process that is not in the table is added first, as a child of its parent.
+        // If the process is unknown, first add it under its parent.
         if !self.processes.is_running(id) {
             let key = ProcessKey {
                 pid: id.pid,
@@ -89,7 +88,7 @@ impl Enricher {
             };
             let mut process = Process {
                 container: container.clone(),
-                ..process_attributes::created(key, self.boot_offset_ns)
+                ..process_attributes::from_key(key, self.boot_offset_ns)
             };
             process_attributes::apply_task(&mut process, task, self.boot_offset_ns);
             process_attributes::set_name(&mut process, &task.name);
@@ -102,28 +101,31 @@ impl Enricher {
             }
             origin::adopt(&mut process, known_parent);
 
-            let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
+            let in_scope = self.is_scope_root(id) || self.processes.in_scope(parent);
             self.processes.insert(process, id, parent, in_scope, now_ns);
         }
 
-        // The table has the privileges that the process can get legitimately. Any others are marked
-        // as unexplained, unless the executable grants them, as a setuid program does.
+        // Flag privileges that the process couldn't have gained legitimately, unless the executable
+        // grants them, as a setuid binary does.
         let unexplained = !exec.exe_privileged && !self.privileges_at(id, now_ns).allows(task);
         self.processes
             .set_privileges(id, Privileges::after_exec(task));
         self.processes.set_parent(id, parent);
 
-        // The placeholder for a process that was not in `/proc` any more has no origin. Only this
-        // event names its parent.
-        let lacks_origin = self.processes.get(id).is_some_and(|it| it.origin.is_none());
-        let adopter = self.processes.get(parent).filter(|_| lacks_origin).cloned();
+        // The placeholder for a process that was already gone from `/proc` has no origin, and this
+        // event is our only source for its parent.
+        let needs_origin = self
+            .processes
+            .get(id)
+            .is_some_and(|process| process.origin.is_none());
+        let adoptive_parent = self.processes.get(parent).filter(|_| needs_origin).cloned();
 
         let boot_offset_ns = self.boot_offset_ns;
         self.processes.update(id, |process| {
-            let previous_program = PreviousProgram::before(exec, process);
+            let previous_program = PreviousProgram::before_exec(exec, process);
             process_attributes::apply_task(process, task, boot_offset_ns);
             names.apply(process);
-            if let Some(parent) = &adopter {
+            if let Some(parent) = &adoptive_parent {
                 origin::adopt(process, Some(parent));
             }
             process.container = container;
@@ -134,15 +136,16 @@ impl Enricher {
             });
             process_attributes::apply_exec(process, exec);
             origin::update_after_exec(process, &previous_program, self.host.as_mut());
-            origin::note_ssh_client(process, exec);
+            origin::record_ssh_client(process, exec);
         });
         self.open_logins.add(id, &self.processes);
 
         self.resolve_script(id);
     }
 
-    /// Returns the privileges that a process can have at the time of an event. The snapshot says
-    /// nothing about the time before it, because the process may have dropped privileges since.
+    /// Returns the privileges that a process could legitimately hold at `boot_ns`. They're unknown
+    /// for events that may predate the snapshot, because the process may have dropped privileges
+    /// before it was scanned.
     fn privileges_at(&self, id: ProcessInstance, boot_ns: u64) -> Privileges {
         if self.precedes_snapshot(boot_ns) {
             Privileges::UNKNOWN
@@ -151,7 +154,6 @@ impl Enricher {
         }
     }
 
-    /// Returns the container of a process that has executed a program.
     fn container_after_exec(
         &mut self,
         id: ProcessInstance,
@@ -159,21 +161,22 @@ impl Enricher {
         task: &TaskIdentity,
         now_ns: u64,
     ) -> Option<Arc<Container>> {
-        let before = self
+        let previous = self
             .processes
             .get(id)
             .or_else(|| self.processes.get(parent));
-        let inherited = before.and_then(|process| process.container.clone());
-        let origin = ProcessOrigin {
+        let inherited = previous.and_then(|process| process.container.clone());
+        let context = ProcessContext {
             cgroup: &task.cgroup,
             namespaces: task.namespaces,
             inherited: inherited.as_ref(),
-            confirm: true,
+            revalidate: true,
         };
-        self.containers.of(&origin, now_ns, self.host.as_mut())
+        self.containers
+            .for_process(&context, now_ns, self.host.as_mut())
     }
 
-    /// Resolves the symbolic links in the path of the script that a process runs, if it runs one.
+    /// If the process is running a script, resolves symlinks in the script's path.
     fn resolve_script(&mut self, id: ProcessInstance) {
         let process = self.processes.get(id);
         let Some(process) = process.filter(|process| process.script.is_some()).cloned() else {
@@ -181,7 +184,8 @@ impl Enricher {
         };
 
         let lineage = self.processes.lineage(id);
-        if let Some(script) = parameters::followed_script(&process, &lineage, self.host.as_mut())
+        if let Some(script) =
+            parameters::resolve_script_path(&process, &lineage, self.host.as_mut())
             && process.script.as_ref() != Some(&script)
         {
             self.processes
@@ -189,8 +193,8 @@ impl Enricher {
         }
     }
 
-    /// Adds the child of a fork to the process table. A new thread changes nothing.
-    fn fork(&mut self, creator: ProcessInstance, fork: &Fork, now_ns: u64) {
+    /// Adds a forked child to the process table. New threads are ignored.
+    fn handle_fork(&mut self, creator: ProcessInstance, fork: &Fork, now_ns: u64) {
         let child = ProcessInstance::new(fork.child_pid, fork.child_started_boot_ns);
         let parent = ProcessInstance::new(fork.child.parent_pid, fork.child.parent_started_boot_ns);
         let is_thread = fork.child_tid != fork.child_pid;
@@ -198,13 +202,12 @@ impl Enricher {
             return;
         }
 
-        // The child can be in the table already, for example because it was found in `/proc`.
+        // The child may already be in the table, for example from a `/proc` lookup.
         if self.processes.is_running(child) {
             self.processes.set_parent(child, parent);
             return;
         }
 
-        // No event shows that a process has set its login user, but its child reveals the change.
         let task = &fork.child;
         self.update_login(creator, task.login_uid);
         let Some(original) = self.processes.get(creator).cloned() else {
@@ -213,13 +216,12 @@ impl Enricher {
 
         self.prepare_container(&original, parent, task, now_ns);
 
-        // `scope` says whose user and group names apply: the host's or the container's.
         let container = self.container_after_fork(&original, task, now_ns);
         let mount_namespace = task.namespaces[MOUNT_NAMESPACE];
         let scope = self
             .containers
             .account_scope(container.as_ref(), mount_namespace, None);
-        let names = self.names_of(task, &scope);
+        let names = self.resolve_names(task, &scope);
 
         // The child starts as a copy of its creator.
         let mut process = Process::clone(&original);
@@ -236,27 +238,26 @@ impl Enricher {
         origin::inherit(&mut process, &original);
         process.exec_count = 0;
 
-        // With CLONE_PARENT, which runc uses to enter a container, the parent is not the creator.
-        // If the child runs in another place than that parent, such as another container, it starts
-        // a process tree of its own.
+        // With `CLONE_PARENT`, which runc uses to enter a container, the parent isn't the creator.
+        // If the child and its parent are in different tree scopes, such as different containers,
+        // the child starts a new process tree.
         if parent != creator
             && let Some(parent) = self.processes.get(parent)
-            && parent.place() != process.place()
+            && parent.tree_scope() != process.tree_scope()
         {
             process.inherited_tree = None;
         }
 
-        // The child is marked if it has privileges that its creator cannot have got legitimately.
+        // Flag the child if it has privileges that its creator couldn't have gained legitimately.
         let privileges = self.privileges_at(creator, now_ns);
         process.unexplained_privileges = !privileges.allows(task);
-        let in_scope = self.starts_in_scope(child) || self.processes.in_scope(creator);
+        let in_scope = self.is_scope_root(child) || self.processes.in_scope(creator);
         self.processes
             .insert(process, child, parent, in_scope, now_ns);
         self.processes
-            .set_privileges(child, privileges.of_child(task));
+            .set_privileges(child, privileges.for_child(task));
     }
 
-    /// Returns the container of a new process, given the process that has created it.
     fn container_after_fork(
         &mut self,
         creator: &Process,
@@ -267,16 +268,17 @@ impl Enricher {
             return creator.container.clone();
         }
 
-        let origin = ProcessOrigin {
+        let context = ProcessContext {
             cgroup: &child.cgroup,
             namespaces: child.namespaces,
             inherited: creator.container.as_ref(),
-            confirm: false,
+            revalidate: false,
         };
-        self.containers.of(&origin, now_ns, self.host.as_mut())
+        self.containers
+            .for_process(&context, now_ns, self.host.as_mut())
     }
 
-    /// Updates the standard streams and the number of descriptors of a process after a dup.
+    /// Updates a process's standard streams and file descriptor count after a `dup`.
     fn update_descriptors(&mut self, id: ProcessInstance, open: &OpenDescriptors) {
         let mut descriptors = parameters::descriptors(open, &[], &self.sockets);
         self.processes.update(id, |process| {
@@ -287,8 +289,8 @@ impl Enricher {
         });
     }
 
-    /// Updates the login user of a process from its new child. A process sets its login user by
-    /// writing to a file, so no earlier event shows the change.
+    /// Updates a process's login user from its new child. The login user is set by writing to a
+    /// file, so there's no earlier event for the change.
     fn update_login(&mut self, id: ProcessInstance, login_uid: u32) {
         let Some(process) = self.processes.get(id) else {
             return;
@@ -297,16 +299,16 @@ impl Enricher {
             return;
         }
 
-        let login_user = self.accounts.user(&self.scope_of(process), login_uid);
+        let login_user = self.accounts.user(&self.account_scope(process), login_uid);
         self.processes
             .update(id, |process| origin::set_login_user(process, login_user));
         self.open_logins.add(id, &self.processes);
     }
 
-    /// Updates the current directory after chdir or fchdir. As in Falco, the path of chdir is
-    /// resolved without the file system.
+    /// Updates the working directory after `chdir` or `fchdir`. As in Falco, `chdir` paths are
+    /// resolved lexically.
     fn change_directory(&mut self, id: ProcessInstance, call: &PathCall) {
-        let directory = match kind_of(call.syscall) {
+        let directory = match kind_for_syscall(call.syscall) {
             Some(kinds::CHDIR) => {
                 let Some(process) = self.processes.get(id) else {
                     return;
@@ -329,26 +331,24 @@ impl Enricher {
         self.processes.update(id, |process| process.cwd = cwd);
     }
 
-    /// Updates credentials, namespaces and IDs. The command name stays the same, because Falco does
-    /// not update it either.
+    /// Updates credentials, namespaces and IDs. The command name is left unchanged to match Falco.
     fn update_identity(&mut self, id: ProcessInstance, task: &TaskIdentity, now_ns: u64) {
         let Some(process) = self.processes.get(id) else {
             return;
         };
         let container = process.container.clone();
 
-        // A change of the user is the best moment to read the container's account files through
-        // this process. A runtime makes that change before the exec, whereas after the exec the
-        // program may exit at once.
+        // A UID change is the best time to read the container's account files through this process.
+        // Runtimes switch users before the exec, after which the program could exit immediately.
         let reads_account_files = container.is_some()
             && process.user.id != task.uid
-            && self.user_changes.try_take(now_ns);
+            && self.uid_change_budget.try_take(now_ns);
         let scope = self.containers.account_scope(
             container.as_ref(),
             task.namespaces[MOUNT_NAMESPACE],
             reads_account_files.then_some(id.pid),
         );
-        let names = self.names_of(task, &scope);
+        let names = self.resolve_names(task, &scope);
 
         let boot_offset_ns = self.boot_offset_ns;
         let privileges = self.privileges_at(id, now_ns);
@@ -357,8 +357,8 @@ impl Enricher {
         self.processes.update(id, |process| {
             process.unexplained_privileges |= !privileges.allows(task);
 
-            // `apply_task` also sets the cgroup. The previous one is kept, like the container that
-            // was determined from it.
+            // `apply_task` overwrites the cgroup. Keep the old one, which matches the process's
+            // container.
             let cgroup = process.cgroup.clone();
             process_attributes::apply_task(process, task, boot_offset_ns);
             process.cgroup = cgroup;
@@ -366,8 +366,8 @@ impl Enricher {
         });
     }
 
-    /// Updates the credentials if they differ from the table: one thread has changed only its own,
-    /// or an event was dropped.
+    /// Updates the credentials if they differ from the table. This happens when a single thread
+    /// changes its credentials or an event is dropped.
     fn update_credentials(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) {
         let Some(process) = self.processes.get(id) else {
             return;
@@ -377,12 +377,12 @@ impl Enricher {
         }
 
         let ids = [kernel_event.uid, kernel_event.gid, process.login_user.id];
-        let scope = self.scope_of(process);
+        let scope = self.account_scope(process);
         let names = AccountNames::find(&self.accounts, &scope, ids);
         self.processes.update(id, |process| names.apply(process));
     }
 
-    fn names_of(&mut self, task: &TaskIdentity, scope: &AccountScope) -> AccountNames {
+    fn resolve_names(&mut self, task: &TaskIdentity, scope: &AccountScope) -> AccountNames {
         self.accounts.load(scope, self.host.as_mut());
         AccountNames::find(&self.accounts, scope, [task.uid, task.gid, task.login_uid])
     }

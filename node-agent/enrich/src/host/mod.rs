@@ -1,8 +1,9 @@
-//! Data that enrichment needs besides the kernel events.
+//! The interface to host data that isn't in kernel events.
 //!
-//! [`LinuxHost`](super::LinuxHost) reads it from the running host,
-//! [`HostRecording`](super::HostRecording) from a capture file. Enrichment itself reads neither
-//! files nor clocks, so the same kernel events and answers always result in the same events.
+//! [`LinuxHost`](super::LinuxHost) reads from the live host, and
+//! [`HostRecording`](super::HostRecording) reads from a capture file. The enricher never reads
+//! files or clocks directly, so the same kernel events and host responses always produce the same
+//! output.
 
 pub(super) mod recording;
 mod scope_filter;
@@ -17,29 +18,29 @@ use tiercel_detection::event::KubernetesObject;
 
 use crate::containers::{ContainerCandidate, ContainerUpdate, LookupCounts, RuntimeContainer};
 
-/// State of the host at the start of the capture.
+/// The host's state when capture starts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// Host name.
+    /// The system hostname.
     pub hostname: String,
-    /// Difference between wall clock and boot clock, nanoseconds: the wall-clock time of the boot.
+    /// The wall clock's offset from the boot clock (that is, the boot time), in nanoseconds.
     pub boot_offset_ns: u64,
     /// Inode numbers of the host's PID, mount, network and user namespaces.
     pub namespaces: [u32; 4],
-    /// Users and groups of the host.
+    /// The host's users and groups.
     pub accounts: AccountTables,
     /// All processes except kernel threads.
     pub processes: Vec<ScannedProcess>,
 }
 
-/// A process, read from `/proc`.
+/// A process scanned from `/proc`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScannedProcess {
     /// Host process ID.
     pub pid: u32,
     /// Start time in clock ticks since boot, the resolution of `/proc`.
     pub start_ticks: u64,
-    /// Host process ID of the parent; 0 if there is none.
+    /// The parent's host PID; 0 if there is no parent.
     pub parent_pid: u32,
     /// Process ID in its own PID namespace.
     pub virtual_pid: u32,
@@ -53,20 +54,20 @@ pub struct ScannedProcess {
     pub tty: u32,
     /// Command name (`comm`).
     pub name: Text,
-    /// Arguments, including the first one.
+    /// Arguments, including `argv[0]`.
     pub arguments: Vec<Text>,
     /// Environment variables as `KEY=value`, up to 4096 bytes in total.
     pub environment: Vec<Text>,
     pub cwd: Text,
-    /// Path of the executable, without a ` (deleted)` suffix.
+    /// Executable path, without any ` (deleted)` suffix.
     pub exe_path: Text,
-    /// Inode number of the executable; 0 if unknown.
+    /// The executable's inode number; 0 if unknown.
     pub exe_inode: u64,
-    /// Change time of the inode, nanoseconds since the Unix epoch.
+    /// The executable's ctime, in nanoseconds since the Unix epoch.
     pub exe_changed_ns: u64,
-    /// Modification time of the inode, nanoseconds since the Unix epoch.
+    /// The executable's mtime, in nanoseconds since the Unix epoch.
     pub exe_modified_ns: u64,
-    /// The user has write permission for the executable.
+    /// Whether the process's user can write to the executable.
     pub exe_writable: bool,
     /// Effective user ID.
     pub uid: u32,
@@ -78,9 +79,9 @@ pub struct ScannedProcess {
     pub capabilities: [u64; 3],
     /// Inode numbers of the PID, mount, network and user namespaces.
     pub namespaces: [u32; 4],
-    /// Start time of the init process of its PID namespace, nanoseconds since boot; 0 if unknown.
+    /// When the PID namespace's init process started, in nanoseconds since boot; 0 if unknown.
     pub pid_namespace_started_boot_ns: u64,
-    /// Path of the process's cgroup, in the hierarchy that is most likely to show its container.
+    /// The cgroup path, from the hierarchy most likely to identify the container.
     pub cgroup: Text,
 }
 
@@ -91,24 +92,24 @@ pub struct RunningProcess {
     pub pid: u32,
     /// Start time in clock ticks since boot.
     pub start_ticks: u64,
-    /// Host process ID of the parent; 0 if there is none.
+    /// The parent's host PID; 0 if there is no parent.
     pub parent_pid: u32,
-    /// Inode number of the executable; 0 if unknown.
+    /// The executable's inode number; 0 if unknown.
     pub exe_inode: u64,
 }
 
-/// List of running processes, without kernel threads.
+/// The running processes, excluding kernel threads.
 #[derive(Debug, Clone, Default)]
 pub struct RunningProcesses {
-    /// Start of the scan, nanoseconds since boot.
+    /// When the scan started, in nanoseconds since boot.
     pub from_ns: u64,
-    /// End of the scan. Processes that ran during the whole scan are in the list; those that
-    /// started or exited in between may be missing.
+    /// When the scan finished. Processes that ran throughout the scan are always listed; any that
+    /// started or exited during it may be missing.
     pub until_ns: u64,
     pub processes: Vec<RunningProcess>,
 }
 
-/// An entry of `/etc/passwd` or `/etc/group`.
+/// An entry in `/etc/passwd` or `/etc/group`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// User or group ID.
@@ -120,7 +121,7 @@ pub struct Account {
     pub shell: Text,
 }
 
-/// Users and groups of the host or of a container.
+/// The users and groups on the host or in a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountTables {
     pub users: Vec<Account>,
@@ -138,49 +139,48 @@ pub struct HostChange {
 
 /// Source of host data for enrichment.
 pub trait Host: Send + std::fmt::Debug {
-    /// Returns a process for which no exec or fork event was captured.
+    /// Looks up a process whose exec or fork wasn't captured.
     fn process(&mut self, pid: u32) -> Option<ScannedProcess>;
 
-    /// Returns the number of queries so far that returned nothing because they timed out.
+    /// Returns the total number of queries that have timed out.
     fn timeouts(&self) -> u64 {
         0
     }
 
-    /// Sets whether [`Host::process`] reads the environment. Returns whether this has changed.
-    fn set_environment_use(&mut self, _is_used: bool) -> bool {
+    /// Sets whether [`Host::process`] reads the environment. Returns whether the setting changed.
+    fn set_reads_environment(&mut self, _enabled: bool) -> bool {
         false
     }
 
-    /// Lists the running processes; `None` during a replay.
+    /// Lists the running processes; `None` during replay.
     fn running(&mut self) -> Option<RunningProcesses> {
         None
     }
 
-    /// Reads the users and groups in the root directory of a process; `None` if the process has
-    /// exited or has no such files.
-    fn accounts_of(&mut self, pid: u32) -> Option<AccountTables>;
+    /// Reads the account files under a process's root directory. Returns `None` if the process has
+    /// exited or the files don't exist.
+    fn accounts_for_pid(&mut self, pid: u32) -> Option<AccountTables>;
 
-    /// Reads the users and groups in the root directory of a container, given its path on the host;
-    /// `None` if it has no such files or is the root directory of the host.
-    fn accounts_in(&mut self, _root: &Text) -> Option<AccountTables> {
+    /// Reads the account files under a container's root directory, given as a host path. Returns
+    /// `None` if the files don't exist or the path is the host's own root.
+    fn accounts_in_root(&mut self, _root: &Text) -> Option<AccountTables> {
         None
     }
 
-    /// Returns the container with this name and cgroup, if the state files of a runtime contain it.
+    /// Looks up a container by name and cgroup in the runtimes' state files.
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer>;
 
-    /// Requests the metadata of a container from the runtimes, by its full ID and engine. Returns
-    /// whether there will be an update.
+    /// Requests a container's metadata by full ID and engine. Returns whether an update will
+    /// follow.
     fn request_container(&mut self, id: &Text, engine: &Text) -> bool;
 
-    /// Requests the metadata of a container again, either because it is missing or, if it
-    /// `is_known`, to check that the runtime responds.
-    /// Returns whether there will be an update.
+    /// Requests a container's metadata again, either as a retry or, if `is_known`, as a runtime
+    /// health check. Returns whether an update will follow.
     fn repeat_request(&mut self, _id: &Text, _engine: &Text, _is_known: bool) -> bool {
         false
     }
 
-    /// Returns a pod of this node, its namespace and its owners; `None` during a replay.
+    /// Returns a local pod, its namespace and its owners; `None` during replay.
     fn pod_objects(&self, _uid: &str) -> Option<Arc<[KubernetesObject]>> {
         None
     }
@@ -188,27 +188,26 @@ pub trait Host: Send + std::fmt::Debug {
     /// Returns the container metadata received since the previous call.
     fn container_updates(&mut self) -> Vec<ContainerUpdate>;
 
-    /// Returns the counters of requests to container runtimes; all 0 during a replay.
+    /// Returns the container runtime lookup counters; all zero during replay.
     fn lookup_counts(&self) -> LookupCounts {
         LookupCounts::default()
     }
 
-    /// Returns the regular files at the given paths, except those created after `until_ns`
-    /// (nanoseconds since boot). A file is listed twice if the BPF programs and `stat` report
-    /// different devices for it: first with the BPF device, then with that of `stat`.
+    /// Returns the regular files at `paths`, excluding any created after `until_ns` (nanoseconds
+    /// since boot). If the BPF programs and `stat` report different devices for a file, it's listed
+    /// twice: first with the BPF device, then with the `stat` device.
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile>;
 
-    /// Returns the file at a path, with links resolved, as the first of these processes that is
-    /// still running sees it.
+    /// Resolves a path, following symlinks, as seen by the first of `pids` that is still running.
     fn resolve(&mut self, _pids: &[u32], _path: &str) -> Option<NamedFile> {
         None
     }
 
-    /// Returns the address of the client if this process of an SSH server has a connection.
+    /// Returns the client address for an SSH server process, if it has a connection.
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr>;
 
-    /// Returns the DNS servers in the `resolv.conf` of the first of these processes that is still
-    /// running. Without processes, returns the servers of the host.
+    /// Returns the DNS servers in `resolv.conf`, as seen by the first of `pids` that is still
+    /// running. If `pids` is empty, returns the host's servers.
     fn resolvers(&mut self, pids: &[u32]) -> Option<Vec<IpAddr>>;
 
     /// Returns whether systemd has a unit with this name, such as `logrotate.timer`.

@@ -1,4 +1,4 @@
-//! Records the answers of a [`Host`], and replays them.
+//! Records and replays [`Host`] responses.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -13,150 +13,153 @@ use tiercel_alert::Text;
 use super::{AccountTables, Host, HostChange, ScannedProcess};
 use crate::containers::{ContainerCandidate, ContainerUpdate, RuntimeContainer};
 
-/// A recorded answer of a [`Host`], with the request where a replay needs it.
+/// A recorded [`Host`] response, along with the request if replay needs it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
-    /// The answer of [`Host::process`].
+pub enum HostResponse {
+    /// A response from [`Host::process`].
     Process(u32, Option<Box<ScannedProcess>>),
-    /// The answer of [`Host::accounts_of`].
+    /// A response from [`Host::accounts_for_pid`].
     Accounts(u32, Option<AccountTables>),
-    /// The answer of [`Host::container`].
+    /// A response from [`Host::container`].
     Container(ContainerCandidate, Option<RuntimeContainer>),
-    /// The answer of [`Host::named_files`].
+    /// A response from [`Host::named_files`].
     NamedFiles(Vec<NamedFile>),
-    /// The answer of [`Host::host_change`].
+    /// A response from [`Host::host_change`].
     HostChange(Option<HostChange>),
-    /// The answer of [`Host::request_container`].
+    /// A response from [`Host::request_container`].
     ContainerRequested(Text, bool),
-    /// The answer of [`Host::container_updates`].
+    /// A response from [`Host::container_updates`].
     ContainerUpdates(Vec<ContainerUpdate>),
-    /// The answer of [`Host::resolve`].
+    /// A response from [`Host::resolve`].
     Resolved(Text, Option<NamedFile>),
-    /// The answer of [`Host::accounts_in`].
+    /// A response from [`Host::accounts_in_root`].
     AccountsInRoot(Text, Option<AccountTables>),
-    /// The answer of [`Host::ssh_client`].
+    /// A response from [`Host::ssh_client`].
     SshClient(u32, Option<IpAddr>),
-    /// The answer of [`Host::has_unit`].
+    /// A response from [`Host::has_unit`].
     HasUnit(Text, bool),
-    /// The answer of [`Host::resolvers`].
+    /// A response from [`Host::resolvers`].
     Resolvers(Vec<u32>, Option<Vec<IpAddr>>),
 }
 
-/// Records the answers of another host.
+/// Wraps a host and records its responses.
 #[derive(Debug)]
 pub struct HostRecorder {
     host: Box<dyn Host>,
-    answers: AnswerLog,
+    responses: HostResponseLog,
 }
 
-/// Answers that a [`HostRecorder`] has recorded.
+/// The responses recorded by a [`HostRecorder`].
 #[derive(Debug, Clone, Default)]
-pub struct AnswerLog(Arc<Mutex<Vec<Answer>>>);
+pub struct HostResponseLog(Arc<Mutex<Vec<HostResponse>>>);
 
 impl HostRecorder {
     /// Wraps a host; the log can be read while the enricher owns the recorder.
-    pub fn new(host: Box<dyn Host>) -> (Self, AnswerLog) {
-        let answers = AnswerLog::default();
+    pub fn new(host: Box<dyn Host>) -> (Self, HostResponseLog) {
+        let responses = HostResponseLog::default();
         let recorder = Self {
             host,
-            answers: answers.clone(),
+            responses: responses.clone(),
         };
-        (recorder, answers)
+        (recorder, responses)
     }
 }
 
-impl AnswerLog {
-    /// Removes and returns the answers since the previous call, in order.
-    pub fn take(&self) -> Vec<Answer> {
+impl HostResponseLog {
+    /// Drains the recorded responses, in order.
+    pub fn take(&self) -> Vec<HostResponse> {
         std::mem::take(&mut self.0.lock())
     }
 
-    fn add(&self, answer: Answer) {
-        self.0.lock().push(answer);
+    fn add(&self, response: HostResponse) {
+        self.0.lock().push(response);
     }
 }
 
 impl Host for HostRecorder {
     fn process(&mut self, pid: u32) -> Option<ScannedProcess> {
         let found = self.host.process(pid);
-        self.answers
-            .add(Answer::Process(pid, found.clone().map(Box::new)));
+        self.responses
+            .add(HostResponse::Process(pid, found.clone().map(Box::new)));
         found
     }
 
-    fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
-        let found = self.host.accounts_of(pid);
-        self.answers.add(Answer::Accounts(pid, found.clone()));
+    fn accounts_for_pid(&mut self, pid: u32) -> Option<AccountTables> {
+        let found = self.host.accounts_for_pid(pid);
+        self.responses
+            .add(HostResponse::Accounts(pid, found.clone()));
         found
     }
 
-    fn accounts_in(&mut self, root: &Text) -> Option<AccountTables> {
-        let found = self.host.accounts_in(root);
-        self.answers
-            .add(Answer::AccountsInRoot(root.clone(), found.clone()));
+    fn accounts_in_root(&mut self, root: &Text) -> Option<AccountTables> {
+        let found = self.host.accounts_in_root(root);
+        self.responses
+            .add(HostResponse::AccountsInRoot(root.clone(), found.clone()));
         found
     }
 
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
         let found = self.host.container(candidate);
-        self.answers
-            .add(Answer::Container(candidate.clone(), found.clone()));
+        self.responses
+            .add(HostResponse::Container(candidate.clone(), found.clone()));
         found
     }
 
     fn request_container(&mut self, id: &Text, engine: &Text) -> bool {
         let requested = self.host.request_container(id, engine);
-        self.answers
-            .add(Answer::ContainerRequested(id.clone(), requested));
+        self.responses
+            .add(HostResponse::ContainerRequested(id.clone(), requested));
         requested
     }
 
     fn container_updates(&mut self) -> Vec<ContainerUpdate> {
         let updates = self.host.container_updates();
-        self.answers.add(Answer::ContainerUpdates(updates.clone()));
+        self.responses
+            .add(HostResponse::ContainerUpdates(updates.clone()));
         updates
     }
 
     fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
         let found = self.host.resolve(pids, path);
-        self.answers
-            .add(Answer::Resolved(path.into(), found.clone()));
+        self.responses
+            .add(HostResponse::Resolved(path.into(), found.clone()));
         found
     }
 
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile> {
         let found = self.host.named_files(paths, until_ns);
-        self.answers.add(Answer::NamedFiles(found.clone()));
+        self.responses.add(HostResponse::NamedFiles(found.clone()));
         found
     }
 
     fn ssh_client(&mut self, pid: u32) -> Option<IpAddr> {
         let found = self.host.ssh_client(pid);
-        self.answers.add(Answer::SshClient(pid, found));
+        self.responses.add(HostResponse::SshClient(pid, found));
         found
     }
 
     fn resolvers(&mut self, pids: &[u32]) -> Option<Vec<IpAddr>> {
         let found = self.host.resolvers(pids);
-        self.answers
-            .add(Answer::Resolvers(pids.to_vec(), found.clone()));
+        self.responses
+            .add(HostResponse::Resolvers(pids.to_vec(), found.clone()));
         found
     }
 
     fn has_unit(&mut self, unit: &Text) -> bool {
         let exists = self.host.has_unit(unit);
-        self.answers.add(Answer::HasUnit(unit.clone(), exists));
+        self.responses
+            .add(HostResponse::HasUnit(unit.clone(), exists));
         exists
     }
 
     fn host_change(&mut self) -> Option<HostChange> {
         let found = self.host.host_change();
-        self.answers.add(Answer::HostChange(found.clone()));
+        self.responses.add(HostResponse::HostChange(found.clone()));
         found
     }
 }
 
-/// Replays recorded answers: each query returns the next answer that was recorded for it, or none.
+/// Replays recorded responses. Each query returns the next response recorded for it, if any.
 #[derive(Debug, Default)]
 pub struct HostRecording {
     processes: FxHashMap<u32, VecDeque<Option<Box<ScannedProcess>>>>,
@@ -174,37 +177,43 @@ pub struct HostRecording {
 }
 
 impl HostRecording {
-    /// Adds the next answer.
-    pub fn add(&mut self, answer: Answer) {
-        match answer {
-            Answer::Process(pid, found) => self.processes.entry(pid).or_default().push_back(found),
-            Answer::Accounts(pid, found) => self.accounts.entry(pid).or_default().push_back(found),
-            Answer::AccountsInRoot(root, found) => self
+    /// Appends a response to the recording.
+    pub fn add(&mut self, response: HostResponse) {
+        match response {
+            HostResponse::Process(pid, found) => {
+                self.processes.entry(pid).or_default().push_back(found)
+            }
+            HostResponse::Accounts(pid, found) => {
+                self.accounts.entry(pid).or_default().push_back(found)
+            }
+            HostResponse::AccountsInRoot(root, found) => self
                 .accounts_in_roots
                 .entry(root)
                 .or_default()
                 .push_back(found),
-            Answer::Container(candidate, found) => self
+            HostResponse::Container(candidate, found) => self
                 .containers
                 .entry(candidate)
                 .or_default()
                 .push_back(found),
-            Answer::NamedFiles(found) => self.named_files.push_back(found),
-            Answer::Resolved(path, found) => {
+            HostResponse::NamedFiles(found) => self.named_files.push_back(found),
+            HostResponse::Resolved(path, found) => {
                 self.resolved.entry(path).or_default().push_back(found)
             }
-            Answer::HostChange(found) => self.host_changes.push_back(found),
-            Answer::ContainerRequested(id, requested) => self
+            HostResponse::HostChange(found) => self.host_changes.push_back(found),
+            HostResponse::ContainerRequested(id, requested) => self
                 .container_requests
                 .entry(id)
                 .or_default()
                 .push_back(requested),
-            Answer::ContainerUpdates(updates) => self.container_updates.push_back(updates),
-            Answer::SshClient(pid, found) => {
+            HostResponse::ContainerUpdates(updates) => self.container_updates.push_back(updates),
+            HostResponse::SshClient(pid, found) => {
                 self.ssh_clients.entry(pid).or_default().push_back(found)
             }
-            Answer::HasUnit(unit, exists) => self.units.entry(unit).or_default().push_back(exists),
-            Answer::Resolvers(pids, found) => {
+            HostResponse::HasUnit(unit, exists) => {
+                self.units.entry(unit).or_default().push_back(exists)
+            }
+            HostResponse::Resolvers(pids, found) => {
                 self.resolvers.entry(pids).or_default().push_back(found)
             }
         }
@@ -219,11 +228,11 @@ impl Host for HostRecording {
             .map(|found| *found)
     }
 
-    fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
+    fn accounts_for_pid(&mut self, pid: u32) -> Option<AccountTables> {
         self.accounts.get_mut(&pid)?.pop_front()?
     }
 
-    fn accounts_in(&mut self, root: &Text) -> Option<AccountTables> {
+    fn accounts_in_root(&mut self, root: &Text) -> Option<AccountTables> {
         self.accounts_in_roots.get_mut(root)?.pop_front()?
     }
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{ScannedProcess, Snapshot};
 
 impl Snapshot {
-    /// Removes all processes except those in the scope, their descendants and their ancestors. The
-    /// ancestors are kept because alerts name them. Processes that enter the scope later are looked
-    /// up at their first event.
+    /// Keeps only in-scope processes, their descendants and their ancestors. Ancestors are needed
+    /// because they appear in alerts. Processes that enter the scope later are looked up on their
+    /// first event.
     pub fn retain_scope(&mut self, in_scope: impl Fn(&ScannedProcess) -> bool) {
         let parents: BTreeMap<u32, u32> = self
             .processes
@@ -31,8 +31,7 @@ impl Snapshot {
     }
 }
 
-/// Returns `pid` and its ancestors, given the parent of each process. Ends even if the parents form
-/// a loop.
+/// Iterates over `pid` and its ancestors. Terminates even if `parents` contains a cycle.
 fn ancestry(parents: &BTreeMap<u32, u32>, pid: u32) -> impl Iterator<Item = u32> {
     std::iter::successors(Some(pid), |pid| {
         let parent = *parents.get(pid)?;

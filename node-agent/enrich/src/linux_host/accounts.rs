@@ -1,4 +1,4 @@
-//! Reads `/etc/passwd` and `/etc/group` of the host and of containers.
+//! Reads `/etc/passwd` and `/etc/group` on the host and in containers.
 
 use std::fs;
 use std::io::Read as _;
@@ -9,55 +9,54 @@ use std::time::SystemTime;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use serde::{Deserialize, Serialize};
 use tiercel_agent_host::helper::Lookup;
-use tiercel_agent_host::host_files::{host_path, host_proc, host_root_of};
+use tiercel_agent_host::host_files::{host_path, host_proc, host_root_for};
 
 use crate::accounts::files::{parse_group, parse_passwd};
 use crate::host::{Account, AccountTables};
 use crate::lookup::LookupBudget;
 
-/// Limit for `/etc/passwd` and `/etc/group` of the host; the rest is ignored. Larger user
-/// directories are served by NSS.
+/// Size limit for the host's account files; anything beyond it is ignored. Sites with more users
+/// than this rely on a directory service.
 const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
 
-/// Limit for `/etc/passwd` and `/etc/group` of a container, which controls their content.
+/// Size limit for a container's account files, which the container controls.
 const CONTAINER_ACCOUNT_BYTES_MAX: u64 = 128 << 10;
 
-/// Parsing this many bytes of a container's account files counts as one lookup, so that a container
-/// cannot keep detection busy with large files. The files of usual images are smaller, and are
-/// always parsed.
+/// Parsing this many bytes is charged as one lookup, so that a container can't tie up detection
+/// with large account files. Typical images have smaller files, which are always parsed.
 const ACCOUNT_BYTES_PER_LOOKUP: usize = 8 << 10;
 
 /// The modification times of `/etc/passwd` and `/etc/group`.
 pub(crate) type Version = [Option<SystemTime>; 2];
 
-/// Given the known version, returns the account files of the host if they have changed.
-pub(crate) const OF_HOST: Lookup<Option<Version>, Option<(Version, AccountFiles)>> = Lookup {
+/// Reads the host's account files if they've changed since the given version.
+pub(crate) const HOST_ACCOUNTS: Lookup<Option<Version>, Option<(Version, AccountFiles)>> = Lookup {
     name: "host_accounts",
-    run: of_host,
+    run: read_from_host,
 };
 
-/// Given a process ID, returns the account files in the root directory of that process.
-pub(crate) const OF_CONTAINER: Lookup<u32, Option<AccountFiles>> = Lookup {
+/// Reads the account files under a PID's root directory.
+pub(crate) const CONTAINER_ACCOUNTS: Lookup<u32, Option<AccountFiles>> = Lookup {
     name: "container_accounts",
-    run: of_container,
+    run: read_from_container,
 };
 
-/// Given the path on the host of a container's root directory, returns the account files in it.
-pub(crate) const IN_DIRECTORY: Lookup<String, Option<AccountFiles>> = Lookup {
+/// Reads the account files under a container's root directory, given as a host path.
+pub(crate) const ROOTFS_ACCOUNTS: Lookup<String, Option<AccountFiles>> = Lookup {
     name: "container_root_accounts",
-    run: |root| in_directory(Path::new(&root)),
+    run: |root| read_from_rootfs(Path::new(&root)),
 };
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AccountFiles {
     passwd: String,
     group: String,
-    /// `uid_map` and `gid_map` of a container.
+    /// The container's `uid_map` and `gid_map`.
     maps: Option<[String; 2]>,
 }
 
 impl AccountFiles {
-    /// Returns the accounts with the IDs that they have on the host.
+    /// Parses the files, translating IDs to host IDs.
     pub(super) fn parse(&self) -> AccountTables {
         let mut users = parse_passwd(&self.passwd);
         let mut groups = parse_group(&self.group);
@@ -68,8 +67,8 @@ impl AccountFiles {
         AccountTables { users, groups }
     }
 
-    /// Parses the files, unless they are too large for the rest of the budget.
-    pub(super) fn parse_within(
+    /// Parses the files unless their size exceeds the remaining budget.
+    pub(super) fn parse_within_budget(
         &self,
         budget: &mut LookupBudget,
         now_ns: u64,
@@ -81,10 +80,10 @@ impl AccountFiles {
     }
 
     fn read(root: &Path, bytes_max: u64) -> Option<Self> {
-        Self::read_below(&fs::File::open(root).ok()?, bytes_max)
+        Self::read_at(&fs::File::open(root).ok()?, bytes_max)
     }
 
-    fn read_below(root: &fs::File, bytes_max: u64) -> Option<Self> {
+    fn read_at(root: &fs::File, bytes_max: u64) -> Option<Self> {
         Some(Self {
             passwd: read_text(root, "etc/passwd", bytes_max)?,
             group: read_text(root, "etc/group", bytes_max).unwrap_or_default(),
@@ -93,8 +92,8 @@ impl AccountFiles {
     }
 }
 
-/// Replaces the IDs of a container's accounts by their IDs on the host, and removes the accounts
-/// that have none. `map` is the content of `uid_map` or `gid_map`.
+/// Translates container IDs to host IDs and drops unmapped accounts. `map` is the contents of
+/// `uid_map` or `gid_map`.
 fn map_ids(accounts: &mut Vec<Account>, map: &str) {
     let numbers: Vec<u32> = map
         .split_whitespace()
@@ -103,7 +102,7 @@ fn map_ids(accounts: &mut Vec<Account>, map: &str) {
     let (ranges, _) = numbers.as_chunks();
 
     accounts.retain_mut(|account| {
-        let Some(id) = id_on_host(account.id, ranges) else {
+        let Some(id) = to_host_id(account.id, ranges) else {
             return false;
         };
         account.id = id;
@@ -111,39 +110,39 @@ fn map_ids(accounts: &mut Vec<Account>, map: &str) {
     });
 }
 
-/// Maps an ID of a container to the host. Each range consists of the first ID in the container, the
-/// first ID on the host, and a count.
-fn id_on_host(id: u32, ranges: &[[u32; 3]]) -> Option<u32> {
+/// Translates a UID or GID to the host's user namespace. Each range is
+/// `[first container ID, first host ID, count]`.
+fn to_host_id(id: u32, ranges: &[[u32; 3]]) -> Option<u32> {
     ranges.iter().find_map(|[inside, outside, count]| {
         let offset = id.checked_sub(*inside).filter(|offset| offset < count)?;
         outside.checked_add(offset)
     })
 }
 
-fn of_host(known: Option<Version>) -> Option<(Version, AccountFiles)> {
+fn read_from_host(known_version: Option<Version>) -> Option<(Version, AccountFiles)> {
     let version = ["/etc/passwd", "/etc/group"].map(|path| {
         fs::metadata(host_path(Path::new(path)))
             .ok()?
             .modified()
             .ok()
     });
-    if known == Some(version) {
+    if known_version == Some(version) {
         return None;
     }
 
-    let root = host_root_of(Path::new("/etc/passwd"));
+    let root = host_root_for(Path::new("/etc/passwd"));
     let files = AccountFiles::read(root, HOST_ACCOUNT_BYTES_MAX)?;
     Some((version, files))
 }
 
-fn of_container(pid: u32) -> Option<AccountFiles> {
+fn read_from_container(pid: u32) -> Option<AccountFiles> {
     let directory = host_proc().join(pid.to_string());
 
-    // A container's first process keeps the root directory of the host for a while. It then sees
-    // the host's `/etc`, which must not be taken for the container's.
+    // A container's first process starts out in the host's root directory. Don't mistake the host's
+    // `/etc` for the container's.
     let etc = device_and_inode(&directory.join("root/etc"))?;
-    let etc_of_host = device_and_inode(&host_path(Path::new("/etc")));
-    if etc == etc_of_host.unwrap_or_default() {
+    let host_etc = device_and_inode(&host_path(Path::new("/etc")));
+    if etc == host_etc.unwrap_or_default() {
         return None;
     }
 
@@ -157,22 +156,22 @@ fn of_container(pid: u32) -> Option<AccountFiles> {
     directory.exists().then_some(AccountFiles { maps, ..files })
 }
 
-fn in_directory(path: &Path) -> Option<AccountFiles> {
+fn read_from_rootfs(path: &Path) -> Option<AccountFiles> {
     let etc = path.join("etc");
 
-    // The kernel has reported the path without links, so a link in it was put there afterwards.
+    // The kernel reported a fully resolved path, so any symlink in it was planted afterward.
     let how = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_SYMLINKS);
-    let host_root = fs::File::open(host_root_of(&etc)).ok()?;
+    let host_root = fs::File::open(host_root_for(&etc)).ok()?;
     let root = fs::File::from(openat2(host_root, path, how).ok()?);
 
-    // The root directory of a container can be that of the host, or a bind mount of it.
+    // A container's root can be the host's root or a bind mount of it.
     if device_and_inode(&host_path(&etc)) == device_and_inode(&host_path(Path::new("/etc"))) {
         return None;
     }
 
-    AccountFiles::read_below(&root, CONTAINER_ACCOUNT_BYTES_MAX)
+    AccountFiles::read_at(&root, CONTAINER_ACCOUNT_BYTES_MAX)
 }
 
 fn device_and_inode(path: &Path) -> Option<(u64, u64)> {
@@ -185,8 +184,8 @@ pub(super) fn read_text(root: &fs::File, path: &str, bytes_max: u64) -> Option<S
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Reads a file below `root`, whose content a container may control. So links are resolved within
-/// `root`, only regular files are read, and the size is limited.
+/// Reads a file under `root`, which a container may control. Symlinks are resolved within `root`,
+/// only regular files are read, and the size is capped.
 fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<Vec<u8>> {
     let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC);
     let file = openat2(root, path, how.resolve(ResolveFlag::RESOLVE_IN_ROOT)).ok()?;
@@ -209,11 +208,11 @@ mod tests {
         budget: &mut LookupBudget,
         now_ns: u64,
     ) -> Option<AccountTables> {
-        AccountFiles::read(root, CONTAINER_ACCOUNT_BYTES_MAX)?.parse_within(budget, now_ns)
+        AccountFiles::read(root, CONTAINER_ACCOUNT_BYTES_MAX)?.parse_within_budget(budget, now_ns)
     }
 
     #[test]
-    fn links_are_resolved_within_the_root() {
+    fn resolves_symlinks_within_root() {
         let root = tempfile::tempdir().unwrap();
         let etc = root.path().join("etc");
         fs::create_dir(&etc).unwrap();
@@ -234,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn root_directory_is_neither_a_link_nor_that_of_the_host() {
+    fn rejects_symlinked_root_and_host_root() {
         let bundle = tempfile::tempdir().unwrap();
         let root = bundle.path().join("rootfs");
         let link = bundle.path().join("link");
@@ -242,9 +241,12 @@ mod tests {
         fs::write(root.join("etc/passwd"), "app:x:7:7::/app:/bin/sh\n").unwrap();
         std::os::unix::fs::symlink(&root, &link).unwrap();
 
-        assert_eq!(&*in_directory(&root).unwrap().parse().users[0].name, "app");
-        assert!(in_directory(&link).is_none());
-        assert!(in_directory(Path::new("/")).is_none());
+        assert_eq!(
+            &*read_from_rootfs(&root).unwrap().parse().users[0].name,
+            "app"
+        );
+        assert!(read_from_rootfs(&link).is_none());
+        assert!(read_from_rootfs(Path::new("/")).is_none());
     }
 
     #[test]
@@ -267,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn accounts_of_a_user_namespace_get_the_ids_of_the_host() {
+    fn maps_user_namespace_ids_to_host_ids() {
         let passwd = "root:x:0:0::/:\napp:x:1000:0::/:\nunmapped:x:70000:0::/:\n".to_owned();
         let map = "  0  1000  1\n  1  200000  65536\n".to_owned();
         let files = AccountFiles {

@@ -1,9 +1,8 @@
-//! Selects the cgroup of a process from `/proc/PID/cgroup`, with the same result as the BPF
-//! programs.
+//! Selects a process's cgroup from `/proc/PID/cgroup` the same way that the BPF programs do.
 //!
-//! A process has one cgroup in each hierarchy, and a runtime may have moved it in only some of
-//! them. Also, `/proc` shows each path relative to the cgroup namespace of the reader: an agent in
-//! a container sees its own cgroup as `/`, and the others as `/../NAME`.
+//! A process has one cgroup per hierarchy, and a runtime may have moved it in only some of them. In
+//! addition, `/proc` shows paths relative to the reader's cgroup namespace: a containerized agent
+//! sees its own cgroup as `/` and others as `/../NAME`.
 
 use std::cmp::Reverse;
 use std::fs;
@@ -17,48 +16,47 @@ use tiercel_agent_host::host_files::{host_path, host_proc, nested_pid_namespace}
 use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::ID_LENGTH;
 
-/// The number of the hierarchy of cgroup v2.
+/// The cgroup v2 hierarchy ID.
 const UNIFIED: u32 = 0;
 
-/// For each hierarchy, the names on the path from its root to the root of a cgroup namespace.
+/// The path components of a cgroup namespace's root, by hierarchy ID.
 type NamespaceRoots = FxHashMap<u32, Vec<String>>;
 
-/// The roots of the agent's cgroup namespace. Empty if the agent has the namespace of the host.
+/// The roots of the agent's cgroup namespace. Empty if the agent runs in the host's namespace.
 static NAMESPACE_ROOTS: LazyLock<NamespaceRoots> = LazyLock::new(find_namespace_roots);
 
-/// The cgroups of init if the node is a container itself, and otherwise none.
+/// The init process's cgroups if the node is itself a container; otherwise empty.
 static NESTED_INIT: LazyLock<Vec<ProcessCGroup>> =
-    LazyLock::new(|| nested_pid_namespace().map_or_else(Vec::new, |_| groups_of("1")));
+    LazyLock::new(|| nested_pid_namespace().map_or_else(Vec::new, |_| read_cgroups("1")));
 
-/// How likely a cgroup is that of a container. Earlier fields take precedence. `cgroup_rank` in
-/// `ebpf/src/bpf/text.h` must have the same order.
+/// Ranks cgroups by how likely they are to belong to a container. Earlier fields take precedence.
+/// Keep the order in sync with `cgroup_rank` in `ebpf/src/bpf/text.h`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// The last name of the path is long enough to contain the ID of a container.
+    /// The last path component is long enough to contain a container ID.
     has_room_for_id: bool,
-    /// Runtimes use the freezer of cgroup v1 to pause containers, and systemd leaves it alone.
+    /// Runtimes use the cgroup v1 freezer to pause containers, and systemd leaves it alone.
     is_freezer: bool,
     is_unified: bool,
     depth: usize,
     hierarchy: Reverse<u32>,
 }
 
-/// Returns the path with the highest [`Rank`], given the content of `/proc/PID/cgroup`.
+/// Parses the contents of `/proc/PID/cgroup` and returns the path with the highest [`Rank`].
 pub fn select(text: &str) -> Text {
     select_within(text, &NAMESPACE_ROOTS, &NESTED_INIT)
 }
 
 fn select_within(text: &str, roots: &NamespaceRoots, nested_init: &[ProcessCGroup]) -> Text {
-    // On a node that is itself a container, each path begins with the cgroup of that container, so
-    // every process would seem to run in a container. `shared_with_init` counts the leading names
-    // that a path shares with the cgroup of init, and these names are removed.
-    let shared_with_init = |group: &ProcessCGroup, names: &[&str]| {
-        let names_of_init = nested_init
+    // If the node is itself a container, every path starts with that container's cgroup, and every
+    // process would appear to be containerized. Strip the prefix shared with init's cgroup.
+    let init_prefix_len = |group: &ProcessCGroup, names: &[&str]| {
+        let init_names = nested_init
             .iter()
             .find(|init| init.hierarchy == group.hierarchy)
-            .map_or_else(Vec::new, |init| absolute_names(init, roots));
-        zip(names, names_of_init)
-            .take_while(|(name, name_of_init)| *name == name_of_init)
+            .map_or_else(Vec::new, |init| absolute_components(init, roots));
+        zip(names, init_names)
+            .take_while(|(name, init_name)| *name == init_name)
             .count()
     };
 
@@ -66,9 +64,9 @@ fn select_within(text: &str, roots: &NamespaceRoots, nested_init: &[ProcessCGrou
     let best = groups
         .iter()
         .filter_map(|group| {
-            let mut names = absolute_names(group, roots);
+            let mut names = absolute_components(group, roots);
             let rank = rank(group, &names);
-            names.drain(..shared_with_init(group, &names));
+            names.drain(..init_prefix_len(group, &names));
             let is_root = names.iter().all(|name| *name == "..");
             (!is_root).then_some((rank, names))
         })
@@ -82,15 +80,15 @@ fn parse(text: &str) -> Vec<ProcessCGroup> {
     ProcessCGroups::from_read(text.as_bytes()).map_or_else(|_| Vec::new(), |groups| groups.0)
 }
 
-/// Returns the names on the path from the root of the hierarchy to a cgroup. They start with `..`
-/// only if the root of the agent's namespace is unknown.
-fn absolute_names<'a>(group: &'a ProcessCGroup, roots: &'a NamespaceRoots) -> Vec<&'a str> {
+/// Returns a cgroup's path components relative to the hierarchy root. They only start with `..` if
+/// the agent's namespace root is unknown.
+fn absolute_components<'a>(group: &'a ProcessCGroup, roots: &'a NamespaceRoots) -> Vec<&'a str> {
     let Some(root) = roots.get(&group.hierarchy) else {
-        return names_of(group).collect();
+        return path_components(group).collect();
     };
 
     let mut names: Vec<&str> = root.iter().map(String::as_str).collect();
-    for name in names_of(group) {
+    for name in path_components(group) {
         if name == ".." {
             names.pop();
         } else {
@@ -100,7 +98,7 @@ fn absolute_names<'a>(group: &'a ProcessCGroup, roots: &'a NamespaceRoots) -> Ve
     names
 }
 
-fn names_of(group: &ProcessCGroup) -> impl Iterator<Item = &str> {
+fn path_components(group: &ProcessCGroup) -> impl Iterator<Item = &str> {
     group.pathname.split('/').filter(|name| !name.is_empty())
 }
 
@@ -116,8 +114,8 @@ fn rank(group: &ProcessCGroup, names: &[&str]) -> Rank {
 
 /// Finds the roots of the agent's cgroup namespace in the host's `/sys/fs/cgroup`.
 fn find_namespace_roots() -> NamespaceRoots {
-    let own_groups = groups_of("self");
-    groups_of("1")
+    let own_groups = read_cgroups("self");
+    read_cgroups("1")
         .iter()
         .filter_map(|init| {
             let own = own_groups
@@ -128,27 +126,26 @@ fn find_namespace_roots() -> NamespaceRoots {
         .collect()
 }
 
-fn groups_of(process: &str) -> Vec<ProcessCGroup> {
+fn read_cgroups(process: &str) -> Vec<ProcessCGroup> {
     let file = host_proc().join(process).join("cgroup");
     parse(&fs::read_to_string(file).unwrap_or_default())
 }
 
-/// Finds the root of the agent's namespace in one hierarchy, given the cgroups of init and of the
-/// agent in that hierarchy.
+/// Finds the agent's namespace root in one hierarchy, given init's cgroup and the agent's own.
 fn find_namespace_root(init: &ProcessCGroup, own: &ProcessCGroup) -> Option<Vec<String>> {
-    // The path to the cgroup of init leads through the root of the hierarchy.
-    let root_depth = names_of(init).filter(|name| *name == "..").count();
+    // The relative path to init's cgroup passes through the hierarchy root.
+    let root_depth = path_components(init).filter(|name| *name == "..").count();
     if root_depth == 0 {
         return None;
     }
 
-    let own_depth = root_depth + names_of(own).count();
+    let own_depth = root_depth + path_components(own).count();
     let mut names = find_own_cgroup(&mount_point(own)?, own_depth)?;
     names.truncate(root_depth);
     Some(names)
 }
 
-/// Returns the directory at which the host has mounted the hierarchy of a cgroup.
+/// Returns the host mount point for a cgroup's hierarchy.
 fn mount_point(group: &ProcessCGroup) -> Option<PathBuf> {
     let directories = match group.controllers.first() {
         Some(controller) => vec![controller.trim_start_matches("name=")],
@@ -157,12 +154,12 @@ fn mount_point(group: &ProcessCGroup) -> Option<PathBuf> {
     directories
         .into_iter()
         .map(|name| host_path(&Path::new("/sys/fs/cgroup").join(name).join("cgroup.procs")))
-        .find(|processes| processes.exists())
-        .and_then(|processes| Some(processes.parent()?.to_owned()))
+        .find(|procs_file| procs_file.exists())
+        .and_then(|procs_file| Some(procs_file.parent()?.to_owned()))
 }
 
-/// Searches the cgroups that are `depth` levels below a directory for this process. Returns the
-/// names on the path to its cgroup.
+/// Searches for this process in the cgroups `depth` levels under `directory`. Returns the matching
+/// cgroup's path components.
 fn find_own_cgroup(directory: &Path, depth: usize) -> Option<Vec<String>> {
     if depth == 0 {
         let processes = fs::read_to_string(directory.join("cgroup.procs")).ok()?;
@@ -185,7 +182,7 @@ fn find_own_cgroup(directory: &Path, depth: usize) -> Option<Vec<String>> {
 mod tests {
     use super::*;
 
-    /// `%` represents the ID of a container, and a space separates the lines of the file.
+    /// `%` stands for a container ID, and spaces stand for newlines.
     #[track_caller]
     fn check(lines: &str, roots: &NamespaceRoots, expected: &str) {
         let id = "5e".repeat(32);
@@ -194,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn hierarchy_that_shows_the_container_is_selected() {
+    fn selects_hierarchy_that_identifies_container() {
         for (lines, expected) in [
             (
                 "0::/system.slice/cron.service",
@@ -203,16 +200,16 @@ mod tests {
             ("4:pids:/user.slice/a 0::/user.slice", "/user.slice"),
             ("9:pids:/ 0::/", "/"),
             ("", "/"),
-            // The runtime has moved the process only in cgroup v1.
+            // The runtime only moved the process in cgroup v1.
             ("4:pids:/docker/% 0::/system.slice/a.service", "/docker/%"),
             ("6:freezer:/ns/web 0::/system.slice/a.service", "/ns/web"),
             // Another program manages one of the controllers.
             ("4:memory:/docker/% 1:cpuset:/nomad/shared", "/docker/%"),
-            // A rootless runtime can use only the hierarchies of systemd.
+            // A rootless runtime can only use systemd's hierarchies.
             ("4:pids:/user.slice 1:name=systemd:/a/%", "/a/%"),
             ("6:freezer:/user/ann 0::/libpod-%.scope", "/libpod-%.scope"),
             ("4:pids:/ 1:name=systemd:/lxc/web", "/lxc/web"),
-            // Among equals, the deeper cgroup and then the older hierarchy is selected.
+            // Ties go to the deeper cgroup, then to the older hierarchy.
             ("9:pids:/p/q 4:memory:/m/n 1:cpu,cpuacct:/c", "/m/n"),
         ] {
             check(lines, &NamespaceRoots::default(), expected);
@@ -229,12 +226,12 @@ mod tests {
         check("0::/../../../init.scope", &roots, "/init.scope");
         check("0::/../../..", &roots, "/");
 
-        // Without the root of the namespace, the ID is still in the path.
+        // The path still contains the ID when the namespace root is unknown.
         check("4:pids:/../.. 3:cpu:/../%", &roots, "/../%");
     }
 
     #[test]
-    fn paths_of_a_nested_node_begin_below_its_container() {
+    fn strips_nested_node_prefix() {
         let init = parse("0::/docker/node/init.scope");
         let select = |text| select_within(text, &NamespaceRoots::default(), &init);
 
@@ -243,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn cgroup_of_the_nested_node_itself_is_not_selected() {
+    fn ignores_nested_node_cgroup() {
         let node = format!("/docker/{}", "5e".repeat(32));
         let init = parse(&format!("6:freezer:{node}\n4:pids:{node}"));
         let service = format!("6:freezer:{node}/kubelet\n4:pids:{node}");

@@ -1,7 +1,6 @@
-//! The host on which the agent runs: reads `/proc`, `/etc` and the state files of container
-//! runtimes.
+//! The live [`Host`] implementation, which reads `/proc`, `/etc` and container runtime state files.
 //!
-//! Each read that can block is a [`Lookup`].
+//! Any read that can block goes through a [`Lookup`].
 
 pub(super) mod accounts;
 pub(super) mod cgroups;
@@ -33,21 +32,22 @@ use super::host::{
 };
 use super::lookup::LookupBudget;
 use super::on_demand::REMOTE_ADDRESS;
-use super::process::ticks_of;
+use super::process::boot_ns_to_ticks;
 use crate::containers::{
     self, ContainerCandidate, ContainerUpdate, LookupCounts, Lookups, RuntimeContainer,
 };
 
-/// Smaller changes of the wall clock are ignored: they are within the error of reading two clocks.
+/// The smallest wall clock change that counts as a step. Anything smaller is within the measurement
+/// error of reading two clocks.
 const CLOCK_STEP_NS_MIN: u64 = 1_000_000;
 
-/// Given the name and the cgroup of a possible container, searches the state files of the runtimes.
+/// Looks up a candidate container in the runtimes' state files.
 pub(super) const CONTAINER: Lookup<ContainerCandidate, Option<RuntimeContainer>> = Lookup {
     name: "container_state",
     run: |candidate| containers::find(&candidate),
 };
 
-/// The running host.
+/// The host that the agent is running on.
 #[derive(Debug, Default)]
 pub struct LinuxHost {
     accounts_version: Option<accounts::Version>,
@@ -56,17 +56,17 @@ pub struct LinuxHost {
     without_environments: bool,
     runtimes: Option<Lookups>,
     process_iter: Option<ProcessIter>,
-    account_lookups: LookupBudget,
+    account_budget: LookupBudget,
 }
 
 impl LinuxHost {
-    /// Creates a host that reads the environment variables of processes.
+    /// Creates a host that reads process environments.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Creates a host that does not read environment variables: they need much memory and often
-    /// contain secrets.
+    /// Creates a host that skips process environments, which use a lot of memory and often contain
+    /// secrets.
     pub fn without_environments() -> Self {
         Self {
             without_environments: true,
@@ -74,7 +74,7 @@ impl LinuxHost {
         }
     }
 
-    /// Adds lookups of container metadata through the sockets of the runtimes.
+    /// Enables container metadata lookups over the runtime sockets.
     #[must_use]
     pub fn with_runtimes(self, runtimes: Lookups) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl LinuxHost {
         }
     }
 
-    /// Lists processes by a BPF iterator instead of `/proc`.
+    /// Uses a BPF iterator instead of `/proc` to list processes.
     #[must_use]
     pub fn with_process_iter(self, process_iter: Option<ProcessIter>) -> Self {
         Self {
@@ -92,7 +92,7 @@ impl LinuxHost {
         }
     }
 
-    /// Returns the name of a user of the host, without waiting for the name service.
+    /// Returns a host user's name without waiting for the name service.
     pub fn user_name(&mut self, uid: u32) -> Option<Text> {
         let local = self
             .host_accounts(None)
@@ -121,31 +121,31 @@ impl LinuxHost {
         })
     }
 
-    /// Returns the users and groups, unless they have the known version.
-    fn host_accounts(&mut self, known: Option<accounts::Version>) -> Option<AccountTables> {
-        let (version, files) = self.look_up(&accounts::OF_HOST, 0, known)??;
+    /// Reads the host's users and groups, unless they're still at `known_version`.
+    fn host_accounts(&mut self, known_version: Option<accounts::Version>) -> Option<AccountTables> {
+        let (version, files) = self.look_up(&accounts::HOST_ACCOUNTS, 0, known_version)??;
         self.accounts_version = Some(version);
         Some(files.parse())
     }
 
-    /// Runs a lookup in a worker. Returns `None` and counts a timeout if there is no answer.
-    fn look_up<Q: Serialize, A: DeserializeOwned>(
+    /// Runs a lookup in a worker. If it doesn't respond, counts a timeout and returns `None`.
+    fn look_up<Req: Serialize, Resp: DeserializeOwned>(
         &mut self,
-        lookup: &Lookup<Q, A>,
+        lookup: &Lookup<Req, Resp>,
         subject: u32,
-        request: Q,
-    ) -> Option<A> {
-        let answer = lookup.call(subject, request);
-        self.timeouts += u64::from(answer.is_none());
-        answer
+        request: Req,
+    ) -> Option<Resp> {
+        let response = lookup.call(subject, request);
+        self.timeouts += u64::from(response.is_none());
+        response
     }
 }
 
 impl Host for LinuxHost {
     fn process(&mut self, pid: u32) -> Option<ScannedProcess> {
         let request = (pid, !self.without_environments);
-        // The agent reads its own process directly, because self-protection would report a worker
-        // that reads the memory of the agent.
+        // Read our own process directly, because a worker reading the agent's memory would trigger
+        // self-protection.
         if pid == own_host_pid() {
             (scan::PROCESS.run)(request)
         } else {
@@ -157,36 +157,34 @@ impl Host for LinuxHost {
         self.timeouts
     }
 
-    fn set_environment_use(&mut self, is_used: bool) -> bool {
-        let was_used = !self.without_environments;
-        self.without_environments = !is_used;
-        was_used != is_used
+    fn set_reads_environment(&mut self, enabled: bool) -> bool {
+        let was_enabled = !self.without_environments;
+        self.without_environments = !enabled;
+        was_enabled != enabled
     }
 
-    /// Lists the running processes with the BPF iterator, or else from `/proc`. The result includes
-    /// the period in which the list was read.
+    /// Lists processes with the BPF iterator, falling back to `/proc`.
     fn running(&mut self) -> Option<RunningProcesses> {
         let from_ns = boot_ns();
-        let listed = self.process_iter.as_mut().and_then(|processes| {
-            let listed = processes.processes();
+        let listed = self.process_iter.as_mut().and_then(|iter| {
+            let listed = iter.processes();
             listed
                 .inspect_err(
-                    |error| tracing::warn!(%error, "BPF process iterator failed, using /proc"),
+                    |error| tracing::warn!(%error, "BPF process iterator failed, falling back to /proc"),
                 )
                 .ok()
         });
 
         let processes = match listed {
-            Some(listed) => listed.into_iter().map(running).collect(),
-            // One lookup without an answer fails the whole list, because a process that is missing
-            // in the list would count as exited. The answer `None`, as for a kernel thread, omits
-            // only that process.
+            Some(listed) => listed.into_iter().map(process_from_abi).collect(),
+            // A single timeout fails the whole scan, because an unlisted process would be treated
+            // as exited. A `None` response, such as for a kernel thread, only omits that process.
             None => {
-                let answers: Option<Vec<_>> = scan::pids()
+                let responses: Option<Vec<_>> = scan::pids()
                     .ok()?
-                    .map(|pid| self.look_up(&scan::BRIEF, pid, pid))
+                    .map(|pid| self.look_up(&scan::SUMMARY, pid, pid))
                     .collect();
-                answers?.into_iter().flatten().collect()
+                responses?.into_iter().flatten().collect()
             }
         };
 
@@ -197,14 +195,14 @@ impl Host for LinuxHost {
         })
     }
 
-    fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
-        let files = self.look_up(&accounts::OF_CONTAINER, mount_namespace(pid), pid)??;
-        files.parse_within(&mut self.account_lookups, boot_ns())
+    fn accounts_for_pid(&mut self, pid: u32) -> Option<AccountTables> {
+        let files = self.look_up(&accounts::CONTAINER_ACCOUNTS, mount_namespace(pid), pid)??;
+        files.parse_within_budget(&mut self.account_budget, boot_ns())
     }
 
-    fn accounts_in(&mut self, root: &Text) -> Option<AccountTables> {
-        let files = self.look_up(&accounts::IN_DIRECTORY, 0, root.to_string())??;
-        files.parse_within(&mut self.account_lookups, boot_ns())
+    fn accounts_in_root(&mut self, root: &Text) -> Option<AccountTables> {
+        let files = self.look_up(&accounts::ROOTFS_ACCOUNTS, 0, root.to_string())??;
+        files.parse_within_budget(&mut self.account_budget, boot_ns())
     }
 
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
@@ -253,7 +251,7 @@ impl Host for LinuxHost {
     }
 
     fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
-        let (pid, found) = resolve::in_cache(pids, path)?;
+        let (pid, found) = resolve::try_cached(pids, path)?;
         if found.is_some() {
             return found;
         }
@@ -292,19 +290,19 @@ impl Host for LinuxHost {
     }
 }
 
-fn running(process: tiercel_ebpf::abi::RunningProcess) -> RunningProcess {
+fn process_from_abi(process: tiercel_ebpf::abi::RunningProcess) -> RunningProcess {
     RunningProcess {
         pid: process.pid,
-        start_ticks: ticks_of(process.started_boot_ns),
+        start_ticks: boot_ns_to_ticks(process.started_boot_ns),
         parent_pid: process.parent_pid,
         exe_inode: process.exe_inode,
     }
 }
 
-/// Returns the difference between the real time and the time since the boot.
+/// Returns the wall clock's offset from the boot clock.
 fn boot_offset_ns() -> u64 {
-    // If the thread is preempted between the two clocks, the difference is too small, which would
-    // look like a step of the clock. So the largest of three readings counts.
+    // Preemption between the two clock reads shrinks the offset, which would look like a clock
+    // step. Take the largest of three samples.
     let read = || now().0.saturating_sub(boot_ns());
     read().max(read()).max(read())
 }
@@ -322,16 +320,16 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("secret");
         fs::write(&file, "x").unwrap();
-        let texts = |paths: &[&Path]| {
+        let to_strings = |paths: &[&Path]| {
             paths
                 .iter()
                 .map(|path| Text::from(path.to_str().unwrap()))
                 .collect::<Vec<_>>()
         };
 
-        // Only the first path is a regular file on a disk. The others are a directory, a device, a
-        // file of `/proc` and a missing file.
-        let paths = texts(&[
+        // Only the first path is a regular file on disk. The rest are a directory, a device, a
+        // procfs file and a nonexistent file.
+        let paths = to_strings(&[
             &file,
             directory.path(),
             Path::new("/dev/null"),
@@ -339,8 +337,8 @@ mod tests {
             Path::new("/x/y"),
         ]);
 
-        // Only that file is found. It can be listed twice, because the BPF programs and `stat` can
-        // report different devices for it.
+        // The file may be listed twice if the BPF programs and `stat` report different devices for
+        // it.
         let found = LinuxHost::new().named_files(&paths, None);
         let inode = fs::metadata(&file).unwrap().ino();
         assert!(

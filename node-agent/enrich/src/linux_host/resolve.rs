@@ -8,60 +8,65 @@ use rustix::io::Errno;
 use tiercel_agent_host::helper::Lookup;
 use tiercel_agent_host::host_files::{NamedFile, host_proc};
 
-/// Flags that find a file without opening it, so that devices and pipes are not affected.
-const FIND: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
+/// `O_PATH` locates a file without really opening it, so it has no side effects on devices or
+/// pipes.
+const PATH_ONLY: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 
-/// Given a process ID and a path in the root directory of that process, returns the file. This
-/// lookup can block on the server of a network file system.
+/// Resolves a path within a PID's root directory. This can block on a network filesystem.
 pub(crate) const RESOLVE: Lookup<(u32, String), Option<NamedFile>> = Lookup {
     name: "path",
     run: |(pid, path)| {
-        let file = find(&root_of(pid)?, &path, ResolveFlags::empty()).ok()?;
-        described(&file, None)
+        let file = open_in_root(&open_root(pid)?, &path, ResolveFlags::empty()).ok()?;
+        describe(&file, None)
     },
 };
 
-/// Looks for a path in the cache of the kernel, which never blocks. A process has just used the
-/// path, so it is usually cached.
+/// Resolves a path using only the kernel's dentry cache, which never blocks. A process just used
+/// the path, so this is usually a cache hit.
 ///
 /// Returns the first of `pids` that is still running, and the file as that process sees it. The
-/// file is `None` if it needs [`RESOLVE`]: for a symbolic link that is not cached, or before Linux
-/// 5.12.
-pub(super) fn in_cache(pids: &[u32], path: &str) -> Option<(u32, Option<NamedFile>)> {
-    let (pid, root) = pids.iter().find_map(|pid| Some((*pid, root_of(*pid)?)))?;
+/// file is `None` if the caller must fall back to [`RESOLVE`], either because of an uncached
+/// symlink or because the kernel is older than 5.12.
+pub(super) fn try_cached(pids: &[u32], path: &str) -> Option<(u32, Option<NamedFile>)> {
+    let (pid, root) = pids.iter().find_map(|pid| Some((*pid, open_root(*pid)?)))?;
 
-    let without_links = ResolveFlags::CACHED | ResolveFlags::NO_SYMLINKS;
-    let file = match find(&root, path, without_links) {
-        // The path contains a symbolic link.
-        Err(Errno::LOOP) => match find(&root, path, ResolveFlags::CACHED) {
+    let no_symlinks = ResolveFlags::CACHED | ResolveFlags::NO_SYMLINKS;
+    let file = match open_in_root(&root, path, no_symlinks) {
+        // The path contains a symlink.
+        Err(Errno::LOOP) => match open_in_root(&root, path, ResolveFlags::CACHED) {
             Err(Errno::AGAIN) => None,
-            found => Some(described(&found.ok()?, None)?),
+            found => Some(describe(&found.ok()?, None)?),
         },
         // The kernel does not support `RESOLVE_CACHED`.
         Err(Errno::INVAL) => None,
-        found => Some(described(&found.ok()?, Some(path))?),
+        found => Some(describe(&found.ok()?, Some(path))?),
     };
     Some((pid, file))
 }
 
-fn root_of(pid: u32) -> Option<OwnedFd> {
-    open(host_proc().join(format!("{pid}/root")), FIND, Mode::empty()).ok()
+fn open_root(pid: u32) -> Option<OwnedFd> {
+    open(
+        host_proc().join(format!("{pid}/root")),
+        PATH_ONLY,
+        Mode::empty(),
+    )
+    .ok()
 }
 
-fn find(root: &OwnedFd, path: &str, flags: ResolveFlags) -> Result<OwnedFd, Errno> {
+fn open_in_root(root: &OwnedFd, path: &str, flags: ResolveFlags) -> Result<OwnedFd, Errno> {
     openat2(
         root,
         path,
-        FIND,
+        PATH_ONLY,
         Mode::empty(),
         ResolveFlags::IN_ROOT | flags,
     )
 }
 
-/// Returns the path, device and inode number of an open file. `without_links` is the path by which
-/// the file was found, if that path contains no symbolic link.
-fn described(file: &OwnedFd, without_links: Option<&str>) -> Option<NamedFile> {
-    let path = match without_links {
+/// Returns an open file's path, device and inode number. `literal_path` is the path used to open
+/// it, if that path contains no symlinks.
+fn describe(file: &OwnedFd, literal_path: Option<&str>) -> Option<NamedFile> {
+    let path = match literal_path {
         Some(path) => tiercel_detection::event::path::clean(path).into(),
         None => fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))
             .ok()?

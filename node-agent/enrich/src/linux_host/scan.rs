@@ -1,5 +1,5 @@
-//! Reads processes from `/proc`: all of them at the start, later those without a captured exec or
-//! fork.
+//! Reads processes from `/proc`, both for the startup scan and for processes whose exec or fork
+//! wasn't captured.
 
 use std::fs;
 use std::io::Read as _;
@@ -18,31 +18,30 @@ use super::cgroups;
 use crate::host::{RunningProcess, ScannedProcess};
 use crate::process::ticks_to_boot_ns;
 
-/// Limit for reading a file in `/proc`. A process controls the length of its command line, which
-/// may be gigabytes.
+/// Size limit for `/proc` files. A process controls its own command line, which can be gigabytes
+/// long.
 const PROC_FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Limit of the environment, the same as in the BPF programs.
+/// Matches the environment size limit in the BPF programs.
 const ENVIRONMENT_BYTES_MAX: usize = 4096;
 
-/// Limit of the arguments, the same as in the BPF programs.
+/// Matches the argument size limit in the BPF programs.
 const ARGUMENT_BYTES_MAX: usize = 4096;
 
-/// `PF_KTHREAD` in the flags of a task.
+/// The `PF_KTHREAD` task flag.
 const KERNEL_THREAD: u32 = 0x0020_0000;
 
-/// Given a process ID and whether to read the environment, returns the attributes of the process.
-/// The environment needs more memory than all other attributes, so it is read only if required.
+/// Reads a process's attributes. The environment is optional because it takes more memory than all
+/// the other attributes.
 pub(crate) const PROCESS: Lookup<(u32, bool), Option<ScannedProcess>> = Lookup {
     name: "process",
     run: |(pid, with_environment)| read_process(pid, with_environment),
 };
 
-/// Given a process ID, returns its entry in the list of running processes; `None` for kernel
-/// threads and zombies.
-pub(crate) const BRIEF: Lookup<u32, Option<RunningProcess>> = Lookup {
+/// Reads a PID's process list entry; `None` for kernel threads and zombies.
+pub(crate) const SUMMARY: Lookup<u32, Option<RunningProcess>> = Lookup {
     name: "process_list",
-    run: brief,
+    run: read_summary,
 };
 
 pub(super) fn pids() -> std::io::Result<impl Iterator<Item = u32>> {
@@ -50,8 +49,8 @@ pub(super) fn pids() -> std::io::Result<impl Iterator<Item = u32>> {
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
 }
 
-fn brief(pid: u32) -> Option<RunningProcess> {
-    let proc = ProcDirectory::of(pid);
+fn read_summary(pid: u32) -> Option<RunningProcess> {
+    let proc = ProcDirectory::new(pid);
     let stat = proc.stat()?;
     // The main thread may have exited before the other threads.
     let has_exited = matches!(stat.state, 'Z' | 'X') && stat.num_threads <= 1;
@@ -63,25 +62,25 @@ fn brief(pid: u32) -> Option<RunningProcess> {
     Some(RunningProcess {
         pid,
         start_ticks: stat.starttime,
-        parent_pid: number(stat.ppid),
+        parent_pid: to_unsigned(stat.ppid),
         exe_inode,
     })
 }
 
 /// Reads one process; `None` if it has exited, or is a kernel thread or a zombie.
 fn read_process(pid: u32, with_environment: bool) -> Option<ScannedProcess> {
-    let stat = ProcDirectory::of(pid).stat()?;
-    // If the main thread has exited, it is a zombie (`Z`), and only the other threads have memory,
-    // files and namespaces.
+    let stat = ProcDirectory::new(pid).stat()?;
+    // An exited main thread is a zombie (`Z`), so memory, files and namespaces must be read through
+    // another thread.
     let thread = if stat.state == 'Z' {
         other_thread(pid)?
     } else {
         pid
     };
 
-    let proc = ProcDirectory::of(thread);
+    let proc = ProcDirectory::new(thread);
     let status = Status::from_read(proc.text("status")?.as_bytes()).ok()?;
-    let arguments = split_zero_terminated(
+    let arguments = split_nul_terminated(
         &proc.bytes("cmdline").unwrap_or_default(),
         ARGUMENT_BYTES_MAX,
     );
@@ -98,20 +97,19 @@ fn read_process(pid: u32, with_environment: bool) -> Option<ScannedProcess> {
         Vec::new()
     };
 
-    // `/proc` lists an ID once for each nested PID namespace, and `innermost` takes the one that
-    // the process itself sees. The login user `u32::MAX` means none.
+    // A login UID of `u32::MAX` means unset.
     let mut process = ScannedProcess {
         pid,
         start_ticks: stat.starttime,
-        parent_pid: number(stat.ppid),
-        virtual_pid: innermost(status.nstgid.as_deref()),
-        session_id: innermost(status.nssid.as_deref()),
-        group_id: number(stat.pgrp),
-        virtual_group_id: innermost(status.nspgid.as_deref()),
+        parent_pid: to_unsigned(stat.ppid),
+        virtual_pid: innermost_id(status.nstgid.as_deref()),
+        session_id: innermost_id(status.nssid.as_deref()),
+        group_id: to_unsigned(stat.pgrp),
+        virtual_group_id: innermost_id(status.nspgid.as_deref()),
         tty: stat.tty_nr.cast_unsigned(),
         name: stat.comm.into(),
         arguments,
-        environment: split_zero_terminated(&environment, ENVIRONMENT_BYTES_MAX),
+        environment: split_nul_terminated(&environment, ENVIRONMENT_BYTES_MAX),
         cwd: proc.link("cwd").unwrap_or_else(|| "".into()),
         exe_path: exe.unwrap_or_else(|| "".into()),
         uid: status.euid,
@@ -131,12 +129,12 @@ fn read_process(pid: u32, with_environment: bool) -> Option<ScannedProcess> {
     Some(process)
 }
 
-/// Given the IDs of a process in its nested PID namespaces, returns the ID in the innermost one.
-fn innermost(ids: Option<&[i32]>) -> u32 {
-    ids.and_then(<[i32]>::last).map_or(0, |id| number(*id))
+/// `/proc` lists one ID per nested PID namespace. Returns the one that the process itself sees.
+fn innermost_id(ids: Option<&[i32]>) -> u32 {
+    ids.and_then(<[i32]>::last).map_or(0, |id| to_unsigned(*id))
 }
 
-/// Returns a thread of the process other than its main thread.
+/// Returns any thread other than the main thread.
 fn other_thread(pid: u32) -> Option<u32> {
     let threads = fs::read_dir(host_proc().join(format!("{pid}/task"))).ok()?;
     threads
@@ -147,7 +145,7 @@ fn other_thread(pid: u32) -> Option<u32> {
 struct ProcDirectory(PathBuf);
 
 impl ProcDirectory {
-    fn of(task: u32) -> Self {
+    fn new(task: u32) -> Self {
         Self(host_proc().join(task.to_string()))
     }
 
@@ -155,7 +153,7 @@ impl ProcDirectory {
         Stat::from_read(self.text("stat")?.as_bytes()).ok()
     }
 
-    /// Returns the status of the executable, without asking the server of a network file system.
+    /// Stats the executable without syncing with a network filesystem's server.
     fn executable(&self) -> Option<Statx> {
         statx(
             CWD,
@@ -181,7 +179,7 @@ impl ProcDirectory {
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// Returns the target of a link, without the suffix that the kernel appends for deleted files.
+    /// Reads a symlink, stripping the kernel's ` (deleted)` suffix.
     fn link(&self, file: &str) -> Option<Text> {
         let target = fs::read_link(self.0.join(file)).ok()?;
         let target = target.to_string_lossy();
@@ -196,11 +194,11 @@ fn fill_executable(process: &mut ScannedProcess, proc: &ProcDirectory) {
     process.exe_inode = status.stx_ino;
     process.exe_changed_ns = nanoseconds(status.stx_ctime);
     process.exe_modified_ns = nanoseconds(status.stx_mtime);
-    process.exe_writable = may_write(&status, process.uid, process.gid);
+    process.exe_writable = can_write(&status, process.uid, process.gid);
 }
 
-/// Returns whether the permission bits allow the user to write. Root is always allowed to.
-fn may_write(status: &Statx, uid: u32, gid: u32) -> bool {
+/// Returns whether the permission bits give the user write access. Root always has it.
+fn can_write(status: &Statx, uid: u32, gid: u32) -> bool {
     const OWNER_WRITE: u16 = 0o200;
     const GROUP_WRITE: u16 = 0o020;
     const OTHER_WRITE: u16 = 0o002;
@@ -215,8 +213,8 @@ fn may_write(status: &Statx, uid: u32, gid: u32) -> bool {
     uid == 0 || status.stx_mode & bit != 0
 }
 
-/// Splits zero-terminated texts, after truncating them to `bytes_max`.
-fn split_zero_terminated(bytes: &[u8], bytes_max: usize) -> Vec<Text> {
+/// Truncates `bytes` to `bytes_max` and splits it into NUL-terminated strings.
+fn split_nul_terminated(bytes: &[u8], bytes_max: usize) -> Vec<Text> {
     let kept = &bytes[..bytes.len().min(bytes_max)];
     let kept = kept.strip_suffix(&[0]).unwrap_or(kept);
     if kept.is_empty() {
@@ -227,8 +225,8 @@ fn split_zero_terminated(bytes: &[u8], bytes_max: usize) -> Vec<Text> {
         .collect()
 }
 
-/// Sets in each process when its PID namespace started, which is the start time of the process with
-/// ID 1 in that namespace.
+/// Fills in each process's PID namespace start time, which is the start time of PID 1 in that
+/// namespace.
 pub(super) fn fill_namespace_starts(processes: &mut [ScannedProcess]) {
     let starts: FxHashMap<u32, u64> = processes
         .iter()
@@ -246,7 +244,7 @@ pub(super) fn fill_namespace_starts(processes: &mut [ScannedProcess]) {
     }
 }
 
-fn number(id: i32) -> u32 {
+fn to_unsigned(id: i32) -> u32 {
     u32::try_from(id).unwrap_or(0)
 }
 
@@ -261,10 +259,8 @@ mod tests {
 
     use super::*;
 
-    /// Scans all processes, and compares the entry of the test process with what that process knows
-    /// about itself.
     #[test]
-    fn own_process_is_found() {
+    fn scan_finds_own_process() {
         let pid = std::process::id();
         let with_environment = true;
         let processes: Vec<_> = pids()
@@ -274,7 +270,7 @@ mod tests {
         let own = processes
             .iter()
             .find(|process| process.pid == pid)
-            .expect("the test process is in /proc");
+            .expect("test process should be in /proc");
         let exe = std::env::current_exe().unwrap();
         assert_eq!(*own.exe_path, *exe.to_str().unwrap());
         assert_eq!(own.exe_inode, fs::metadata(&exe).unwrap().ino());
@@ -290,7 +286,7 @@ mod tests {
         assert_eq!(own.uid, nix::unistd::geteuid().as_raw());
         assert_eq!(own.gid, nix::unistd::getegid().as_raw());
 
-        // The kernel truncates the name of a process, so it is only a prefix of the file name.
+        // The kernel truncates process names, so only compare the prefix.
         assert!(
             exe.file_name()
                 .unwrap()
@@ -310,10 +306,10 @@ mod tests {
     fn file_size_is_limited() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("cmdline"), vec![0; 1 << 20]).unwrap();
-        let read = ProcDirectory(directory.path().to_owned())
+        let contents = ProcDirectory(directory.path().to_owned())
             .bytes("cmdline")
             .unwrap();
-        assert_eq!(read.len() as u64, PROC_FILE_BYTES_MAX);
+        assert_eq!(contents.len() as u64, PROC_FILE_BYTES_MAX);
     }
 
     #[test]
@@ -322,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_split_and_truncated() {
+    fn splits_and_truncates_strings() {
         for (bytes, max, expected) in [
             (&b"cat\0/etc/shadow\0"[..], 64, vec!["cat", "/etc/shadow"]),
             (b"a\0\0b\0", 64, vec!["a", "", "b"]),
@@ -331,7 +327,7 @@ mod tests {
             (b"\xff\0", 64, vec!["\u{fffd}"]),
         ] {
             assert_eq!(
-                split_zero_terminated(bytes, max)
+                split_nul_terminated(bytes, max)
                     .iter()
                     .map(|text| &**text)
                     .collect::<Vec<_>>(),

@@ -1,11 +1,11 @@
-//! Finds the units of systemd on the host.
+//! Looks up systemd units on the host.
 
 use std::path::Path;
 
 use tiercel_agent_host::helper::Lookup;
 use tiercel_agent_host::host_files::resolve_on_host;
 
-/// The directories from which the system's service manager loads units. Only root can write there.
+/// The system unit search path. Only root can write to these directories.
 const UNIT_DIRECTORIES: [&str; 7] = [
     "/etc/systemd/system",
     "/run/systemd/system",
@@ -16,10 +16,10 @@ const UNIT_DIRECTORIES: [&str; 7] = [
     "/lib/systemd/system",
 ];
 
-/// Given the name of a unit, returns whether the host has a file for that unit.
+/// Returns whether the host has a unit file for the given unit name.
 pub(crate) const HAS_UNIT: Lookup<String, bool> = Lookup {
     name: "unit",
-    run: |unit| has_file(&unit) || template_of(&unit).is_some_and(|template| has_file(&template)),
+    run: |unit| has_file(&unit) || template_name(&unit).is_some_and(|template| has_file(&template)),
 };
 
 fn has_file(name: &str) -> bool {
@@ -28,8 +28,8 @@ fn has_file(name: &str) -> bool {
         .any(|directory| resolve_on_host(&Path::new(directory).join(name)).is_some())
 }
 
-/// Returns the template of an instance: `backup@.timer` for `backup@etc.timer`.
-fn template_of(unit: &str) -> Option<String> {
+/// Returns an instance's template, such as `backup@.timer` for `backup@etc.timer`.
+fn template_name(unit: &str) -> Option<String> {
     let (name, instance) = unit.split_once('@')?;
     let (_, kind) = instance.rsplit_once('.')?;
     Some(format!("{name}@.{kind}"))

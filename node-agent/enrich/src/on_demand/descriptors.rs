@@ -1,4 +1,4 @@
-//! File descriptors of a process, read from `/proc`.
+//! Reads a process's file descriptors from `/proc`.
 
 use std::fs;
 use std::net::IpAddr;
@@ -11,14 +11,14 @@ use tiercel_detection::event::FdKind;
 use super::sockets;
 use crate::parameters::anonymous_kind;
 
-/// Limit of file descriptors whose type is read; the same as in Falco.
+/// Maximum number of file descriptors to inspect. Matches Falco.
 const DESCRIPTORS_MAX: usize = 4096;
 
-/// The descriptors that are searched for the connection of an SSH server. The server opens few
-/// files before the connection, so the socket has a low number.
-const FIRST_DESCRIPTORS: std::ops::Range<u32> = 0..16;
+/// The descriptors to search for an SSH server's connection. The server opens few files beforehand,
+/// so the socket has a low number.
+const LOW_DESCRIPTORS: std::ops::Range<u32> = 0..16;
 
-/// Limit for the sockets of a process that are named. Each name takes a pass over a table of sockets.
+/// Maximum number of socket names to look up per process. Each requires a socket table scan.
 const NAMED_SOCKETS_MAX: usize = 8;
 
 /// Returns the number of open file descriptors.
@@ -26,7 +26,7 @@ pub(super) fn count(directory: &Path) -> Option<u64> {
     Some(fs::read_dir(directory.join("fd")).ok()?.count() as u64)
 }
 
-/// Returns the distinct types of the open file descriptors, in the order of their first occurrence.
+/// Returns the distinct types of the open file descriptors, in order of first appearance.
 pub(super) fn kinds(directory: &Path) -> Option<Vec<FdKind>> {
     let entries = fs::read_dir(directory.join("fd")).ok()?;
     let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
@@ -35,10 +35,10 @@ pub(super) fn kinds(directory: &Path) -> Option<Vec<FdKind>> {
 
     let mut kinds = Vec::new();
     for number in numbers {
-        let Some(target) = link(directory, number) else {
+        let Some(target) = read_target(directory, number) else {
             continue;
         };
-        let kind = kind_of(directory, number, &target);
+        let kind = classify(directory, number, &target);
         if !kinds.contains(&kind) {
             kinds.push(kind);
         }
@@ -46,10 +46,10 @@ pub(super) fn kinds(directory: &Path) -> Option<Vec<FdKind>> {
     Some(kinds)
 }
 
-/// Returns the type and the name of a file descriptor.
-pub(super) fn one(directory: &Path, number: u32) -> Option<(FdKind, Text)> {
-    let target = link(directory, number)?;
-    let kind = kind_of(directory, number, &target);
+/// Returns a file descriptor's type and name.
+pub(super) fn describe(directory: &Path, number: u32) -> Option<(FdKind, Text)> {
+    let target = read_target(directory, number)?;
+    let kind = classify(directory, number, &target);
     let name = match socket_inode(&target) {
         Some(inode) => sockets::name(directory, kind, inode),
         None => target,
@@ -59,11 +59,11 @@ pub(super) fn one(directory: &Path, number: u32) -> Option<(FdKind, Text)> {
 
 /// Returns the remote address of the first IP socket; `None` if that socket is not connected.
 pub(super) fn remote_address(directory: &Path) -> Option<IpAddr> {
-    for number in FIRST_DESCRIPTORS {
-        let Some(target) = link(directory, number) else {
+    for number in LOW_DESCRIPTORS {
+        let Some(target) = read_target(directory, number) else {
             continue;
         };
-        let kind = kind_of(directory, number, &target);
+        let kind = classify(directory, number, &target);
         if matches!(kind, FdKind::Ipv4 | FdKind::Ipv6) {
             return sockets::remote_address(directory, kind, socket_inode(&target)?);
         }
@@ -71,7 +71,7 @@ pub(super) fn remote_address(directory: &Path) -> Option<IpAddr> {
     None
 }
 
-/// Returns the different names of the first IP sockets.
+/// Returns the names of the first few distinct IP sockets.
 pub(super) fn ip_sockets(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory.join("fd")).into_iter().flatten();
     let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
@@ -79,11 +79,11 @@ pub(super) fn ip_sockets(directory: &Path) -> Vec<String> {
     let mut inodes = Vec::new();
     let mut names = Vec::new();
     for number in numbers.take(DESCRIPTORS_MAX) {
-        let target = link(directory, number).unwrap_or_default();
+        let target = read_target(directory, number).unwrap_or_default();
         let Some(inode) = socket_inode(&target).map(str::to_owned) else {
             continue;
         };
-        let kind = kind_of(directory, number, &target);
+        let kind = classify(directory, number, &target);
         if !matches!(kind, FdKind::Ipv4 | FdKind::Ipv6) || inodes.contains(&inode) {
             continue;
         }
@@ -104,9 +104,8 @@ fn socket_inode(target: &str) -> Option<&str> {
     target.strip_prefix("socket:[")?.strip_suffix(']')
 }
 
-/// Returns the target of a file descriptor, without the suffix that the kernel appends for deleted
-/// files.
-fn link(directory: &Path, number: u32) -> Option<String> {
+/// Reads a file descriptor's target, stripping the kernel's ` (deleted)` suffix.
+fn read_target(directory: &Path, number: u32) -> Option<String> {
     let target = fs::read_link(directory.join("fd").join(number.to_string())).ok()?;
     let target = String::from_utf8_lossy(target.as_os_str().as_bytes()).into_owned();
     Some(
@@ -117,7 +116,7 @@ fn link(directory: &Path, number: u32) -> Option<String> {
     )
 }
 
-fn kind_of(directory: &Path, number: u32, target: &str) -> FdKind {
+fn classify(directory: &Path, number: u32, target: &str) -> FdKind {
     match target {
         _ if target.starts_with("socket:[") => {
             sockets::kind(&directory.join("fd").join(number.to_string()))
@@ -130,8 +129,8 @@ fn kind_of(directory: &Path, number: u32, target: &str) -> FdKind {
     }
 }
 
-/// Recognises directories by their open flags, as Falco does. Accessing the file itself could block
-/// on a network file system.
+/// Detects directories by their open flags, as Falco does. Accessing the file itself could block on
+/// a network filesystem.
 fn file_kind(directory: &Path, number: u32) -> FdKind {
     let flags = open_flags(directory, number);
     if flags.is_some_and(|flags| flags & nix::libc::O_DIRECTORY != 0) {
@@ -141,7 +140,6 @@ fn file_kind(directory: &Path, number: u32) -> FdKind {
     }
 }
 
-/// Returns the flags with which a file descriptor was opened.
 fn open_flags(directory: &Path, number: u32) -> Option<i32> {
     let info = fs::read_to_string(directory.join("fdinfo").join(number.to_string())).ok()?;
     let octal = info.lines().find_map(|line| line.strip_prefix("flags:"))?;

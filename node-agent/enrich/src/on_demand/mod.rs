@@ -1,5 +1,5 @@
-//! Host state that rules read during evaluation: processes in `/proc`, the hashes of their files,
-//! lists of indicators, and the addresses of the host names in rules.
+//! Host state that rules read during evaluation: process data from `/proc`, file hashes, threat
+//! indicator lists and the addresses of hostnames used in rules.
 
 mod descriptors;
 pub(super) mod hashes;
@@ -23,33 +23,33 @@ use tiercel_detection::event::{
 };
 use tiercel_detection::indicators::Indicators;
 
-use super::process::ticks_of;
-use names::HostNames;
+use super::process::boot_ns_to_ticks;
+use names::Hostnames;
 
 pub use hashes::{Hashes, Sha256};
 
-/// The ID of a process, and its start in nanoseconds since boot.
+/// A PID and its start time in nanoseconds since boot.
 type Instance = (u32, u64);
 
-/// Given a process and the ID of one of its threads, returns their resource usage.
+/// Reads resource usage for a process and one of its threads.
 pub(super) const RESOURCES: Lookup<(Instance, i64), Option<Resources>> = Lookup {
     name: "resources",
-    run: |(process, thread)| resources::read(&directory_of(process)?, thread),
+    run: |(process, thread)| resources::read(&proc_directory(process)?, thread),
 };
 pub(super) const FD_COUNT: Lookup<Instance, Option<u64>> = Lookup {
     name: "descriptor_count",
-    run: |process| descriptors::count(&directory_of(process)?),
+    run: |process| descriptors::count(&proc_directory(process)?),
 };
 pub(super) const FD_KINDS: Lookup<Instance, Option<Vec<FdKind>>> = Lookup {
     name: "descriptor_types",
-    run: |process| descriptors::kinds(&directory_of(process)?),
+    run: |process| descriptors::kinds(&proc_directory(process)?),
 };
 pub(super) const DESCRIPTOR: Lookup<(Instance, u32), Option<(FdKind, Text)>> = Lookup {
     name: "descriptor",
-    run: |(process, number)| descriptors::one(&directory_of(process)?, number),
+    run: |(process, number)| descriptors::describe(&proc_directory(process)?, number),
 };
 
-/// Given a process ID, returns the remote address of the first IP socket of that process.
+/// Returns the remote address of a PID's first IP socket.
 pub(super) const REMOTE_ADDRESS: Lookup<u32, Option<IpAddr>> = Lookup {
     name: "remote_address",
     run: |pid| {
@@ -60,26 +60,26 @@ pub(super) const REMOTE_ADDRESS: Lookup<u32, Option<IpAddr>> = Lookup {
 };
 
 thread_local! {
-    /// The number of the last event with a lookup that had no answer. One thread evaluates all
-    /// rules for an event.
+    /// The number of the last event whose lookup timed out. All rules for an event are evaluated on
+    /// the same thread.
     static TIMED_OUT: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Reads host state when a rule needs it. The resources of a process are cached until the next
-/// event, because rules and outputs often read several of them.
+/// Reads host state when a rule needs it. Resource usage is cached per event, because rules and
+/// outputs often read several of its fields.
 #[derive(Debug, Default)]
 pub struct OnDemandState {
     pub hashes: Hashes,
     indicators: ArcSwap<Indicators>,
-    host_names: HostNames,
-    /// The number of the latest event whose resources were read, and those resources.
-    latest: Mutex<Option<(u64, Option<Resources>)>>,
+    hostnames: Hostnames,
+    /// The cached resource usage and its event number.
+    cached_resources: Mutex<Option<(u64, Option<Resources>)>>,
 }
 
 impl OnDemandState {
-    /// Sets the host names in the rules; only their addresses are resolved.
-    pub(crate) fn set_host_names(&self, names: impl IntoIterator<Item = Text>) {
-        self.host_names.set(names);
+    /// Sets the hostnames used in rules. No other names are resolved.
+    pub(crate) fn set_hostnames(&self, names: impl IntoIterator<Item = Text>) {
+        self.hostnames.set(names);
     }
 
     pub fn set_indicators(&self, indicators: Indicators) {
@@ -93,16 +93,16 @@ impl OnDemandState {
 
 impl HostState for OnDemandState {
     fn resources(&self, event: &Event) -> Option<Resources> {
-        let mut latest = self.latest.lock();
-        if let Some((number, resources)) = *latest
+        let mut cached = self.cached_resources.lock();
+        if let Some((number, resources)) = *cached
             && number == event.number
         {
             return resources;
         }
 
-        let found = look_up(&RESOURCES, event, (instance(event), event.thread_id));
-        *latest = Some((event.number, found));
-        found
+        let resources = look_up(&RESOURCES, event, (instance(event), event.thread_id));
+        *cached = Some((event.number, resources));
+        resources
     }
 
     fn fd_count(&self, event: &Event) -> Option<u64> {
@@ -119,7 +119,7 @@ impl HostState for OnDemandState {
 
     fn sha256(&self, event: &Event, file: HashedFile) -> Option<Text> {
         match self.hashes.get(&event.process, &event.lineage, file) {
-            Sha256::Known(digits) => Some(digits),
+            Sha256::Known(hash) => Some(hash),
             Sha256::Pending | Sha256::Missing => None,
         }
     }
@@ -129,8 +129,8 @@ impl HostState for OnDemandState {
             .find(event, |file| self.sha256(event, file))
     }
 
-    fn names_of(&self, address: IpAddr) -> Option<Arc<[Text]>> {
-        self.host_names.of(address)
+    fn hostnames_for(&self, address: IpAddr) -> Option<Arc<[Text]>> {
+        self.hostnames.for_address(address)
     }
 
     fn has_timed_out(&self, event: &Event) -> bool {
@@ -138,44 +138,45 @@ impl HostState for OnDemandState {
     }
 }
 
-/// Runs a lookup for the process of an event. Marks the event if the lookup has no answer.
-fn look_up<Q: Serialize, A: DeserializeOwned>(
-    lookup: &Lookup<Q, Option<A>>,
+/// Runs a lookup for an event's process, and flags the event if the lookup times out.
+fn look_up<Req: Serialize, Resp: DeserializeOwned>(
+    lookup: &Lookup<Req, Option<Resp>>,
     event: &Event,
-    request: Q,
-) -> Option<A> {
-    let Some(answer) = lookup.call(event.process.key.pid, request) else {
+    request: Req,
+) -> Option<Resp> {
+    let Some(response) = lookup.call(event.process.key.pid, request) else {
         TIMED_OUT.set(Some(event.number));
         return None;
     };
-    answer
+    response
 }
 
 fn instance(event: &Event) -> Instance {
     (event.process.key.pid, event.process.key.started_boot_ns)
 }
 
-/// Returns whether a process exists and has not exited. This reads `/proc` without a deadline, so the
-/// threads that events pass must not call it.
+/// Returns whether a process is still running. This reads `/proc` without a timeout, so it must not
+/// be called from event pipeline threads.
 pub fn is_running(process: ProcessKey) -> bool {
-    let directory = directory_of((process.pid, process.started_boot_ns));
+    let directory = proc_directory((process.pid, process.started_boot_ns));
     let stat = directory.and_then(|directory| resources::stat(&directory));
 
-    // A process whose first thread has exited looks like a zombie, although its other threads run.
+    // A process whose main thread has exited looks like a zombie, even though its other threads are
+    // still running.
     stat.is_some_and(|stat| stat.state != 'Z' || stat.num_threads > 1)
 }
 
-/// Returns the names of the first IP sockets of a process. Like [`is_running`], this has no deadline.
+/// Returns the names of a process's first few IP sockets. Like [`is_running`], this has no timeout.
 pub fn ip_sockets(process: ProcessKey) -> Vec<String> {
-    let directory = directory_of((process.pid, process.started_boot_ns));
+    let directory = proc_directory((process.pid, process.started_boot_ns));
     directory.map_or_else(Vec::new, |directory| descriptors::ip_sockets(&directory))
 }
 
-/// Returns the directory of a process in `/proc`; `None` if it has exited.
-fn directory_of((pid, started_boot_ns): Instance) -> Option<PathBuf> {
+/// Returns a process's `/proc` directory; `None` if it has exited.
+fn proc_directory((pid, started_boot_ns): Instance) -> Option<PathBuf> {
     let directory = tiercel_agent_host::host_files::host_proc().join(pid.to_string());
-    let started = resources::stat(&directory)?.starttime;
-    (started_boot_ns == 0 || started == ticks_of(started_boot_ns)).then_some(directory)
+    let start_ticks = resources::stat(&directory)?.starttime;
+    (started_boot_ns == 0 || start_ticks == boot_ns_to_ticks(started_boot_ns)).then_some(directory)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Resource usage of a process: threads, memory, page faults and CPU time.
+//! Process resource usage: threads, memory, page faults and CPU time.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -29,12 +29,12 @@ pub(super) fn read(directory: &Path, thread_id: i64) -> Option<Resources> {
     })
 }
 
-/// Reads the file `stat` in the directory of a process or thread in `/proc`.
+/// Reads the `stat` file in a process's or thread's `/proc` directory.
 pub(super) fn stat(directory: &Path) -> Option<Stat> {
     Stat::from_read(File::open(directory.join("stat")).ok()?).ok()
 }
 
-/// Returns the CPU usage of a thread since its start, in user mode and in kernel mode.
+/// Returns a thread's user and system CPU usage, averaged over its lifetime.
 fn cpu_percent(thread: &Stat) -> [f64; 2] {
     #[expect(
         clippy::cast_precision_loss,

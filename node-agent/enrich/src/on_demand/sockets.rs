@@ -1,4 +1,4 @@
-//! Type and name of sockets.
+//! Looks up socket types and names in `/proc`.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -9,21 +9,21 @@ use procfs::net::{TcpNetEntries, TcpNetEntry, TcpState};
 use procfs::{FromBufReadSI as _, current_system_info};
 use tiercel_detection::event::FdKind;
 
-/// Limit for reading a socket table, about 28,000 connections. Sockets beyond the limit have no
-/// name.
+/// How much of a socket table to read (about 28,000 connections). Sockets past this point are left
+/// unnamed.
 const TABLE_BYTES_MAX: u64 = 4 << 20;
 
 /// Maximum length of a protocol name.
 const PROTOCOL_BYTES_MAX: usize = 32;
 
-/// Column with the inode number in the tables of IP sockets and of Unix sockets.
+/// The inode column's index in the IP and Unix socket tables.
 const IP_INODE_COLUMN: usize = 9;
 const UNIX_INODE_COLUMN: usize = 6;
 
-/// State of a listening socket in the tables.
+/// `TCP_LISTEN`, as it appears in the socket tables.
 const LISTENING: &str = "0A";
 
-/// Returns the type of a socket by its protocol name, without reading a socket table.
+/// Determines a socket's type from its protocol name, without reading a socket table.
 pub(super) fn kind(descriptor: &Path) -> FdKind {
     let mut name = [0; PROTOCOL_BYTES_MAX];
     let Ok(length) = rustix::fs::getxattr(descriptor, "system.sockprotoname", &mut name) else {
@@ -41,8 +41,8 @@ pub(super) fn kind(descriptor: &Path) -> FdKind {
     }
 }
 
-/// Returns the name of a socket: client and server of a connection, the listening address, or the
-/// path of a Unix socket. Empty if it is unknown.
+/// Returns a socket's name: `client->server` for a connection, the address for a listener or the
+/// path for a Unix socket. Empty if unknown.
 pub(super) fn name(directory: &Path, kind: FdKind, inode: &str) -> String {
     #[expect(
         clippy::wildcard_enum_match_arm,
@@ -50,7 +50,7 @@ pub(super) fn name(directory: &Path, kind: FdKind, inode: &str) -> String {
     )]
     let tables: &[&str] = match kind {
         FdKind::Ipv4 => &["tcp", "udp"],
-        // IPv4 connections of an IPv6 socket are in the IPv6 table.
+        // IPv4 connections on an IPv6 socket appear in the IPv6 table.
         FdKind::Ipv6 => &["tcp6", "udp6"],
         FdKind::Unix => return unix_name(directory, inode).unwrap_or_default(),
         _ => return String::new(),
@@ -68,14 +68,14 @@ pub(super) fn remote_address(directory: &Path, kind: FdKind, inode: &str) -> Opt
     (entry.state == TcpState::Established).then(|| entry.remote_address.ip())
 }
 
-/// Finds the socket with this inode number in a table such as `/proc/PID/net/tcp`. Also returns the
-/// ports on which sockets of that table listen.
+/// Finds a socket by inode in a table such as `/proc/PID/net/tcp`. Also returns the table's
+/// listening ports.
 fn ip_entry(table: &Path, inode: &str) -> Option<(TcpNetEntry, Vec<u16>)> {
     let mut lines = lines(table)?;
     let header = lines.next()?;
 
-    // One pass finds the line of the socket and all listening ports. The table has each address as
-    // `IP:PORT` in hexadecimal.
+    // Find the socket and collect the listening ports in a single pass. Addresses are hex-encoded
+    // `IP:PORT`.
     let mut found = None;
     let mut listening_ports = Vec::new();
     for line in lines {
@@ -93,24 +93,24 @@ fn ip_entry(table: &Path, inode: &str) -> Option<(TcpNetEntry, Vec<u16>)> {
         }
     }
 
-    // Only the line of this socket is parsed completely, as a table of its own.
+    // Fully parse only the matching line, by treating it as a one-row table.
     let text = format!("{header}\n{}\n", found?);
     let entries = TcpNetEntries::from_buf_read(text.as_bytes(), current_system_info()).ok()?;
     Some((entries.0.into_iter().next()?, listening_ports))
 }
 
-/// Returns the name of the socket with this inode number in a table of IP sockets.
+/// Looks up an IP socket's name by inode.
 fn ip_name(table: &Path, inode: &str) -> Option<String> {
     let (entry, listening_ports) = ip_entry(table, inode)?;
 
-    let local = address_text(entry.local_address);
+    let local = format_address(entry.local_address);
     if entry.state == TcpState::Listen || entry.remote_address.port() == 0 {
         return Some(local);
     }
 
-    // The name of a connection begins with the client. The remote end is the client if a socket
-    // listens on the local port.
-    let remote = address_text(entry.remote_address);
+    // Connection names list the client first. If something is listening on the local port, the
+    // remote end is the client.
+    let remote = format_address(entry.remote_address);
     if listening_ports.contains(&entry.local_address.port()) {
         Some(format!("{remote}->{local}"))
     } else {
@@ -118,7 +118,7 @@ fn ip_name(table: &Path, inode: &str) -> Option<String> {
     }
 }
 
-fn address_text(address: SocketAddr) -> String {
+fn format_address(address: SocketAddr) -> String {
     format!("{}:{}", address.ip().to_canonical(), address.port())
 }
 

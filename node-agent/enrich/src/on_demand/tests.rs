@@ -1,4 +1,4 @@
-//! Compares the results with known properties of the test process or its children.
+//! Checks on-demand lookups against the test process and its children.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -17,7 +17,7 @@ use tiercel_detection::event::{
 
 use super::OnDemandState;
 
-/// An event of the main thread of a process.
+/// Creates an event from a process's main thread.
 fn event(pid: u32) -> Event {
     let process = Process {
         key: ProcessKey {
@@ -48,21 +48,21 @@ fn event(pid: u32) -> Event {
     }
 }
 
-fn own() -> Event {
+fn own_event() -> Event {
     event(std::process::id())
 }
 
-fn descriptor(fd: RawFd) -> (FdKind, String) {
+fn describe_own_fd(fd: RawFd) -> (FdKind, String) {
     let (kind, name) = OnDemandState::default()
-        .descriptor(&own(), u32::try_from(fd).unwrap())
+        .descriptor(&own_event(), u32::try_from(fd).unwrap())
         .unwrap();
     (kind, name.to_string())
 }
 
-/// A process that reports when it is ready, and exits when its input is closed.
-struct Waiting(Child);
+/// A child process that signals readiness and then blocks until its stdin is closed.
+struct IdleChild(Child);
 
-impl Waiting {
+impl IdleChild {
     fn start(script: &str) -> Self {
         let script = format!("{script}; echo ready; read -r end");
         let mut command = Command::new("/bin/bash");
@@ -86,14 +86,14 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for IdleChild {
     fn drop(&mut self) {
         drop(self.0.stdin.take());
         self.0.wait().unwrap();
     }
 }
 
-fn status(pid: u32, key: &str) -> u64 {
+fn status_field(pid: u32, key: &str) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = text
         .lines()
@@ -109,19 +109,17 @@ fn status(pid: u32, key: &str) -> u64 {
 
 #[test]
 fn resource_usage_matches_proc() {
-    let waiting = Waiting::start("ulimit -n 77; for i in {1..20000}; do :; done");
-    let pid = waiting.0.id();
-    let found = OnDemandState::default()
-        .resources(&waiting.event())
-        .unwrap();
+    let child = IdleChild::start("ulimit -n 77; for i in {1..20000}; do :; done");
+    let pid = child.0.id();
+    let found = OnDemandState::default().resources(&child.event()).unwrap();
     assert_eq!(found.fd_limit, 77);
     assert_eq!(found.threads, 1);
     assert_eq!(
         found.memory_kib,
         Some([
-            status(pid, "VmSize"),
-            status(pid, "VmRSS"),
-            status(pid, "VmSwap")
+            status_field(pid, "VmSize"),
+            status_field(pid, "VmRSS"),
+            status_field(pid, "VmSwap")
         ])
     );
     assert!(found.page_faults[1] > 100, "{found:?}");
@@ -135,7 +133,12 @@ fn resource_usage_matches_proc() {
 #[test]
 fn threads_are_counted() {
     let (sender, receiver) = std::sync::mpsc::channel::<()>();
-    let threads = || OnDemandState::default().resources(&own()).unwrap().threads;
+    let threads = || {
+        OnDemandState::default()
+            .resources(&own_event())
+            .unwrap()
+            .threads
+    };
     let before = threads();
     let parked = std::thread::spawn(move || receiver.recv().unwrap_err());
     assert_eq!(threads(), before + 1);
@@ -144,39 +147,37 @@ fn threads_are_counted() {
 }
 
 #[test]
-fn descriptors_are_counted_and_types_are_distinct() {
-    let waiting = Waiting::start("exec 2>&- 5</dev/null 6</dev/null 7</proc/self/status");
+fn counts_descriptors_and_deduplicates_types() {
+    let child = IdleChild::start("exec 2>&- 5</dev/null 6</dev/null 7</proc/self/status");
     let state = OnDemandState::default();
-    let listed = fs::read_dir(format!("/proc/{}/fd", waiting.0.id()))
+    let expected_count = fs::read_dir(format!("/proc/{}/fd", child.0.id()))
         .unwrap()
         .count();
-    assert_eq!(state.fd_count(&waiting.event()), Some(listed as u64));
+    assert_eq!(state.fd_count(&child.event()), Some(expected_count as u64));
     assert_eq!(
-        state.fd_kinds(&waiting.event()),
+        state.fd_kinds(&child.event()),
         Some(vec![FdKind::Pipe, FdKind::File])
     );
-    let (kind, name) = state.descriptor(&waiting.event(), 0).unwrap();
+    let (kind, name) = state.descriptor(&child.event(), 0).unwrap();
     assert!(kind == FdKind::Pipe && name.starts_with("pipe:["), "{name}");
     assert_eq!(
-        state.descriptor(&waiting.event(), 5),
+        state.descriptor(&child.event(), 5),
         Some((FdKind::File, "/dev/null".into()))
     );
-    assert_eq!(state.descriptor(&waiting.event(), 2), None);
+    assert_eq!(state.descriptor(&child.event(), 2), None);
 }
 
 #[test]
-fn directories_and_anonymous_files_are_recognised() {
-    // `descriptor` looks up a descriptor of the test process in `/proc`, and returns its kind and
-    // name.
+fn recognizes_directories_and_anonymous_files() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
-    let opened = File::options()
+    let handle = File::options()
         .read(true)
         .custom_flags(nix::libc::O_DIRECTORY)
         .open(path)
         .unwrap();
     assert_eq!(
-        descriptor(opened.as_raw_fd()),
+        describe_own_fd(handle.as_raw_fd()),
         (FdKind::Directory, path.to_owned())
     );
 
@@ -184,17 +185,16 @@ fn directories_and_anonymous_files_are_recognised() {
     let file = File::create(directory.path().join("gone")).unwrap();
     fs::remove_file(directory.path().join("gone")).unwrap();
     assert_eq!(
-        descriptor(file.as_raw_fd()),
+        describe_own_fd(file.as_raw_fd()),
         (FdKind::File, format!("{path}/gone"))
     );
 
-    // A Tokio runtime opens two anonymous files: an epoll descriptor and an eventfd. `own()` is an
-    // event of the test process, and `fd_kinds` lists the kinds of its descriptors.
+    // A Tokio runtime opens two anonymous files: an epoll descriptor and an eventfd.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()
         .unwrap();
-    let kinds = OnDemandState::default().fd_kinds(&own()).unwrap();
+    let kinds = OnDemandState::default().fd_kinds(&own_event()).unwrap();
     assert!(
         kinds.contains(&FdKind::EventPoll) && kinds.contains(&FdKind::Event),
         "{kinds:?}"
@@ -209,22 +209,22 @@ fn socket_names_start_with_the_client() {
     let client = TcpStream::connect(server).unwrap();
     let (accepted, from) = listener.accept().unwrap();
     assert_eq!(
-        descriptor(listener.as_raw_fd()),
+        describe_own_fd(listener.as_raw_fd()),
         (FdKind::Ipv4, server.to_string())
     );
     let connection = (FdKind::Ipv4, format!("{from}->{server}"));
-    assert_eq!(descriptor(accepted.as_raw_fd()), connection);
-    // Both sockets are in this process, but only the port of the server is a listening one.
-    assert_eq!(descriptor(client.as_raw_fd()), connection);
+    assert_eq!(describe_own_fd(accepted.as_raw_fd()), connection);
+    // Both sockets belong to this process, but only the server's port is listening.
+    assert_eq!(describe_own_fd(client.as_raw_fd()), connection);
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     assert_eq!(
-        descriptor(udp.as_raw_fd()),
+        describe_own_fd(udp.as_raw_fd()),
         (FdKind::Ipv4, udp.local_addr().unwrap().to_string())
     );
-    let (one, _other) = std::os::unix::net::UnixStream::pair().unwrap();
-    assert_eq!(descriptor(one.as_raw_fd()).0, FdKind::Unix);
-    if let Ok(six) = TcpListener::bind("[::1]:0") {
-        assert_eq!(descriptor(six.as_raw_fd()).0, FdKind::Ipv6);
+    let (unix_stream, _other) = std::os::unix::net::UnixStream::pair().unwrap();
+    assert_eq!(describe_own_fd(unix_stream.as_raw_fd()).0, FdKind::Unix);
+    if let Ok(ipv6_listener) = TcpListener::bind("[::1]:0") {
+        assert_eq!(describe_own_fd(ipv6_listener.as_raw_fd()).0, FdKind::Ipv6);
     }
 }
 
@@ -235,42 +235,45 @@ fn exited_and_replaced_processes_have_no_state() {
     let state = OnDemandState::default();
     assert_eq!(state.resources(&event(child.id())), None);
     assert_eq!(state.fd_count(&event(child.id())), None);
-    let mut other = own();
-    Arc::make_mut(&mut other.process).key.started_boot_ns = 1;
-    assert_eq!(state.descriptor(&other, 0), None);
+    let mut reused_pid = own_event();
+    Arc::make_mut(&mut reused_pid.process).key.started_boot_ns = 1;
+    assert_eq!(state.descriptor(&reused_pid, 0), None);
 }
 
 #[test]
-fn address_of_a_host_name_is_resolved() {
+fn resolves_hostnames_in_rules() {
     let state = OnDemandState::default();
     let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
     assert_eq!(
-        state.names_of(loopback),
+        state.hostnames_for(loopback),
         None,
-        "no rule contains a host name"
+        "no hostnames have been set yet"
     );
 
-    // A host name from the rules is resolved in the background.
-    state.set_host_names([Text::from("localhost")]);
+    // Hostnames are resolved in the background.
+    state.set_hostnames([Text::from("localhost")]);
     let deadline = Instant::now() + Duration::from_secs(20);
-    while state.names_of(loopback).is_none() {
-        assert!(Instant::now() < deadline, "the name was not resolved");
+    while state.hostnames_for(loopback).is_none() {
+        assert!(
+            Instant::now() < deadline,
+            "timed out waiting for the name to resolve"
+        );
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(
-        state.names_of(loopback).unwrap().to_vec(),
+        state.hostnames_for(loopback).unwrap().to_vec(),
         [Text::from("localhost")]
     );
 
-    // The IPv4-mapped form of the address has the name too.
+    // The IPv4-mapped address also matches.
     assert_eq!(
         state
-            .names_of("::ffff:127.0.0.1".parse().unwrap())
+            .hostnames_for("::ffff:127.0.0.1".parse().unwrap())
             .map(|names| names.len()),
         Some(1)
     );
 
-    // The name is forgotten when no rule contains it any more.
-    state.set_host_names([]);
-    assert_eq!(state.names_of(loopback), None);
+    // The name is dropped once no rule uses it.
+    state.set_hostnames([]);
+    assert_eq!(state.hostnames_for(loopback), None);
 }

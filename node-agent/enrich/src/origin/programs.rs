@@ -1,7 +1,7 @@
-//! Recognises the programs that matter for origins, by the path of their executable. A process can
-//! choose its name and its arguments, but the kernel reports that path.
+//! Uses executable paths to recognize the programs that affect origins. A process can spoof its
+//! name and arguments, but the path comes from the kernel.
 
-/// The directories in which only root installs programs.
+/// Directories where only root can install programs.
 const SYSTEM_DIRECTORIES: [&str; 4] = ["/usr/", "/bin/", "/sbin/", "/nix/store/"];
 
 const SHELLS: [&str; 5] = ["sh", "dash", "bash", "ash", "busybox"];
@@ -10,7 +10,7 @@ pub(super) fn file_name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
-pub(super) fn is_installed(exe_path: &str) -> bool {
+pub(super) fn is_system_binary(exe_path: &str) -> bool {
     SYSTEM_DIRECTORIES
         .iter()
         .any(|directory| exe_path.starts_with(directory))
@@ -21,7 +21,7 @@ pub(super) fn is_ssh_server(exe_path: &str) -> bool {
 }
 
 pub(super) fn is_scheduler(exe_path: &str) -> bool {
-    matches!(file_name(exe_path), "cron" | "crond" | "anacron") && is_installed(exe_path)
+    matches!(file_name(exe_path), "cron" | "crond" | "anacron") && is_system_binary(exe_path)
 }
 
 pub(super) fn is_systemd_executor(exe_path: &str) -> bool {
@@ -29,25 +29,25 @@ pub(super) fn is_systemd_executor(exe_path: &str) -> bool {
 }
 
 pub(super) fn is_shell(exe_path: &str) -> bool {
-    SHELLS.contains(&file_name(exe_path)) && is_installed(exe_path)
+    SHELLS.contains(&file_name(exe_path)) && is_system_binary(exe_path)
 }
 
-/// Returns whether the program typically starts the server of a service.
-pub(super) fn starts_servers(exe_path: &str) -> bool {
+/// Returns whether the program is typically used to launch a daemon.
+pub(super) fn is_daemon_launcher(exe_path: &str) -> bool {
     is_shell(exe_path) || file_name(exe_path) == "start-stop-daemon"
 }
 
-/// Returns `tmux` or `screen` if this is one of these programs.
+/// Returns `tmux` or `screen` if the executable is one of the two.
 pub(super) fn terminal_multiplexer(exe_path: &str) -> Option<&'static str> {
     let program = match file_name(exe_path) {
         "tmux" => "tmux",
-        // Some distributions install screen with its version, as in `screen-4.9.1`.
-        name if name.trim_end_matches(is_part_of_version) == "screen" => "screen",
+        // Some distributions add a version suffix, as in `screen-4.9.1`.
+        name if name.trim_end_matches(is_version_char) == "screen" => "screen",
         _ => return None,
     };
-    is_installed(exe_path).then_some(program)
+    is_system_binary(exe_path).then_some(program)
 }
 
-fn is_part_of_version(character: char) -> bool {
+fn is_version_char(character: char) -> bool {
     matches!(character, '0'..='9' | '.' | '-')
 }

@@ -1,18 +1,18 @@
-//! Events of DNS messages.
+//! DNS events.
 
 use tiercel_detection::event::{DnsMessage, EventKind, Trust};
 
-use super::{Built, text};
+use super::{EventPayload, text};
 
-/// Builds the event of a query or an answer.
-pub(crate) fn dns(kind: EventKind, message: &DnsMessage) -> Built {
+/// Builds a DNS query or response event.
+pub(crate) fn dns(kind: EventKind, message: &DnsMessage) -> EventPayload {
     let mut parameters = vec![
         text("name", message.name.clone()),
         text("type", message.record_type.clone()),
     ];
     parameters.extend(message.rcode.map(|rcode| text("rcode", rcode)));
 
-    Built {
+    EventPayload {
         kind,
         result: None,
         parameters,

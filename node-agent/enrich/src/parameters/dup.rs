@@ -1,4 +1,4 @@
-//! Events of dup, dup2, dup3 and fcntl(F_DUPFD).
+//! Events for `dup`, `dup2`, `dup3` and `fcntl(F_DUPFD)`.
 
 use tiercel_agent_capture::kernel_event::{
     Dup, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject,
@@ -12,20 +12,20 @@ use tiercel_detection::event::{
 };
 
 use super::{
-    Built, ParameterContext, choice, files, flags, hex, int, new_fd, plain_fd, uint,
-    unknown_descriptor, used_fd,
+    EventPayload, ParameterContext, choice, files, flags, hex, int, new_fd, plain_fd, resolved_fd,
+    uint, unknown_descriptor,
 };
 use crate::sockets::{self, SocketTable};
 
-/// Builds the event of a duplicated file descriptor; `fd.*` describes the new one.
-pub(crate) fn dup(kind: EventKind, dup: &Dup, context: &mut ParameterContext<'_>) -> Built {
+/// Builds a dup event. The `fd.*` fields describe the new descriptor.
+pub(crate) fn dup(kind: EventKind, dup: &Dup, context: &mut ParameterContext<'_>) -> EventPayload {
     let old = i64::from(int(dup.arguments[0]));
     let fd = if dup.result < 0 {
         unknown_descriptor(old)
     } else {
         descriptor(dup, context)
     };
-    Built {
+    EventPayload {
         kind,
         result: Some(dup.result),
         parameters: parameters(kind, dup, old, &fd),
@@ -34,7 +34,7 @@ pub(crate) fn dup(kind: EventKind, dup: &Dup, context: &mut ParameterContext<'_>
     }
 }
 
-/// Returns the types and names of the descriptors of a process.
+/// Returns the types and names of a process's file descriptors.
 pub(crate) fn descriptors(
     open: &OpenDescriptors,
     inherited: &[InheritedDescriptor],
@@ -45,13 +45,13 @@ pub(crate) fn descriptors(
         .map(|descriptor| (descriptor.number, inherited_kind(descriptor)))
         .collect();
     Descriptors {
-        standard: std::array::from_fn(|number| standard_stream(open, number, table)),
+        stdio: std::array::from_fn(|number| standard_stream(open, number, table)),
         inherited,
         count: open.count,
     }
 }
 
-/// Returns the type and the name of standard input, output or error, if it is open.
+/// Returns the type and name of stdin, stdout or stderr, if it's open.
 fn standard_stream(
     open: &OpenDescriptors,
     number: usize,
@@ -94,20 +94,17 @@ fn descriptor(dup: &Dup, context: &mut ParameterContext<'_>) -> FileDescriptor {
     }
 }
 
-/// Builds the parameters of a call that has duplicated the descriptor `old` as `fd`.
+/// Builds the parameters for a call that duplicated `old` as `fd`.
 fn parameters(kind: EventKind, dup: &Dup, old: i64, fd: &FileDescriptor) -> Parameters {
-    // `new_fd` and `used_fd` show a number together with the file behind it. `plain_fd` shows only
-    // the number.
     let res = new_fd("res", dup.result, fd);
     let source_name = if kind == kinds::FCNTL { "fd" } else { "oldfd" };
     let source = if dup.result < 0 {
         plain_fd(source_name, old)
     } else {
-        used_fd(source_name, old, fd)
+        resolved_fd(source_name, old, fd)
     };
-    let target = || used_fd("newfd", i64::from(int(dup.arguments[1])), fd);
+    let target = || resolved_fd("newfd", i64::from(int(dup.arguments[1])), fd);
 
-    // The `ppm_*` functions translate the numbers of Linux into Falco's.
     match kind {
         kinds::DUP2 => vec![res, source, target()],
         kinds::DUP3 => {

@@ -1,20 +1,27 @@
-//! Events of execve and execveat.
+//! Events for `execve` and `execveat`.
 
 use tiercel_agent_capture::kernel_event::Exec;
 use tiercel_alert::Text;
 use tiercel_detection::event::flags::{EXECVE_FLAGS, ppm_execve_flags};
 use tiercel_detection::event::{EventKind, Parameter, Parameters, Process, Trust, kinds};
 
-use super::{Built, ParameterContext, bytes, empty, errno, flags, hex, plain_path, text, unsigned};
+use super::{
+    EventPayload, ParameterContext, bytes, empty, errno, flags, hex, plain_path, text, unsigned,
+};
 
-/// Number of parameters of execve, which has the most.
+/// The number of parameters in an `execve` event, which has more than the other exec and fork
+/// events.
 const PARAMETERS_MAX: usize = 31;
 
-/// Builds the event of an exec. As in Falco, a successful execveat is an execve.
-pub(crate) fn exec(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) -> Built {
+/// Builds an exec event. As in Falco, a successful `execveat` is reported as `execve`.
+pub(crate) fn exec(
+    kind: EventKind,
+    exec: &Exec,
+    context: &mut ParameterContext<'_>,
+) -> EventPayload {
     let succeeded = exec.result >= 0;
     let kind = if succeeded { kinds::EXECVE } else { kind };
-    Built {
+    EventPayload {
         kind,
         result: Some(exec.result),
         parameters: parameters(kind, exec, context),
@@ -27,8 +34,8 @@ pub(crate) fn exec(kind: EventKind, exec: &Exec, context: &mut ParameterContext<
     }
 }
 
-/// Builds the parameters of an exec in Falco's order. A failed exec has the requested file as
-/// `exe`, and no arguments.
+/// Builds the exec parameters in Falco's order. For a failed exec, `exe` is the requested file and
+/// there are no arguments.
 fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) -> Parameters {
     let process = context.process;
     let succeeded = exec.result >= 0;
@@ -41,7 +48,7 @@ fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) 
 
     let mut list = process_parameters(errno("res", exec.result), exe, arguments, context);
     list.extend([
-        bytes("env", &join_zero_terminated(&process.environment)),
+        bytes("env", &join_nul_terminated(&process.environment)),
         unsigned("tty", u64::from(process.tty)),
         context.pid("vpgid", process.virtual_group_id),
         context.user("loginuid", process.login_user.id),
@@ -63,8 +70,7 @@ fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) 
     list
 }
 
-/// Builds the first parameters of an exec or a fork event. They are the same for both, except for
-/// the result and the program.
+/// Builds the leading parameters that exec and fork events have in common.
 pub(super) fn process_parameters(
     result: Parameter,
     exe: Text,
@@ -76,7 +82,7 @@ pub(super) fn process_parameters(
     list.extend([
         result,
         text("exe", exe),
-        bytes("args", &join_zero_terminated(arguments)),
+        bytes("args", &join_nul_terminated(arguments)),
         context.own_pid("tid", i64::from(context.thread_id)),
         context.own_pid("pid", i64::from(process.key.pid)),
         context.pid("ptid", process.parent_pid),
@@ -106,10 +112,10 @@ fn execve_flags(process: &Process) -> u64 {
     )
 }
 
-/// Joins texts as the kernel does, with a zero byte after each.
-fn join_zero_terminated(texts: &[Text]) -> Vec<u8> {
-    let mut joined = Vec::with_capacity(texts.iter().map(|text| text.len() + 1).sum());
-    for text in texts {
+/// Joins strings as the kernel does, with a NUL after each one.
+fn join_nul_terminated(strings: &[Text]) -> Vec<u8> {
+    let mut joined = Vec::with_capacity(strings.iter().map(|text| text.len() + 1).sum());
+    for text in strings {
         joined.extend_from_slice(text.as_bytes());
         joined.push(0);
     }

@@ -1,19 +1,19 @@
-//! Events of exited threads.
+//! Thread exit events.
 
 use tiercel_agent_capture::kernel_event::Exit;
 use tiercel_detection::event::flags::SIGNALS;
 use tiercel_detection::event::{Trust, kinds};
 
-use super::{Built, ParameterContext, choice, errno, unsigned};
+use super::{EventPayload, ParameterContext, choice, errno, unsigned};
 
-/// Builds the event of an exit. The code is decoded as by wait(2).
-pub(crate) fn exit(exit: &Exit, context: &mut ParameterContext<'_>) -> Built {
+/// Builds an exit event, decoding the status as described in wait(2).
+pub(crate) fn exit(exit: &Exit, context: &mut ParameterContext<'_>) -> EventPayload {
     const SIGNAL_MASK: i32 = 0x7f;
     const CORE_DUMPED: i32 = 0x80;
 
     let signal = u64::from((exit.code & SIGNAL_MASK).unsigned_abs());
     let exit_status = exit.code >> 8 & 0xff;
-    Built {
+    EventPayload {
         kind: kinds::PROCEXIT,
         result: Some(i64::from(exit.code)),
         parameters: vec![

@@ -1,4 +1,4 @@
-//! The `fd.*` fields of files.
+//! Builds the `fd.*` fields for files.
 
 use tiercel_agent_capture::kernel_event::{FileObject, UserPath};
 use tiercel_alert::Text;
@@ -8,12 +8,12 @@ use tiercel_detection::event::{
 
 use super::{AT_FDCWD, EMPTY, ParameterContext, links, parameter, unknown_descriptor};
 
-/// File types of `stat.h`.
+/// File type constants from `stat.h`.
 const TYPE_MASK: u32 = 0o170_000;
 const DIRECTORY: u32 = 0o040_000;
 const FIFO: u32 = 0o010_000;
 
-/// Names of anonymous files in the kernel, and their types.
+/// Maps the kernel's anonymous inode names to descriptor types.
 const ANONYMOUS: [(&str, FdKind); 10] = [
     ("[eventfd]", FdKind::Event),
     ("[eventpoll]", FdKind::EventPoll),
@@ -35,7 +35,7 @@ pub(super) fn descriptor(
 ) -> FileDescriptor {
     let kind = kind(file);
 
-    // A pipe has no name. The path of a memfd is `/memfd:NAME`, of which only NAME is used.
+    // Pipes have no name. For a memfd, strip the `/memfd:` prefix.
     let name = if kind == FdKind::Pipe {
         EMPTY.clone()
     } else if kind == FdKind::Memfd {
@@ -60,24 +60,24 @@ pub(super) fn descriptor(
     fd
 }
 
-/// Adds further paths of a file: the path that the kernel has resolved, and the paths in rules that
-/// refer to the same file.
+/// Adds a file's other paths: the kernel-resolved path and any rule paths that refer to the same
+/// file.
 pub(super) fn add_aliases(
     fd: &mut FileDescriptor,
     file: &FileObject,
     context: &mut ParameterContext<'_>,
 ) {
     let resolved = (file.path.starts_with('/') && !file.truncated).then_some(&file.path);
-    let pids = || links::with_same_mounts(context.process, context.lineage);
-    let in_rules = context
+    let pids = || links::pids_sharing_mounts(context.process, context.lineage);
+    let rule_paths = context
         .identities
-        .paths_of(file, pids, context.now_ns, context.host);
-    for alias in resolved.into_iter().chain(in_rules) {
+        .matching_paths(file, pids, context.now_ns, context.host);
+    for alias in resolved.into_iter().chain(rule_paths) {
         add_alias(fd, alias);
     }
 }
 
-/// Adds a path of a file, unless it is known.
+/// Adds an alias unless it's a duplicate.
 pub(super) fn add_alias(fd: &mut FileDescriptor, alias: &Text) {
     if *alias != fd.name && !fd.aliases.contains(alias) {
         fd.aliases.push(alias.clone());
@@ -108,8 +108,8 @@ pub(super) fn directory_parameter(name: &'static str, fd: i32, path: &Text) -> P
     )
 }
 
-/// Returns the type and the name of a directory argument such as `dirfd` of openat. The path of the
-/// directory is captured only if the call has a relative path.
+/// Returns the type and name of a directory argument, such as `openat`'s `dirfd`. The directory's
+/// path is only captured if the call uses a relative path.
 fn directory(fd: i32, path: &Text) -> (Option<FdKind>, Text) {
     if fd == AT_FDCWD || path.is_empty() {
         (None, EMPTY.clone())
@@ -118,8 +118,7 @@ fn directory(fd: i32, path: &Text) -> (Option<FdKind>, Text) {
     }
 }
 
-/// Returns an absolute path. A relative one refers to the captured directory, or else to the
-/// current directory.
+/// Makes a path absolute, using the captured directory or falling back to the working directory.
 pub(super) fn absolute(path: &UserPath, context: &ParameterContext<'_>) -> Text {
     if path::is_clean(&path.given) {
         return path.given.clone();
@@ -134,11 +133,11 @@ pub(super) fn absolute(path: &UserPath, context: &ParameterContext<'_>) -> Text 
     path::absolute(directory, &path.given).into()
 }
 
-/// Returns the path as in `fd.nameraw`.
+/// Formats a path for `fd.nameraw`.
 pub(super) fn raw_name(given: &Text) -> Text {
-    match path::without_repeated_slashes(given) {
+    match path::collapse_slashes(given) {
         std::borrow::Cow::Borrowed(_) => given.clone(),
-        std::borrow::Cow::Owned(single) => single.into(),
+        std::borrow::Cow::Owned(collapsed) => collapsed.into(),
     }
 }
 
@@ -153,7 +152,7 @@ pub(super) fn kind(file: &FileObject) -> FdKind {
     }
 }
 
-/// Returns the type of an anonymous file, given its name in the kernel.
+/// Returns the descriptor type for an anonymous inode name.
 pub(crate) fn anonymous_kind(name: &str) -> Option<FdKind> {
     ANONYMOUS
         .iter()

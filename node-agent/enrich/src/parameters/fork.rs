@@ -1,18 +1,22 @@
-//! Events of clone, clone3, fork and vfork, from the view of the caller.
+//! Events for `clone`, `clone3`, `fork` and `vfork`, from the caller's perspective.
 
 use tiercel_agent_capture::kernel_event::Fork;
 use tiercel_detection::event::flags::CLONE_FLAGS;
 use tiercel_detection::event::{EventKind, Parameters, Trust};
 
 use super::exec::process_parameters;
-use super::{Built, ParameterContext, flags, unsigned};
+use super::{EventPayload, ParameterContext, flags, unsigned};
 
 /// Falco's flag for a new thread of the same process.
 const CLONE_THREAD: u64 = 0x2000;
 
-/// Builds the event of a fork.
-pub(crate) fn fork(kind: EventKind, fork: &Fork, context: &mut ParameterContext<'_>) -> Built {
-    Built {
+/// Builds a fork event.
+pub(crate) fn fork(
+    kind: EventKind,
+    fork: &Fork,
+    context: &mut ParameterContext<'_>,
+) -> EventPayload {
+    EventPayload {
         kind,
         result: Some(i64::from(fork.child_tid)),
         parameters: parameters(fork, context),

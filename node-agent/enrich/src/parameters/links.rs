@@ -1,5 +1,7 @@
-//! Resolves the symbolic links in paths for which the kernel provides no file. This happens shortly
-//! after the call, so the results are only further names: the given path is always evaluated too.
+//! Resolves symlinks in paths that the kernel didn't report a file for.
+//!
+//! Resolution happens shortly after the syscall, so the results are only used as aliases. Rules
+//! always see the original path as well.
 
 use std::sync::Arc;
 
@@ -11,9 +13,9 @@ use tiercel_detection::event::{EventKind, PathAlias, Process, kinds, path};
 use super::{ParameterContext, uint};
 use crate::host::Host;
 
-/// Returns the paths of a successful call that changes files by name, with symbolic links resolved.
-/// They are left out if they equal the given paths. A rename with `RENAME_EXCHANGE` always gets an
-/// alias in which source and target are swapped.
+/// Returns the symlink-resolved paths for a successful syscall that modifies files by name, if they
+/// differ from the original paths. A `RENAME_EXCHANGE` always gets an alias with the source and
+/// target swapped.
 pub(crate) fn path_aliases(
     kind: EventKind,
     call: &PathCall,
@@ -24,15 +26,17 @@ pub(crate) fn path_aliases(
     };
 
     // With RENAME_EXCHANGE, each of the two files is both the source and the target.
-    let exchanges =
+    let is_exchange =
         kind == kinds::RENAMEAT2 && uint(call.arguments[4]) & libc::RENAME_EXCHANGE != 0;
-    let reverse = exchanges.then(|| PathAlias {
+    let reverse = is_exchange.then(|| PathAlias {
         old: alias.new.clone(),
         new: alias.old.clone(),
     });
 
     let resolved = alias.old.iter().chain(&alias.new);
-    let given = std::iter::once(&call.first).chain(&call.second).map(joined);
+    let given = std::iter::once(&call.first)
+        .chain(&call.second)
+        .map(make_absolute);
     let differs = resolved
         .zip(given)
         .any(|(resolved, given)| **resolved != given);
@@ -43,51 +47,54 @@ pub(crate) fn path_aliases(
         .collect()
 }
 
-/// Resolves the old and the new path of a call; `None` if the call changes no file by name.
+/// Resolves a call's old and new paths; `None` if the call doesn't modify a file by name.
 fn resolved_paths(
     kind: EventKind,
     call: &PathCall,
     context: &mut ParameterContext<'_>,
 ) -> Option<PathAlias> {
-    // `entry` resolves the links in the directories of a path, for a call that acts on the name
-    // itself. `followed` resolves the last component too, for a call that acts on the file behind
-    // the name. `joined` makes a path absolute.
     let first = &call.first;
     let (old, new) = match (kind, &call.second) {
-        (kinds::UNLINK | kinds::UNLINKAT | kinds::RMDIR, _) => (Some(entry(first, context)), None),
+        (kinds::UNLINK | kinds::UNLINKAT | kinds::RMDIR, _) => {
+            (Some(resolve_nofollow(first, context)), None)
+        }
         (kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT, _) => {
-            (None, Some(entry(first, context)))
+            (None, Some(resolve_nofollow(first, context)))
         }
-        (kinds::TRUNCATE, _) => (None, Some(followed(&joined(first), context))),
-        (kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2, Some(second)) => {
-            (Some(entry(first, context)), Some(entry(second, context)))
-        }
+        (kinds::TRUNCATE, _) => (None, Some(canonicalize(&make_absolute(first), context))),
+        (kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2, Some(second)) => (
+            Some(resolve_nofollow(first, context)),
+            Some(resolve_nofollow(second, context)),
+        ),
         (kinds::LINK | kinds::LINKAT, Some(second)) => {
-            let target = followed(&joined(first), context);
-            (Some(target), Some(entry(second, context)))
+            let target = canonicalize(&make_absolute(first), context);
+            (Some(target), Some(resolve_nofollow(second, context)))
         }
         (kinds::SYMLINK | kinds::SYMLINKAT, Some(second)) => {
-            // A relative target refers to the directory of the link.
-            let link = entry(second, context);
+            // A relative target is resolved against the link's directory.
+            let link = resolve_nofollow(second, context);
             let directory = link.rsplit_once('/').map_or("", |(directory, _)| directory);
             let target = UserPath {
                 directory: directory.into(),
                 ..first.clone()
             };
-            (Some(followed(&joined(&target), context)), Some(link))
+            (
+                Some(canonicalize(&make_absolute(&target), context)),
+                Some(link),
+            )
         }
         _ => return None,
     };
     Some(PathAlias { old, new })
 }
 
-/// Returns the file that the path of an open refers to now.
+/// Returns the file that an open call's path currently refers to.
 pub(super) fn opened_file(
     given: &UserPath,
     context: &mut ParameterContext<'_>,
 ) -> Option<FileObject> {
-    let whole = without_proc(&joined(given), &context.process.cwd);
-    let file = resolve(&whole, context)?;
+    let full_path = rewrite_proc_links(&make_absolute(given), &context.process.cwd);
+    let file = resolve(&full_path, context)?;
     Some(FileObject {
         path: file.path,
         device: file.device,
@@ -96,9 +103,9 @@ pub(super) fn opened_file(
     })
 }
 
-/// Returns the path of a process's script with symbolic links resolved. Returns `None` for a script
-/// below /dev, which keeps its name: a script in /dev/shm could replace itself with a link.
-pub(crate) fn followed_script(
+/// Returns a process's script path with symlinks resolved. Returns `None` for scripts under `/dev`,
+/// because a script in `/dev/shm` could replace itself with a symlink.
+pub(crate) fn resolve_script_path(
     process: &Arc<Process>,
     lineage: &[Arc<Process>],
     host: &mut dyn Host,
@@ -107,49 +114,50 @@ pub(crate) fn followed_script(
         .script
         .as_ref()
         .filter(|script| script.starts_with('/') && !script.starts_with("/dev/"))?;
-    let whole = without_proc(script, &process.cwd);
-    let file = host.resolve(&with_same_mounts(process, lineage), &whole);
-    Some(file.map_or_else(|| whole.into(), |file| file.path))
+    let full_path = rewrite_proc_links(script, &process.cwd);
+    let file = host.resolve(&pids_sharing_mounts(process, lineage), &full_path);
+    Some(file.map_or_else(|| full_path.into(), |file| file.path))
 }
 
-/// Resolves the symbolic links in the directory of a path, but not in its last component: the call
-/// changes that entry itself, even if it is a link.
-fn entry(given: &UserPath, context: &mut ParameterContext<'_>) -> Text {
-    let whole = joined(given);
-    match whole.trim_end_matches('/').rsplit_once('/') {
-        // The directory of a relative path is from the kernel, and contains no links.
+/// Resolves symlinks in all but the last component, for calls that act on the directory entry
+/// itself.
+fn resolve_nofollow(given: &UserPath, context: &mut ParameterContext<'_>) -> Text {
+    let full_path = make_absolute(given);
+    match full_path.trim_end_matches('/').rsplit_once('/') {
+        // A relative path's base directory comes from the kernel and is already resolved.
         Some((directory, name)) if *directory != *given.directory => {
-            path::absolute(&followed(directory, context), name)
+            path::absolute(&canonicalize(directory, context), name)
         }
-        _ => path::clean(&whole),
+        _ => path::clean(&full_path),
     }
     .into()
 }
 
-/// Resolves all symbolic links in a path. Only normalises the path if it does not exist any more.
-fn followed(whole: &str, context: &mut ParameterContext<'_>) -> Text {
-    let whole = without_proc(whole, &context.process.cwd);
-    resolve(&whole, context).map_or_else(|| path::clean(&whole).into(), |file| file.path)
+/// Resolves all symlinks in a path. If the path no longer exists, only normalizes it.
+fn canonicalize(full_path: &str, context: &mut ParameterContext<'_>) -> Text {
+    let full_path = rewrite_proc_links(full_path, &context.process.cwd);
+    resolve(&full_path, context).map_or_else(|| path::clean(&full_path).into(), |file| file.path)
 }
 
-fn resolve(whole: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile> {
-    context
-        .host
-        .resolve(&with_same_mounts(context.process, context.lineage), whole)
+fn resolve(full_path: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile> {
+    context.host.resolve(
+        &pids_sharing_mounts(context.process, context.lineage),
+        full_path,
+    )
 }
 
-/// Returns the IDs of a process and of its ancestors in the same mount namespace, oldest first. A
-/// short command has exited before a lookup, but these ancestors see the same files.
-pub(crate) fn with_same_mounts(process: &Arc<Process>, lineage: &[Arc<Process>]) -> Vec<u32> {
-    let family = lineage.iter().rev().chain([process]);
-    family
+/// Returns the PIDs of a process and its ancestors in the same mount namespace, oldest first. A
+/// short-lived command exits before the lookup runs, but these ancestors see the same files.
+pub(crate) fn pids_sharing_mounts(process: &Arc<Process>, lineage: &[Arc<Process>]) -> Vec<u32> {
+    let chain = lineage.iter().rev().chain([process]);
+    chain
         .filter(|other| other.mount_namespace == process.mount_namespace)
         .map(|other| other.key.pid)
         .collect()
 }
 
-/// Returns an absolute path in which `..` is kept, because it can follow a link.
-fn joined(path: &UserPath) -> String {
+/// Makes a path absolute without collapsing `..`, which may follow a symlink.
+fn make_absolute(path: &UserPath) -> String {
     if path.given.starts_with('/') {
         path.given.to_string()
     } else {
@@ -157,11 +165,11 @@ fn joined(path: &UserPath) -> String {
     }
 }
 
-/// Rewrites a path that begins with a link in `/proc`: removes each leading `/proc/PID/root`, and
-/// replaces `/proc/self/cwd` or `/proc/thread-self/cwd` by `cwd`, the current directory of the
-/// process. If the agent followed `/proc/self`, it would reach its own directories.
-fn without_proc(whole: &str, cwd: &str) -> String {
-    let names: Vec<&str> = whole
+/// Strips leading `/proc/PID/root` prefixes and replaces `/proc/self/cwd` or
+/// `/proc/thread-self/cwd` with `cwd`. Following `/proc/self` would lead to the agent's own
+/// directories.
+fn rewrite_proc_links(full_path: &str, cwd: &str) -> String {
+    let names: Vec<&str> = full_path
         .split('/')
         .filter(|name| !matches!(*name, "" | "."))
         .collect();

@@ -1,5 +1,4 @@
-//! Builds the parameters and the file descriptor of events, with one file for each variant of
-//! `KernelEventData`.
+//! Builds event parameters and `fd.*` fields. Each `KernelEventData` variant has its own submodule.
 
 mod dns;
 mod dup;
@@ -28,7 +27,7 @@ pub(super) use exec::exec;
 pub(super) use exit::exit;
 pub(crate) use files::anonymous_kind;
 pub(super) use fork::fork;
-pub(super) use links::{followed_script, path_aliases, with_same_mounts};
+pub(super) use links::{path_aliases, pids_sharing_mounts, resolve_script_path};
 pub(super) use network::network;
 pub(super) use open::open;
 pub(super) use path::path_call;
@@ -45,39 +44,35 @@ use super::sockets::SocketTable;
 /// File descriptor number for the current directory.
 const AT_FDCWD: i32 = -100;
 
-/// Falco's name for a missing tuple, path or buffer.
+/// Falco's placeholder for a missing tuple, path or buffer.
 static NULL: LazyLock<Text> = LazyLock::new(|| "NULL".into());
 
-/// Shared empty text.
+/// A shared empty string.
 static EMPTY: LazyLock<Text> = LazyLock::new(|| "".into());
 
-/// State of the host for the parameters of one event.
+/// The host state needed to build an event's parameters.
 #[derive(Debug)]
 pub(super) struct ParameterContext<'a> {
-    /// The process, including the effect of the event.
+    /// The process, with the event already applied.
     pub(super) process: &'a Arc<Process>,
-    /// The ancestors of the process, parent first.
+    /// The process's ancestors, parent first.
     pub(super) lineage: &'a [Arc<Process>],
     /// Host thread ID.
     pub(super) thread_id: u32,
     pub(super) processes: &'a ProcessTable,
-    /// Users and groups.
     pub(super) accounts: &'a Accounts,
-    /// Selects the users and groups of the host or of the container.
     pub(super) scope: AccountScope,
-    /// Files behind the paths in rules.
     pub(super) identities: &'a mut FileIdentities,
-    /// State of sockets.
     pub(super) sockets: &'a mut SocketTable,
-    /// Provides the data that is in none of the tables.
+    /// Provides any data that isn't in the tables.
     pub(super) host: &'a mut dyn Host,
-    /// Time of the event, nanoseconds since boot.
+    /// The event timestamp, in nanoseconds since boot.
     pub(super) now_ns: u64,
 }
 
-/// Part of an event that depends on its type.
+/// The type-specific part of an event.
 #[derive(Debug)]
-pub(super) struct Built {
+pub(super) struct EventPayload {
     pub(super) kind: EventKind,
     pub(super) result: Option<i64>,
     pub(super) parameters: Parameters,
@@ -87,30 +82,54 @@ pub(super) struct Built {
 
 impl ParameterContext<'_> {
     fn user(&self, name: &'static str, id: u32) -> Parameter {
-        let known =
-            (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::User(id)));
-        parameter(name, ParameterValue::Uid { id, name: known })
+        let user_name =
+            (id != u32::MAX).then(|| self.accounts.cached_name(&self.scope, AccountId::User(id)));
+        parameter(
+            name,
+            ParameterValue::Uid {
+                id,
+                name: user_name,
+            },
+        )
     }
 
     fn group(&self, name: &'static str, id: u32) -> Parameter {
-        let known =
-            (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::Group(id)));
-        parameter(name, ParameterValue::Gid { id, name: known })
+        let group_name =
+            (id != u32::MAX).then(|| self.accounts.cached_name(&self.scope, AccountId::Group(id)));
+        parameter(
+            name,
+            ParameterValue::Gid {
+                id,
+                name: group_name,
+            },
+        )
     }
 
     /// Creates a parameter for a process ID; 0 and negative IDs do not refer to a single process.
     fn pid(&self, name: &'static str, id: i64) -> Parameter {
-        let known = u32::try_from(id)
+        let process_name = u32::try_from(id)
             .ok()
             .filter(|pid| *pid != 0)
             .and_then(|pid| self.processes.name_of(pid).cloned());
-        parameter(name, ParameterValue::Pid { id, name: known })
+        parameter(
+            name,
+            ParameterValue::Pid {
+                id,
+                name: process_name,
+            },
+        )
     }
 
-    /// Creates a parameter for the process of the event.
+    /// Creates a PID parameter that refers to the event's own process.
     fn own_pid(&self, name: &'static str, id: i64) -> Parameter {
-        let known = Some(self.process.name.clone());
-        parameter(name, ParameterValue::Pid { id, name: known })
+        let process_name = Some(self.process.name.clone());
+        parameter(
+            name,
+            ParameterValue::Pid {
+                id,
+                name: process_name,
+            },
+        )
     }
 }
 
@@ -150,11 +169,11 @@ fn text_or_null(name: &'static str, value: Option<String>) -> Parameter {
     )
 }
 
-/// Creates a parameter for bytes; an empty value is Falco's `NULL`.
+/// Creates a bytes parameter, or Falco's `NULL` if the value is empty.
 fn bytes(name: &'static str, value: &[u8]) -> Parameter {
     match value {
         [] => parameter(name, ParameterValue::Text(NULL.clone())),
-        some => parameter(name, ParameterValue::Bytes(some.into())),
+        data => parameter(name, ParameterValue::Bytes(data.into())),
     }
 }
 
@@ -171,12 +190,12 @@ fn new_fd(name: &'static str, result: i64, fd: &FileDescriptor) -> Parameter {
     if result < 0 {
         plain_fd(name, result)
     } else {
-        used_fd(name, result, fd)
+        resolved_fd(name, result, fd)
     }
 }
 
 /// Creates a parameter for a file descriptor and its file.
-fn used_fd(name: &'static str, number: i64, fd: &FileDescriptor) -> Parameter {
+fn resolved_fd(name: &'static str, number: i64, fd: &FileDescriptor) -> Parameter {
     let protocol = fd
         .socket
         .as_ref()
@@ -205,10 +224,10 @@ fn plain_fd(name: &'static str, number: i64) -> Parameter {
     )
 }
 
-/// Creates a parameter for a file descriptor, with its file if that is known.
+/// Creates a file descriptor parameter, including the file if it's known.
 fn optional_fd(name: &'static str, number: i64, fd: Option<&FileDescriptor>) -> Parameter {
     match fd {
-        Some(fd) => used_fd(name, number, fd),
+        Some(fd) => resolved_fd(name, number, fd),
         None => plain_fd(name, number),
     }
 }
@@ -222,7 +241,7 @@ fn plain_path(name: &'static str, given: &Text) -> Parameter {
     parameter(name, value)
 }
 
-/// Creates a parameter for a path; a relative path also has its absolute form.
+/// Creates a path parameter. Relative paths also carry their absolute form.
 fn path(name: &'static str, given: &Text, absolute: impl FnOnce() -> Text) -> Parameter {
     let resolved = (!given.is_empty() && !given.starts_with('/')).then(absolute);
     parameter(
@@ -261,7 +280,7 @@ fn typed_descriptor(result: i64, kind: FdKind, name: Text) -> FileDescriptor {
 /// Converts an argument register to a C `int`.
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "the kernel reads the low 32 bits of the register too"
+    reason = "the kernel also reads only the low 32 bits"
 )]
 fn int(argument: u64) -> i32 {
     argument as i32
@@ -270,7 +289,7 @@ fn int(argument: u64) -> i32 {
 /// Converts an argument register to a C `unsigned int`.
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "the kernel reads the low 32 bits of the register too"
+    reason = "the kernel also reads only the low 32 bits"
 )]
 fn uint(argument: u64) -> u32 {
     argument as u32

@@ -1,6 +1,6 @@
-//! Events of system calls on sockets.
+//! Events for socket syscalls.
 
-use tiercel_agent_capture::kernel_event::{Address, CONNECT_CONTINUES, Network, SocketObject};
+use tiercel_agent_capture::kernel_event::{Address, CONNECT_INTERRUPTED, Network, SocketObject};
 use tiercel_alert::Text;
 use tiercel_detection::event::flags::{
     FILE_FLAGS, SHUTDOWN_HOW, SOCKET_FAMILIES, ppm_descriptor_flags,
@@ -10,8 +10,8 @@ use tiercel_detection::event::{
 };
 
 use super::{
-    Built, ParameterContext, bytes, choice, empty, errno, flags, hex, int, new_fd, no_descriptor,
-    signed, text_or_null, uint, unknown_descriptor, unsigned, used_fd,
+    EventPayload, ParameterContext, bytes, choice, empty, errno, flags, hex, int, new_fd,
+    no_descriptor, resolved_fd, signed, text_or_null, uint, unknown_descriptor, unsigned,
 };
 use crate::sockets::{self, AF_UNIX, SocketState};
 
@@ -24,13 +24,13 @@ const FAST_OPEN: u32 = 0x2000_0000;
 /// Flags in the type argument of socket(2): `SOCK_NONBLOCK` and `SOCK_CLOEXEC`.
 const SOCKET_FLAGS: u32 = 0o2_004_000;
 
-/// Builds the event of a system call on a socket.
+/// Builds a socket syscall event.
 pub(crate) fn network(
     kind: EventKind,
     call: &Network,
     context: &mut ParameterContext<'_>,
-) -> Built {
-    // A connect that goes on in the kernel is reported as if it had returned EINPROGRESS.
+) -> EventPayload {
+    // If the kernel is still connecting in the background, report `EINPROGRESS`.
     let in_progress = continues_connecting(kind, call).then(|| Network {
         result: IN_PROGRESS,
         ..call.clone()
@@ -53,7 +53,7 @@ pub(crate) fn network(
     } else {
         Trust::User
     };
-    Built {
+    EventPayload {
         kind,
         result: Some(call.result),
         parameters,
@@ -62,17 +62,17 @@ pub(crate) fn network(
     }
 }
 
-/// Returns whether the kernel continues to connect although the call has returned: after a signal,
-/// or because an io_uring request was cancelled.
+/// Returns whether the connection attempt continues after the call returns, as it does after a
+/// signal or a canceled io_uring request.
 fn continues_connecting(kind: EventKind, call: &Network) -> bool {
     let is_tcp = |socket| sockets::protocol(socket) == L4Protocol::Tcp;
     kind == kinds::CONNECT
-        && CONNECT_CONTINUES.contains(&call.result)
+        && CONNECT_INTERRUPTED.contains(&call.result)
         && call.socket.as_ref().is_some_and(is_tcp)
 }
 
-/// Returns whether the address in the event was read from user memory, where another thread may
-/// have changed it: the destination of a datagram, and the address of a failed call.
+/// Returns whether the event's address was read from user memory, where another thread could have
+/// changed it. This applies to datagram destinations and failed calls.
 fn depends_on_user_memory(kind: EventKind, call: &Network) -> bool {
     match kind {
         kinds::CONNECT => call.result < 0 && call.result != IN_PROGRESS,
@@ -106,8 +106,8 @@ fn socket(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
     (parameters, fd)
 }
 
-/// Builds the parameters and the descriptor of a connect. The peer of an established connection is
-/// read from the kernel; the peer of a failed connection is the requested address.
+/// Builds the parameters and descriptor for `connect`. The peer comes from the kernel if the call
+/// succeeded, and from the requested address otherwise.
 fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
     let (fd, tuple) = match &call.socket {
         Some(socket) => connect_socket(call, socket, context),
@@ -116,14 +116,14 @@ fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, F
     let parameters = vec![
         errno("res", call.result),
         text_or_null("tuple", tuple),
-        used_fd("fd", i64::from(call.fd), &fd),
-        text_or_empty("addr", call.given.as_ref()),
+        resolved_fd("fd", i64::from(call.fd), &fd),
+        address_or_empty("addr", call.given.as_ref()),
     ];
     (parameters, fd)
 }
 
-/// Updates the state of a socket after a connect. Returns its descriptor and the text of the
-/// parameter `tuple`.
+/// Updates a socket's state after `connect`. Returns its descriptor and the `tuple` parameter
+/// value.
 fn connect_socket(
     call: &Network,
     socket: &SocketObject,
@@ -132,10 +132,8 @@ fn connect_socket(
     // A non-blocking connect that is still in progress counts as connected.
     let connected = call.result >= 0 || call.result == IN_PROGRESS;
 
-    // `given` is the address that the program has passed, and `remote` the peer that the kernel has
-    // stored in the socket.
     let requested = sockets::endpoint(call.given.as_ref());
-    let actual = sockets::endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);
+    let actual = sockets::endpoint(socket.remote.as_ref()).filter(|endpoint| endpoint.port != 0);
     let peer = if connected {
         actual.or(requested)
     } else {
@@ -149,27 +147,27 @@ fn connect_socket(
 
     let mut fd = sockets::descriptor(i64::from(call.fd), socket, state);
     let tuple = match socket.family {
-        AF_UNIX => Some(sockets::unix_tuple_text(socket, call.given.as_ref())),
-        _ => sockets::tuple_text(sockets::endpoint(socket.local.as_ref()), peer),
+        AF_UNIX => Some(sockets::format_unix_tuple(socket, call.given.as_ref())),
+        _ => sockets::format_tuple(sockets::endpoint(socket.local.as_ref()), peer),
     };
     if socket.family == AF_UNIX && connected {
         fd.name = tuple.clone().unwrap_or_default().into();
-        // The program may have connected through a symbolic link, so the path to which the server
-        // is bound becomes an alias.
-        let bound: Text = sockets::unix_tuple_text(socket, socket.remote.as_ref()).into();
+        // The program may have connected through a symlink, so add the server's bound path as an
+        // alias.
+        let bound: Text = sockets::format_unix_tuple(socket, socket.remote.as_ref()).into();
         if socket.remote.is_some() && bound != fd.name {
             fd.aliases.push(bound);
         }
     }
 
     if connected {
-        // `set_state` returns whether the peer has changed, which is part of the name.
+        // The peer is part of the descriptor's name.
         fd.name_changed = set_state(socket, state, context);
     }
     (fd, tuple)
 }
 
-/// Sets the state of a socket; returns whether its peer has changed.
+/// Stores a socket's state and returns whether its peer changed.
 fn set_state(
     socket: &SocketObject,
     state: SocketState,
@@ -178,12 +176,12 @@ fn set_state(
     let has_changed = context
         .sockets
         .get(socket)
-        .is_none_or(|before| before.peer != state.peer);
+        .is_none_or(|previous| previous.peer != state.peer);
     context.sockets.set(socket, state);
     has_changed
 }
 
-/// Builds the parameters of an accept and the descriptor of the new connection.
+/// Builds the parameters for `accept` and the new connection's descriptor.
 fn accept(
     kind: EventKind,
     call: &Network,
@@ -210,7 +208,7 @@ fn accept(
 
     let mut parameters: Parameters =
         vec![new_fd("fd", call.result, &fd), text_or_null("tuple", tuple)];
-    // Falco has parameters for the queue of the listening socket, which Tiercel does not capture.
+    // Falco reports the accept queue here, but Tiercel doesn't capture it.
     parameters.extend(["queuepct", "queuelen", "queuemax"].map(empty));
     if kind == kinds::ACCEPT4 {
         parameters.push(hex("flags", u64::from(uint(call.arguments[3]))));
@@ -218,12 +216,12 @@ fn accept(
     (parameters, fd)
 }
 
-/// Builds the parameters and the descriptor of a bind.
+/// Builds the parameters and descriptor for `bind`.
 fn bind(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
     let number = i64::from(call.fd);
 
-    // A completed io_uring request has no pointer to the given address any more, so the address of
-    // the socket is used instead.
+    // A completed io_uring request no longer points to the requested address, so fall back to the
+    // socket's local address.
     let local = call
         .socket
         .as_ref()
@@ -238,14 +236,14 @@ fn bind(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, File
     };
     let parameters = vec![
         errno("res", call.result),
-        text_or_empty("addr", given),
-        used_fd("fd", number, &fd),
+        address_or_empty("addr", given),
+        resolved_fd("fd", number, &fd),
     ];
     (parameters, fd)
 }
 
-/// Updates the state of a socket after a successful bind, and returns its descriptor. A socket that
-/// is bound to a specific port is a server.
+/// Updates a socket's state after a successful `bind` and returns its descriptor. A socket bound to
+/// a specific port is considered a server.
 fn bind_socket(
     number: i64,
     socket: &SocketObject,
@@ -254,9 +252,9 @@ fn bind_socket(
 ) -> FileDescriptor {
     let local = sockets::endpoint(socket.local.as_ref());
 
-    // `given` is the address that the program has passed. With port 0, the kernel chooses a port.
+    // Prefer the requested address, where port 0 means that the kernel picks the port.
     let endpoint = sockets::endpoint(given).or(local);
-    let is_server = endpoint.is_some_and(|end| end.port != 0);
+    let is_server = endpoint.is_some_and(|endpoint| endpoint.port != 0);
     let state = SocketState {
         role: if is_server {
             Role::Server
@@ -269,9 +267,9 @@ fn bind_socket(
 
     let mut fd = sockets::descriptor(number, socket, state);
 
-    // Without a specific port, the socket is named after the address as it was passed.
+    // If no port was specified, name the socket after the requested address.
     if !is_server {
-        let address = given.and_then(sockets::address_text);
+        let address = given.and_then(sockets::format_address);
         fd.name = address.unwrap_or_default().into();
     }
     fd.name_changed = !fd.name.is_empty();
@@ -296,20 +294,20 @@ fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
 
     let parameters = vec![
         errno("res", call.result),
-        used_fd("fd", number, &fd),
+        resolved_fd("fd", number, &fd),
         signed("backlog", i64::from(int(call.arguments[1]))),
     ];
     (parameters, fd)
 }
 
-/// Builds the parameters and the descriptor of sendto, sendmsg and sendmmsg.
+/// Builds the parameters and descriptor for `sendto`, `sendmsg` and `sendmmsg`.
 fn send(
     kind: EventKind,
     call: &Network,
     context: &mut ParameterContext<'_>,
 ) -> (Parameters, FileDescriptor) {
     let peer = sockets::endpoint(call.given.as_ref());
-    // sendmsg has its flags as the third argument, the other calls as the fourth.
+    // The flags are the third argument to `sendmsg` and the fourth to the other calls.
     let flags = if kind == kinds::SENDMSG {
         call.arguments[2]
     } else {
@@ -331,16 +329,16 @@ fn send(
             .socket
             .as_ref()
             .and_then(|socket| sockets::endpoint(socket.local.as_ref()));
-        sockets::tuple_text(local, Some(peer))
+        sockets::format_tuple(local, Some(peer))
     });
 
     let res = errno("res", call.result);
     let data = bytes("data", &call.data);
-    let fd_parameter = used_fd("fd", i64::from(call.fd), &fd);
+    let fd_parameter = resolved_fd("fd", i64::from(call.fd), &fd);
     let size = unsigned("size", size(kind, call));
     let tuple = text_or_null("tuple", tuple);
 
-    // Falco's order of the parameters depends on the system call.
+    // Falco's parameter order varies by syscall.
     let parameters = match kind {
         kinds::SENDMMSG => vec![res, fd_parameter, size, data, tuple],
         _ => vec![res, data, fd_parameter, size, tuple],
@@ -348,7 +346,7 @@ fn send(
     (parameters, fd)
 }
 
-/// Builds the parameters and the descriptor of recvfrom, recvmsg and recvmmsg.
+/// Builds the parameters and descriptor for `recvfrom`, `recvmsg` and `recvmmsg`.
 fn receive(
     kind: EventKind,
     call: &Network,
@@ -356,22 +354,22 @@ fn receive(
 ) -> (Parameters, FileDescriptor) {
     let fd = transfer(call, sockets::endpoint(call.given.as_ref()), context);
 
-    // The tuple is the source and the destination of a datagram, so TCP has none.
+    // The tuple is a datagram's source and destination, so it doesn't apply to TCP.
     let tuple = match &fd.socket {
         Some(socket) if socket.protocol != L4Protocol::Tcp && socket.remote.is_some() => {
-            sockets::tuple_text(socket.remote, socket.local)
+            sockets::format_tuple(socket.remote, socket.local)
         }
         _ => None,
     };
 
     let res = errno("res", call.result);
     let data = bytes("data", &call.data);
-    let fd_parameter = used_fd("fd", i64::from(call.fd), &fd);
+    let fd_parameter = resolved_fd("fd", i64::from(call.fd), &fd);
     let size = unsigned("size", size(kind, call));
     let tuple = text_or_null("tuple", tuple);
     let control = || text_or_null("msgcontrol", None);
 
-    // Falco's order of the parameters depends on the system call.
+    // Falco's parameter order varies by syscall.
     let parameters = match kind {
         kinds::RECVFROM => vec![res, data, tuple, fd_parameter, size],
         kinds::RECVMSG => vec![res, size, data, tuple, control(), fd_parameter],
@@ -380,7 +378,7 @@ fn receive(
     (parameters, fd)
 }
 
-/// Returns the file descriptor of a TCP socket that connects with its first data.
+/// Returns the descriptor for a TCP Fast Open send, which also connects the socket.
 fn connect_and_send(
     call: &Network,
     socket: &SocketObject,
@@ -403,8 +401,8 @@ fn connect_and_send(
     }
 }
 
-/// Returns the file descriptor of a socket that sends or receives. Unless the socket uses TCP, a
-/// successful call also stores `peer` as its latest peer.
+/// Returns the descriptor for a send or receive. For non-TCP sockets, a successful call also
+/// records `peer` as the latest peer.
 fn transfer(
     call: &Network,
     peer: Option<Endpoint>,
@@ -415,27 +413,27 @@ fn transfer(
         return unknown_descriptor(number);
     };
 
-    let before = context.sockets.get_or_infer(socket);
+    let previous = context.sockets.get_or_infer(socket);
     let has_new_peer =
         peer.is_some() && sockets::protocol(socket) != L4Protocol::Tcp && call.result >= 0;
     if !has_new_peer {
-        return sockets::descriptor(number, socket, before);
+        return sockets::descriptor(number, socket, previous);
     }
 
-    // A socket whose role is not known yet counts as a client.
-    let role = if before.role == Role::Unknown {
+    // Assume that a socket with an unknown role is a client.
+    let role = if previous.role == Role::Unknown {
         Role::Client
     } else {
-        before.role
+        previous.role
     };
     let state = SocketState {
         role,
         peer,
-        connected: before.connected,
+        connected: previous.connected,
     };
     context.sockets.set(socket, state);
     FileDescriptor {
-        name_changed: before.peer != peer,
+        name_changed: previous.peer != peer,
         ..sockets::descriptor(number, socket, state)
     }
 }
@@ -451,11 +449,11 @@ fn other(
         kinds::SHUTDOWN => {
             vec![
                 errno("res", call.result),
-                used_fd("fd", number, &fd),
+                resolved_fd("fd", number, &fd),
                 choice("how", call.arguments[1], SHUTDOWN_HOW),
             ]
         }
-        _ => vec![errno("res", call.result), used_fd("fd", number, &fd)],
+        _ => vec![errno("res", call.result), resolved_fd("fd", number, &fd)],
     };
     (parameters, fd)
 }
@@ -468,8 +466,8 @@ fn size(kind: EventKind, call: &Network) -> u64 {
     }
 }
 
-fn text_or_empty(name: &'static str, address: Option<&Address>) -> Parameter {
-    match address.and_then(sockets::address_text) {
+fn address_or_empty(name: &'static str, address: Option<&Address>) -> Parameter {
+    match address.and_then(sockets::format_address) {
         Some(address) => super::text(name, address),
         None => empty(name),
     }

@@ -1,4 +1,4 @@
-//! Events of open, openat, openat2, creat and open_by_handle_at.
+//! Events for `open`, `openat`, `openat2`, `creat` and `open_by_handle_at`.
 
 use tiercel_agent_capture::kernel_event::{Open, UserPath};
 use tiercel_alert::Text;
@@ -11,38 +11,42 @@ use tiercel_detection::event::{
 };
 
 use super::{
-    Built, EMPTY, ParameterContext, files, flags, hex, links, new_fd, parameter, path, plain_path,
-    unsigned,
+    EMPTY, EventPayload, ParameterContext, files, flags, hex, links, new_fd, parameter, path,
+    plain_path, unsigned,
 };
 
-/// `O_CREAT`, `O_DIRECTORY`, and the bit that distinguishes `O_TMPFILE` from the latter.
+/// Open flags. `O_TMPFILE` here excludes the `O_DIRECTORY` bit.
 const O_CREAT: u32 = 0o100;
 const O_DIRECTORY: u32 = 0o200_000;
 const O_TMPFILE: u32 = 0o20_000_000;
 
-/// System call number of creat.
+/// The `creat` syscall number.
 const CREAT: u32 = 85;
 
-/// Number of parameters of openat2, which has the most.
+/// The number of parameters in an `openat2` event, which has more than the other open events.
 const PARAMETERS_MAX: usize = 8;
 
-/// Builds the event of an open.
-pub(crate) fn open(kind: EventKind, open: &Open, context: &mut ParameterContext<'_>) -> Built {
+/// Builds an open event.
+pub(crate) fn open(
+    kind: EventKind,
+    open: &Open,
+    context: &mut ParameterContext<'_>,
+) -> EventPayload {
     let (name, raw_name) = names(kind, open, context);
     let mut fd = FileDescriptor::named(-1, name, raw_name);
-    describe(&mut fd, open, context);
+    apply_result(&mut fd, open, context);
 
     let is_certain = open.file.is_some() && !open.uncertain;
-    // The kernel reports no file for an io_uring request without completion, or if the descriptor
-    // was closed at once.
+    // The kernel doesn't report a file if an io_uring request has no completion or the descriptor
+    // was closed immediately.
     if open.result >= 0
         && !is_certain
-        && let Some(file) = links::opened_file(&given(open), context)
+        && let Some(file) = links::opened_file(&user_path(open), context)
     {
         files::add_aliases(&mut fd, &file, context);
     }
 
-    Built {
+    EventPayload {
         kind,
         result: Some(open.result),
         parameters: parameters(kind, open, &fd),
@@ -55,7 +59,7 @@ pub(crate) fn open(kind: EventKind, open: &Open, context: &mut ParameterContext<
     }
 }
 
-fn given(open: &Open) -> UserPath {
+fn user_path(open: &Open) -> UserPath {
     UserPath {
         directory_fd: open.directory_fd,
         directory: open.directory.clone(),
@@ -68,19 +72,18 @@ fn names(kind: EventKind, open: &Open, context: &ParameterContext<'_>) -> (Text,
     if kind == kinds::OPEN_BY_HANDLE_AT {
         let name = match &open.file {
             Some(file) => file.path.clone(),
-            None => files::absolute(&given(open), context),
+            None => files::absolute(&user_path(open), context),
         };
         (name, EMPTY.clone())
     } else if is_clean(&open.given) {
         (open.given.clone(), open.given.clone())
     } else {
-        let name = files::absolute(&given(open), context);
+        let name = files::absolute(&user_path(open), context);
         (name, files::raw_name(&open.given))
     }
 }
 
-/// Adds the result of the call to the descriptor.
-fn describe(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext<'_>) {
+fn apply_result(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext<'_>) {
     if open.result >= 0 {
         fd.number = open.result;
         fd.kind = Some(if open.flags & O_DIRECTORY != 0 {
@@ -97,12 +100,12 @@ fn describe(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext
         fd.lower_layer = file.lower_layer;
         files::add_aliases(fd, file, context);
     }
-    if let Some(origin) = &open.origin {
-        files::add_alias(fd, origin);
+    if let Some(real_path) = &open.real_path {
+        files::add_alias(fd, real_path);
     }
 }
 
-/// Builds the parameters of an open, in the order that Falco has for each system call.
+/// Builds the parameters in Falco's order for each syscall.
 fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
     let call_flags = || open_flags(open, fd);
     let directory = |name| files::directory_parameter(name, open.directory_fd, &open.directory);
@@ -138,7 +141,7 @@ fn open_flags(open: &Open, fd: &FileDescriptor) -> Parameter {
     flags("flags", bits, FILE_FLAGS)
 }
 
-/// Creates the parameter `mode`, which is 0 unless the call may create a file.
+/// Creates the `mode` parameter, which is 0 unless the call can create a file.
 fn mode(open: &Open) -> Parameter {
     let is_used = open.syscall == CREAT || open.flags & (O_CREAT | O_TMPFILE) != 0;
     let mode = if is_used { open.mode & 0o7777 } else { 0 };

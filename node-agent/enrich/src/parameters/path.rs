@@ -1,25 +1,25 @@
-//! Events of system calls with one or two paths.
+//! Events for syscalls that take one or two paths.
 
 use tiercel_agent_capture::kernel_event::{PathCall, UserPath};
 use tiercel_detection::event::flags::{
     FCHOWNAT_FLAGS, LINKAT_FLAGS, MOUNT_FLAGS, RENAMEAT2_FLAGS, UMOUNT_FLAGS, UNLINKAT_FLAGS,
-    ppm_fchownat_flags, ppm_same_flags,
+    ppm_fchownat_flags, ppm_masked_flags,
 };
 use tiercel_detection::event::{
     EventKind, FileDescriptor, FlagTable, Parameter, ParameterValue, Parameters, Trust, kinds,
 };
 
 use super::{
-    Built, ParameterContext, errno, files, flags, hex, int, parameter, path, text, uint,
-    unknown_descriptor, unsigned, used_fd,
+    EventPayload, ParameterContext, errno, files, flags, hex, int, parameter, path, resolved_fd,
+    text, uint, unknown_descriptor, unsigned,
 };
 
-/// Builds the event of a system call with paths.
+/// Builds a path syscall event.
 pub(crate) fn path_call(
     kind: EventKind,
     call: &PathCall,
     context: &mut ParameterContext<'_>,
-) -> Built {
+) -> EventPayload {
     let fd = descriptor(kind, call, context);
     let by_descriptor = matches!(
         kind,
@@ -30,7 +30,7 @@ pub(crate) fn path_call(
     } else {
         Trust::User
     };
-    Built {
+    EventPayload {
         kind,
         result: Some(call.result),
         parameters: parameters(kind, call, fd.as_ref(), context),
@@ -39,8 +39,8 @@ pub(crate) fn path_call(
     }
 }
 
-/// Returns the `fd.*` fields of a call. As in Falco, system calls whose first argument is a file
-/// descriptor have these fields, except rename and link.
+/// Returns a call's `fd.*` fields. As in Falco, they're set for syscalls whose first argument is a
+/// file descriptor, except the rename and link families.
 fn descriptor(
     kind: EventKind,
     call: &PathCall,
@@ -67,7 +67,7 @@ fn descriptor(
     }
 }
 
-/// Builds the parameters of a system call that takes a path or changes a file by its descriptor.
+/// Builds the parameters for a syscall that takes a path or modifies a file by descriptor.
 fn parameters(
     kind: EventKind,
     call: &PathCall,
@@ -81,22 +81,22 @@ fn parameters(
         | kinds::TRUNCATE
         | kinds::CHROOT
         | kinds::CHDIR
-        | kinds::FCHDIR => one_path(kind, call, fd, context),
+        | kinds::FCHDIR => single_path_parameters(kind, call, fd, context),
         kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT => {
-            creation(kind, call, context)
+            create_parameters(kind, call, context)
         }
         kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2 | kinds::LINK | kinds::LINKAT => {
-            from_to(kind, call, context)
+            two_path_parameters(kind, call, context)
         }
-        kinds::SYMLINK | kinds::SYMLINKAT => symbolic_link(kind, call, context),
+        kinds::SYMLINK | kinds::SYMLINKAT => symlink_parameters(kind, call, context),
         kinds::CHMOD | kinds::FCHMOD | kinds::FCHMODAT | kinds::FCHMODAT2 => {
-            permissions(kind, call, fd, context)
+            chmod_parameters(kind, call, fd, context)
         }
         kinds::CHOWN | kinds::LCHOWN | kinds::FCHOWN | kinds::FCHOWNAT => {
-            ownership(kind, call, fd, context)
+            chown_parameters(kind, call, fd, context)
         }
         kinds::MOUNT | kinds::UMOUNT | kinds::UMOUNT2 | kinds::OPEN_TREE | kinds::MOVE_MOUNT => {
-            mounting(kind, call, context)
+            mount_parameters(kind, call, context)
         }
         kinds::SETXATTR
         | kinds::LSETXATTR
@@ -104,16 +104,16 @@ fn parameters(
         | kinds::SETXATTRAT
         | kinds::REMOVEXATTR
         | kinds::LREMOVEXATTR
-        | kinds::FREMOVEXATTR => extended_attribute(call, fd, context),
+        | kinds::FREMOVEXATTR => xattr_parameters(call, fd, context),
         kinds::UTIME | kinds::UTIMES | kinds::FUTIMESAT | kinds::UTIMENSAT => {
-            file_times(kind, call, context)
+            utime_parameters(kind, call, context)
         }
         _ => Parameters::new(),
     }
 }
 
-/// Builds the parameters of calls such as unlink and chdir, which have one path or descriptor.
-fn one_path(
+/// Builds the parameters for calls with a single path or descriptor, such as `unlink` and `chdir`.
+fn single_path_parameters(
     kind: EventKind,
     call: &PathCall,
     fd: Option<&FileDescriptor>,
@@ -127,43 +127,51 @@ fn one_path(
             res,
             directory("dirfd", &call.first),
             path_parameter("name", &call.first, context),
-            same_flags("flags", call, 2, UNLINKAT_FLAGS),
+            passthrough_flags("flags", call, 2, UNLINKAT_FLAGS),
         ],
         _ => vec![res, path_parameter("path", &call.first, context)],
     }
 }
 
-/// Builds the parameters of mkdir, mknod and their variants with a directory argument.
-fn creation(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+/// Builds the parameters for `mkdir`, `mknod` and their `*at` variants.
+fn create_parameters(
+    kind: EventKind,
+    call: &PathCall,
+    context: &ParameterContext<'_>,
+) -> Parameters {
     let mut list: Parameters = vec![errno("res", call.result)];
-    let relative = kind == kinds::MKDIRAT || kind == kinds::MKNODAT;
-    if relative {
+    let has_dirfd = kind == kinds::MKDIRAT || kind == kinds::MKNODAT;
+    if has_dirfd {
         list.push(directory("dirfd", &call.first));
     }
     list.push(path_parameter("path", &call.first, context));
 
-    let mode = argument(call, if relative { 2 } else { 1 });
+    let mode = argument(call, if has_dirfd { 2 } else { 1 });
     if kind == kinds::MKDIR || kind == kinds::MKDIRAT {
         list.push(hex("mode", u64::from(mode)));
     } else {
         list.push(parameter("mode", ParameterValue::Mode(mode)));
         list.push(unsigned(
             "dev",
-            u64::from(argument(call, if relative { 3 } else { 2 })),
+            u64::from(argument(call, if has_dirfd { 3 } else { 2 })),
         ));
     }
     list
 }
 
-/// Builds the parameters of rename, link and their variants, which have an old and a new path.
-fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+/// Builds the parameters for `rename`, `link` and their variants.
+fn two_path_parameters(
+    kind: EventKind,
+    call: &PathCall,
+    context: &ParameterContext<'_>,
+) -> Parameters {
     let missing = UserPath::default();
     let to = call.second.as_ref().unwrap_or(&missing);
     let res = errno("res", call.result);
     let old = path_parameter("oldpath", &call.first, context);
     let new = path_parameter("newpath", to, context);
 
-    // linkat and renameat2 have their flags as the fifth argument.
+    // The flags are the fifth argument to `linkat` and `renameat2`.
     let flags_position = 4;
 
     match kind {
@@ -174,7 +182,7 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
             old,
             directory("newdir", to),
             new,
-            same_flags("flags", call, flags_position, LINKAT_FLAGS),
+            passthrough_flags("flags", call, flags_position, LINKAT_FLAGS),
         ],
         // The remaining calls are renameat and renameat2.
         _ => {
@@ -186,14 +194,23 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
                 new,
             ];
             if kind == kinds::RENAMEAT2 {
-                list.push(same_flags("flags", call, flags_position, RENAMEAT2_FLAGS));
+                list.push(passthrough_flags(
+                    "flags",
+                    call,
+                    flags_position,
+                    RENAMEAT2_FLAGS,
+                ));
             }
             list
         }
     }
 }
 
-fn symbolic_link(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+fn symlink_parameters(
+    kind: EventKind,
+    call: &PathCall,
+    context: &ParameterContext<'_>,
+) -> Parameters {
     let missing = UserPath::default();
     let link = call.second.as_ref().unwrap_or(&missing);
     let res = errno("res", call.result);
@@ -205,8 +222,7 @@ fn symbolic_link(kind: EventKind, call: &PathCall, context: &ParameterContext<'_
     }
 }
 
-/// Builds the parameters of chmod and its variants.
-fn permissions(
+fn chmod_parameters(
     kind: EventKind,
     call: &PathCall,
     fd: Option<&FileDescriptor>,
@@ -230,8 +246,7 @@ fn permissions(
     }
 }
 
-/// Builds the parameters of chown and its variants.
-fn ownership(
+fn chown_parameters(
     kind: EventKind,
     call: &PathCall,
     fd: Option<&FileDescriptor>,
@@ -239,7 +254,6 @@ fn ownership(
 ) -> Parameters {
     let res = errno("res", call.result);
 
-    // Makes a parameter from the user or group ID at this position among the call's arguments.
     let id = |name, index| unsigned(name, u64::from(argument(call, index)));
     match kind {
         kinds::FCHOWN => vec![
@@ -269,15 +283,16 @@ fn ownership(
     }
 }
 
-/// Builds the parameters of a call that sets or removes an extended attribute. Falco has none.
-fn extended_attribute(
+/// Builds the parameters for setting or removing an extended attribute. Falco doesn't define any
+/// for these calls.
+fn xattr_parameters(
     call: &PathCall,
     fd: Option<&FileDescriptor>,
     context: &ParameterContext<'_>,
 ) -> Parameters {
     let file = match fd {
         Some(fd) => super::plain_path("path", &fd.name),
-        None => normalised_path("path", &call.first, context),
+        None => normalized_path("path", &call.first, context),
     };
     vec![
         errno("res", call.result),
@@ -286,47 +301,55 @@ fn extended_attribute(
     ]
 }
 
-/// Builds the parameters of a call that sets the times of a file. Falco has none. `times` is `now`,
-/// or `given` if the program has passed times.
-fn file_times(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+/// Builds the parameters for setting file timestamps. Falco doesn't define any for these calls.
+/// `times` is `given` if the caller passed explicit timestamps, and `now` otherwise.
+fn utime_parameters(
+    kind: EventKind,
+    call: &PathCall,
+    context: &ParameterContext<'_>,
+) -> Parameters {
     let has_directory = matches!(kind, kinds::FUTIMESAT | kinds::UTIMENSAT);
     let pointer = call.arguments[if has_directory { 2 } else { 1 }];
     vec![
         errno("res", call.result),
-        normalised_path("path", &call.first, context),
+        normalized_path("path", &call.first, context),
         text("times", if pointer == 0 { "now" } else { "given" }),
     ]
 }
 
-/// Builds the parameters of mount, umount and umount2, and of the calls with which newer tools mount:
-/// open_tree names the source of a bind mount, and move_mount its target.
-fn mounting(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
+/// Builds the parameters for `mount`, `umount`, `umount2` and the new mount API, where `open_tree`
+/// specifies a bind mount's source and `move_mount` its target.
+fn mount_parameters(
+    kind: EventKind,
+    call: &PathCall,
+    context: &ParameterContext<'_>,
+) -> Parameters {
     let res = errno("res", call.result);
     match kind {
         kinds::MOUNT => {
             let missing = UserPath::default();
-            let point = call.second.as_ref().unwrap_or(&missing);
+            let mount_point = call.second.as_ref().unwrap_or(&missing);
             vec![
                 res,
                 text("dev", call.first.given.clone()),
-                path_parameter("dir", point, context),
+                path_parameter("dir", mount_point, context),
                 text("type", call.text.clone()),
-                same_flags("flags", call, 3, MOUNT_FLAGS),
+                passthrough_flags("flags", call, 3, MOUNT_FLAGS),
             ]
         }
         // Without this flag, the call only opens the path.
         kinds::OPEN_TREE if argument(call, 2) & libc::OPEN_TREE_CLONE == 0 => vec![res],
-        kinds::OPEN_TREE => vec![res, normalised_path("dev", &call.first, context)],
+        kinds::OPEN_TREE => vec![res, normalized_path("dev", &call.first, context)],
         kinds::MOVE_MOUNT => {
-            let point = call.second.iter();
-            let point = point.map(|point| normalised_path("dir", point, context));
-            std::iter::once(res).chain(point).collect()
+            let mount_point = call.second.iter();
+            let dir = mount_point.map(|point| normalized_path("dir", point, context));
+            std::iter::once(res).chain(dir).collect()
         }
         kinds::UMOUNT2 => {
             vec![
                 res,
                 path_parameter("name", &call.first, context),
-                same_flags("flags", call, 1, UMOUNT_FLAGS),
+                passthrough_flags("flags", call, 1, UMOUNT_FLAGS),
             ]
         }
         _ => vec![res, path_parameter("name", &call.first, context)],
@@ -341,9 +364,9 @@ fn path_parameter(
     path(name, &given.given, || files::absolute(given, context))
 }
 
-/// Creates a parameter whose path is absolute and without `..`, however the program has passed it.
-/// An empty path stands for the file of the directory descriptor.
-fn normalised_path(
+/// Creates a parameter with an absolute, normalized path. An empty path refers to the directory
+/// descriptor itself.
+fn normalized_path(
     name: &'static str,
     given: &UserPath,
     context: &ParameterContext<'_>,
@@ -355,14 +378,14 @@ fn argument(call: &PathCall, index: usize) -> u32 {
     uint(call.arguments[index])
 }
 
-/// Creates a parameter for flags with the same values in Linux and in Falco.
-fn same_flags(
+/// Creates a parameter for flags that have the same values in Linux and Falco.
+fn passthrough_flags(
     name: &'static str,
     call: &PathCall,
     index: usize,
     table: &'static FlagTable,
 ) -> Parameter {
-    flags(name, ppm_same_flags(call.arguments[index], table), table)
+    flags(name, ppm_masked_flags(call.arguments[index], table), table)
 }
 
 fn directory(name: &'static str, given: &UserPath) -> Parameter {
@@ -370,5 +393,5 @@ fn directory(name: &'static str, given: &UserPath) -> Parameter {
 }
 
 fn descriptor_parameter(name: &'static str, fd: Option<&FileDescriptor>) -> Parameter {
-    fd.map_or_else(|| super::empty(name), |fd| used_fd(name, fd.number, fd))
+    fd.map_or_else(|| super::empty(name), |fd| resolved_fd(name, fd.number, fd))
 }

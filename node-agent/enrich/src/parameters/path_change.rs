@@ -1,27 +1,27 @@
-//! Events about paths that were changed during a system call.
+//! Events for path arguments that were modified during a syscall.
 
 use tiercel_agent_capture::kernel_event::PathChange;
-use tiercel_agent_capture::kind_of;
+use tiercel_agent_capture::syscall_kind;
 use tiercel_detection::event::{Trust, kinds};
 
-use super::{Built, text, unsigned};
+use super::{EventPayload, text, unsigned};
 
 /// Value of `evt.asynctype`.
 const NAME: &str = "path_changed";
 
-/// Builds the event for a path that differed between the start and the end of a system call. The
-/// parameter `data` contains the name of the system call and both paths.
-pub(crate) fn path_change(change: &PathChange) -> Built {
-    let call = kind_of(change.syscall).map_or("", |kind| kind.name());
+/// Builds the event for a path that changed between syscall entry and exit. The `data` parameter
+/// contains the syscall name and both paths.
+pub(crate) fn path_change(change: &PathChange) -> EventPayload {
+    let call = syscall_kind(change.syscall).map_or("", |kind| kind.name());
     let pairs = change
-        .then
+        .at_entry
         .iter()
-        .zip(&change.now)
-        .filter(|(then, now)| then != now);
+        .zip(&change.at_exit)
+        .filter(|(on_entry, on_exit)| on_entry != on_exit);
     let paths: Vec<String> = pairs
-        .map(|(then, now)| format!("{then} -> {now}"))
+        .map(|(on_entry, on_exit)| format!("{on_entry} -> {on_exit}"))
         .collect();
-    Built {
+    EventPayload {
         kind: kinds::ASYNCEVENT,
         result: Some(change.result),
         parameters: vec![

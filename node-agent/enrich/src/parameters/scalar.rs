@@ -1,24 +1,28 @@
-//! Events of system calls with numeric arguments.
+//! Events for syscalls with numeric arguments.
 
 use tiercel_agent_capture::kernel_event::Scalar;
 use tiercel_detection::event::flags::{
     BPF_COMMANDS, CLONE_FLAGS, DELETE_MODULE_FLAGS, FILE_FLAGS, FINIT_MODULE_FLAGS, FSCONFIG_CMDS,
     IO_URING_SETUP_FLAGS, MEMFD_CREATE_FLAGS, PIDFD_OPEN_FLAGS, PRCTL_OPTIONS, PTRACE_REQUESTS,
     SIGNALS, SPLICE_FLAGS, ppm_clone_flags, ppm_delete_module_flags, ppm_descriptor_flags,
-    ppm_ptrace_request, ppm_same_flags,
+    ppm_masked_flags, ppm_ptrace_request,
 };
 use tiercel_detection::event::{EventKind, FdKind, FileDescriptor, Parameters, Trust, kinds};
 
 use super::{
-    Built, EMPTY, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd,
+    EMPTY, EventPayload, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd,
     optional_fd, plain_fd, signed, text, typed_descriptor, uint, unknown_descriptor, unsigned,
 };
 
-/// `PR_SET_NAME`, the only option for which the text argument is captured.
+/// The only `prctl` option whose string argument is captured.
 const PR_SET_NAME: u64 = 15;
 
-/// Builds the event of a system call with numeric arguments.
-pub(crate) fn scalar(kind: EventKind, call: &Scalar, context: &mut ParameterContext<'_>) -> Built {
+/// Builds the event for a syscall with numeric arguments.
+pub(crate) fn scalar(
+    kind: EventKind,
+    call: &Scalar,
+    context: &mut ParameterContext<'_>,
+) -> EventPayload {
     let fd = descriptor(kind, call, context);
     let parameters = match kind {
         kinds::SETUID
@@ -31,16 +35,16 @@ pub(crate) fn scalar(kind: EventKind, call: &Scalar, context: &mut ParameterCont
         | kinds::SETNS
         | kinds::UNSHARE
         | kinds::SETSID
-        | kinds::SETPGID => identity(kind, call, fd.as_ref(), context),
+        | kinds::SETPGID => identity_parameters(kind, call, fd.as_ref(), context),
         kinds::MEMFD_CREATE
         | kinds::BPF
         | kinds::USERFAULTFD
         | kinds::PIDFD_OPEN
         | kinds::PIDFD_GETFD
-        | kinds::IO_URING_SETUP => new_descriptor(kind, call, fd.as_ref(), context),
-        _ => other(kind, call, fd.as_ref(), context),
+        | kinds::IO_URING_SETUP => new_fd_parameters(kind, call, fd.as_ref(), context),
+        _ => other_parameters(kind, call, fd.as_ref(), context),
     };
-    Built {
+    EventPayload {
         kind,
         result: Some(call.result),
         parameters,
@@ -68,8 +72,8 @@ fn descriptor(
         kinds::IO_URING_SETUP => created_fd(FdKind::IoUring),
         kinds::PIDFD_GETFD => created_fd(FdKind::Unknown),
         kinds::SETNS | kinds::FINIT_MODULE | kinds::SPLICE | kinds::PIDFD_SEND_SIGNAL => {
-            // The descriptor of splice is its output, the third argument. The other calls have
-            // their descriptor as the first argument.
+            // For `splice`, use the output descriptor (the third argument). The other calls take
+            // their descriptor first.
             let argument = if kind == kinds::SPLICE { 2 } else { 0 };
             let number = i64::from(int(call.arguments[argument]));
             Some(match &call.file {
@@ -81,8 +85,8 @@ fn descriptor(
     }
 }
 
-/// Parameters of system calls that change credentials, namespaces or IDs.
-fn identity(
+/// Builds the parameters for syscalls that change credentials, namespaces or IDs.
+fn identity_parameters(
     kind: EventKind,
     call: &Scalar,
     fd: Option<&FileDescriptor>,
@@ -91,8 +95,6 @@ fn identity(
     let res = errno("res", call.result);
     let [first, second, third, ..] = call.arguments.map(uint);
 
-    // `context.user`, `context.group` and `context.pid` add the name to an ID. `ppm_clone_flags`
-    // translates the flags of Linux into Falco's.
     match kind {
         kinds::SETUID => vec![res, context.user("uid", first)],
         kinds::SETGID => vec![res, context.group("gid", first)],
@@ -155,8 +157,8 @@ fn identity(
     }
 }
 
-/// Parameters of system calls that create a file descriptor.
-fn new_descriptor(
+/// Builds the parameters for syscalls that create a file descriptor.
+fn new_fd_parameters(
     kind: EventKind,
     call: &Scalar,
     fd: Option<&FileDescriptor>,
@@ -168,15 +170,14 @@ fn new_descriptor(
     };
     let [first, second, third, ..] = call.arguments;
 
-    // The `ppm_*` functions translate the numbers of Linux into Falco's. `empty` is a parameter of
-    // Falco whose value Tiercel does not capture.
+    // `empty` marks Falco parameters that Tiercel doesn't capture.
     match kind {
         kinds::MEMFD_CREATE => vec![
             result_fd("fd"),
             text("name", call.text.clone()),
             flags(
                 "flags",
-                ppm_same_flags(second, MEMFD_CREATE_FLAGS),
+                ppm_masked_flags(second, MEMFD_CREATE_FLAGS),
                 MEMFD_CREATE_FLAGS,
             ),
         ],
@@ -220,9 +221,8 @@ fn new_descriptor(
     }
 }
 
-/// Parameters of the system calls that neither change the identity of a process nor create a file
-/// descriptor.
-fn other(
+/// Builds the parameters for all remaining syscalls, in Falco's order.
+fn other_parameters(
     kind: EventKind,
     call: &Scalar,
     fd: Option<&FileDescriptor>,
@@ -233,8 +233,6 @@ fn other(
     let signal = |argument| choice("sig", u64::from(uint(argument)), SIGNALS);
     let pid = |name, argument| context.pid(name, i64::from(int(argument)));
 
-    // The parameters are in Falco's order, and the `ppm_*` functions translate the numbers of Linux
-    // into Falco's. `empty` is a parameter whose value Tiercel does not capture.
     match kind {
         kinds::PTRACE => vec![
             res,
@@ -261,7 +259,7 @@ fn other(
                 text("uargs", call.text.clone()),
                 flags(
                     "flags",
-                    ppm_same_flags(third, FINIT_MODULE_FLAGS),
+                    ppm_masked_flags(third, FINIT_MODULE_FLAGS),
                     FINIT_MODULE_FLAGS,
                 ),
             ]
@@ -297,7 +295,7 @@ fn other(
                 unsigned("size", call.arguments[4]),
                 flags(
                     "flags",
-                    ppm_same_flags(call.arguments[5], SPLICE_FLAGS),
+                    ppm_masked_flags(call.arguments[5], SPLICE_FLAGS),
                     SPLICE_FLAGS,
                 ),
             ]

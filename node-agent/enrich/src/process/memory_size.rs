@@ -1,19 +1,19 @@
-//! Memory size of a process, for the limit of the process table.
+//! Estimates per-process memory use for the process table's size limit.
 
 use tiercel_alert::Text;
 use tiercel_detection::event::{Origin, Process};
 
-/// Fixed size of a process: the struct, its table entry, its list of ancestors, and the headers of
-/// its texts.
+/// Fixed per-process overhead: the struct, its table entry, its ancestor list and its string
+/// headers.
 const BASE_BYTES: usize = 1024;
 
-/// Overhead of a text in a list: reference, counters and allocator.
-const LISTED_BYTES: usize = 48;
+/// Overhead per string in a list: the pointer, reference counts and allocator metadata.
+const LIST_ITEM_BYTES: usize = 48;
 
-/// Returns the maximum memory size of a process. Texts that several processes share are counted for
-/// each of them, so that the real size of the table never exceeds its limit.
+/// Returns an upper bound on the memory used to store a process. Shared strings are charged to
+/// every process that uses them, so the table's actual size never exceeds its limit.
 pub(super) fn memory_size(process: &Process) -> usize {
-    let texts = [
+    let strings = [
         &process.exe,
         &process.exe_path,
         &process.arguments_text,
@@ -23,9 +23,9 @@ pub(super) fn memory_size(process: &Process) -> usize {
     let streams = process
         .descriptors
         .iter()
-        .flat_map(|descriptors| descriptors.standard.iter().flatten());
+        .flat_map(|descriptors| descriptors.stdio.iter().flatten());
     let origin = process.origin.as_deref();
-    let text_bytes: usize = texts
+    let text_bytes: usize = strings
         .into_iter()
         .chain(&process.script)
         .chain(origin.and_then(Origin::name))
@@ -51,9 +51,12 @@ pub(super) fn memory_size(process: &Process) -> usize {
         + list_size(&process.arguments)
         + list_size(&process.environment)
         + exited_ancestor_bytes
-        + size_of_val(&*process.forebears)
+        + size_of_val(&*process.fork_chain)
 }
 
-fn list_size(texts: &[Text]) -> usize {
-    texts.iter().map(|text| text.len() + LISTED_BYTES).sum()
+fn list_size(strings: &[Text]) -> usize {
+    strings
+        .iter()
+        .map(|text| text.len() + LIST_ITEM_BYTES)
+        .sum()
 }

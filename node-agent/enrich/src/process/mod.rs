@@ -1,4 +1,4 @@
-//! The process table: the current attributes and the ancestors of every process.
+//! The process table, which tracks every process's current attributes and ancestry.
 
 mod memory_size;
 pub(super) mod privileges;
@@ -16,28 +16,28 @@ use self::memory_size::memory_size;
 use self::privileges::Privileges;
 use self::string_interner::StringInterner;
 
-/// Limit of processes; Falco's default for its thread table.
+/// Matches Falco's default thread table size.
 const PROCESSES_MAX: usize = 262_144;
 
-/// Memory limit of the table: sufficient for [`PROCESSES_MAX`] processes with short command lines.
-/// Each process controls the size of its arguments and environment, of which up to 8 KiB are
-/// stored.
+/// The table's memory limit, enough for [`PROCESSES_MAX`] processes with short command lines.
+/// Processes control the size of their arguments and environment, and the table stores up to 8 KiB
+/// of them per process.
 const BYTES_MAX: usize = 256 << 20;
 
-/// Limit of exited processes that are kept for late events.
+/// Maximum number of exited processes to keep for late events.
 const EXITED_MAX: usize = 16_384;
 
-/// Time for which an exited process is kept. Events of different CPUs can be out of order by one
-/// read of the ring buffers, a few milliseconds; the rest is a reserve for hosts that swap.
-const EXITED_KEPT_NS: u64 = 5_000_000_000;
+/// How long exited processes are kept. Events from different CPUs can be reordered by up to one
+/// ring buffer read (a few milliseconds); the rest is headroom for hosts that are swapping.
+const EXITED_RETENTION_NS: u64 = 5_000_000_000;
 
-/// Limit of ancestors, so that a long chain of processes cannot exhaust memory.
+/// Caps the number of ancestors so that a long process chain can't exhaust memory.
 const LINEAGE_DEPTH_MAX: usize = 128;
 
-/// Limit of old processes that are checked for one without children when the table is full.
+/// How many of the oldest processes to check when looking for a childless one to evict.
 const EVICTION_TRIES_MAX: usize = 64;
 
-/// Identifies a process: its ID can be reused, but not with the same start time.
+/// Identifies a process. The start time guards against PID reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) struct ProcessInstance {
     pub(super) pid: u32,
@@ -50,7 +50,7 @@ impl ProcessInstance {
     pub(super) fn new(pid: u32, started_boot_ns: u64) -> Self {
         Self {
             pid,
-            start_ticks: ticks_of(started_boot_ns),
+            start_ticks: boot_ns_to_ticks(started_boot_ns),
         }
     }
 
@@ -72,7 +72,7 @@ impl ProcessInstance {
 }
 
 /// Converts nanoseconds since boot to clock ticks.
-pub(super) fn ticks_of(boot_ns: u64) -> u64 {
+pub(super) fn boot_ns_to_ticks(boot_ns: u64) -> u64 {
     boot_ns / NANOSECONDS_PER_TICK
 }
 
@@ -81,20 +81,20 @@ pub(super) fn ticks_to_boot_ns(ticks: u64) -> u64 {
     ticks.saturating_mul(NANOSECONDS_PER_TICK)
 }
 
-/// Ancestors of a process, starting with its parent.
+/// A process's ancestors, parent first.
 pub(super) type Lineage = Arc<[Arc<Process>]>;
 
 #[derive(Debug)]
-struct Entry {
+struct ProcessEntry {
     process: Arc<Process>,
     start_ticks: u64,
     parent: ProcessInstance,
     children: FxHashSet<u32>,
     in_scope: bool,
     privileges: Privileges,
-    /// The cached ancestors, and the generation of the table in which they were collected.
+    /// The cached ancestors and the table generation that they're valid for.
     lineage: Option<(u64, Lineage)>,
-    /// The memory size that is counted for this process.
+    /// The memory charged to this process.
     bytes: usize,
 }
 
@@ -102,27 +102,26 @@ struct Entry {
 pub(super) struct TableCounters {
     /// Processes that were evicted because the table was full.
     pub(super) evicted: u64,
-    /// Processes whose exit was not captured: their ID was reused.
+    /// Processes whose PID was reused without a captured exit.
     pub(super) replaced: u64,
 }
 
-/// All running processes, and those that have exited recently.
+/// All running and recently exited processes.
 #[derive(Debug)]
 pub(super) struct ProcessTable {
-    running: FxHashMap<u32, Entry>,
-    exited: FxHashMap<ProcessInstance, Entry>,
+    running: FxHashMap<u32, ProcessEntry>,
+    exited: FxHashMap<ProcessInstance, ProcessEntry>,
     /// Exit times, in ascending order.
     exits: VecDeque<(u64, ProcessInstance)>,
-    /// Running processes in the order of their insertion; may contain exited ones.
+    /// Running processes, oldest insertion first. May also contain exited ones.
     insertion_order: VecDeque<ProcessInstance>,
-    /// Incremented when a process with children changes; cached ancestors of earlier generations
-    /// are invalid.
+    /// Incremented whenever a process with children changes, to invalidate cached ancestors.
     generation: u64,
     no_ancestors: Lineage,
     interner: StringInterner,
     processes_max: usize,
     bytes_max: usize,
-    /// Memory size of all running and exited processes.
+    /// Total memory charged to running and exited processes.
     bytes: usize,
     counters: TableCounters,
 }
@@ -134,7 +133,7 @@ impl Default for ProcessTable {
 }
 
 impl ProcessTable {
-    /// Creates an empty table with these limits.
+    /// Creates an empty table with the given limits.
     pub(super) fn with_capacity(processes_max: usize, bytes_max: usize) -> Self {
         Self {
             running: FxHashMap::default(),
@@ -163,7 +162,7 @@ impl ProcessTable {
 
     /// Returns the keys of all running processes.
     pub(super) fn ids(&self) -> impl Iterator<Item = ProcessInstance> {
-        self.running.values().map(Entry::id)
+        self.running.values().map(ProcessEntry::id)
     }
 
     /// Returns the parent of a running process.
@@ -175,7 +174,7 @@ impl ProcessTable {
         self.counters
     }
 
-    /// Returns a process that is running or has exited recently.
+    /// Returns a running or recently exited process.
     pub(super) fn get(&self, id: ProcessInstance) -> Option<&Arc<Process>> {
         self.entry(id).map(|entry| &entry.process)
     }
@@ -195,28 +194,26 @@ impl ProcessTable {
         self.entry(id).is_some_and(|entry| entry.in_scope)
     }
 
-    /// Returns the privileges that the process can have acquired legitimately.
+    /// Returns the privileges that the process could have gained legitimately.
     pub(super) fn privileges(&self, id: ProcessInstance) -> Privileges {
         self.entry(id)
             .map_or(Privileges::UNKNOWN, |entry| entry.privileges)
     }
 
-    /// Sets the privileges that the process can have acquired legitimately.
     pub(super) fn set_privileges(&mut self, id: ProcessInstance, privileges: Privileges) {
         if let Some(entry) = running_entry_mut(&mut self.running, id) {
             entry.privileges = privileges;
         }
     }
 
-    /// Resets the privileges of all processes, because an event that extended them may have been
-    /// dropped.
+    /// Marks every process's privileges as unknown, because a dropped event may have raised them.
     pub(super) fn reset_privileges(&mut self) {
         for entry in self.running.values_mut() {
             entry.privileges = Privileges::UNKNOWN;
         }
     }
 
-    /// Adds a process; replaces another one with the same ID.
+    /// Adds a process, replacing any existing process with the same PID.
     pub(super) fn insert(
         &mut self,
         mut process: Process,
@@ -229,7 +226,7 @@ impl ProcessTable {
         let bytes = memory_size(&process);
         self.make_room(bytes);
 
-        // The ID is still taken if the exit of its previous process was not captured.
+        // The PID is still in use if we missed the previous process's exit.
         if self.running.contains_key(&id.pid) {
             self.counters.replaced += 1;
             let unknown_reaper = 0;
@@ -239,7 +236,7 @@ impl ProcessTable {
             entry.children.insert(id.pid);
         }
 
-        let entry = Entry {
+        let entry = ProcessEntry {
             process: Arc::new(process),
             start_ticks: id.start_ticks,
             parent,
@@ -254,31 +251,30 @@ impl ProcessTable {
         self.insertion_order.push_back(id);
     }
 
-    /// Changes the attributes of a running process. Events that were already built keep the
-    /// previous attributes.
+    /// Modifies a running process. Events that were already built keep the old attributes.
     pub(super) fn update(&mut self, id: ProcessInstance, change: impl FnOnce(&mut Process)) {
         let Some(entry) = running_entry_mut(&mut self.running, id) else {
             return;
         };
 
         let process = Arc::make_mut(&mut entry.process);
-        let place = process.place();
+        let old_scope = process.tree_scope();
         change(process);
-        if process.place() != place {
+        if process.tree_scope() != old_scope {
             process.inherited_tree = None;
         }
 
         self.interner.intern(process);
-        let before = std::mem::replace(&mut entry.bytes, memory_size(&entry.process));
-        self.bytes = self.bytes - before + entry.bytes;
+        let old_bytes = std::mem::replace(&mut entry.bytes, memory_size(&entry.process));
+        self.bytes = self.bytes - old_bytes + entry.bytes;
 
-        // The cached ancestors of the children contain the previous attributes.
+        // Invalidate the children's cached ancestors, which still hold the old attributes.
         if !entry.children.is_empty() {
             self.generation += 1;
         }
     }
 
-    /// Updates the metadata of a container in all of its processes.
+    /// Updates a container's metadata in all of its processes.
     pub(super) fn update_container(&mut self, container: &Arc<Container>) {
         for entry in self.running.values_mut().chain(self.exited.values_mut()) {
             let old = entry.process.container.as_ref();
@@ -289,24 +285,24 @@ impl ProcessTable {
         self.generation += 1;
     }
 
-    /// Moves a running process to another parent.
+    /// Reparents a running process.
     pub(super) fn set_parent(&mut self, id: ProcessInstance, parent: ProcessInstance) {
         let Some(entry) = running_entry_mut(&mut self.running, id) else {
             return;
         };
-        let before = std::mem::replace(&mut entry.parent, parent);
-        if before == parent {
+        let old_parent = std::mem::replace(&mut entry.parent, parent);
+        if old_parent == parent {
             return;
         }
 
-        // The cached ancestors of the process and of its descendants are now wrong.
+        // Invalidate the cached ancestors for the process and its descendants.
         entry.lineage = None;
         let has_children = !entry.children.is_empty();
         if has_children {
             self.generation += 1;
         }
 
-        if let Some(entry) = self.running.get_mut(&before.pid) {
+        if let Some(entry) = self.running.get_mut(&old_parent.pid) {
             entry.children.remove(&id.pid);
         }
         if let Some(entry) = self.running.get_mut(&parent.pid) {
@@ -314,25 +310,27 @@ impl ProcessTable {
         }
     }
 
-    /// Marks a process as exited. `reaper` is the new parent of its children, as determined by the
-    /// kernel.
+    /// Marks a process as exited. `reaper` is the new parent that the kernel chose for its
+    /// children.
     pub(super) fn exit(&mut self, id: ProcessInstance, reaper: u32, now_ns: u64) {
         if self.is_running(id) {
             self.remove(id.pid, reaper, now_ns);
         }
     }
 
-    /// Removes processes that exited longer ago than [`EXITED_KEPT_NS`], or exceed [`EXITED_MAX`].
+    /// Removes exited processes that are older than [`EXITED_RETENTION_NS`] or over the
+    /// [`EXITED_MAX`] limit.
     pub(super) fn expire(&mut self, now_ns: u64) {
         while let Some((at_ns, _)) = self.exits.front().copied() {
-            if now_ns.saturating_sub(at_ns) < EXITED_KEPT_NS && self.exits.len() <= EXITED_MAX {
+            if now_ns.saturating_sub(at_ns) < EXITED_RETENTION_NS && self.exits.len() <= EXITED_MAX
+            {
                 break;
             }
             self.remove_exited();
         }
     }
 
-    /// Removes the process that exited first; returns `false` if there is none.
+    /// Removes the oldest exited process. Returns `false` if there are none.
     fn remove_exited(&mut self) -> bool {
         let Some((_, id)) = self.exits.pop_front() else {
             return false;
@@ -341,7 +339,7 @@ impl ProcessTable {
         true
     }
 
-    /// Returns the ancestors of a process, from its parent to the init process of the host.
+    /// Returns a process's ancestors, from its parent up to the host's init process.
     pub(super) fn lineage(&mut self, id: ProcessInstance) -> Lineage {
         let Some(entry) = self.entry(id) else {
             return self.no_ancestors.clone();
@@ -352,7 +350,7 @@ impl ProcessTable {
             return lineage.clone();
         }
 
-        let lineage = self.ancestors_of(id.pid, entry.parent);
+        let lineage = self.collect_ancestors(id.pid, entry.parent);
         let generation = self.generation;
         if let Some(entry) = self.entry_mut(id) {
             entry.lineage = Some((generation, lineage.clone()));
@@ -360,22 +358,22 @@ impl ProcessTable {
         lineage
     }
 
-    /// Collects `parent` and its ancestors. Stops at a loop or at [`LINEAGE_DEPTH_MAX`].
-    fn ancestors_of(&self, child: u32, parent: ProcessInstance) -> Lineage {
+    /// Collects `parent` and its ancestors. Stops at a cycle or at [`LINEAGE_DEPTH_MAX`].
+    fn collect_ancestors(&self, child: u32, parent: ProcessInstance) -> Lineage {
         let mut ancestors: Vec<Arc<Process>> = Vec::new();
-        let mut seen = child;
+        let mut previous_pid = child;
         let mut next = parent;
 
         while let Some(entry) = self.entry(next) {
-            let looped = next.pid == seen
+            let is_cycle = next.pid == previous_pid
                 || ancestors
                     .iter()
                     .any(|ancestor| ancestor.key.pid == next.pid);
-            if looped || ancestors.len() == LINEAGE_DEPTH_MAX {
+            if is_cycle || ancestors.len() == LINEAGE_DEPTH_MAX {
                 break;
             }
             ancestors.push(entry.process.clone());
-            seen = next.pid;
+            previous_pid = next.pid;
             next = entry.parent;
         }
 
@@ -386,23 +384,23 @@ impl ProcessTable {
         }
     }
 
-    fn running_entry(&self, id: ProcessInstance) -> Option<&Entry> {
+    fn running_entry(&self, id: ProcessInstance) -> Option<&ProcessEntry> {
         let entry = self.running.get(&id.pid)?;
         entry.id().matches(id).then_some(entry)
     }
 
-    fn entry(&self, id: ProcessInstance) -> Option<&Entry> {
+    fn entry(&self, id: ProcessInstance) -> Option<&ProcessEntry> {
         self.running_entry(id).or_else(|| self.exited.get(&id))
     }
 
-    fn entry_mut(&mut self, id: ProcessInstance) -> Option<&mut Entry> {
+    fn entry_mut(&mut self, id: ProcessInstance) -> Option<&mut ProcessEntry> {
         match self.running.get_mut(&id.pid) {
             Some(entry) if entry.id().matches(id) => Some(entry),
             _ => self.exited.get_mut(&id),
         }
     }
 
-    /// Moves a process from the running to the exited processes, and its children to `reaper`.
+    /// Moves a process from `running` to `exited` and reparents its children to `reaper`.
     fn remove(&mut self, pid: u32, reaper: u32, now_ns: u64) {
         let Some(mut entry) = self.running.remove(&pid) else {
             return;
@@ -415,7 +413,7 @@ impl ProcessTable {
         if !children.is_empty() {
             let exited = entry
                 .process
-                .summarise(&self.ancestors_of(pid, entry.parent));
+                .summarize(&self.collect_ancestors(pid, entry.parent));
             self.reparent(children, reaper, &exited.into());
         }
 
@@ -426,8 +424,8 @@ impl ProcessTable {
         self.expire(now_ns);
     }
 
-    /// Makes `reaper` the parent of the children of an exited process. `exited` describes that
-    /// process and its ancestors, and is stored in each child that has not been orphaned before.
+    /// Reparents an exited process's children to `reaper`. `exited` summarizes that process and its
+    /// ancestors, and is stored in each child that is being orphaned for the first time.
     fn reparent(&mut self, children: FxHashSet<u32>, reaper: u32, exited: &Arc<[ProcessSummary]>) {
         self.generation += 1;
         let parent = match self.running.get(&reaper) {
@@ -442,8 +440,8 @@ impl ProcessTable {
                 process.parent_pid = i64::from(reaper);
                 if process.exited_ancestors.is_empty() {
                     process.exited_ancestors = exited.clone();
-                    let before = std::mem::replace(&mut child.bytes, memory_size(process));
-                    self.bytes = self.bytes - before + child.bytes;
+                    let old_bytes = std::mem::replace(&mut child.bytes, memory_size(process));
+                    self.bytes = self.bytes - old_bytes + child.bytes;
                 }
             }
         }
@@ -455,7 +453,7 @@ impl ProcessTable {
 
     /// Makes room in a full table. Exited processes are removed first, then running ones.
     fn make_room(&mut self, bytes: usize) {
-        // Exited processes stay in `insertion_order` until they far outnumber the running ones.
+        // Compact `insertion_order` once exited processes far outnumber running ones.
         if self.insertion_order.len() > 2 * self.running.len() + EXITED_MAX {
             let running = &self.running;
             self.insertion_order
@@ -471,8 +469,8 @@ impl ProcessTable {
         }
     }
 
-    /// Evicts the oldest running process, if possible one without children. Returns `false` if no
-    /// process is running. If the evicted process causes another event, it is read from `/proc`.
+    /// Evicts the oldest running process, preferring one without children. Returns `false` if there
+    /// are no running processes. An evicted process is reread from `/proc` on its next event.
     fn evict_oldest(&mut self) -> bool {
         let mut tries = 0;
         while let Some(oldest) = self.insertion_order.pop_front() {
@@ -507,17 +505,17 @@ impl ProcessTable {
     }
 }
 
-/// Returns the entry of a running process. It takes only the map, so that the caller can change
-/// other fields of the table while it has the entry.
+/// Returns a running process's entry. Borrows only the map, so the caller can still modify the
+/// table's other fields.
 fn running_entry_mut(
-    running: &mut FxHashMap<u32, Entry>,
+    running: &mut FxHashMap<u32, ProcessEntry>,
     id: ProcessInstance,
-) -> Option<&mut Entry> {
+) -> Option<&mut ProcessEntry> {
     let entry = running.get_mut(&id.pid)?;
     entry.id().matches(id).then_some(entry)
 }
 
-impl Entry {
+impl ProcessEntry {
     fn id(&self) -> ProcessInstance {
         ProcessInstance {
             pid: self.process.key.pid,
@@ -530,8 +528,8 @@ impl Entry {
 mod tests {
     use super::*;
 
-    /// Applies `steps` to an empty table: `N` starts the process N, and `-N` ends it. Then checks
-    /// that the table has exactly the `running` and `exited` processes, and the right memory size.
+    /// Applies `steps` to an empty table, where `N` means that PID N starts and `-N` that it exits.
+    /// Then checks the table's contents and memory accounting.
     #[track_caller]
     fn check(
         processes_max: usize,
@@ -570,8 +568,8 @@ mod tests {
             }
         }
 
-        // The start time of each process equals its ID, here and above.
-        let are_known = |pids: &[u32], is_running: bool| {
+        // As above, each PID doubles as its start time.
+        let contains_all = |pids: &[u32], is_running: bool| {
             pids.iter().all(|pid| {
                 let id = ProcessInstance {
                     pid: *pid,
@@ -581,7 +579,7 @@ mod tests {
             })
         };
         assert!(
-            are_known(running, true) && are_known(exited, false),
+            contains_all(running, true) && contains_all(exited, false),
             "{table:?}"
         );
         assert_eq!(
@@ -612,8 +610,8 @@ mod tests {
 
     #[test]
     fn memory_limit_is_independent_of_process_limit() {
-        let one = memory_size(&Process::default());
-        check(100, 2 * one, &[1, 2, -1, 3], &[2, 3], &[]);
-        check(100, 2 * one, &[1, 2, 3], &[2, 3], &[]);
+        let process_bytes = memory_size(&Process::default());
+        check(100, 2 * process_bytes, &[1, 2, -1, 3], &[2, 3], &[]);
+        check(100, 2 * process_bytes, &[1, 2, 3], &[2, 3], &[]);
     }
 }

@@ -1,4 +1,4 @@
-//! Fills the attributes of a `Process` from `/proc`, from a task identity, or from an exec.
+//! Populates a `Process` from `/proc`, a task identity or an exec event.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::accounts::{AccountScope, Accounts};
 use crate::host::ScannedProcess;
 use crate::origin;
 
-/// User, group and audit user of a process.
+/// A process's user, group and login user.
 #[derive(Debug, Clone)]
 pub(crate) struct AccountNames {
     user: Arc<User>,
@@ -22,7 +22,7 @@ pub(crate) struct AccountNames {
 }
 
 impl AccountNames {
-    /// Looks up a user, a group and an audit user by their IDs.
+    /// Looks up all three accounts by ID.
     pub(crate) fn find(
         accounts: &Accounts,
         scope: &AccountScope,
@@ -35,7 +35,7 @@ impl AccountNames {
         }
     }
 
-    /// Sets the user, the group and the audit user of a process.
+    /// Stores the accounts in `process`.
     pub(crate) fn apply(self, process: &mut Process) {
         origin::set_login_user(process, self.login_user);
         process.user = self.user;
@@ -43,7 +43,7 @@ impl AccountNames {
     }
 }
 
-/// Returns a process that is known only from the header of a record.
+/// Creates a placeholder process from just an event header.
 pub(crate) fn unknown(kernel_event: &KernelEvent, boot_offset_ns: u64) -> Process {
     let key = ProcessKey {
         pid: kernel_event.pid,
@@ -58,8 +58,8 @@ pub(crate) fn unknown(kernel_event: &KernelEvent, boot_offset_ns: u64) -> Proces
     process
 }
 
-/// Returns a process whose attributes are yet to be filled.
-pub(crate) fn created(key: ProcessKey, boot_offset_ns: u64) -> Process {
+/// Creates a process with only its key, PID and start time set.
+pub(crate) fn from_key(key: ProcessKey, boot_offset_ns: u64) -> Process {
     Process {
         key,
         pid: i64::from(key.pid),
@@ -68,54 +68,54 @@ pub(crate) fn created(key: ProcessKey, boot_offset_ns: u64) -> Process {
     }
 }
 
-/// Returns a process with the attributes read from `/proc`.
-pub(crate) fn scanned(
-    found: &ScannedProcess,
+/// Creates a process from attributes read from `/proc`.
+pub(crate) fn from_scan(
+    scan: &ScannedProcess,
     names: AccountNames,
     container: Option<Arc<Container>>,
     boot_offset_ns: u64,
 ) -> Process {
     let key = ProcessKey {
-        pid: found.pid,
-        started_boot_ns: ticks_to_boot_ns(found.start_ticks),
+        pid: scan.pid,
+        started_boot_ns: ticks_to_boot_ns(scan.start_ticks),
     };
-    let mut process = created(key, boot_offset_ns);
-    process.parent_pid = i64::from(found.parent_pid);
-    process.virtual_pid = i64::from(found.virtual_pid);
-    process.session_id = i64::from(found.session_id);
-    process.group_id = i64::from(found.group_id);
-    process.virtual_group_id = i64::from(found.virtual_group_id);
-    process.tty = found.tty;
+    let mut process = from_key(key, boot_offset_ns);
+    process.parent_pid = i64::from(scan.parent_pid);
+    process.virtual_pid = i64::from(scan.virtual_pid);
+    process.session_id = i64::from(scan.session_id);
+    process.group_id = i64::from(scan.group_id);
+    process.virtual_group_id = i64::from(scan.virtual_group_id);
+    process.tty = scan.tty;
 
-    process.exe_path = found.exe_path.clone();
-    process.cwd = with_trailing_slash(&found.cwd).into();
-    process.environment = Arc::from(found.environment.as_slice());
-    process.capabilities = capabilities(found.capabilities);
-    process.exe_inode = found.exe_inode;
-    process.exe_changed_at = Timestamp(found.exe_changed_ns);
-    process.exe_modified_at = Timestamp(found.exe_modified_ns);
-    process.exe_writable = found.exe_writable;
-    process.exe_from_memfd = found.exe_path.starts_with("/memfd:");
+    process.exe_path = scan.exe_path.clone();
+    process.cwd = with_trailing_slash(&scan.cwd).into();
+    process.environment = Arc::from(scan.environment.as_slice());
+    process.capabilities = capabilities(scan.capabilities);
+    process.exe_inode = scan.exe_inode;
+    process.exe_changed_at = Timestamp(scan.exe_changed_ns);
+    process.exe_modified_at = Timestamp(scan.exe_modified_ns);
+    process.exe_writable = scan.exe_writable;
+    process.exe_from_memfd = scan.exe_path.starts_with("/memfd:");
 
     process.pid_namespace_started_at =
-        timestamp_or_zero(found.pid_namespace_started_boot_ns, boot_offset_ns);
-    process.pid_namespace = found.namespaces[PID_NAMESPACE];
-    process.mount_namespace = found.namespaces[MOUNT_NAMESPACE];
-    process.net_namespace = found.namespaces[NET_NAMESPACE];
-    process.cgroup = found.cgroup.clone();
+        timestamp_or_zero(scan.pid_namespace_started_boot_ns, boot_offset_ns);
+    process.pid_namespace = scan.namespaces[PID_NAMESPACE];
+    process.mount_namespace = scan.namespaces[MOUNT_NAMESPACE];
+    process.net_namespace = scan.namespaces[NET_NAMESPACE];
+    process.cgroup = scan.cgroup.clone();
     process.container = container;
 
     names.apply(&mut process);
-    apply_arguments(&mut process, &found.arguments);
-    set_name(&mut process, &found.name);
+    apply_arguments(&mut process, &scan.arguments);
+    set_name(&mut process, &scan.name);
 
-    // `/proc` does not show which path was passed to the exec.
+    // `/proc` doesn't expose the path that was passed to exec.
     let executed_path = "";
     process.script = process.find_script(executed_path);
     process
 }
 
-/// Sets the attributes of a task, except users, groups and the command name.
+/// Copies a task's attributes, except for users, groups and the command name.
 pub(crate) fn apply_task(process: &mut Process, task: &TaskIdentity, boot_offset_ns: u64) {
     process.pid = i64::from(process.key.pid);
     process.parent_pid = i64::from(task.parent_pid);
@@ -134,13 +134,13 @@ pub(crate) fn apply_task(process: &mut Process, task: &TaskIdentity, boot_offset
     process.cgroup = task.cgroup.clone();
 }
 
-/// Sets the attributes of an executed program.
+/// Copies the new program's attributes from an exec event.
 pub(crate) fn apply_exec(process: &mut Process, exec: &Exec) {
     process.exe_path = exec
         .exe_path
         .strip_suffix(" (deleted)")
         .map_or_else(|| exec.exe_path.clone(), Text::from);
-    // If no environment is captured, no new list is allocated.
+    // Avoid an allocation when the environment isn't captured.
     if !(process.environment.is_empty() && exec.environment.is_empty()) {
         process.environment = Arc::from(exec.environment.as_slice());
     }
@@ -163,7 +163,7 @@ pub(crate) fn apply_exec(process: &mut Process, exec: &Exec) {
     process.exec_count = process.exec_count.saturating_add(1);
 }
 
-/// Sets the command name, which has at most 15 bytes, and the command line, which starts with it.
+/// Sets the command name (at most 15 bytes) and rebuilds the command line from it.
 pub(crate) fn set_name(process: &mut Process, name: &Text) {
     if !name.is_empty() {
         process.name = name.clone();
@@ -174,7 +174,7 @@ pub(crate) fn set_name(process: &mut Process, name: &Text) {
     };
 }
 
-/// Returns the thread ID in the PID namespace of the process; -1 if it is unknown.
+/// Returns the thread ID in the process's own PID namespace, or -1 if unknown.
 pub(crate) fn virtual_thread_id(process: &Process, kernel_event: &KernelEvent) -> i64 {
     let is_main_thread = kernel_event.tid == kernel_event.pid;
     let has_host_ids = process.virtual_pid == i64::from(kernel_event.pid);

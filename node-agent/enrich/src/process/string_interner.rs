@@ -1,22 +1,22 @@
-//! Stores texts that many processes share only once: paths of programs and directories, cgroups,
-//! names.
+//! Deduplicates strings that many processes share: names, executable paths, directories and
+//! cgroups.
 
 use rustc_hash::FxHashSet;
 use tiercel_alert::Text;
 use tiercel_detection::event::Process;
 
-/// Minimum number of texts before unused ones are removed.
+/// Minimum number of strings before unused ones are removed.
 const CLEANUP_MIN: usize = 1024;
 
-/// Shared texts: at most twice as many as were in use at the latest cleanup, plus [`CLEANUP_MIN`].
+/// Holds at most twice as many strings as were live at the last cleanup, plus [`CLEANUP_MIN`].
 #[derive(Debug, Default)]
 pub(super) struct StringInterner {
-    texts: FxHashSet<Text>,
-    used: usize,
+    strings: FxHashSet<Text>,
+    live_at_cleanup: usize,
 }
 
 impl StringInterner {
-    /// Replaces the texts of a process by the shared ones.
+    /// Replaces a process's strings with interned copies.
     pub(super) fn intern(&mut self, process: &mut Process) {
         for text in [
             &mut process.name,
@@ -30,16 +30,17 @@ impl StringInterner {
     }
 
     fn intern_text(&mut self, text: &mut Text) {
-        if let Some(known) = self.texts.get(&**text) {
-            text.clone_from(known);
+        if let Some(interned) = self.strings.get(&**text) {
+            text.clone_from(interned);
             return;
         }
 
-        if self.texts.len() >= 2 * self.used + CLEANUP_MIN {
-            self.texts.retain(|known| Text::strong_count(known) > 1);
-            self.used = self.texts.len();
+        if self.strings.len() >= 2 * self.live_at_cleanup + CLEANUP_MIN {
+            self.strings
+                .retain(|interned| Text::strong_count(interned) > 1);
+            self.live_at_cleanup = self.strings.len();
         }
-        self.texts.insert(text.clone());
+        self.strings.insert(text.clone());
     }
 }
 
@@ -48,22 +49,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_shared_and_unused_ones_removed() {
+    fn shares_strings_and_drops_unused() {
         let mut interner = StringInterner::default();
         let process = |path: &str| Process {
             exe_path: path.into(),
             ..Process::default()
         };
-        let [mut one, mut other] = ["/usr/bin/worker"; 2].map(process);
-        interner.intern(&mut one);
-        interner.intern(&mut other);
-        assert!(Text::ptr_eq(&one.exe_path, &other.exe_path));
+        let [mut first, mut second] = ["/usr/bin/worker"; 2].map(process);
+        interner.intern(&mut first);
+        interner.intern(&mut second);
+        assert!(Text::ptr_eq(&first.exe_path, &second.exe_path));
         (0..10_000).for_each(|number| interner.intern(&mut process(&format!("/tmp/{number}"))));
         assert!(
-            interner.texts.len() <= CLEANUP_MIN + 10,
+            interner.strings.len() <= CLEANUP_MIN + 10,
             "{}",
-            interner.texts.len()
+            interner.strings.len()
         );
-        assert!(interner.texts.contains("/usr/bin/worker"));
+        assert!(interner.strings.contains("/usr/bin/worker"));
     }
 }

@@ -1,4 +1,5 @@
-//! Whose DNS answers may name an address. `tests/daemon/dns.rs` has real clients and servers.
+//! Tests which DNS responses are trusted to map an address to a name. See `tests/daemon/dns.rs` for
+//! tests with real clients and servers.
 
 use std::net::IpAddr;
 
@@ -11,29 +12,35 @@ const RESOLVER: [u8; 4] = [127, 0, 0, 53];
 const OTHER_SERVER: [u8; 4] = [198, 51, 100, 53];
 const ADDRESS: [u8; 4] = [192, 0, 2, 7];
 
-const FIRST: u32 = 500;
-const SECOND: u32 = 501;
+const FIRST_PID: u32 = 500;
+const SECOND_PID: u32 = 501;
 
 const HOST_NETWORK: u32 = HOST_NAMESPACES[2];
 
-/// Returns an enricher with two processes of the host, whose resolver is [`RESOLVER`].
+/// Returns an enricher that tracks two host processes. The host's resolver is [`RESOLVER`].
 fn start(options: Options) -> Enricher {
     let host = TestHost::default();
     host.edit(|data| {
         data.resolvers.insert(0, vec![RESOLVER.into()]);
-        // This process has mounted a `resolv.conf` of its own.
-        data.resolvers.insert(SECOND, vec![OTHER_SERVER.into()]);
+        // This process has mounted its own `resolv.conf`.
+        data.resolvers.insert(SECOND_PID, vec![OTHER_SERVER.into()]);
     });
 
     let mut enricher = enricher_with(&host, options);
-    for pid in [FIRST, SECOND] {
+    for pid in [FIRST_PID, SECOND_PID] {
         enricher.handle(&exec(pid, 1, "/usr/bin/curl"));
     }
     enricher
 }
 
-/// Lets a process receive the answer that a name of one letter has [`ADDRESS`].
-fn answer(enricher: &mut Enricher, pid: u32, name: u8, server: [u8; 4], net_namespace: u32) {
+/// Delivers a DNS response that resolves a single-letter name to [`ADDRESS`].
+fn receive_response(
+    enricher: &mut Enricher,
+    pid: u32,
+    name: u8,
+    server: [u8; 4],
+    net_namespace: u32,
+) {
     let data = [
         b"ID\x81\x80\0\x01\0\x01\0\0\0\0\x01".as_slice(),
         &[name],
@@ -52,7 +59,7 @@ fn answer(enricher: &mut Enricher, pid: u32, name: u8, server: [u8; 4], net_name
         .unwrap();
 }
 
-/// Lets a process connect to [`ADDRESS`] after some hours, and returns the name of that address.
+/// Connects to [`ADDRESS`] after `hours` and returns the socket's remote name.
 fn name_after(hours: u64, enricher: &mut Enricher, pid: u32) -> Option<String> {
     let socket = SocketObject {
         family: 2,
@@ -72,49 +79,70 @@ fn name_after(hours: u64, enricher: &mut Enricher, pid: u32) -> Option<String> {
 }
 
 #[test]
-fn own_answer_of_a_process_precedes_a_later_one_of_another() {
+fn process_prefers_its_own_response() {
     let mut enricher = start(Options::default());
-    answer(&mut enricher, FIRST, b'a', RESOLVER, HOST_NETWORK);
-    answer(&mut enricher, SECOND, b'b', RESOLVER, HOST_NETWORK);
+    receive_response(&mut enricher, FIRST_PID, b'a', RESOLVER, HOST_NETWORK);
+    receive_response(&mut enricher, SECOND_PID, b'b', RESOLVER, HOST_NETWORK);
 
-    assert_eq!(name_after(0, &mut enricher, FIRST).as_deref(), Some("a"));
-    assert_eq!(name_after(0, &mut enricher, SECOND).as_deref(), Some("b"));
+    assert_eq!(
+        name_after(0, &mut enricher, FIRST_PID).as_deref(),
+        Some("a")
+    );
+    assert_eq!(
+        name_after(0, &mut enricher, SECOND_PID).as_deref(),
+        Some("b")
+    );
 }
 
 #[test]
-fn process_of_the_host_cannot_choose_its_resolver() {
+fn host_process_cannot_choose_its_resolver() {
     let mut enricher = start(Options::default());
-    answer(&mut enricher, SECOND, b'a', OTHER_SERVER, HOST_NETWORK);
-    assert_eq!(name_after(0, &mut enricher, SECOND), None);
+    receive_response(&mut enricher, SECOND_PID, b'a', OTHER_SERVER, HOST_NETWORK);
+    assert_eq!(name_after(0, &mut enricher, SECOND_PID), None);
     assert_eq!(enricher.counters().dns.untrusted_answers, 1);
 }
 
 #[test]
-fn socket_of_another_network_names_nothing_for_the_host() {
+fn responses_do_not_cross_network_namespaces() {
     let mut enricher = start(Options::default());
-    answer(&mut enricher, SECOND, b'a', OTHER_SERVER, HOST_NETWORK + 1);
+    receive_response(
+        &mut enricher,
+        SECOND_PID,
+        b'a',
+        OTHER_SERVER,
+        HOST_NETWORK + 1,
+    );
     assert_eq!(enricher.counters().dns.answers, 1);
 
-    assert_eq!(name_after(0, &mut enricher, FIRST), None);
-    assert_eq!(name_after(0, &mut enricher, SECOND), None);
+    assert_eq!(name_after(0, &mut enricher, FIRST_PID), None);
+    assert_eq!(name_after(0, &mut enricher, SECOND_PID), None);
 }
 
 #[test]
-fn operator_can_trust_further_servers() {
+fn additional_resolvers_are_trusted() {
     let mut enricher = start(Options {
-        further_resolvers: vec!["198.51.100.0/24".parse().unwrap()],
+        extra_resolvers: vec!["198.51.100.0/24".parse().unwrap()],
         ..Options::default()
     });
-    answer(&mut enricher, FIRST, b'a', OTHER_SERVER, HOST_NETWORK);
-    assert_eq!(name_after(0, &mut enricher, FIRST).as_deref(), Some("a"));
+    receive_response(&mut enricher, FIRST_PID, b'a', OTHER_SERVER, HOST_NETWORK);
+    assert_eq!(
+        name_after(0, &mut enricher, FIRST_PID).as_deref(),
+        Some("a")
+    );
 }
 
 #[test]
-fn name_outlives_its_ttl_for_as_long_as_it_is_used() {
+fn name_outlives_its_ttl_while_in_use() {
     let mut enricher = start(Options::default());
-    answer(&mut enricher, FIRST, b'a', RESOLVER, HOST_NETWORK);
+    receive_response(&mut enricher, FIRST_PID, b'a', RESOLVER, HOST_NETWORK);
 
-    assert_eq!(name_after(5, &mut enricher, FIRST).as_deref(), Some("a"));
-    assert_eq!(name_after(10, &mut enricher, FIRST).as_deref(), Some("a"));
-    assert_eq!(name_after(17, &mut enricher, FIRST), None);
+    assert_eq!(
+        name_after(5, &mut enricher, FIRST_PID).as_deref(),
+        Some("a")
+    );
+    assert_eq!(
+        name_after(10, &mut enricher, FIRST_PID).as_deref(),
+        Some("a")
+    );
+    assert_eq!(name_after(17, &mut enricher, FIRST_PID), None);
 }

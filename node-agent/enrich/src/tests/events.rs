@@ -1,5 +1,8 @@
-//! Tests the parameters and descriptors that are built from kernel events. The expected texts were
-//! printed by Falco for the same system calls.
+//! Tests the parameters and file descriptors built from kernel events.
+//!
+//! The expected strings are Falco's output for the same syscalls. Falco uses its own flag values
+//! and tags each descriptor with its type: `<f>` file, `<d>` directory, `<4t>` IPv4 TCP, `<4u>`
+//! IPv4 UDP, `<b>` BPF object, `<m>` memfd or `<o>` unknown.
 
 use std::net::IpAddr;
 
@@ -14,7 +17,7 @@ use tiercel_detection::event::{FdKind, L4Protocol, Role, Trust, kinds};
 use super::test_host::*;
 use crate::Enricher;
 
-// Kernel events identify a system call by its number on x86-64.
+// Kernel events use x86-64 syscall numbers.
 const SYS_OPEN: u32 = 2;
 const SYS_DUP2: u32 = 33;
 const SYS_SOCKET: u32 = 41;
@@ -59,30 +62,30 @@ const SYS_BPF: u32 = 321;
 const SYS_USERFAULTFD: u32 = 323;
 const SYS_OPENAT2: u32 = 437;
 
-/// Stands for the working directory where a call takes the descriptor of a directory.
+/// The `dirfd` value that refers to the working directory.
 const AT_FDCWD: i32 = -100;
 
-fn bash() -> (TestHost, Enricher) {
+fn setup() -> (TestHost, Enricher) {
     let host = TestHost::default();
     let enricher = enricher(&host);
     (host, enricher)
 }
 
-fn event_of(data: KernelEventData) -> Event {
-    bash().1.handle(&kernel_event(100, data)).unwrap()
+fn enrich(data: KernelEventData) -> Event {
+    setup().1.handle(&kernel_event(100, data)).unwrap()
 }
 
-/// Compares the event name and the parameters with the output of Falco.
+/// Compares the event name and parameters with Falco's output.
 #[track_caller]
 fn check(data: KernelEventData, expected: &str) {
-    let event = event_of(data);
+    let event = enrich(data);
     assert_eq!(
-        format!("{}: {}", event.kind.name(), arguments(&event)),
+        format!("{}: {}", event.kind.name(), format_arguments(&event)),
         expected
     );
 }
 
-fn given(directory_fd: i32, directory: &str, path: &str) -> UserPath {
+fn user_path(directory_fd: i32, directory: &str, path: &str) -> UserPath {
     UserPath {
         directory_fd,
         directory: directory.into(),
@@ -156,12 +159,8 @@ fn udp(local: Option<Address>) -> SocketObject {
 
 #[test]
 fn open_parameters_match_falco() {
-    // Builds a successful open of `/etc/shadow`. `path` is the name that the program has passed,
-    // relative to `directory`. Each expected text is what Falco prints for the same call. The flags
-    // 0o1101 are `O_TRUNC | O_CREAT | O_WRONLY`, and 0o200000 is `O_DIRECTORY`; Falco prints its
-    // own numbers for them. `<f>` marks a file, and `<d>` a directory. `file` gives every file the
-    // device 0x801 and the inode 77.
-    let opened = |syscall, flags, directory_fd, directory: &str, path: &str| {
+    // 0o1101 is `O_TRUNC | O_CREAT | O_WRONLY`, and 0o200000 is `O_DIRECTORY`.
+    let open_shadow = |syscall, flags, directory_fd, directory: &str, path: &str| {
         KernelEventData::Open(Open {
             syscall,
             result: 3,
@@ -175,26 +174,26 @@ fn open_parameters_match_falco() {
         })
     };
     check(
-        opened(SYS_OPENAT, 0, AT_FDCWD, "", "/etc/shadow"),
+        open_shadow(SYS_OPENAT, 0, AT_FDCWD, "", "/etc/shadow"),
         "openat: fd=3(<f>/etc/shadow) dirfd=-100(AT_FDCWD) name=/etc/shadow flags=1(O_RDONLY) mode=0 dev=801 ino=77",
     );
     check(
-        opened(SYS_OPEN, 0o1101, AT_FDCWD, "/tmp", "../etc/shadow"),
+        open_shadow(SYS_OPEN, 0o1101, AT_FDCWD, "/tmp", "../etc/shadow"),
         "open: fd=3(<f>/etc/shadow) name=../etc/shadow(/etc/shadow) flags=262(O_TRUNC|O_CREAT|O_WRONLY) mode=644 dev=801 ino=77",
     );
     check(
-        opened(SYS_OPENAT2, 0o200_000, 7, "/etc", "shadow"),
+        open_shadow(SYS_OPENAT2, 0o200_000, 7, "/etc", "shadow"),
         "openat2: fd=3(<d>/etc/shadow) dirfd=7(<d>/etc) name=shadow(/etc/shadow) flags=1025(O_DIRECTORY|O_RDONLY) mode=0 resolve=0 dev=801 ino=77",
     );
     check(
-        opened(SYS_CREAT, 0o1101, AT_FDCWD, "", "/etc/shadow"),
+        open_shadow(SYS_CREAT, 0o1101, AT_FDCWD, "", "/etc/shadow"),
         "creat: fd=3(<f>/etc/shadow) name=/etc/shadow mode=644 dev=801 ino=77 creat_flags=0",
     );
 }
 
 #[test]
 fn failed_open_has_a_name_but_no_descriptor() {
-    let event = event_of(KernelEventData::Open(Open {
+    let event = enrich(KernelEventData::Open(Open {
         syscall: SYS_OPENAT,
         result: -2,
         directory_fd: AT_FDCWD,
@@ -202,7 +201,7 @@ fn failed_open_has_a_name_but_no_descriptor() {
         ..Open::default()
     }));
     assert_eq!(
-        arguments(&event),
+        format_arguments(&event),
         "fd=-2 dirfd=-100(AT_FDCWD) name=//root//missing flags=1(O_RDONLY) mode=0 dev=0 ino=0"
     );
     let fd = event.fd.unwrap();
@@ -213,8 +212,8 @@ fn failed_open_has_a_name_but_no_descriptor() {
     assert_eq!((event.result, event.trust), (Some(-2), Trust::User));
 }
 
-/// Returns `fd.name` and the aliases of the opened file.
-fn names(enricher: &mut Enricher, path: &str, file: FileObject) -> Vec<String> {
+/// Opens `path`, which resolves to `file`, and returns `fd.name` followed by its aliases.
+fn fd_names(enricher: &mut Enricher, path: &str, file: FileObject) -> Vec<String> {
     let data = KernelEventData::Open(Open {
         syscall: SYS_OPENAT,
         result: 3,
@@ -235,12 +234,11 @@ fn names(enricher: &mut Enricher, path: &str, file: FileObject) -> Vec<String> {
 }
 
 #[test]
-fn files_opened_by_other_names_have_their_rule_path_as_alias() {
-    let (host, mut enricher) = bash();
+fn indirect_opens_are_aliased_to_the_rule_path() {
+    let (host, mut enricher) = setup();
 
-    // A rule names `/etc/shadow`, which has the same device and inode as every `file(..)` below.
-    // `names` takes the path that the program has passed and the file that the kernel has opened,
-    // and returns `fd.name` followed by the aliases.
+    // A rule references `/etc/shadow`, which shares its device and inode with every `file(..)`
+    // below.
     host.edit(|data| {
         data.files.push(NamedFile {
             path: "/etc/shadow".into(),
@@ -250,26 +248,26 @@ fn files_opened_by_other_names_have_their_rule_path_as_alias() {
     });
     enricher.set_paths(["/etc/shadow".into()]);
     assert_eq!(
-        names(&mut enricher, "/etc/shadow", file("/etc/shadow")),
+        fd_names(&mut enricher, "/etc/shadow", file("/etc/shadow")),
         ["/etc/shadow"]
     );
 
-    // A symbolic link, a hard link, a bind mount and a path through `/proc` all get the alias.
+    // A symlink, a hard link, a bind mount and a path through `/proc` all get the alias.
     assert_eq!(
-        names(&mut enricher, "/tmp/link", file("/etc/shadow")),
+        fd_names(&mut enricher, "/tmp/link", file("/etc/shadow")),
         ["/tmp/link", "/etc/shadow"]
     );
     assert_eq!(
-        names(&mut enricher, "/tmp/hard", file("/tmp/hard")),
+        fd_names(&mut enricher, "/tmp/hard", file("/tmp/hard")),
         ["/tmp/hard", "/etc/shadow"]
     );
     assert_eq!(
-        names(&mut enricher, "/mnt/shadow", file("/mnt/shadow")),
+        fd_names(&mut enricher, "/mnt/shadow", file("/mnt/shadow")),
         ["/mnt/shadow", "/etc/shadow"]
     );
     let through_proc = "/proc/self/root/etc/shadow";
     assert_eq!(
-        names(&mut enricher, through_proc, file("/etc/shadow")),
+        fd_names(&mut enricher, through_proc, file("/etc/shadow")),
         [through_proc, "/etc/shadow"]
     );
 
@@ -278,19 +276,22 @@ fn files_opened_by_other_names_have_their_rule_path_as_alias() {
         inode: 78,
         ..file("/etc/hosts")
     };
-    assert_eq!(names(&mut enricher, "/etc/hosts", other), ["/etc/hosts"]);
+    assert_eq!(fd_names(&mut enricher, "/etc/hosts", other), ["/etc/hosts"]);
     let pipe = FileObject {
         path: "pipe:[7]".into(),
         inode: 7,
         mode: 0o010_600,
         ..file("")
     };
-    assert_eq!(names(&mut enricher, "/dev/stdout", pipe), ["/dev/stdout"]);
+    assert_eq!(
+        fd_names(&mut enricher, "/dev/stdout", pipe),
+        ["/dev/stdout"]
+    );
 }
 
 #[test]
 fn reused_inodes_get_no_stale_alias() {
-    let (host, mut enricher) = bash();
+    let (host, mut enricher) = setup();
     let shadow = |inode| {
         vec![NamedFile {
             path: "/etc/shadow".into(),
@@ -299,19 +300,18 @@ fn reused_inodes_get_no_stale_alias() {
         }]
     };
 
-    // A rule names `/etc/shadow`, which has inode 77 like every `file(..)` below. `names` opens a
-    // file, and returns `fd.name` followed by the aliases.
+    // `/etc/shadow` starts out with inode 77, like every `file(..)` below.
     host.edit(|data| data.files = shadow(77));
     enricher.set_paths(["/etc/shadow".into()]);
     assert_eq!(
-        names(&mut enricher, "/mnt/shadow", file("/mnt/shadow")),
+        fd_names(&mut enricher, "/mnt/shadow", file("/mnt/shadow")),
         ["/mnt/shadow", "/etc/shadow"]
     );
 
     // Account tools replace both files: `/etc/shadow` gets inode 99, and `/etc/group` reuses 77.
     host.edit(|data| data.files = shadow(99));
     assert_eq!(
-        names(&mut enricher, "/etc/group", file("/etc/group")),
+        fd_names(&mut enricher, "/etc/group", file("/etc/group")),
         ["/etc/group"]
     );
 
@@ -321,7 +321,7 @@ fn reused_inodes_get_no_stale_alias() {
         ..file("/mnt/shadow")
     };
     assert_eq!(
-        names(&mut enricher, "/mnt/shadow", replaced),
+        fd_names(&mut enricher, "/mnt/shadow", replaced),
         ["/mnt/shadow", "/etc/shadow"]
     );
 
@@ -334,7 +334,7 @@ fn reused_inodes_get_no_stale_alias() {
         ..file("/tmp/directory")
     };
     assert_eq!(
-        names(&mut enricher, "/tmp/directory", directory),
+        fd_names(&mut enricher, "/tmp/directory", directory),
         ["/tmp/directory"]
     );
     let deleted = FileObject {
@@ -343,25 +343,26 @@ fn reused_inodes_get_no_stale_alias() {
         ..file("/tmp/deleted")
     };
     assert_eq!(
-        names(&mut enricher, "/tmp/deleted", deleted),
+        fd_names(&mut enricher, "/tmp/deleted", deleted),
         ["/tmp/deleted"]
     );
 }
 
 #[test]
 fn unknown_hard_links_trigger_a_new_inode_lookup() {
-    // A rule names `/etc/shadow`. `linked` is the file `/tmp/hard` with two hard links. `names`
-    // opens a file, and returns `fd.name` followed by the aliases.
-    let (host, mut enricher) = bash();
+    let (host, mut enricher) = setup();
     enricher.set_paths(["/etc/shadow".into()]);
-    let linked = |inode| FileObject {
+    let hard_link = |inode| FileObject {
         inode,
         links: 2,
         ..file("/tmp/hard")
     };
 
-    // The rule's `/etc/shadow` is not known on the host yet, so a hard link has no alias.
-    assert_eq!(names(&mut enricher, "/tmp/hard", linked(99)), ["/tmp/hard"]);
+    // `/etc/shadow` doesn't exist yet, so the hard link has no alias.
+    assert_eq!(
+        fd_names(&mut enricher, "/tmp/hard", hard_link(99)),
+        ["/tmp/hard"]
+    );
 
     // The linked inode becomes `/etc/shadow`.
     host.edit(|data| {
@@ -372,17 +373,16 @@ fn unknown_hard_links_trigger_a_new_inode_lookup() {
         })
     });
     assert_eq!(
-        names(&mut enricher, "/tmp/hard", linked(99)),
+        fd_names(&mut enricher, "/tmp/hard", hard_link(99)),
         ["/tmp/hard"],
         "lookups are limited to one per second"
     );
 
-    // One second later, the same open by process 100 makes the enricher look up the paths of the
-    // rules again, and gets the alias. The fake host records each such lookup as `files`.
+    // One second later, the same open triggers another rule path lookup and gets the alias.
     let data = KernelEventData::Open(Open {
         syscall: SYS_OPEN,
         given: "/tmp/hard".into(),
-        file: Some(linked(99)),
+        file: Some(hard_link(99)),
         ..Open::default()
     });
     let mut later = kernel_event(100, data);
@@ -398,17 +398,17 @@ fn unknown_hard_links_trigger_a_new_inode_lookup() {
             .collect::<Vec<_>>(),
         ["/etc/shadow"]
     );
-    assert_eq!(host.queries(), ["files", "files"]);
+    assert_eq!(host.take_queries(), ["files", "files"]);
 }
 
 #[test]
 fn exec_parameters_match_falco() {
-    let (_, mut enricher) = bash();
+    let (_, mut enricher) = setup();
     let event = enricher
         .handle(&exec(200, 100, "find /tmp/x -name id_rsa"))
         .unwrap();
     assert_eq!(
-        arguments(&event),
+        format_arguments(&event),
         "res=0 exe=find args=/tmp/x.-name.id_rsa. tid=200(find) pid=200(find) ptid=100(bash) cwd=/root/ fdlimit=<NA> \
          pgft_maj=<NA> pgft_min=<NA> vm_size=<NA> vm_rss=<NA> vm_swap=<NA> comm=find cgroups=/ env=NULL tty=0 \
          vpgid=200(find) loginuid=-1(<NONE>) flags=1(EXE_WRITABLE) cap_inheritable=0 cap_permitted=0 cap_effective=0 \
@@ -428,15 +428,15 @@ fn failed_exec_keeps_the_process() {
             ..Exec::default()
         }))
     };
-    let event = event_of(failed(59));
+    let event = enrich(failed(59));
     assert_eq!((&*event.process.name, event.result), ("bash", Some(-2)));
-    assert!(arguments(&event).starts_with("res=-2 exe=/nowhere args=NULL tid=100(bash)"));
-    assert_eq!(event_of(failed(322)).kind, kinds::EXECVEAT);
+    assert!(format_arguments(&event).starts_with("res=-2 exe=/nowhere args=NULL tid=100(bash)"));
+    assert_eq!(enrich(failed(322)).kind, kinds::EXECVEAT);
 }
 
 #[test]
 fn packet_sockets_have_an_unknown_descriptor_type() {
-    // The call is `socket(AF_PACKET, SOCK_RAW, htons(ETH_P_ALL))`, which is (17, 3, 768).
+    // `socket(AF_PACKET, SOCK_RAW, htons(ETH_P_ALL))`
     let socket = SocketObject {
         family: 17,
         kind: 3,
@@ -453,13 +453,11 @@ fn packet_sockets_have_an_unknown_descriptor_type() {
         ..Network::default()
     });
 
-    // `check` compares the parameters with Falco's text, where `<o>` marks a descriptor of unknown
-    // type. The descriptor has neither a name nor socket data.
     check(
         data.clone(),
         "socket: fd=3(<o>) domain=17(AF_PACKET) type=3 proto=768 flags=0(O_NONE)",
     );
-    let fd = event_of(data).fd.unwrap();
+    let fd = enrich(data).fd.unwrap();
     assert_eq!(
         (fd.number, fd.kind, &*fd.name, fd.socket),
         (3, Some(FdKind::Unknown), "", None)
@@ -485,7 +483,7 @@ fn connection_names_start_with_the_client() {
         data.clone(),
         "connect: res=-115 tuple=127.0.0.1:47192->127.0.0.1:80 fd=4(<4t>127.0.0.1:47192->127.0.0.1:80) addr=127.0.0.1:80",
     );
-    let fd = event_of(data).fd.unwrap();
+    let fd = enrich(data).fd.unwrap();
     let socket = fd.socket.unwrap();
     assert_eq!(
         (socket.role, socket.connected, socket.protocol),
@@ -501,15 +499,13 @@ fn connection_names_start_with_the_client() {
 #[test]
 fn connected_peer_is_taken_from_the_kernel() {
     let socket = tcp(ip("10.0.0.1", 40000), ip("203.0.113.9", 443));
-    let fd = event_of(connect(0, socket, ip("127.0.0.1", 443)))
-        .fd
-        .unwrap();
+    let fd = enrich(connect(0, socket, ip("127.0.0.1", 443))).fd.unwrap();
     assert_eq!(&*fd.name, "10.0.0.1:40000->203.0.113.9:443");
 }
 
 #[test]
 fn refused_connections_are_not_connected() {
-    let fd = event_of(connect(
+    let fd = enrich(connect(
         -111,
         tcp(ip("10.0.0.1", 40000), None),
         ip("10.0.0.2", 80),
@@ -528,12 +524,12 @@ fn ipv4_mapped_sockets_are_ipv4() {
     let mut socket = tcp(ip("10.0.0.1", 40000), ip("10.0.0.2", 80));
     socket.family = 10;
     assert_eq!(
-        event_of(connect(0, socket, None)).fd.unwrap().kind,
+        enrich(connect(0, socket, None)).fd.unwrap().kind,
         Some(FdKind::Ipv4)
     );
     let mut socket = tcp(ip("::1", 40000), ip("::1", 80));
     socket.family = 10;
-    let fd = event_of(connect(0, socket, None)).fd.unwrap();
+    let fd = enrich(connect(0, socket, None)).fd.unwrap();
     assert_eq!(
         (fd.kind, &*fd.name),
         (Some(FdKind::Ipv6), "::1:40000->::1:80")
@@ -541,7 +537,7 @@ fn ipv4_mapped_sockets_are_ipv4() {
 }
 
 #[test]
-fn unix_socket_names_hold_both_addresses_and_the_path() {
+fn unix_socket_names_include_both_addresses_and_the_path() {
     let path = Some(Address::Unix("/run/app.sock".into()));
     let socket = SocketObject {
         family: 1,
@@ -554,18 +550,18 @@ fn unix_socket_names_hold_both_addresses_and_the_path() {
         connect(0, socket.clone(), path.clone()),
         "connect: res=0 tuple=ab->cd /run/app.sock fd=4(<u>ab->cd /run/app.sock) addr=/run/app.sock",
     );
-    let refused = SocketObject {
+    let unconnected = SocketObject {
         unix_pointers: [0xab, 0],
         ..socket
     };
     check(
-        connect(-2, refused, path),
+        connect(-2, unconnected, path),
         "connect: res=-2 tuple=ab->0 /run/app.sock fd=4(<u>) addr=/run/app.sock",
     );
 }
 
 #[test]
-fn unix_sockets_opened_by_a_link_have_their_path_as_alias() {
+fn symlinked_unix_sockets_are_aliased_to_the_real_path() {
     let remote = Some(Address::Unix("/run/docker.sock".into()));
     let socket = SocketObject {
         family: 1,
@@ -575,7 +571,7 @@ fn unix_sockets_opened_by_a_link_have_their_path_as_alias() {
         inode: 8,
         ..SocketObject::default()
     };
-    let fd = event_of(connect(0, socket, Some(Address::Unix("/tmp/x".into()))))
+    let fd = enrich(connect(0, socket, Some(Address::Unix("/tmp/x".into()))))
         .fd
         .unwrap();
     assert_eq!(&*fd.name, "ab->cd /tmp/x");
@@ -585,11 +581,11 @@ fn unix_sockets_opened_by_a_link_have_their_path_as_alias() {
     );
 }
 
-/// An event has `Trust::User` if a value was read from the memory of the process, which could have
-/// changed it during the call. Values from kernel objects have `Trust::Kernel`.
+/// Values read from process memory have `Trust::User` because the process can change them during
+/// the syscall. Values read from kernel objects have `Trust::Kernel`.
 #[test]
 fn events_with_user_supplied_data_have_user_trust() {
-    // The destination of a datagram is read from the memory of the process.
+    // A datagram's destination is read from process memory.
     let to = ip("198.51.100.7", 53);
     let send = Network {
         syscall: SYS_SENDTO,
@@ -598,23 +594,22 @@ fn events_with_user_supplied_data_have_user_trust() {
         given: to,
         ..Network::default()
     };
-    assert_eq!(event_of(KernelEventData::Network(send)).trust, Trust::User);
+    assert_eq!(enrich(KernelEventData::Network(send)).trust, Trust::User);
 
-    // The peer of an established connection is read from the kernel. `connect` takes the result,
-    // the socket with its local and remote address, and the address that was passed.
+    // An established connection's peer is read from the kernel.
     let connected = connect(
         0,
         tcp(ip("10.0.0.1", 40_000), ip("10.0.0.2", 80)),
         ip("10.0.0.2", 80),
     );
-    assert_eq!(event_of(connected).trust, Trust::Kernel);
+    assert_eq!(enrich(connected).trust, Trust::Kernel);
 
-    // The path of chdir is read from the memory of the process.
+    // The `chdir` path is read from process memory.
     assert_eq!(
-        event_of(path_call(
+        enrich(path_call(
             SYS_CHDIR,
             [0; 6],
-            given(AT_FDCWD, "/", "tmp"),
+            user_path(AT_FDCWD, "/", "tmp"),
             None
         ))
         .trust,
@@ -625,10 +620,8 @@ fn events_with_user_supplied_data_have_user_trust() {
 
 #[test]
 fn server_sockets_are_tracked_from_bind_to_accept() {
-    let (_, mut enricher) = bash();
+    let (_, mut enricher) = setup();
 
-    // Returns the event of a network call by process 100. `given` is the address that the program
-    // has passed. The function `arguments` prints the parameters of an event as Falco does.
     let mut call = |syscall, result, fd, arguments, socket, given| {
         let network = Network {
             syscall,
@@ -644,7 +637,7 @@ fn server_sockets_are_tracked_from_bind_to_accept() {
             .unwrap()
     };
 
-    // The server binds descriptor 3 and listens. In Falco's notation, `<4t>` is TCP over IPv4.
+    // The server binds fd 3 and listens.
     let listening = tcp(ip("0.0.0.0", 8080), None);
     let event = call(
         SYS_BIND,
@@ -655,13 +648,16 @@ fn server_sockets_are_tracked_from_bind_to_accept() {
         ip("0.0.0.0", 8080),
     );
     assert_eq!(
-        arguments(&event),
+        format_arguments(&event),
         "res=0 addr=0.0.0.0:8080 fd=3(<4t>0.0.0.0:8080)"
     );
     let event = call(SYS_LISTEN, 0, 3, [3, 5, 0, 0, 0, 0], listening, None);
-    assert_eq!(arguments(&event), "res=0 fd=3(<4t>0.0.0.0:8080) backlog=5");
+    assert_eq!(
+        format_arguments(&event),
+        "res=0 fd=3(<4t>0.0.0.0:8080) backlog=5"
+    );
 
-    // The server accepts a connection as descriptor 6, whose name begins with the client.
+    // The server accepts a connection as fd 6. The client address comes first in the name.
     let accepted = SocketObject {
         inode: 55,
         ..tcp(ip("127.0.0.1", 8080), ip("127.0.0.1", 40556))
@@ -675,12 +671,12 @@ fn server_sockets_are_tracked_from_bind_to_accept() {
         None,
     );
     assert_eq!(
-        arguments(&event),
+        format_arguments(&event),
         "fd=6(<4t>127.0.0.1:40556->127.0.0.1:8080) tuple=127.0.0.1:40556->127.0.0.1:8080 queuepct=<NA> queuelen=<NA> queuemax=<NA> flags=0"
     );
 
-    // After `dup2(6, 0)`, the standard input is still known as the server's end.
-    let copied = KernelEventData::Dup(Dup {
+    // After `dup2(6, 0)`, stdin is still recognized as the server side.
+    let dup = KernelEventData::Dup(Dup {
         descriptors: None,
         syscall: SYS_DUP2,
         result: 0,
@@ -688,9 +684,9 @@ fn server_sockets_are_tracked_from_bind_to_accept() {
         socket: Some(accepted),
         file: None,
     });
-    let event = enricher.handle(&kernel_event(100, copied)).unwrap();
+    let event = enricher.handle(&kernel_event(100, dup)).unwrap();
     assert_eq!(
-        arguments(&event),
+        format_arguments(&event),
         "res=0(<4t>127.0.0.1:40556->127.0.0.1:8080) oldfd=6(<4t>127.0.0.1:40556->127.0.0.1:8080) newfd=0(<4t>127.0.0.1:40556->127.0.0.1:8080)"
     );
     assert_eq!(
@@ -718,10 +714,9 @@ fn failed_accept_has_no_descriptor() {
 
 #[test]
 fn unconnected_udp_sockets_are_named_by_their_latest_peer() {
-    let (_, mut enricher) = bash();
+    let (_, mut enricher) = setup();
 
-    // Sends a datagram. Returns the parameters of the event, whether the name of the socket has
-    // changed, and whether the socket is connected.
+    // Returns `(parameters, name_changed, connected)`.
     let mut send = |to| {
         let call = Network {
             syscall: SYS_SENDTO,
@@ -737,14 +732,13 @@ fn unconnected_udp_sockets_are_named_by_their_latest_peer() {
             .unwrap();
         let fd = event.fd.as_ref().unwrap();
         (
-            arguments(&event),
+            format_arguments(&event),
             fd.name_changed,
             fd.socket.as_ref().is_some_and(|socket| socket.connected),
         )
     };
 
-    // The first datagram changes the name, and a second one to the same peer does not. The socket
-    // never becomes connected. In Falco's notation, `<4u>` is UDP over IPv4.
+    // Only the first datagram to a peer changes the name. The socket is never connected.
     let first = "res=6 data=Testme fd=3(<4u>10.0.0.1:5353->10.0.0.2:53) size=6 tuple=10.0.0.1:5353->10.0.0.2:53";
     assert_eq!(send(ip("10.0.0.2", 53)), (first.to_owned(), true, false));
     assert_eq!(send(ip("10.0.0.2", 53)), (first.to_owned(), false, false));
@@ -755,17 +749,17 @@ fn unconnected_udp_sockets_are_named_by_their_latest_peer() {
 }
 
 #[test]
-fn role_of_untracked_connections_is_derived_from_the_ports() {
-    let outward = tcp(ip("10.0.0.1", 51000), ip("203.0.113.9", 4444));
+fn untracked_socket_role_is_inferred_from_ports() {
+    let outbound = tcp(ip("10.0.0.1", 51000), ip("203.0.113.9", 4444));
     let data = KernelEventData::Dup(Dup {
         descriptors: None,
         syscall: SYS_DUP2,
         result: 0,
         arguments: [5, 0, 0, 0, 0, 0],
-        socket: Some(outward),
+        socket: Some(outbound),
         file: None,
     });
-    let fd = event_of(data).fd.unwrap();
+    let fd = enrich(data).fd.unwrap();
     assert_eq!(
         (fd.socket.unwrap().role, &*fd.name),
         (Role::Client, "10.0.0.1:51000->203.0.113.9:4444")
@@ -774,46 +768,40 @@ fn role_of_untracked_connections_is_derived_from_the_ports() {
 
 #[test]
 fn path_syscall_parameters_match_falco() {
-    // `path_call` takes the system call, its six raw arguments and its one or two paths. Each
-    // expected text is what Falco prints for the same call. The working directory is `/tmp`.
-    // `given` takes the descriptor of a directory, the path of that directory, and the path that
-    // the program has passed.
-    let here = |path: &str| given(AT_FDCWD, "/tmp", path);
+    let in_tmp = |path: &str| user_path(AT_FDCWD, "/tmp", path);
 
-    // A relative path is followed by its absolute form in parentheses, and `<d>` marks a directory.
-    // Raw arguments that do not matter are 0. Falco prints the mode of mkdir in hexadecimal, so
-    // 0o755 is `1ED`.
+    // Falco prints the `mkdir` mode in hex, so 0o755 appears as `1ED`.
     check(
-        path_call(SYS_RMDIR, [0; 6], here("/usr/bin/fb"), None),
+        path_call(SYS_RMDIR, [0; 6], in_tmp("/usr/bin/fb"), None),
         "rmdir: res=0 path=/usr/bin/fb",
     );
     check(
-        path_call(SYS_TRUNCATE, [0; 6], here("/var/log/wtmp"), None),
+        path_call(SYS_TRUNCATE, [0; 6], in_tmp("/var/log/wtmp"), None),
         "truncate: res=0 path=/var/log/wtmp",
     );
     check(
-        path_call(SYS_UNLINK, [0; 6], here("./a"), None),
+        path_call(SYS_UNLINK, [0; 6], in_tmp("./a"), None),
         "unlink: res=0 path=./a(/tmp/a)",
     );
     check(
         path_call(
             SYS_UNLINKAT,
             [0, 0, 512, 0, 0, 0],
-            given(5, "/var", "log"),
+            user_path(5, "/var", "log"),
             None,
         ),
         "unlinkat: res=0 dirfd=5(<d>/var) name=log(/var/log) flags=512(AT_REMOVEDIR)",
     );
     check(
-        path_call(SYS_MKDIR, [0, 0o755, 0, 0, 0, 0], here("d"), None),
+        path_call(SYS_MKDIR, [0, 0o755, 0, 0, 0, 0], in_tmp("d"), None),
         "mkdir: res=0 path=d(/tmp/d) mode=1ED",
     );
     check(
         path_call(
             SYS_LINKAT,
             [0, 0, 0, 0, 0x400, 0],
-            here("/etc/shadow"),
-            Some(here("/tmp/hl")),
+            in_tmp("/etc/shadow"),
+            Some(in_tmp("/tmp/hl")),
         ),
         "linkat: res=0 olddir=-100(AT_FDCWD) oldpath=/etc/shadow newdir=-100(AT_FDCWD) newpath=/tmp/hl flags=1024(AT_SYMLINK_FOLLOW)",
     );
@@ -821,41 +809,41 @@ fn path_syscall_parameters_match_falco() {
         path_call(
             SYS_SYMLINKAT,
             [0; 6],
-            given(0, "", "/etc/shadow"),
-            Some(here("l")),
+            user_path(0, "", "/etc/shadow"),
+            Some(in_tmp("l")),
         ),
         "symlinkat: res=0 target=/etc/shadow linkdirfd=-100(AT_FDCWD) linkpath=l(/tmp/l)",
     );
     check(
-        path_call(SYS_RENAME, [0; 6], here("a"), Some(here("/b"))),
+        path_call(SYS_RENAME, [0; 6], in_tmp("a"), Some(in_tmp("/b"))),
         "rename: res=0 oldpath=a(/tmp/a) newpath=/b",
     );
     check(
         path_call(
             SYS_RENAMEAT2,
             [0, 0, 0, 0, 2, 0],
-            here("/a"),
-            Some(here("/b")),
+            in_tmp("/a"),
+            Some(in_tmp("/b")),
         ),
         "renameat2: res=0 olddirfd=-100(AT_FDCWD) oldpath=/a newdirfd=-100(AT_FDCWD) newpath=/b flags=2(RENAME_EXCHANGE)",
     );
     check(
-        path_call(SYS_FCHMODAT, [0, 0, 0o4755, 0, 0, 0], here("x"), None),
+        path_call(SYS_FCHMODAT, [0, 0, 0o4755, 0, 0, 0], in_tmp("x"), None),
         "fchmodat: res=0 dirfd=-100(AT_FDCWD) filename=x(/tmp/x) mode=04755",
     );
     check(
-        path_call(SYS_CHOWN, [0, 7, 8, 0, 0, 0], here("/x"), None),
+        path_call(SYS_CHOWN, [0, 7, 8, 0, 0, 0], in_tmp("/x"), None),
         "chown: res=0 path=/x uid=7 gid=8",
     );
     check(
-        path_call(SYS_CHROOT, [0; 6], here("/jail"), None),
+        path_call(SYS_CHROOT, [0; 6], in_tmp("/jail"), None),
         "chroot: res=0 path=/jail",
     );
     let mount = PathCall {
         syscall: SYS_MOUNT,
         arguments: [0, 0, 0, 0x1000, 0, 0],
-        first: here("/dev/sda1"),
-        second: Some(here("/mnt")),
+        first: in_tmp("/dev/sda1"),
+        second: Some(in_tmp("/mnt")),
         text: "ext4".into(),
         ..PathCall::default()
     };
@@ -864,36 +852,33 @@ fn path_syscall_parameters_match_falco() {
         "mount: res=0 dev=/dev/sda1 dir=/mnt type=ext4 flags=4096(BIND)",
     );
     check(
-        path_call(SYS_UMOUNT2, [0, 2, 0, 0, 0, 0], here("/mnt"), None),
+        path_call(SYS_UMOUNT2, [0, 2, 0, 0, 0, 0], in_tmp("/mnt"), None),
         "umount2: res=0 name=/mnt flags=2(DETACH)",
     );
 }
 
 #[test]
 fn descriptor_is_set_if_it_is_the_first_argument() {
-    // Returns the number, kind and name in the `fd.*` fields of an event. `path_call` takes the
-    // system call, its raw arguments and its one or two paths. `given` takes the descriptor of a
-    // directory, the path of that directory, and the path that the program has passed.
-    let fd_of = |data| {
-        event_of(data)
+    let fd_fields = |data| {
+        enrich(data)
             .fd
             .map(|fd| (fd.number, fd.kind, fd.name.to_string()))
     };
 
     // `AT_FDCWD` (-100) as the first argument is a descriptor without a kind or a name.
-    let absolute = given(AT_FDCWD, "", "/tmp/.bash_history");
+    let absolute = user_path(AT_FDCWD, "", "/tmp/.bash_history");
     assert_eq!(
-        fd_of(path_call(SYS_UNLINKAT, [0; 6], absolute.clone(), None)),
+        fd_fields(path_call(SYS_UNLINKAT, [0; 6], absolute.clone(), None)),
         Some((-100, None, String::new()))
     );
 
-    // rmdir has no descriptor. linkat has one, but is an exception, as in Falco.
+    // `rmdir` takes no descriptor. `linkat` does, but we ignore it to match Falco.
     assert_eq!(
-        fd_of(path_call(SYS_RMDIR, [0; 6], absolute.clone(), None)),
+        fd_fields(path_call(SYS_RMDIR, [0; 6], absolute.clone(), None)),
         None
     );
     assert_eq!(
-        fd_of(path_call(
+        fd_fields(path_call(
             SYS_LINKAT,
             [0; 6],
             absolute.clone(),
@@ -902,43 +887,38 @@ fn descriptor_is_set_if_it_is_the_first_argument() {
         None
     );
 
-    // An open directory or file as the first argument has its kind and name.
-    let in_directory = given(5, "/var", "log");
+    // An open directory or file is reported with its kind and name.
+    let in_directory = user_path(5, "/var", "log");
     let expected = Some((5, Some(FdKind::Directory), "/var".to_owned()));
     assert_eq!(
-        fd_of(path_call(SYS_UNLINKAT, [0; 6], in_directory, None)),
+        fd_fields(path_call(SYS_UNLINKAT, [0; 6], in_directory, None)),
         expected
     );
-    let changed = PathCall {
+    let fchmod = PathCall {
         syscall: SYS_FCHMOD,
         arguments: [4, 0o600, 0, 0, 0, 0],
         file: Some(file("/x")),
         ..PathCall::default()
     };
     assert_eq!(
-        fd_of(KernelEventData::Path(changed)),
+        fd_fields(KernelEventData::Path(fchmod)),
         Some((4, Some(FdKind::File), "/x".to_owned()))
     );
 
-    // The first argument of kill is a number, but not a descriptor.
-    assert_eq!(fd_of(scalar(SYS_KILL, 0, &[1, 9])), None);
+    // The first argument to `kill` is a number, but not a descriptor.
+    assert_eq!(fd_fields(scalar(SYS_KILL, 0, &[1, 9])), None);
 }
 
 #[test]
 fn failed_module_load_has_no_file() {
     let data = scalar(SYS_FINIT_MODULE, -38, &[u64::from(u32::MAX), 0, 0]);
     check(data.clone(), "finit_module: res=-38 fd=-1 uargs= flags=0");
-    let fd = event_of(data).fd.unwrap();
+    let fd = enrich(data).fd.unwrap();
     assert_eq!((fd.number, fd.kind, &*fd.name), (-1, None, ""));
 }
 
 #[test]
 fn scalar_syscall_parameters_match_falco() {
-    // `scalar` takes the system call, its result and its raw arguments. Each expected text is what
-    // Falco prints for the same call; Falco has its own numbers for some requests and flags. The
-    // names in parentheses are from the test host, which has the processes 1 (init) and 100 (bash),
-    // and the user alice and the group staff with the ID 1000. `<b>` marks a BPF object, `<m>` a
-    // memfd, and `<f>` a file.
     check(
         scalar(SYS_PTRACE, 0, &[0, 0, 0, 0]),
         "ptrace: res=0 addr=0 data=0 request=1(PTRACE_TRACEME) pid=0",
@@ -989,8 +969,8 @@ fn scalar_syscall_parameters_match_falco() {
         "prctl: res=0 option=38(PR_SET_NO_NEW_PRIVS) arg2_str=<NA> arg2_int=1",
     );
 
-    // These calls also have a text argument.
-    let named = |syscall, result, arguments, text: &str| {
+    // These syscalls also take a string argument.
+    let with_string = |syscall, result, arguments, text: &str| {
         KernelEventData::Scalar(Scalar {
             syscall,
             result,
@@ -1000,25 +980,25 @@ fn scalar_syscall_parameters_match_falco() {
         })
     };
     check(
-        named(SYS_MEMFD_CREATE, 3, [0, 1, 0, 0, 0, 0], "payload"),
+        with_string(SYS_MEMFD_CREATE, 3, [0, 1, 0, 0, 0, 0], "payload"),
         "memfd_create: fd=3(<m>payload) name=payload flags=1(MFD_CLOEXEC)",
     );
     check(
-        named(SYS_PRCTL, 0, [15, 0, 0, 0, 0, 0], "kworker"),
+        with_string(SYS_PRCTL, 0, [15, 0, 0, 0, 0, 0], "kworker"),
         "prctl: res=0 option=15(PR_SET_NAME) arg2_str=kworker arg2_int=0",
     );
     check(
-        named(SYS_DELETE_MODULE, 0, [0, 0o4000, 0, 0, 0, 0], "nf_tables"),
+        with_string(SYS_DELETE_MODULE, 0, [0, 0o4000, 0, 0, 0, 0], "nf_tables"),
         "delete_module: res=0 name=nf_tables flags=2(O_NONBLOCK)",
     );
-    let entered = Scalar {
+    let setns = Scalar {
         syscall: SYS_SETNS,
         arguments: [3, 0, 0, 0, 0, 0],
         file: Some(file("uts:[4026531838]")),
         ..Scalar::default()
     };
     check(
-        KernelEventData::Scalar(entered),
+        KernelEventData::Scalar(setns),
         "setns: res=0 fd=3(<f>uts:[4026531838]) nstype=0",
     );
 }
@@ -1045,7 +1025,7 @@ fn exit_status_is_decoded() {
 #[test]
 fn syscalls_without_a_schema_have_no_parameters() {
     check(scalar(SYS_PERF_EVENT_OPEN, 3, &[]), "perf_event_open: ");
-    let (_, mut enricher) = bash();
+    let (_, mut enricher) = setup();
     assert!(
         enricher
             .handle(&kernel_event(100, scalar(9_999, 0, &[])))

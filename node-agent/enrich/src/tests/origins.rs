@@ -1,4 +1,4 @@
-//! The fields `origin.*`: where an origin begins, and that an intruder cannot choose one.
+//! Tests how the `origin.*` fields are assigned, and that an attacker can't spoof them.
 
 use tiercel_agent_capture::kernel_event::{
     Address, KernelEvent, KernelEventData, OpenDescriptors, SocketObject,
@@ -8,14 +8,14 @@ use tiercel_detection::OutputContext;
 use tiercel_detection::event::Event;
 use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _};
 
-use super::test_host::{TestHost, exec, exit, fork, open, snapshot, task_of};
+use super::test_host::{TestHost, exec, exit, fork, open, snapshot, task_mut};
 use crate::{Enricher, Options, ScannedProcess};
 
 const ROOT: u32 = 0;
 const ALICE: u32 = 1000;
 const NO_LOGIN: u32 = u32::MAX;
 
-/// A process of a test, with the attributes that the kernel reports in its next event.
+/// A fake process, with the attributes that the kernel will report in its next event.
 #[derive(Debug, Clone, Copy)]
 struct Task {
     pid: u32,
@@ -46,10 +46,10 @@ impl Task {
         Self { cgroup, ..self }
     }
 
-    /// Makes a fork or an exec event report these attributes.
+    /// Applies these attributes to a fork or exec event.
     fn apply(self, mut event: KernelEvent) -> KernelEvent {
         event.uid = self.uid;
-        let task = task_of(&mut event);
+        let task = task_mut(&mut event);
         task.uid = self.uid;
         task.login_uid = self.login_uid;
         task.cgroup = self.cgroup.into();
@@ -96,7 +96,7 @@ impl Node {
         child
     }
 
-    /// Executes a program. `client` is the peer of the socket that is its standard input.
+    /// Executes a program. If `client` is set, stdin is a socket connected to that address.
     fn exec_with(&mut self, task: Task, command: &[&str], client: Option<&str>) -> Task {
         let mut event = task.apply(exec(task.pid, task.parent, "program"));
         let KernelEventData::Exec(exec) = &mut event.data else {
@@ -105,7 +105,7 @@ impl Node {
         exec.exe_path = command[0].into();
         exec.arguments = command.iter().copied().map(Text::from).collect();
 
-        // The client uses a low port, which makes it look like the server of the connection.
+        // The client uses a low port, which makes it look like the server side.
         let socket = client.map(|client| SocketObject {
             family: 2,
             local: Some(Address::Ip([10, 0, 0, 1].into(), 50022)),
@@ -121,7 +121,7 @@ impl Node {
         task
     }
 
-    /// Executes a program that is setuid root.
+    /// Executes a setuid-root program.
     fn exec_setuid(&mut self, task: Task, program: &str) -> Task {
         let task = task.with_user(ROOT);
         let mut event = task.apply(exec(task.pid, task.parent, "program"));
@@ -144,18 +144,18 @@ impl Node {
         self.exec(child, command)
     }
 
-    /// Starts a service in the way of systemd 255 and later.
-    fn start(&mut self, cgroup: &'static str, command: &[&str]) -> Task {
+    /// Starts a service the way systemd 255 and later do.
+    fn start_service(&mut self, cgroup: &'static str, command: &[&str]) -> Task {
         let executor = self.run(INIT, &["/usr/lib/systemd/systemd-executor"]);
         self.exec(executor.in_cgroup(cgroup), command)
     }
 
     fn log_in(&mut self, address: &str) -> Login {
-        let listener = self.start("/system.slice/ssh.service", &["/usr/sbin/sshd"]);
+        let listener = self.start_service("/system.slice/ssh.service", &["/usr/sbin/sshd"]);
         let server = self.fork(listener);
         self.exec_with(server, &["/usr/lib/openssh/sshd-session"], Some(address));
 
-        // Helpers of the authentication run before the login user is set.
+        // Authentication helpers run before the login UID is set.
         let helper = self.run(server, &["/usr/sbin/unix_chkpwd"]);
         assert_eq!(self.origin(helper), "service | ssh.service");
         self.run(
@@ -169,13 +169,14 @@ impl Node {
     }
 
     fn run_cron_job(&mut self, user: u32, command: &[&str]) -> Task {
-        let cron = self.start("/system.slice/cron.service", &["/usr/sbin/cron"]);
+        let cron = self.start_service("/system.slice/cron.service", &["/usr/sbin/cron"]);
         let session = self.fork(cron);
         let job = self.fork(session.with_login(user));
         self.exec(job.with_user(user), command)
     }
 
-    /// Returns kind, user, address, name and entry of the origin. Missing fields are left out.
+    /// Formats the task's origin as `kind | user | address | name | entry`, omitting missing
+    /// fields.
     fn origin(&mut self, task: Task) -> String {
         let mut event = open(task.pid, "/etc/shadow");
         event.uid = task.uid;
@@ -194,22 +195,22 @@ fn describe(event: &Event) -> String {
         FieldId::OriginEntry,
     ];
 
-    let texts: Vec<String> = fields
+    let values: Vec<String> = fields
         .into_iter()
         .filter_map(|id| view.value(&FieldRef::plain(id)))
         .map(|value| String::from_utf8_lossy(value.as_bytes().unwrap()).into_owned())
         .collect();
-    texts.join(" | ")
+    values.join(" | ")
 }
 
 #[test]
-fn login_keeps_its_origin_whatever_its_processes_do() {
+fn processes_cannot_escape_their_login_origin() {
     const LOGIN: &str = "login | alice | 192.0.2.7";
     let mut node = Node::new();
     let shell = node.log_in("192.0.2.7").shell;
     assert_eq!(node.origin(shell), LOGIN);
 
-    // A daemon whose parent has exited, in a cgroup with the name of a service.
+    // An orphaned daemon in a cgroup named like a service.
     let parent = node.fork(shell);
     let mut daemon = node.fork(parent);
     node.enricher.handle(&exit(parent.pid, INIT.pid));
@@ -220,7 +221,7 @@ fn login_keeps_its_origin_whatever_its_processes_do() {
     );
     assert_eq!(node.origin(daemon), LOGIN);
 
-    // Even with sudo, neither a scheduler nor a copy of sshd nor another login user changes it.
+    // Even root can't change the origin with a scheduler, a copy of sshd or a different login UID.
     let root = node.run(shell.with_user(ROOT), &["/usr/bin/bash"]);
     for program in ["/usr/sbin/cron", "/tmp/sshd", "/tmp/tmux"] {
         let launcher = node.fork(root);
@@ -232,7 +233,7 @@ fn login_keeps_its_origin_whatever_its_processes_do() {
         assert_eq!(node.origin(command), LOGIN, "{program}");
     }
 
-    // Without sudo, the real sshd does not change it either.
+    // Running the real sshd without root doesn't change it either.
     let server = node.fork(shell);
     node.exec_with(server, &["/usr/sbin/sshd"], Some("192.0.2.1"));
     let command = node.run(server, &["/usr/bin/bash"]);
@@ -240,16 +241,16 @@ fn login_keeps_its_origin_whatever_its_processes_do() {
 }
 
 #[test]
-fn ssh_server_that_was_restarted_in_a_login_has_logins_of_its_own() {
+fn sshd_restarted_from_a_login_creates_new_origins() {
     let mut node = Node::new();
     let shell = node.log_in("192.0.2.7").shell;
     let listener = node.run(shell.with_user(ROOT), &["/usr/sbin/sshd"]);
 
     let server = node.fork(listener);
     node.exec_with(server, &["/usr/sbin/sshd"], Some("198.51.100.9"));
-    let intruder = node.run(server.with_user(ALICE), &["/usr/bin/bash"]);
+    let attacker = node.run(server.with_user(ALICE), &["/usr/bin/bash"]);
 
-    assert_eq!(node.origin(intruder), "login | alice | 198.51.100.9");
+    assert_eq!(node.origin(attacker), "login | alice | 198.51.100.9");
 }
 
 #[test]
@@ -269,13 +270,13 @@ fn each_run_of_a_cron_job_has_the_same_origin() {
 }
 
 #[test]
-fn process_whose_fork_was_not_captured_gets_its_origin_even_if_it_has_exited() {
+fn exited_process_inherits_origin_after_missed_fork() {
     let mut node = Node::new();
     let login = node.log_in("192.0.2.7").shell;
     let job = node.run_cron_job(ROOT, &["/usr/bin/dash", "-c", "backup"]);
 
     for (pid, parent) in [(5_000, login), (5_001, job.with_login(ROOT))] {
-        // The first event of the process is no exec, and `/proc` does not have the process.
+        // The first event isn't an exec, and the process is already gone from `/proc`.
         let child = Task {
             pid,
             parent: parent.pid,
@@ -289,24 +290,24 @@ fn process_whose_fork_was_not_captured_gets_its_origin_even_if_it_has_exited() {
 }
 
 #[test]
-fn setuid_program_does_not_make_an_origin_that_of_root() {
+fn setuid_program_is_not_attributed_to_root() {
     let mut node = Node::new();
     node.log_in("192.0.2.7");
 
-    // A crontab names `su` as its shell.
-    let cron = node.start("/system.slice/cron.service", &["/usr/sbin/cron"]);
+    // A crontab sets its shell to `su`.
+    let cron = node.start_service("/system.slice/cron.service", &["/usr/sbin/cron"]);
     let job = node.fork(cron.with_user(ALICE));
     let job = node.exec_setuid(job, "/usr/bin/su");
     assert!(node.origin(job).starts_with("job | alice | /usr/bin/su"));
 
-    let server = node.start("/system.slice/nginx.service", &["/usr/sbin/nginx"]);
+    let server = node.start_service("/system.slice/nginx.service", &["/usr/sbin/nginx"]);
     let worker = node.fork(server.with_user(ALICE));
     let screen = node.exec_setuid(worker, "/usr/bin/screen");
     assert_eq!(node.origin(screen), "login | alice | 192.0.2.7 | screen");
 }
 
 #[test]
-fn logins_from_loopback_addresses_push_no_other_out_of_a_shared_session() {
+fn loopback_logins_do_not_hide_remote_logins_in_shared_session() {
     let mut node = Node::new();
     let shell = node.log_in("198.51.100.30").shell;
     let tmux = node.run(shell, &["/usr/bin/tmux"]);
@@ -323,10 +324,10 @@ fn logins_from_loopback_addresses_push_no_other_out_of_a_shared_session() {
 }
 
 #[test]
-fn long_commands_are_shortened_and_stay_different() {
+fn truncated_commands_remain_distinct() {
     let mut node = Node::new();
-    let [first, second] = ["a", "b"].map(|end| {
-        let command = "é".repeat(300) + end;
+    let [first, second] = ["a", "b"].map(|suffix| {
+        let command = "é".repeat(300) + suffix;
         let job = node.run_cron_job(ROOT, &["/usr/bin/dash", "-c", &command]);
         node.origin(job)
     });
@@ -348,16 +349,16 @@ fn unit_is_a_service_unless_it_has_a_timer() {
         ("/user.slice/session-c4.scope", "login | root | session c4"),
         ("/", "service | program"),
     ] {
-        let process = node.start(cgroup, &["/usr/bin/program"]);
+        let process = node.start_service(cgroup, &["/usr/bin/program"]);
         assert_eq!(node.origin(process), expected);
     }
 }
 
 #[test]
-fn entry_is_the_first_program_that_the_server_starts() {
+fn entry_point_is_first_program_started_by_daemon() {
     const ORIGIN: &str = "service | apache2.service | CGI program lookup";
     let mut node = Node::new();
-    let script = node.start("/system.slice/apache2.service", &["/usr/bin/dash"]);
+    let script = node.start_service("/system.slice/apache2.service", &["/usr/bin/dash"]);
     let server = node.run(script, &["/usr/sbin/apache2"]);
     assert_eq!(node.origin(server), "service | apache2.service");
 
@@ -366,13 +367,13 @@ fn entry_is_the_first_program_that_the_server_starts() {
     let shell = node.run(cgi, &["/usr/bin/dash", "-c", "id"]);
     assert_eq!(node.origin(shell), ORIGIN);
 
-    // The kernel lets the web shell choose a login user, which does not make it a login.
+    // The kernel allows the web shell to set a login UID, but that doesn't make it a login.
     let disguised = node.run(shell.with_login(ALICE), &["/usr/bin/id"]);
     assert_eq!(node.origin(disguised), ORIGIN);
 }
 
 #[test]
-fn shared_sessions_name_the_logins_that_are_open() {
+fn shared_sessions_list_active_logins() {
     let mut node = Node::new();
     let first = node.log_in("192.0.2.7");
     let tmux = node.run(first.shell, &["/usr/bin/tmux"]);
@@ -388,7 +389,7 @@ fn shared_sessions_name_the_logins_that_are_open() {
     node.enricher.handle(&exit(first.server.pid, INIT.pid));
     assert_eq!(node.origin(pane), "login | alice | 192.0.2.10 | tmux");
 
-    // A login can also type into the screen of a job, and start units of its own.
+    // A logged-in user can also attach to a job's `screen` session or start user units.
     let job = node.run_cron_job(ALICE, &["/usr/bin/dash", "-c", "screen -dm"]);
     let screen = node.run(job, &["/usr/bin/screen-4.9.1"]);
     assert_eq!(node.origin(screen), "login | alice | 192.0.2.10 | screen");
@@ -408,7 +409,7 @@ fn shared_sessions_name_the_logins_that_are_open() {
 }
 
 #[test]
-fn processes_that_are_older_than_the_agent_have_origins() {
+fn preexisting_processes_have_origins() {
     const SESSION: &str = "/user.slice/user-1000.slice/session-12.scope";
     let task = |pid, parent| Task {
         pid,
@@ -422,7 +423,7 @@ fn processes_that_are_older_than_the_agent_have_origins() {
         parent,
         ..server.with_user(ALICE)
     };
-    let rows = [
+    let cases = [
         (listener, "/usr/sbin/sshd", "service | ssh.service"),
         (
             server,
@@ -449,7 +450,7 @@ fn processes_that_are_older_than_the_agent_have_origins() {
     let host = TestHost::default();
     host.edit(|data| data.ssh_clients.insert(server.pid, [192, 0, 2, 7].into()));
     let template = snapshot().processes.remove(0);
-    let processes = rows.iter().map(|(task, exe_path, _)| ScannedProcess {
+    let processes = cases.iter().map(|(task, exe_path, _)| ScannedProcess {
         pid: task.pid,
         parent_pid: task.parent,
         start_ticks: task.pid.into(),
@@ -461,7 +462,7 @@ fn processes_that_are_older_than_the_agent_have_origins() {
     });
     let mut node = Node::with_processes(&host, processes.collect());
 
-    for (task, exe_path, expected) in rows {
+    for (task, exe_path, expected) in cases {
         assert_eq!(node.origin(task), expected, "{exe_path}");
     }
 }

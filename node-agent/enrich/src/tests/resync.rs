@@ -1,4 +1,4 @@
-//! Resynchronisation of the process table after dropped events.
+//! Tests resynchronizing the process table after dropped events.
 
 use expect_test::{Expect, expect};
 use tiercel_agent_capture::KernelEvent;
@@ -6,7 +6,7 @@ use tiercel_agent_capture::KernelEvent;
 use super::test_host::*;
 use crate::{Enricher, RunningProcess, RunningProcesses, ScannedProcess};
 
-/// Builds a process list from (PID, parent PID, inode of the executable).
+/// Builds a process list from `(pid, parent_pid, exe_inode)` tuples.
 fn running(at_ns: u64, processes: &[(u32, u32, u64)]) -> RunningProcesses {
     let process = |&(pid, parent_pid, exe_inode): &(u32, u32, u64)| RunningProcess {
         pid,
@@ -21,21 +21,21 @@ fn running(at_ns: u64, processes: &[(u32, u32, u64)]) -> RunningProcesses {
     }
 }
 
-/// Compares the process table after a resynchronisation. The shell 100 forks the processes in
-/// `before`. Then events are dropped, and the host reports `listed` as its running processes. The
-/// processes in `ended` exit while the resynchronisation is in progress.
+/// Checks the process table after a resync. The shell forks `children`, events are dropped, and the
+/// host reports `listing` as its running processes. The processes in `exited` exit during the
+/// resync.
 #[track_caller]
-fn check(before: &[u32], ended: &[u32], listed: &RunningProcesses, expected: Expect) {
+fn check(children: &[u32], exited: &[u32], listing: &RunningProcesses, expected: Expect) {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
-    for child in before {
+    for child in children {
         enricher.handle(&fork(100, *child, "bash"));
     }
 
-    // Each listed process can also be looked up in the fake `/proc`. Its program is named after the
-    // inode of the executable, so that a snapshot shows which program the table has.
-    for process in &listed.processes {
-        let found = ScannedProcess {
+    // Add each process to the fake `/proc`. Naming executables after their inodes shows which one
+    // ends up in the table.
+    for process in &listing.processes {
+        let scanned = ScannedProcess {
             pid: process.pid,
             start_ticks: process.start_ticks,
             parent_pid: process.parent_pid,
@@ -43,30 +43,29 @@ fn check(before: &[u32], ended: &[u32], listed: &RunningProcesses, expected: Exp
             exe_path: format!("/usr/bin/{}", process.exe_inode).into(),
             ..snapshot().processes[0].clone()
         };
-        host.edit(|data| data.processes.insert(process.pid, found));
+        host.edit(|data| data.processes.insert(process.pid, scanned));
     }
-    host.edit(|data| data.running = Some(listed.clone()));
+    host.edit(|data| data.running = Some(listing.clone()));
 
-    // The first report says that no event is missing so far, and the second that events were
-    // dropped.
+    // Start with no drops, then report some.
     enricher.report_drops(false);
     enricher.report_drops(true);
-    for pid in ended {
+    for pid in exited {
         let reaper_pid = 1;
         enricher.handle(&exit(*pid, reaper_pid));
     }
 
-    // The events so far were at second 10. Each later event advances the resynchronisation by one
-    // step, and ten steps are enough to finish it.
+    // The earlier events were at t=10s. Each later event advances the resync by one step, and ten
+    // steps are enough to finish it.
     let later = KernelEvent {
         boot_ns: 12 * SECOND_NS,
         ..open(100, "/x")
     };
     (0..10).for_each(|_| drop(enricher.handle(&later)));
-    expected.assert_eq(&show(&enricher));
+    expected.assert_eq(&format_table(&enricher));
 }
 
-fn show(enricher: &Enricher) -> String {
+fn format_table(enricher: &Enricher) -> String {
     let mut rows: Vec<_> = enricher
         .processes()
         .map(|process| (process.pid, process.parent_pid, process.exe_path.clone()))
@@ -84,14 +83,14 @@ fn show(enricher: &Enricher) -> String {
     format!("{rows}{}\n", counts.join(", "))
 }
 
-const BEFORE: u64 = 9 * SECOND_NS;
+const BEFORE_EVENTS_NS: u64 = 9 * SECOND_NS;
 
 #[test]
 fn missed_starts_and_exits_are_corrected() {
     check(
         &[200],
         &[],
-        &running(BEFORE, &[(1, 0, 0), (100, 1, 0), (300, 100, 3)]),
+        &running(BEFORE_EVENTS_NS, &[(1, 0, 0), (100, 1, 0), (300, 100, 3)]),
         expect![[r#"
         1 < 0 /usr/sbin/init
         100 < 1 /usr/bin/bash
@@ -103,14 +102,14 @@ fn missed_starts_and_exits_are_corrected() {
 
 #[test]
 fn missed_execs_and_new_parents_are_corrected() {
-    let listed = running(
-        BEFORE,
+    let listing = running(
+        BEFORE_EVENTS_NS,
         &[(1, 0, 0), (100, 1, 0), (200, 100, 7), (300, 200, 0)],
     );
     check(
         &[200, 300],
         &[],
-        &listed,
+        &listing,
         expect![[r#"
         1 < 0 /usr/sbin/init
         100 < 1 /usr/bin/bash
@@ -122,7 +121,7 @@ fn missed_execs_and_new_parents_are_corrected() {
 }
 
 #[test]
-fn a_newer_process_list_is_applied_after_older_events() {
+fn process_list_is_not_applied_until_events_catch_up() {
     check(
         &[200],
         &[],

@@ -1,4 +1,4 @@
-//! Tracking of processes, ancestors, users and containers.
+//! Tests process, ancestor, user and container tracking.
 
 use expect_test::{Expect, expect};
 use tiercel_agent_capture::kernel_event::{
@@ -11,15 +11,16 @@ use super::test_host::*;
 use crate::containers::{ContainerDetails, ContainerUpdate, RuntimeContainer};
 use crate::{AccountTables, Enricher, Host, HostChange, Options, ScannedProcess};
 
-/// Runs a script and prints the process and its ancestors for each line that ends with `?`.
+/// Runs a script and compares its output with `expected`. Each line that ends with `?` prints the
+/// event's process and ancestors.
 ///
-/// `fork PARENT CHILD`, `exec PID PARENT COMMAND...`, `exit PID REAPER`, `chdir PID PATH`,
-/// `setuid PID UID`, `open PID`.
+/// The commands are `fork PARENT CHILD`, `exec PID PARENT COMMAND...`, `exit PID REAPER`,
+/// `chdir PID PATH`, `setuid PID UID` and `open PID`.
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
-    let mut shown = String::new();
+    let mut output = String::new();
     for line in script
         .lines()
         .map(str::trim)
@@ -28,15 +29,15 @@ fn check(script: &str, expected: Expect) {
         let (line, show) = line
             .strip_suffix('?')
             .map_or((line, false), |line| (line.trim_end(), true));
-        let event = enricher.handle(&event_of(line));
+        let event = enricher.handle(&parse_event(line));
         if show {
-            shown.push_str(&describe(event.as_ref()));
+            output.push_str(&describe(event.as_ref()));
         }
     }
-    expected.assert_eq(&shown);
+    expected.assert_eq(&output);
 }
 
-fn event_of(line: &str) -> KernelEvent {
+fn parse_event(line: &str) -> KernelEvent {
     let words: Vec<&str> = line.split(' ').collect();
     let number = |index: usize| words[index].parse::<u32>().unwrap();
     match words[0] {
@@ -140,25 +141,25 @@ fn orphans_are_reparented() {
     );
 }
 
-/// Checks who started process 400 according to its alerts, after these events.
+/// Runs `script`, then checks the ancestry that an alert would show for PID 400.
 #[track_caller]
-fn check_started_by(script: &str, expected: &str) {
+fn check_ancestry(script: &str, expected: &str) {
     let mut enricher = enricher(&TestHost::default());
     script
         .split(", ")
-        .for_each(|line| drop(enricher.handle(&event_of(line))));
+        .for_each(|line| drop(enricher.handle(&parse_event(line))));
     let event = enricher.handle(&open(400, "/x")).unwrap();
-    let started_by = event.process.summarise(&event.lineage);
-    let shown: Vec<_> = started_by
+    let summaries = event.process.summarize(&event.lineage);
+    let ancestry: Vec<_> = summaries
         .iter()
         .map(|process| format!("{}({})", process.command_line, process.pid))
         .collect();
-    assert_eq!(shown.join(" < "), expected, "{script}");
+    assert_eq!(ancestry.join(" < "), expected, "{script}");
 }
 
 #[test]
 fn alerts_contain_exited_ancestors() {
-    check_started_by(
+    check_ancestry(
         "fork 100 200, exec 200 100 sudo x, fork 200 400, exec 400 200 x",
         "x(400) < sudo x(200) < bash /root/run.sh(100) < init(1)",
     );
@@ -169,21 +170,21 @@ fn alerts_contain_exited_ancestors() {
         "exit 200 1, exit 300 1",
         "exit 300 200, exit 200 1",
     ] {
-        check_started_by(
+        check_ancestry(
             &format!("{daemon}, {exits}"),
             &format!("x(400) < {ancestors}"),
         );
     }
-    // The children of an orphan were started by the orphan.
+    // An orphan's children inherit its original ancestry.
     let child = "fork 100 200, exec 200 100 a, fork 200 300, exec 300 200 b, exit 200 1, fork 300 400, exec 400 300 x";
-    check_started_by(
+    check_ancestry(
         child,
         "x(400) < b(300) < a(200) < bash /root/run.sh(100) < init(1)",
     );
 }
 
 #[test]
-fn ancestors_follow_an_exec_of_the_parent() {
+fn parent_exec_updates_ancestors() {
     check(
         "
         fork 100 200
@@ -235,25 +236,24 @@ fn untracked_processes_are_looked_up_once() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
 
-    // Process 500 runs on the host as a child of the shell 100, but is not in the process table.
-    let found = ScannedProcess {
+    // PID 500 is a child of the shell but is missing from the process table.
+    let scanned = ScannedProcess {
         pid: 500,
         start_ticks: 500,
         parent_pid: 100,
         name: "late".into(),
         ..snapshot().processes[0].clone()
     };
-    host.edit(|data| data.processes.insert(500, found));
+    host.edit(|data| data.processes.insert(500, scanned));
 
-    // Its first event causes a lookup, which finds its name. Its two ancestors are the shell and
-    // init.
+    // The first event triggers a lookup. The two ancestors are the shell and init.
     let event = enricher.handle(&open(500, "/x")).unwrap();
     assert_eq!((&*event.process.name, event.lineage.len()), ("late", 2));
 
-    // Its second event causes no further lookup.
+    // The second event doesn't trigger another lookup.
     enricher.handle(&open(500, "/x")).unwrap();
     assert_eq!(
-        host.queries()
+        host.take_queries()
             .iter()
             .filter(|query| *query == "process 500")
             .count(),
@@ -299,9 +299,9 @@ fn reused_pids_are_distinct_processes() {
     let mut enricher = enricher(&host);
     enricher.handle(&fork(100, 200, "bash"));
     let mut second = exec(200, 100, "ls /");
-    second.started_boot_ns = started(900);
+    second.started_boot_ns = start_time_ns(900);
     let event = enricher.handle(&second).unwrap();
-    assert_eq!(event.process.key.started_boot_ns, started(900));
+    assert_eq!(event.process.key.started_boot_ns, start_time_ns(900));
     assert_eq!(enricher.counters().processes_replaced, 1);
     let first = enricher.handle(&open(200, "/x")).unwrap();
     assert_eq!(
@@ -330,7 +330,7 @@ fn process_lookups_are_rate_limited() {
 }
 
 #[test]
-fn threads_share_the_state_of_their_process() {
+fn threads_share_process_state() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
     let mut thread = fork(100, 100, "bash");
@@ -354,7 +354,7 @@ fn threads_share_the_state_of_their_process() {
 }
 
 #[test]
-fn only_processes_of_the_configured_tree_have_events() {
+fn ignores_events_outside_the_configured_tree() {
     let host = TestHost::default();
     let mut enricher = enricher_with(
         &host,
@@ -403,11 +403,10 @@ fn changed_accounts_are_reloaded() {
         groups: Vec::new(),
     };
 
-    // This first event makes the enricher check the host for changes, so the next check is due only
-    // a second later.
+    // The first event polls the host for changes. The next poll is due one second later.
     enricher.handle(&open(100, "/x"));
 
-    // The host renames user 1000 from alice to bob, and its boot time changes to 5 ns.
+    // Rename user 1000 from alice to bob, and change the boot time to 5ns.
     host.edit(|data| {
         data.change = Some(HostChange {
             boot_offset_ns: 5,
@@ -420,13 +419,12 @@ fn changed_accounts_are_reloaded() {
         "the files are checked once per second"
     );
 
-    // The earlier events were at second 10. An event at second 12 sees both changes. The time of an
-    // event is the boot time plus `boot_ns`.
+    // An event two seconds later sees both changes. Its timestamp is the boot time plus `boot_ns`.
     let mut late = KernelEvent {
         boot_ns: 12 * SECOND_NS,
         ..exec(300, 100, "id")
     };
-    task_of(&mut late).uid = 1000;
+    task_mut(&mut late).uid = 1000;
     let event = enricher.handle(&late).unwrap();
     assert_eq!(
         (&*event.process.user.name, event.time.0),
@@ -435,7 +433,7 @@ fn changed_accounts_are_reloaded() {
 }
 
 fn in_container(mut kernel_event: KernelEvent, cgroup: &str) -> KernelEvent {
-    let task = task_of(&mut kernel_event);
+    let task = task_mut(&mut kernel_event);
     task.cgroup = cgroup.into();
     task.namespaces = CONTAINER_NAMESPACES;
     task.virtual_pid = 1;
@@ -448,8 +446,7 @@ fn container_users_are_read_after_the_first_exec() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
 
-    // The root directory of process 200 has the accounts of the container, where user 1000 is
-    // `app`.
+    // In the container's root filesystem, UID 1000 is `app`.
     host.edit(|data| {
         let users = vec![account(0, "root"), account(1000, "app")];
         data.accounts.insert(
@@ -461,12 +458,10 @@ fn container_users_are_read_after_the_first_exec() {
         );
     });
 
-    // The runtime has forked process 200 into the container, but has not executed a program yet.
-    // The process runs as user 1000. `in_container` gives an event the cgroup and the namespaces of
-    // a container.
+    // The runtime has forked PID 200 into the container as UID 1000 but hasn't called exec yet.
     let cgroup = format!("/system.slice/docker-{ID}.scope");
     let mut early = in_container(fork(100, 200, "runc"), &cgroup);
-    task_of(&mut early).uid = 1000;
+    task_mut(&mut early).uid = 1000;
     enricher.handle(&early);
     let event = enricher
         .handle(&KernelEvent {
@@ -476,14 +471,14 @@ fn container_users_are_read_after_the_first_exec() {
         .unwrap();
     assert_eq!(
         &*event.process.user.name, "<NA>",
-        "before the first exec, the root directory may be that of the host"
+        "before the first exec, the process may still have the host's root directory"
     );
 
-    // The exec makes the names of the container known, even without metadata from a runtime. The
-    // process still has group 0, which is `root` even without an entry.
-    let mut entry = in_container(exec(200, 100, "sh"), &cgroup);
-    task_of(&mut entry).uid = 1000;
-    let event = enricher.handle(&entry).unwrap();
+    // The exec loads the container's accounts, even without runtime metadata. GID 0 resolves to
+    // `root` even though it has no entry.
+    let mut entrypoint = in_container(exec(200, 100, "sh"), &cgroup);
+    task_mut(&mut entrypoint).uid = 1000;
+    let event = enricher.handle(&entrypoint).unwrap();
     let container = event.process.container.as_ref().unwrap();
     assert_eq!(
         (&*container.id, &*container.full_id, &*container.engine),
@@ -495,23 +490,23 @@ fn container_users_are_read_after_the_first_exec() {
         ("app", "root")
     );
 
-    // Further execs do not read the accounts each time.
-    (0..10).for_each(|_| drop(enricher.handle(&entry)));
+    // Later execs don't reload the accounts every time.
+    (0..10).for_each(|_| drop(enricher.handle(&entrypoint)));
     let reads = host
-        .queries()
+        .take_queries()
         .iter()
         .filter(|query| query.starts_with("accounts"))
         .count();
     assert!(
         reads <= 2,
-        "they are read again at most once per second, not {reads} times"
+        "accounts should be reloaded at most once per second, got {reads} reads"
     );
     assert_eq!(enricher.counters().containers, 1);
 }
 
 const CONTAINER_ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
 
-fn container_of(enricher: &mut Enricher, kernel_event: &KernelEvent) -> Option<String> {
+fn container_id(enricher: &mut Enricher, kernel_event: &KernelEvent) -> Option<String> {
     let event = enricher.handle(kernel_event).unwrap();
     event
         .process
@@ -524,9 +519,9 @@ fn container_of(enricher: &mut Enricher, kernel_event: &KernelEvent) -> Option<S
 fn host_processes_in_a_container_cgroup_have_no_container() {
     let mut enricher = enricher(&TestHost::default());
     let mut spoofed = exec(200, 100, "sh");
-    task_of(&mut spoofed).cgroup = format!("/docker/{CONTAINER_ID}").into();
-    task_of(&mut spoofed).namespaces = HOST_NAMESPACES;
-    assert_eq!(container_of(&mut enricher, &spoofed), None);
+    task_mut(&mut spoofed).cgroup = format!("/docker/{CONTAINER_ID}").into();
+    task_mut(&mut spoofed).namespaces = HOST_NAMESPACES;
+    assert_eq!(container_id(&mut enricher, &spoofed), None);
     assert_eq!(enricher.container_counts().0.spoofed, 1);
 }
 
@@ -536,19 +531,19 @@ fn processes_that_leave_the_cgroup_or_namespaces_keep_their_container() {
     let cgroup = format!("/docker/{CONTAINER_ID}");
     let inside = in_container(exec(200, 100, "sh"), &cgroup);
     assert_eq!(
-        container_of(&mut enricher, &inside).as_deref(),
+        container_id(&mut enricher, &inside).as_deref(),
         Some("3ad7b26ded6d")
     );
     let deep = in_container(exec(200, 100, "sh"), "/a/b/c/d");
     assert_eq!(
-        container_of(&mut enricher, &deep).as_deref(),
+        container_id(&mut enricher, &deep).as_deref(),
         Some("3ad7b26ded6d"),
-        "the path is truncated at its start"
+        "a truncated cgroup path should not change the container"
     );
     let mut escaped = in_container(exec(200, 100, "sh"), &cgroup);
-    task_of(&mut escaped).namespaces = HOST_NAMESPACES;
+    task_mut(&mut escaped).namespaces = HOST_NAMESPACES;
     assert_eq!(
-        container_of(&mut enricher, &escaped).as_deref(),
+        container_id(&mut enricher, &escaped).as_deref(),
         Some("3ad7b26ded6d"),
         "nsenter does not change the cgroup"
     );
@@ -562,14 +557,12 @@ fn metadata_is_added_to_pending_and_later_events() {
     host.edit(|data| data.has_runtimes = true);
     let mut enricher = enricher(&host);
 
-    // Two events of a new container cause one request to the runtime, and wait for the answer.
-    // `in_container` gives an event the cgroup and the namespaces of a container, and the fake host
-    // records each request as `runtime ENGINE ID`.
-    let entry = in_container(exec(200, 100, "sh"), &format!("/docker/{CONTAINER_ID}"));
-    let mut pending = enricher.handle(&entry).unwrap();
-    enricher.handle(&entry).unwrap();
+    // Two events from a new container trigger a single runtime request and wait for the response.
+    let entrypoint = in_container(exec(200, 100, "sh"), &format!("/docker/{CONTAINER_ID}"));
+    let mut pending = enricher.handle(&entrypoint).unwrap();
+    enricher.handle(&entrypoint).unwrap();
     assert_eq!(
-        host.queries()
+        host.take_queries()
             .iter()
             .filter(|query| query.starts_with("runtime docker"))
             .count(),
@@ -577,14 +570,14 @@ fn metadata_is_added_to_pending_and_later_events() {
     );
     assert!(enricher.awaits_metadata(&pending));
 
-    // The runtime answers with complete metadata, in which the container is named `web`.
+    // The runtime responds with complete metadata.
     let is_partial = false;
-    publish(&host, "web", is_partial);
+    publish_metadata(&host, "web", is_partial);
     enricher.update_containers();
     assert!(!enricher.awaits_metadata(&pending));
     enricher.complete(&mut pending);
 
-    // Both the event that has waited and a later event of the same process have that name.
+    // Both the pending event and a later one get the container name.
     let late = enricher.handle(&open(200, "/x")).unwrap();
     for event in [&pending, &late] {
         assert_eq!(
@@ -605,7 +598,7 @@ fn cgroup(path: &str, created: bool) -> KernelEvent {
     )
 }
 
-fn publish(host: &TestHost, name: &str, is_partial: bool) {
+fn publish_metadata(host: &TestHost, name: &str, is_partial: bool) {
     let details = ContainerDetails {
         engine: "docker".into(),
         name: name.into(),
@@ -625,34 +618,31 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
     host.edit(|data| data.has_runtimes = true);
     let mut enricher = enricher(&host);
 
-    // Counts the requests for metadata that the fake host has received.
-    let requests = || {
-        host.queries()
+    let request_count = || {
+        host.take_queries()
             .iter()
             .filter(|query| query.starts_with("runtime docker"))
             .count()
     };
 
-    // Creating the container's cgroups produces no event for the rules, and only one metadata
-    // request for all of them.
+    // Creating the container's cgroups triggers a single metadata request and no events.
     let path = format!("/docker/{CONTAINER_ID}");
     let created = true;
     assert!(enricher.handle(&cgroup(&path, created)).is_none());
-    // cgroup v1 has one hierarchy for each controller.
+    // cgroup v1 has one hierarchy per controller.
     enricher.handle(&cgroup(&path, created));
     enricher.handle(&cgroup(&format!("{path}/init.scope"), created));
     assert_eq!(
-        (requests(), enricher.container_counts().0.prefetched),
+        (request_count(), enricher.container_counts().0.prefetched),
         (1, 1)
     );
 
-    // Partial metadata arrives before the first process of the container starts. `publish` makes
-    // the runtime answer with this name of the container.
+    // Partial metadata arrives before the container's first process starts.
     let is_partial = true;
-    publish(&host, "web", is_partial);
+    publish_metadata(&host, "web", is_partial);
     enricher.update_containers();
-    let entry = in_container(exec(200, 100, "sh"), &path);
-    let first = enricher.handle(&entry).unwrap();
+    let entrypoint = in_container(exec(200, 100, "sh"), &path);
+    let first = enricher.handle(&entrypoint).unwrap();
     assert!(
         !enricher.awaits_metadata(&first),
         "partial metadata is enough for the first event"
@@ -662,9 +652,9 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
         Some("web")
     );
 
-    // The complete metadata, here with another name, replaces the partial metadata.
+    // The complete metadata replaces the partial metadata.
     let is_partial = false;
-    publish(&host, "web-with-address", is_partial);
+    publish_metadata(&host, "web-with-address", is_partial);
     enricher.update_containers();
     let next = enricher.handle(&open(200, "/x")).unwrap();
     assert_eq!(
@@ -674,7 +664,7 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
 }
 
 #[test]
-fn restarted_containers_are_requested_again_and_stopped_ones_evicted() {
+fn refetches_restarted_containers_and_evicts_stopped_ones() {
     let host = TestHost::default();
     host.edit(|data| data.has_runtimes = true);
     let mut enricher = enricher(&host);
@@ -686,7 +676,7 @@ fn restarted_containers_are_requested_again_and_stopped_ones_evicted() {
     assert_eq!(
         enricher.counters().containers,
         1,
-        "its last events may still be pending"
+        "a stopped container should be kept for its pending events"
     );
     let later = KernelEvent {
         boot_ns: cgroup("/x", true).boot_ns + 31_000_000_000,
@@ -696,28 +686,26 @@ fn restarted_containers_are_requested_again_and_stopped_ones_evicted() {
     assert_eq!(enricher.counters().containers, 0);
 }
 
-/// A cgroup with a plain name, such as `web`, may or may not be a container. `container_of` handles
-/// an event and returns the ID of its container, and `in_container` gives an event a cgroup and
-/// namespaces of its own.
+/// A cgroup with a plain name, such as `web`, may or may not be a container.
 #[test]
 fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
 
-    // A process with the namespaces of the host is in no container, whatever its cgroup is named.
+    // A process in the host namespaces isn't in a container, regardless of its cgroup name.
     let mut on_host = exec(200, 100, "sh");
-    task_of(&mut on_host).cgroup = "/process_api/ca261fa696b9c31c62de3d22ed1e400d".into();
-    assert_eq!(container_of(&mut enricher, &on_host), None);
+    task_mut(&mut on_host).cgroup = "/process_api/ca261fa696b9c31c62de3d22ed1e400d".into();
+    assert_eq!(container_id(&mut enricher, &on_host), None);
     assert!(
-        host.queries().is_empty(),
-        "processes of the host need no query"
+        host.take_queries().is_empty(),
+        "host processes should not trigger a query"
     );
 
-    // A process with its own namespaces is in no container as long as no runtime knows its cgroup.
-    let apart = in_container(exec(300, 100, "sh"), "/process_api/web");
-    assert_eq!(container_of(&mut enricher, &apart), None);
+    // Having its own namespaces isn't enough if no runtime recognizes the cgroup.
+    let namespaced = in_container(exec(300, 100, "sh"), "/process_api/web");
+    assert_eq!(container_id(&mut enricher, &namespaced), None);
 
-    // When runc knows the cgroup, the process belongs to the container.
+    // Once runc recognizes the cgroup, the process belongs to the container.
     let found = RuntimeContainer {
         id: "web".into(),
         engine: "runc".into(),
@@ -725,24 +713,26 @@ fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
         labels: Vec::new(),
     };
     host.edit(|data| data.containers.insert("/process_api/web".into(), found));
-    assert_eq!(container_of(&mut enricher, &apart).as_deref(), Some("web"));
+    assert_eq!(
+        container_id(&mut enricher, &namespaced).as_deref(),
+        Some("web")
+    );
 
-    // The first two events with this cgroup have each queried the runtime. The third uses the
-    // cached confirmation.
-    enricher.handle(&apart);
-    let queries = host.queries();
+    // The first two events in this cgroup each queried the runtime. The third is a cache hit.
+    enricher.handle(&namespaced);
+    let queries = host.take_queries();
     let count = queries
         .iter()
         .filter(|query| query.starts_with("container"))
         .count();
-    assert_eq!(count, 2, "only confirmations are cached");
+    assert_eq!(count, 2, "only successful lookups should be cached");
 }
 
 #[test]
-fn replay_with_recorded_answers_returns_the_same_events() {
+fn replay_with_recorded_lookups_matches_live_run() {
     let host = TestHost::default();
 
-    // Only a query to the host reveals the name of process 500 and the container of cgroup `/web`.
+    // The name of PID 500 and the container for cgroup `/web` both require a host lookup.
     host.edit(|data| {
         let late = ScannedProcess {
             pid: 500,
@@ -766,9 +756,7 @@ fn replay_with_recorded_answers_returns_the_same_events() {
         exec(500, 100, "ls"),
     ];
 
-    // `recorder` passes queries to the host, and collects the results in `answers`. `run` enriches
-    // the events of the script with the given host, and returns them as texts.
-    let (recorder, answers) = crate::HostRecorder::new(Box::new(host));
+    let (recorder, responses) = crate::HostRecorder::new(Box::new(host));
     let run = |host: Box<dyn Host>| {
         let mut enricher = Enricher::new(&snapshot(), host, Options::default());
         script
@@ -777,17 +765,16 @@ fn replay_with_recorded_answers_returns_the_same_events() {
             .collect::<Vec<_>>()
     };
 
-    // The live run records the answers of the host, and a replay with them has the same events.
+    // Replaying the recorded responses produces the same events as the live run.
     let live = run(Box::new(recorder));
     let mut recording = crate::HostRecording::default();
-    answers
+    responses
         .take()
         .into_iter()
-        .for_each(|answer| recording.add(answer));
+        .for_each(|response| recording.add(response));
     assert_eq!(run(Box::new(recording)), live);
 
-    // The live events contain the results of the host lookups, so a replay without the recorded
-    // lookups has other events.
+    // The events depend on the lookups, so a replay without the recording differs.
     assert!(live[0].contains("late") && live[1].contains("\"web\""));
     assert_ne!(run(Box::<crate::HostRecording>::default()), live);
 }
@@ -797,7 +784,7 @@ fn new_kernel_threads_are_ignored() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
     let mut kernel_thread = fork(2, 700, "kworker/0:1");
-    task_of(&mut kernel_thread).namespaces[PID_NAMESPACE] = INITIAL_PID_NAMESPACE;
+    task_mut(&mut kernel_thread).namespaces[PID_NAMESPACE] = INITIAL_PID_NAMESPACE;
 
     assert!(enricher.handle(&kernel_thread).is_none());
     assert_eq!(
@@ -805,7 +792,7 @@ fn new_kernel_threads_are_ignored() {
         (2, 0)
     );
 
-    // In the PID namespace of a nested node, process 2 is an ordinary one.
+    // In a nested node's PID namespace, PID 2 is an ordinary process.
     enricher.handle(&fork(2, 701, "sh"));
     assert!(enricher.counters().processes > 2);
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use tiercel_agent_capture::Class;
 use tiercel_agent_capture::kernel_event::{
-    Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Open, TaskIdentity,
+    EntryPoint, Exec, Exit, Fork, KernelEvent, KernelEventData, Open, TaskIdentity,
 };
 use tiercel_agent_host::host_files::NamedFile;
 use tiercel_alert::Text;
@@ -20,7 +20,7 @@ use crate::{
 
 pub(super) const SECOND_NS: u64 = 1_000_000_000;
 
-/// Namespaces of the host, and those of a container that shares only the user namespace.
+/// The host's namespaces. [`CONTAINER_NAMESPACES`] shares only the user namespace.
 pub(super) const HOST_NAMESPACES: [u32; 4] = [10, 20, 30, 40];
 pub(super) const CONTAINER_NAMESPACES: [u32; 4] = [11, 21, 31, 40];
 
@@ -37,7 +37,7 @@ pub(super) struct HostData {
     pub(super) updates: Vec<ContainerUpdate>,
     pub(super) ssh_clients: BTreeMap<u32, IpAddr>,
     pub(super) units: Vec<Text>,
-    /// The DNS servers that each process sees; those of the host have the ID 0.
+    /// DNS servers by PID. Key 0 holds the host's servers.
     pub(super) resolvers: BTreeMap<u32, Vec<IpAddr>>,
 }
 
@@ -50,7 +50,7 @@ impl TestHost {
         edit(&mut self.0.lock().unwrap())
     }
 
-    pub(super) fn queries(&self) -> Vec<String> {
+    pub(super) fn take_queries(&self) -> Vec<String> {
         self.edit(|data| std::mem::take(&mut data.queries))
     }
 }
@@ -67,9 +67,9 @@ impl Host for TestHost {
         self.edit(|data| data.running.clone())
     }
 
-    fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
+    fn accounts_for_pid(&mut self, pid: u32) -> Option<AccountTables> {
         self.edit(|data| {
-            data.queries.push(format!("accounts of {pid}"));
+            data.queries.push(format!("accounts {pid}"));
             data.accounts.get(&pid).cloned()
         })
     }
@@ -128,7 +128,7 @@ pub(super) fn account(id: u32, name: &str) -> Account {
     }
 }
 
-/// Processes: init (1) and bash (100), which runs `bash /root/run.sh`.
+/// Returns a snapshot with two processes: `init` (PID 1) and `bash /root/run.sh` (PID 100).
 pub(super) fn snapshot() -> Snapshot {
     let process = |pid: u32, parent_pid: u32, command: &str, exe_path: &str| ScannedProcess {
         pid,
@@ -170,7 +170,6 @@ pub(super) fn enricher_with(host: &TestHost, options: Options) -> Enricher {
     Enricher::new(&snapshot(), Box::new(host.clone()), options)
 }
 
-/// An event of a process that started at `started(pid)`.
 pub(super) fn kernel_event(pid: u32, data: KernelEventData) -> KernelEvent {
     KernelEvent {
         boot_ns: 10 * SECOND_NS,
@@ -179,23 +178,23 @@ pub(super) fn kernel_event(pid: u32, data: KernelEventData) -> KernelEvent {
         sequence: 1,
         pid,
         tid: pid,
-        started_boot_ns: started(pid),
+        started_boot_ns: start_time_ns(pid),
         uid: 0,
         gid: 0,
-        entry: Entry::Syscall,
+        entry: EntryPoint::Syscall,
         data,
     }
 }
 
-/// A start time in nanoseconds whose value in clock ticks is `pid`, as in the snapshot.
-pub(super) fn started(pid: u32) -> u64 {
+/// Returns a start time equal to `pid` clock ticks, matching the snapshot.
+pub(super) fn start_time_ns(pid: u32) -> u64 {
     u64::from(pid) * 10_000_000 + 1_234_567
 }
 
 pub(super) fn task(pid: u32, parent: u32, name: &str) -> TaskIdentity {
     TaskIdentity {
         parent_pid: parent,
-        parent_started_boot_ns: started(parent),
+        parent_started_boot_ns: start_time_ns(parent),
         virtual_pid: pid,
         virtual_tid: pid,
         session_id: 100,
@@ -235,7 +234,7 @@ pub(super) fn fork(parent: u32, child: u32, name: &str) -> KernelEvent {
             child: task(child, parent, name),
             child_pid: child,
             child_tid: child,
-            child_started_boot_ns: started(child),
+            child_started_boot_ns: start_time_ns(child),
         }),
     )
 }
@@ -265,7 +264,7 @@ pub(super) fn open(pid: u32, given: &str) -> KernelEvent {
 }
 
 /// Returns the task of an exec or fork event.
-pub(super) fn task_of(kernel_event: &mut KernelEvent) -> &mut TaskIdentity {
+pub(super) fn task_mut(kernel_event: &mut KernelEvent) -> &mut TaskIdentity {
     match &mut kernel_event.data {
         KernelEventData::Exec(exec) => &mut exec.task,
         KernelEventData::Fork(fork) => &mut fork.child,
@@ -283,8 +282,8 @@ pub(super) fn task_of(kernel_event: &mut KernelEvent) -> &mut TaskIdentity {
     }
 }
 
-/// Formats `evt.args` as Falco does, as far as these tests need it.
-pub(super) fn arguments(event: &Event) -> String {
+/// Implements the subset of Falco's `evt.args` formatting that these tests need.
+pub(super) fn format_arguments(event: &Event) -> String {
     let render = |value: &ParameterValue| match value {
         ParameterValue::Empty => "<NA>".to_owned(),
         ParameterValue::Signed(number) | ParameterValue::Errno(number) => number.to_string(),
@@ -303,8 +302,8 @@ pub(super) fn arguments(event: &Event) -> String {
         } => {
             format!(
                 "{number}(<{}{}>{name})",
-                character(*kind),
-                transport(*protocol)
+                type_char(*kind),
+                protocol_suffix(*protocol)
             )
         }
         ParameterValue::Pid { id, name } => annotated(id, name.as_deref()),
@@ -315,7 +314,7 @@ pub(super) fn arguments(event: &Event) -> String {
             annotated(id, name.as_deref())
         }
         ParameterValue::Flags(bits, table) => {
-            // A row with the value 0, such as `O_NONE`, applies only if no flag is set.
+            // A zero-valued flag, such as `O_NONE`, applies only if no bits are set.
             let is_set = |bit: u64| {
                 if *bits == 0 {
                     bit == 0
@@ -341,7 +340,7 @@ pub(super) fn arguments(event: &Event) -> String {
         ),
         ParameterValue::Mode(bits) => format!("0{bits:o}"),
         ParameterValue::Path { given, resolved } => annotated(given, resolved.as_deref()),
-        ParameterValue::Shown { raw, resolved } => annotated(raw, Some(resolved.as_ref())),
+        ParameterValue::Preformatted { raw, resolved } => annotated(raw, Some(resolved.as_ref())),
         ParameterValue::Text(text) => text.to_string(),
         ParameterValue::Bytes(bytes) => String::from_utf8_lossy(bytes).replace('\0', "."),
     };
@@ -361,7 +360,7 @@ fn annotated(raw: impl std::fmt::Display, resolved: Option<&str>) -> String {
     }
 }
 
-fn character(kind: FdKind) -> char {
+fn type_char(kind: FdKind) -> char {
     match kind {
         FdKind::File => 'f',
         FdKind::Directory => 'd',
@@ -384,7 +383,7 @@ fn character(kind: FdKind) -> char {
     }
 }
 
-fn transport(protocol: L4Protocol) -> &'static str {
+fn protocol_suffix(protocol: L4Protocol) -> &'static str {
     match protocol {
         L4Protocol::Tcp => "t",
         L4Protocol::Udp => "u",

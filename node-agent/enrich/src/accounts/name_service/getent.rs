@@ -1,7 +1,7 @@
-//! Runs `getent` in a worker that has the root directory of the host.
+//! Runs `getent` in a worker that is chrooted into the host's root directory.
 //!
-//! NSS modules are libraries of the host. The agent does not load them: they can hang or crash, and
-//! do not fit the C library of a container.
+//! The agent doesn't load the host's NSS modules itself: they can hang or crash, and they don't
+//! match the C library in a container.
 
 use std::io;
 use std::process::Stdio;
@@ -14,7 +14,7 @@ use tiercel_detection::event::User;
 
 use crate::accounts::files::{AccountId, parse_group, parse_passwd};
 
-/// How long `getent` may run. Later lookups wait meanwhile.
+/// Timeout for `getent`. Other lookups are blocked while it runs.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where distributions install `getent`; the last directory is for NixOS.
@@ -26,27 +26,24 @@ pub(crate) const GETENT: Lookup<(String, u32), Result<String, GetentError>> = Lo
     run,
 };
 
-/// Why a lookup failed. I/O errors are kept as text, because the worker serializes this type.
+/// A lookup failure. I/O errors are stored as strings so that the worker can serialize them.
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum GetentError {
     #[error("failed to start tiercel-names: {0}")]
     WorkerStart(String),
-    #[error("tiercel-names did not answer: {0}")]
+    #[error("tiercel-names did not respond: {0}")]
     WorkerCall(String),
-    #[error("failed to enter the root directory of the host; add the capability SYS_CHROOT")]
+    #[error("failed to chroot into the host's root directory; add the SYS_CHROOT capability")]
     Chroot,
-    #[error(
-        "the programs of the host are not accessible; permit access to the root directory of init"
-    )]
+    #[error("cannot access the host's binaries; allow access to the init process's root directory")]
     HostInaccessible,
-    #[error("failed to run `getent` of the host: {0}")]
+    #[error("failed to run the host's `getent`: {0}")]
     Run(String),
     #[error("`getent {database}` timed out after {TIMEOUT:?}; check the directory service")]
     Timeout { database: String },
 }
 
-/// Returns the account with this ID, if there is one. Replaces the worker if it has exited or does
-/// not answer.
+/// Looks up an account by ID. Restarts the worker if it has exited or is unresponsive.
 pub(super) fn look_up(
     worker: &mut io::Result<Worker>,
     account: AccountId,
@@ -56,7 +53,7 @@ pub(super) fn look_up(
         AccountId::Group(id) => ("group", id),
     };
 
-    // The outer error is a failure of the worker, the inner error a failure of `getent`.
+    // The outer error comes from the worker, and the inner one from `getent`.
     let output = call(worker, database, id).or_else(|_| {
         *worker = Worker::start(Role::Names);
         call(worker, database, id)
@@ -70,7 +67,7 @@ pub(super) fn look_up(
     Ok(found.map(User::from))
 }
 
-/// Lets the worker run `getent`, and returns its result. Fails if the worker does not answer.
+/// Sends a `getent` request to the worker. Fails if the worker doesn't respond.
 fn call(
     worker: &io::Result<Worker>,
     database: &str,
@@ -96,8 +93,8 @@ fn run((database, id): (String, u32)) -> Result<String, GetentError> {
         .build()
         .map_err(|error| GetentError::Run(error.to_string()))?;
 
-    // `getent` gets a pipe as its input, so that it does not inherit the worker's standard input,
-    // which is the socket to the agent.
+    // Use a pipe so that `getent` doesn't inherit the worker's stdin, which is the socket to the
+    // agent.
     let mut command = tokio::process::Command::new("getent");
     command
         .args([&database, &id.to_string()])

@@ -1,8 +1,8 @@
-//! Users and groups of the host that are not in its files: those of LDAP, SSSD, OS Login and other
-//! sources of NSS.
+//! Resolves host users and groups from non-file NSS sources, such as LDAP, SSSD and OS Login.
 //!
-//! A lookup can take seconds, so callers only read a cache. A thread fills it with the answers of
-//! `getent`. Overflow policy: IDs above the limits stay without a name and are counted.
+//! A lookup can take seconds, so callers only read a cache, which a background thread fills by
+//! running `getent`. Overflow policy: IDs that don't fit in the queue are counted and left
+//! unresolved.
 
 pub(crate) mod getent;
 
@@ -21,44 +21,46 @@ use tracing::warn;
 
 use super::files::AccountId;
 
-/// Cached IDs: more than the people who use one host, at about 200 bytes each.
+/// Cache capacity, well above the number of people who use a single host. Each entry takes about
+/// 200 bytes.
 const ENTRIES_MAX: usize = 16_384;
 
-/// Limit of IDs that wait for an answer. It is enough for all processes that run at the start.
+/// Maximum number of queued lookups. Large enough to cover every process running at startup.
 const REQUESTS_MAX: usize = 1_024;
 
-/// How long a name is used before it is requested again, as by nscd.
-const FOUND_LIFETIME: Duration = Duration::from_mins(10);
+/// How long a name is cached. Matches nscd.
+const POSITIVE_TTL: Duration = Duration::from_mins(10);
 
-/// How long an ID without a name stays cached before it is requested again.
-const MISSING_LIFETIME: Duration = Duration::from_secs(20);
+/// How long an unresolved ID is cached.
+const NEGATIVE_TTL: Duration = Duration::from_secs(20);
 
-/// How often a failed lookup is repeated, to notice that the name service works again.
+/// How often a failed lookup is retried, to detect when the name service recovers.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 static INSTANCE: OnceLock<NameService> = OnceLock::new();
 
-/// The name service of the host. There is one per process.
+/// A process-wide cache in front of the host's name service.
 #[derive(Debug)]
 pub struct NameService {
-    entries: Mutex<FxHashMap<AccountId, Entry>>,
+    entries: Mutex<FxHashMap<AccountId, CacheEntry>>,
     requests: SyncSender<AccountId>,
-    /// The number of IDs without a first answer.
+    /// The number of IDs whose first lookup hasn't finished.
     pending: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-struct Entry {
+struct CacheEntry {
     user: Option<Arc<User>>,
-    has_answer: bool,
-    /// When the ID is requested again; `None` while a request is in progress.
+    has_result: bool,
+    /// `None` while a lookup is in flight.
     expires_at: Option<Instant>,
 }
 
 impl NameService {
-    /// Starts the thread. A failure is logged: the agent then knows only the files of the host.
+    /// Starts the lookup thread. On failure, logs a warning and leaves the agent with only the
+    /// host's account files.
     pub fn start() {
-        let (requests, requested) = sync_channel(REQUESTS_MAX);
+        let (requests, receiver) = sync_channel(REQUESTS_MAX);
         let service = INSTANCE.get_or_init(|| Self {
             entries: Mutex::default(),
             requests,
@@ -66,8 +68,8 @@ impl NameService {
         });
 
         let thread = std::thread::Builder::new().name("name-service".to_owned());
-        if let Err(error) = thread.spawn(move || service.run(&requested)) {
-            warn!(%error, "failed to start the name service: users that are not in /etc/passwd have no name");
+        if let Err(error) = thread.spawn(move || service.run(&receiver)) {
+            warn!(%error, "failed to start the name service; only users in /etc/passwd will be resolved");
         }
     }
 
@@ -76,7 +78,8 @@ impl NameService {
         INSTANCE.get()
     }
 
-    /// Returns a cached account without blocking. Requests it if it is new or has expired.
+    /// Returns a cached account without blocking. Queues a lookup if the entry is missing or
+    /// expired.
     pub(crate) fn find(&self, id: AccountId) -> Option<Arc<User>> {
         if matches!(id, AccountId::User(u32::MAX) | AccountId::Group(u32::MAX)) {
             return None;
@@ -92,98 +95,97 @@ impl NameService {
         }
 
         if self.requests.try_send(id).is_ok() {
-            entries.insert(id, Entry::default());
+            entries.insert(id, CacheEntry::default());
             self.pending.fetch_add(1, Ordering::Relaxed);
         } else {
-            count("dropped", 1);
+            count_lookups("dropped", 1);
         }
         None
     }
 
-    /// Returns an account as [`Self::find`] does, but requests no new ID.
-    pub(super) fn find_known(&self, id: AccountId) -> Option<Arc<User>> {
-        let is_known = self.entries.lock().contains_key(&id);
-        if is_known { self.find(id) } else { None }
+    /// Like [`Self::find`], but doesn't queue a lookup for an uncached ID.
+    pub(super) fn find_cached(&self, id: AccountId) -> Option<Arc<User>> {
+        let is_cached = self.entries.lock().contains_key(&id);
+        if is_cached { self.find(id) } else { None }
     }
 
-    /// Returns whether the first answer for this ID is pending.
+    /// Returns whether this ID's first lookup is still pending.
     pub(crate) fn is_pending(&self, id: AccountId) -> bool {
         self.entries
             .lock()
             .get(&id)
-            .is_some_and(|entry| !entry.has_answer)
+            .is_some_and(|entry| !entry.has_result)
     }
 
-    /// Returns whether the first answer for any ID is pending.
+    /// Returns whether any ID's first lookup is still pending.
     pub(crate) fn has_pending(&self) -> bool {
         self.pending.load(Ordering::Relaxed) > 0
     }
 
-    /// Answers requests, one at a time. This is the main function of the thread.
-    fn run(&self, requested: &Receiver<AccountId>) {
+    /// The lookup thread's main loop. Handles one request at a time.
+    fn run(&self, receiver: &Receiver<AccountId>) {
         let mut worker = Worker::start(Role::Names);
         let mut failed = None;
-        while let Some(id) = next_request(requested, failed) {
-            let answer = getent::look_up(&mut worker, id);
-            failed = answer.is_err().then_some(id);
+        while let Some(id) = next_request(receiver, failed) {
+            let response = getent::look_up(&mut worker, id);
+            failed = response.is_err().then_some(id);
 
-            let error = answer.as_ref().err();
-            let problem = error.map(|error| format!("users can lack their names: {error}"));
+            let error = response.as_ref().err();
+            let problem = error.map(|error| format!("user names may be missing: {error}"));
             report_problem("name_service", problem);
 
-            let result = match &answer {
+            let result = match &response {
                 Ok(Some(_)) => "found",
                 Ok(None) => "unknown",
                 Err(_) => "failed",
             };
-            count(result, 1);
+            count_lookups(result, 1);
 
-            self.store(id, answer.ok().flatten());
+            self.store(id, response.ok().flatten());
         }
     }
 
-    /// Stores an answer. If it has no user, an earlier name is kept, because `getent` also finds no
-    /// user when its server is unreachable.
+    /// Caches a lookup result. An empty result keeps the previous name, because `getent` also
+    /// returns nothing when its server is unreachable.
     fn store(&self, id: AccountId, user: Option<User>) {
         let mut entries = self.entries.lock();
         if entries.len() > ENTRIES_MAX {
-            // The full cache is emptied, except for the entries with a request in progress, which
-            // have no expiry time.
+            // Evict everything except in-flight lookups.
             let evicted = entries.extract_if(|_, entry| entry.expires_at.is_some());
-            count("evicted", evicted.count());
+            count_lookups("evicted", evicted.count());
         }
 
         let Some(entry) = entries.get_mut(&id) else {
             return;
         };
-        if !entry.has_answer {
+        if !entry.has_result {
             self.pending.fetch_sub(1, Ordering::Relaxed);
         }
 
-        let lifetime = if user.is_some() {
-            FOUND_LIFETIME
+        let ttl = if user.is_some() {
+            POSITIVE_TTL
         } else {
-            MISSING_LIFETIME
+            NEGATIVE_TTL
         };
-        *entry = Entry {
+        *entry = CacheEntry {
             user: user.map(Arc::new).or(entry.user.take()),
-            has_answer: true,
-            expires_at: Some(Instant::now() + lifetime),
+            has_result: true,
+            expires_at: Some(Instant::now() + ttl),
         };
     }
 }
 
-/// Waits for the next ID to look up. If the previous lookup has `failed` and no request arrives
-/// within [`RETRY_INTERVAL`], returns the failed ID again.
-fn next_request(requested: &Receiver<AccountId>, failed: Option<AccountId>) -> Option<AccountId> {
+/// Waits for the next ID to look up. Retries `failed` if no request arrives within
+/// [`RETRY_INTERVAL`].
+fn next_request(receiver: &Receiver<AccountId>, failed: Option<AccountId>) -> Option<AccountId> {
     match failed {
-        Some(failed) => Some(requested.recv_timeout(RETRY_INTERVAL).unwrap_or(failed)),
-        None => requested.recv().ok(),
+        Some(failed) => Some(receiver.recv_timeout(RETRY_INTERVAL).unwrap_or(failed)),
+        None => receiver.recv().ok(),
     }
 }
 
-fn count(result: &'static str, lookups: usize) {
-    let description = "Lookups of users and groups in the name service of the host, by result.";
+fn count_lookups(result: &'static str, lookups: usize) {
+    let description = "User and group lookups in the host's name service, by result.";
     counter_with(
         "tiercel_agent_name_lookups_total",
         description,

@@ -1,15 +1,15 @@
-//! Metadata from the Kubernetes API server: current labels and owners of pods, and containers whose
-//! runtime is not accessible.
+//! Metadata from the Kubernetes API server: up-to-date pod labels and owners, plus a fallback for
+//! containers whose runtime is inaccessible.
 
-mod documents;
 mod owners;
 mod pods;
 mod server;
 #[cfg(test)]
 mod tests;
+mod types;
 mod watcher;
 
-pub(super) use owners::follow_owners;
+pub(super) use owners::track_owners;
 pub(super) use pods::SharedPods;
 pub use server::ApiServer;
 pub use watcher::node_labels;

@@ -1,7 +1,8 @@
-//! Reads the namespaces and the owners of the pods of this node.
+//! Resolves the namespaces and owners of this node's pods.
 //!
-//! Each object is requested by its name, once for all its pods, and only its metadata. So the load
-//! on the API server depends on the pods of the node, and not on the size of the cluster.
+//! Each object is fetched by name with a metadata-only request, and the result is shared between
+//! its pods. API server load therefore scales with the number of pods on the node, not with cluster
+//! size.
 
 use std::time::{Duration, Instant};
 
@@ -12,88 +13,87 @@ use tiercel_detection::event::KubernetesObject;
 use tiercel_http_client::header::ACCEPT;
 use tiercel_http_client::{HttpClient, StatusCode, read_text};
 
-use super::documents::{Metadata, Object, OwnerReference};
 use super::pods::SharedPods;
 use super::server::{ApiServer, COMPONENT};
+use super::types::{Metadata, Object, OwnerReference};
 use super::watcher::client;
 use crate::containers::describe::sorted_labels;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the agent requests the server's version, to check that the server responds. With the
-/// watch alone, a server that hangs would be noticed only after minutes.
+/// How often to request the server's version as a health check. The watch alone would take minutes
+/// to detect a hung server.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Average time after which a cached object is requested again.
-const LIFETIME: Duration = Duration::from_mins(10);
-/// Average time after which a failed request is repeated.
-const FAILED_LIFETIME: Duration = Duration::from_secs(30);
+/// How long an object is cached, before jitter.
+const CACHE_TTL: Duration = Duration::from_mins(10);
+/// How long a failure is cached, before jitter.
+const ERROR_TTL: Duration = Duration::from_secs(30);
 
-/// Value of the header `Accept` that asks for only the metadata of an object.
-const ONLY_METADATA: &str =
+/// `Accept` header value for metadata-only requests.
+const ACCEPT_METADATA_ONLY: &str =
     "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
-/// A kind of owner that is requested from the API server.
-struct RequestedKind {
+struct OwnerKind {
     api_version: &'static str,
     kind: &'static str,
-    /// The name of the kind in URLs.
+    /// The resource name used in URLs.
     resource: &'static str,
 }
 
-/// The kinds of owners that are requested, because rules can read their labels or their own owner.
-/// For any other kind, the owner reference already has everything that rules can read.
-const REQUESTED: [RequestedKind; 4] = [
-    RequestedKind {
+/// Owner kinds that must be fetched because rules can read their labels or their own owners. For
+/// all other kinds, the owner reference is enough.
+const FETCHED_KINDS: [OwnerKind; 4] = [
+    OwnerKind {
         api_version: "apps/v1",
         kind: "Deployment",
         resource: "deployments",
     },
-    RequestedKind {
+    OwnerKind {
         api_version: "apps/v1",
         kind: "ReplicaSet",
         resource: "replicasets",
     },
-    RequestedKind {
+    OwnerKind {
         api_version: "batch/v1",
         kind: "Job",
         resource: "jobs",
     },
-    RequestedKind {
+    OwnerKind {
         api_version: "v1",
         kind: "ReplicationController",
         resource: "replicationcontrollers",
     },
 ];
 
-/// Levels of owners that are followed: a ReplicaSet and its Deployment, or a Job and its CronJob.
-/// An owner above these, such as the resource of an operator, does not count as the workload.
-const OWNERS_MAX: usize = 2;
+/// How far to follow owner references: a ReplicaSet and its Deployment, or a Job and its CronJob.
+/// Anything higher, such as an operator's custom resource, isn't considered the workload.
+const OWNER_DEPTH_MAX: usize = 2;
 
-/// The segments of the path of an object, and its UID if it is known.
+/// An object's URL path segments and, if known, its UID.
 type Key = (Vec<String>, String);
 
 /// The result of the latest request for one object.
-struct Cached {
+struct CachedObject {
     /// `None` if the object does not exist, or no request has succeeded.
     metadata: Option<Metadata>,
     error: Option<String>,
     expires_at: Instant,
 }
 
-/// Requests and caches the namespaces and the owners of pods.
+/// Fetches and caches pod namespaces and owners.
 struct Owners {
     server: ApiServer,
-    /// `None` while the server does not respond.
+    /// `None` while the server is unresponsive.
     client: Option<HttpClient>,
-    cache: FxHashMap<Key, Cached>,
-    /// Cache entries that no pod has needed yet in the current round (a call of `update`). Those
-    /// that are still here at the next round are discarded.
-    unused: FxHashMap<Key, Cached>,
+    cache: FxHashMap<Key, CachedObject>,
+    /// Entries that no pod has used since `update` last started. Any that remain at the next
+    /// `update` are evicted.
+    unused: FxHashMap<Key, CachedObject>,
 }
 
-/// Keeps the objects of the pods up to date until the runtime is shut down.
-pub(in crate::containers) async fn follow_owners(server: ApiServer, pods: SharedPods) {
+/// Keeps pod namespaces and owners up to date until the runtime shuts down.
+pub(in crate::containers) async fn track_owners(server: ApiServer, pods: SharedPods) {
     let mut owners = Owners {
         server,
         client: None,
@@ -104,21 +104,21 @@ pub(in crate::containers) async fn follow_owners(server: ApiServer, pods: Shared
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
     loop {
-        let checked = tokio::select! {
+        let health = tokio::select! {
             biased;
             _ = checks.tick() => owners.check_server().await,
             () = pods.changed.notified() => Ok(()),
         };
         owners.update(&pods).await;
 
-        let error = match checked {
+        let error = match health {
             Ok(()) => owners.request_error(),
             Err(error) => Some(format!("{error:#}")),
         };
         if let Some(error) = error {
             components().warn(
                 COMPONENT,
-                &format!("pods can lack their owners: {error}"),
+                &format!("pod owners may be missing: {error}"),
                 CHECK_INTERVAL + TIMEOUT * 2,
             );
         }
@@ -126,27 +126,27 @@ pub(in crate::containers) async fn follow_owners(server: ApiServer, pods: Shared
 }
 
 impl Owners {
-    /// Checks that the server responds. If it does not, `self.client` stays `None`, so that no
-    /// objects are requested until the next check.
+    /// Runs a health check. On failure, leaves `self.client` as `None` so that nothing is fetched
+    /// until the next check.
     async fn check_server(&mut self) -> anyhow::Result<()> {
         let client = match self.client.take() {
             Some(client) => client,
             None => client(&self.server)?,
         };
 
-        // A response with any HTTP status shows that the server is alive.
+        // Any HTTP status means that the server is alive.
         let url = self.server.url.join("/version")?;
         if let Err(error) = client.send(client.get(url).timeout(TIMEOUT)).await
             && error.status.is_none()
         {
-            return Err(error).context("the API server does not respond");
+            return Err(error).context("API server is not responding");
         }
 
         self.client = Some(client);
         Ok(())
     }
 
-    /// Returns the error of one failed request. The choice is stable while the same requests keep
+    /// Returns one of the cached errors. The choice is stable as long as the same requests keep
     /// failing.
     fn request_error(&self) -> Option<String> {
         let errors = self
@@ -156,11 +156,11 @@ impl Owners {
         errors.min()
     }
 
-    /// Runs one round: determines the namespace and the owners of every pod.
+    /// Resolves every pod's namespace and owners.
     async fn update(&mut self, pods: &SharedPods) {
         self.unused = std::mem::take(&mut self.cache);
 
-        let listed: Vec<Metadata> = pods
+        let snapshot: Vec<Metadata> = pods
             .lock()
             .by_uid
             .values()
@@ -168,17 +168,17 @@ impl Owners {
             .collect();
         pods.lock()
             .objects
-            .retain(|uid, _| listed.iter().any(|pod| pod.uid == *uid));
+            .retain(|uid, _| snapshot.iter().any(|pod| pod.uid == *uid));
 
-        for pod in &listed {
-            let objects = self.objects_of(pod).await;
+        for pod in &snapshot {
+            let objects = self.pod_objects(pod).await;
             pods.lock().objects.insert(pod.uid.clone(), objects.into());
         }
     }
 
-    /// Returns the pod's namespace, the pod and its owners, in this order. The last object is
-    /// marked as the workload, unless the chain of owners could not be followed to its end.
-    async fn objects_of(&mut self, pod: &Metadata) -> Vec<KubernetesObject> {
+    /// Returns the pod's namespace, the pod and its owners, in that order. The last object is
+    /// marked as the workload unless the owner chain is incomplete.
+    async fn pod_objects(&mut self, pod: &Metadata) -> Vec<KubernetesObject> {
         let mut objects = Vec::new();
         let unknown_uid = "";
         let namespace = self
@@ -190,16 +190,16 @@ impl Owners {
         objects.push(object("Pod", pod));
 
         let mut next_owner = controller(pod);
-        for depth in 1..=OWNERS_MAX {
+        for depth in 1..=OWNER_DEPTH_MAX {
             let Some(reference) = next_owner.take() else {
                 break;
             };
 
             let (owner, is_missing) = self.resolve(&reference, &pod.namespace).await;
             objects.push(object(&reference.kind, &owner));
-            if is_missing && depth < OWNERS_MAX {
-                // The missing owner may have an owner itself, so the workload is unknown. At the
-                // last level that does not matter: higher owners never count as the workload.
+            if is_missing && depth < OWNER_DEPTH_MAX {
+                // The missing owner may have its own owner, so the workload is unknown. This
+                // doesn't matter at the maximum depth, where higher owners are ignored anyway.
                 return objects;
             }
             next_owner = controller(&owner);
@@ -211,47 +211,45 @@ impl Owners {
         objects
     }
 
-    /// Returns the metadata of an owner, and `true` if the owner was requested but the API server
-    /// has not provided it. Only the kinds in `REQUESTED` are requested. If no metadata is
-    /// available, the result has only the name and the UID from `reference`.
+    /// Returns an owner's metadata and whether fetching it failed. Falls back to the name and UID
+    /// in `reference` if the owner is unavailable or its kind isn't in `FETCHED_KINDS`.
     async fn resolve(&mut self, reference: &OwnerReference, namespace: &str) -> (Metadata, bool) {
         let from_reference = Metadata {
             name: reference.name.clone(),
             uid: reference.uid.clone(),
             ..Metadata::default()
         };
-        let Some(requested) = REQUESTED.iter().find(|known| {
+        let Some(kind) = FETCHED_KINDS.iter().find(|known| {
             known.api_version == reference.api_version && known.kind == reference.kind
         }) else {
             return (from_reference, false);
         };
 
-        let root = if requested.api_version == "v1" {
+        let root = if kind.api_version == "v1" {
             "api"
         } else {
             "apis"
         };
         let mut path = vec![root];
-        path.extend(requested.api_version.split('/'));
-        path.extend(["namespaces", namespace, requested.resource, &reference.name]);
+        path.extend(kind.api_version.split('/'));
+        path.extend(["namespaces", namespace, kind.resource, &reference.name]);
 
         match &self.get(&path, &reference.uid).await.metadata {
             Some(found) if found.uid == reference.uid => (found.clone(), false),
-            // Another object has replaced the owner under the same name.
+            // The owner was replaced by another object with the same name.
             Some(_) => (from_reference, false),
             None => (from_reference, true),
         }
     }
 
-    /// Returns the cache entry of an object, and requests the object first if the entry has
-    /// expired. If the request fails or finds nothing, the entry keeps its previous metadata.
-    async fn get(&mut self, path: &[&str], uid: &str) -> &Cached {
+    /// Returns an object's cache entry, refreshing it first if it has expired. Keeps the stale
+    /// metadata if the request fails or finds nothing.
+    async fn get(&mut self, path: &[&str], uid: &str) -> &CachedObject {
         let segments = path.iter().map(|segment| (*segment).to_owned()).collect();
         let key: Key = (segments, uid.to_owned());
-        // Each update of all pods starts with the earlier entries in `unused`, from where an entry
-        // returns to the cache when it is needed. A new entry starts as expired.
+        // Reuse the entry from the previous update, if any. New entries start out expired.
         let cached = self.cache.entry(key).or_insert_with_key(|key| {
-            self.unused.remove(key).unwrap_or_else(|| Cached {
+            self.unused.remove(key).unwrap_or_else(|| CachedObject {
                 metadata: None,
                 error: None,
                 expires_at: Instant::now(),
@@ -262,14 +260,10 @@ impl Owners {
             && cached.expires_at <= Instant::now()
         {
             let result = request(client, &self.server, path).await;
-            let lifetime = if result.is_ok() {
-                LIFETIME
-            } else {
-                FAILED_LIFETIME
-            };
+            let ttl = if result.is_ok() { CACHE_TTL } else { ERROR_TTL };
 
-            // The random factor spreads the requests of all agents over time.
-            cached.expires_at = Instant::now() + lifetime.mul_f64(rand::random_range(0.5..1.5));
+            // Add jitter so that agents don't all refresh at the same time.
+            cached.expires_at = Instant::now() + ttl.mul_f64(rand::random_range(0.5..1.5));
             cached.error = result.as_ref().err().map(|error| format!("{error:#}"));
             cached.metadata = result.ok().flatten().or(cached.metadata.take());
         }
@@ -277,7 +271,7 @@ impl Owners {
     }
 }
 
-/// Requests the metadata of the object at `path`; `None` if the object does not exist.
+/// Fetches metadata for the object at `path`; `None` if it doesn't exist.
 async fn request(
     client: &HttpClient,
     server: &ApiServer,
@@ -291,7 +285,7 @@ async fn request(
 
     let request = client
         .get(url)
-        .header(ACCEPT, ONLY_METADATA)
+        .header(ACCEPT, ACCEPT_METADATA_ONLY)
         .timeout(TIMEOUT);
     match client.send(request).await {
         Ok(response) => {
@@ -300,18 +294,18 @@ async fn request(
         }
         Err(error) if error.status == Some(StatusCode::NOT_FOUND) => Ok(None),
         Err(error) if error.status == Some(StatusCode::FORBIDDEN) => {
-            // The path ends with the resource and the name of the object.
+            // The path ends in `<resource>/<name>`.
             let resource = path[path.len() - 2];
             Err(anyhow!(
-                "the service account is not permitted to get {resource}; apply deploy/kubernetes/pods-reader.yaml"
+                "service account is not allowed to get {resource}; apply \
+                 deploy/kubernetes/pods-reader.yaml"
             ))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-/// Returns the owner that controls an object. A node does not count: it owns the mirrors of static
-/// pods, but is not their workload.
+/// Returns an object's controller. Ignores nodes, which own mirror pods but aren't workloads.
 fn controller(object: &Metadata) -> Option<OwnerReference> {
     object
         .owner_references

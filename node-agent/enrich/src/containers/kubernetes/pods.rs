@@ -1,4 +1,4 @@
-//! Pods of this node, and the metadata that they add to containers.
+//! Caches this node's pods and adds their metadata to containers.
 
 use std::sync::Arc;
 
@@ -7,25 +7,26 @@ use rustc_hash::FxHashMap;
 use tiercel_detection::event::KubernetesObject;
 use tokio::sync::Notify;
 
-use super::documents::{Change, Pod, PodList};
+use super::types::{Pod, PodList, WatchEvent};
 use crate::containers::describe::{ContainerDetails, Labels, sorted_labels};
 use crate::containers::image;
 
-/// Limit of pods; further ones are ignored. A node runs 110 by default, and about 500 at most.
+/// Maximum number of cached pods; additional pods are ignored. A node runs up to 110 by default,
+/// and about 500 at most.
 const PODS_MAX: usize = 2_048;
 
-/// The pods, updated by the watcher and read by container lookups.
+/// The pod cache, written by the watcher and read by container lookups.
 #[derive(Debug, Clone, Default)]
 pub(in crate::containers) struct SharedPods {
     pods: Arc<Mutex<Pods>>,
-    /// The watcher notifies this after each change of the pods, so that their owners are updated.
+    /// Signaled by the watcher on every pod change, to trigger an owner update.
     pub(super) changed: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Pods {
     pub(super) by_uid: FxHashMap<String, Pod>,
-    /// For the UID of each pod: its namespace, the pod itself and its owners.
+    /// Maps a pod UID to the pod's namespace, the pod itself and its owners.
     pub(super) objects: FxHashMap<String, Arc<[KubernetesObject]>>,
 }
 
@@ -39,13 +40,13 @@ impl SharedPods {
         self.lock().objects.get(uid).cloned()
     }
 
-    /// Adds the current labels of a container's pod to the container, and the pod's IP address if
-    /// the container has none.
-    pub(in crate::containers) fn complete(&self, details: &mut ContainerDetails) {
-        self.lock().complete(details);
+    /// Adds the pod's current labels to a container, and fills in the IP address if it's missing.
+    pub(in crate::containers) fn add_pod_metadata(&self, details: &mut ContainerDetails) {
+        self.lock().add_pod_metadata(details);
     }
 
-    /// Returns the metadata of a container that no runtime knows; `None` if it is in no pod.
+    /// Builds metadata for a container that wasn't found in any runtime; `None` if it isn't in a
+    /// pod.
     pub(in crate::containers) fn describe(&self, id: &str) -> Option<Box<ContainerDetails>> {
         self.lock().describe(id).map(Box::new)
     }
@@ -59,24 +60,24 @@ impl Pods {
         }
     }
 
-    /// Applies a change; returns its resource version.
+    /// Applies a watch event and returns its resource version.
     ///
     /// # Errors
-    /// If the server has ended the watch; the pods must then be listed again.
-    pub(super) fn apply(&mut self, change: Change) -> anyhow::Result<String> {
-        match change {
-            Change::Added(pod) | Change::Modified(pod) => {
+    /// Fails if the server terminated the watch. The caller must then relist the pods.
+    pub(super) fn apply(&mut self, event: WatchEvent) -> anyhow::Result<String> {
+        match event {
+            WatchEvent::Added(pod) | WatchEvent::Modified(pod) => {
                 let version = pod.metadata.resource_version.clone();
                 self.insert(*pod);
                 Ok(version)
             }
-            Change::Deleted(pod) => {
+            WatchEvent::Deleted(pod) => {
                 self.by_uid.remove(&pod.metadata.uid);
                 Ok(pod.metadata.resource_version)
             }
-            Change::Bookmark { metadata } => Ok(metadata.resource_version),
-            Change::Error(status) => {
-                anyhow::bail!("the API server ended the watch: {}", status.message)
+            WatchEvent::Bookmark { metadata } => Ok(metadata.resource_version),
+            WatchEvent::Error(status) => {
+                anyhow::bail!("API server terminated the watch: {}", status.message)
             }
         }
     }
@@ -93,7 +94,7 @@ impl Pods {
         }
     }
 
-    fn complete(&self, details: &mut ContainerDetails) {
+    fn add_pod_metadata(&self, details: &mut ContainerDetails) {
         let uid = details
             .labels
             .iter()
@@ -115,7 +116,7 @@ impl Pods {
     }
 }
 
-/// Returns the metadata of the container with this ID; `None` if the pod has no such container.
+/// Builds metadata for container `id`; `None` if it isn't in this pod.
 fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
     let Pod {
         metadata,
@@ -123,7 +124,7 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         status,
     } = pod;
 
-    // Only the status of a container has its ID. The name then leads to its specification.
+    // Only the status has the container ID, so find that first and then match the spec by name.
     let statuses = [
         &status.container_statuses,
         &status.init_container_statuses,
@@ -143,8 +144,8 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         .flatten()
         .find(|container| container.name == container_status.name)?;
 
-    // The specification has the requested image, and the status the image that runs, whose digest
-    // is preferred.
+    // The spec has the requested image, and the status has the one that is running. Prefer the
+    // running image's digest.
     let reference = image::parse(&container_spec.image);
     let digest = image::parse(&container_status.image_id).digest;
     let privileged = container_spec
@@ -168,7 +169,7 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         host_network: spec.host_network,
         host_pid: spec.host_pid,
         host_ipc: spec.host_ipc,
-        labels: labels(pod, &container_status.name),
+        labels: kubelet_labels(pod, &container_status.name),
         ip: ip.into(),
         pod_ip: ip.into(),
         pod_labels: Some(sorted_labels(metadata.labels.clone())),
@@ -177,7 +178,7 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
 }
 
 /// Returns the labels that the kubelet sets for every container.
-fn labels(pod: &Pod, name: &str) -> Labels {
+fn kubelet_labels(pod: &Pod, name: &str) -> Labels {
     let Pod { metadata, .. } = pod;
     vec![
         ("io.kubernetes.container.name".into(), name.into()),

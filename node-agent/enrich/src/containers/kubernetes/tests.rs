@@ -1,4 +1,4 @@
-//! A TLS server with the API of Kubernetes, which accepts one token and one node.
+//! Tests against a mock Kubernetes API server that uses TLS and accepts a single token and node.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -15,28 +15,28 @@ use tiercel_tls::{Credentials, Role, ServerTls, TlsFiles};
 use super::*;
 use crate::containers::ContainerDetails;
 
-const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
+const CONTAINER_ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn pod(version: u32, tier: &str) -> String {
+fn pod(resource_version: u32, tier: &str) -> String {
     format!(
-        r#"{{"metadata": {{"name": "web-0", "namespace": "shop", "uid": "u-1", "resourceVersion": "{version}",
+        r#"{{"metadata": {{"name": "web-0", "namespace": "shop", "uid": "u-1", "resourceVersion": "{resource_version}",
               "labels": {{"tier": "{tier}"}}, "annotations": {{"a": "b"}}}},
             "spec": {{"nodeName": "node-7", "hostPID": true,
               "containers": [{{"name": "web", "image": "shop/web:v2", "securityContext": {{"privileged": true}}}}]}},
-            "status": {{"podIP": "10.1.2.3", "containerStatuses": [{{"name": "web", "containerID": "containerd://{ID}",
+            "status": {{"podIP": "10.1.2.3", "containerStatuses": [{{"name": "web", "containerID": "containerd://{CONTAINER_ID}",
               "image": "x", "imageID": "shop/web@sha256:77"}}]}}}}"#
     )
     .replace('\n', " ")
 }
 
-/// Starts a fake API server, and returns its URL and a channel with the request lines that it
-/// receives. `answers` has the expected paths in their order, each with the body of the response.
-/// Any other request gets the status 403. The connection of a watch stays open.
+/// Starts a mock API server and returns its URL and a channel of received request lines.
+/// `responses` lists the expected paths in order, with their response bodies. Any other request
+/// gets a 403. Watch connections are kept open.
 fn serve(
     tls: Arc<rustls::ServerConfig>,
-    answers: Vec<(String, String)>,
+    responses: Vec<(String, String)>,
 ) -> (Url, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!(
@@ -46,7 +46,7 @@ fn serve(
     let (sender, requests) = mpsc::channel();
     thread::spawn(move || {
         let mut open_watches = Vec::new();
-        for (expected, body) in answers {
+        for (expected, body) in responses {
             let (stream, _) = listener.accept().unwrap();
             let mut stream = StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), stream);
             let mut request = Vec::new();
@@ -85,7 +85,7 @@ fn serve(
     (url.parse().unwrap(), requests)
 }
 
-/// Writes `ca.pem` and returns the configuration of a server that requires no client certificate.
+/// Writes `ca.pem` and returns a server config that doesn't require client certificates.
 fn tls(directory: &Path) -> Arc<rustls::ServerConfig> {
     let authority = Ca::create("cluster", Validity::days(SystemTime::now(), 1)).unwrap();
     authority.save(directory).unwrap();
@@ -111,14 +111,12 @@ fn tls(directory: &Path) -> Arc<rustls::ServerConfig> {
 }
 
 #[test]
-fn node_is_read_and_its_pods_are_listed_and_watched() {
+fn reads_node_labels_and_watches_pods() {
     let directory = tempfile::tempdir().unwrap();
     let tls = tls(directory.path());
 
-    // The fake server answers three requests: for the node, for the list of pods, and for a watch.
-    // The pod has the label `tier: front` in the list, and the watch changes it to `back`. The
-    // first argument of `pod` is its resource version. The watch must start at version 5, which is
-    // that of the list.
+    // The pod is listed with `tier: front`, and a watch event changes that to `back`. The watch
+    // must start from the list's resource version (5), not the pod's (4).
     let list = format!(
         r#"{{"metadata": {{"resourceVersion": "5"}}, "items": [{}]}}"#,
         pod(4, "front")
@@ -145,7 +143,6 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
         node: "node-7".to_owned(),
     };
 
-    // The labels of the node are read.
     let pods = SharedPods::default();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -156,16 +153,15 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
         "true"
     );
 
-    // After all three requests, the container is described with the changed label. `ID` is the only
-    // container of `pod`, and the other expected values are fixed in `pod` too.
-    let watched = pods.clone();
-    thread::spawn(move || runtime.block_on(watch(server, watched)));
+    // Wait for the label change to show up in the container's metadata.
+    let watcher_pods = pods.clone();
+    thread::spawn(move || runtime.block_on(watch(server, watcher_pods)));
     for _ in 0..3 {
         requests.recv_timeout(TIMEOUT).unwrap();
     }
     let started = Instant::now();
     let details = loop {
-        let details = pods.describe(ID);
+        let details = pods.describe(CONTAINER_ID);
         match details {
             Some(details)
                 if details
@@ -177,7 +173,7 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
             }
             _ => assert!(
                 started.elapsed() < TIMEOUT,
-                "the change did not arrive: {details:?}"
+                "timed out waiting for the label change: {details:?}"
             ),
         }
         thread::sleep(Duration::from_millis(10));
@@ -195,30 +191,29 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
         (true, true, false)
     );
 
-    // Metadata from a runtime gets the labels of the pod whose UID it has. `u-1` is the UID of
-    // `pod`.
+    // Runtime metadata is matched to its pod by UID.
     let labels = vec![("io.kubernetes.pod.uid".into(), "u-1".into())];
     let mut details = ContainerDetails {
         name: "web".into(),
         labels,
         ..ContainerDetails::default()
     };
-    pods.complete(&mut details);
+    pods.add_pod_metadata(&mut details);
     assert_eq!(
         details.pod_labels,
         Some(vec![("tier".into(), "back".into())]),
-        "the current labels are used"
+        "should use the pod's current labels"
     );
 
-    // A container with another ID is unknown.
-    assert_eq!(pods.describe(&ID.replace('3', "4")), None);
+    // Unknown container ID.
+    assert_eq!(pods.describe(&CONTAINER_ID.replace('3', "4")), None);
 }
 
 #[test]
-fn bookmark_of_a_real_api_server_is_read() {
+fn parses_real_bookmark_event() {
     let text = r#"{"type":"BOOKMARK","object":{"kind":"Pod","metadata":{"resourceVersion":"7"},"spec":{"containers":null},"status":{}}}"#;
-    let change = serde_json::from_str(text).unwrap();
+    let event = serde_json::from_str(text).unwrap();
     assert!(
-        matches!(change, super::documents::Change::Bookmark { metadata } if metadata.resource_version == "7")
+        matches!(event, super::types::WatchEvent::Bookmark { metadata } if metadata.resource_version == "7")
     );
 }

@@ -1,4 +1,4 @@
-//! Lists and watches the pods of this node, and reads its labels.
+//! Lists and watches this node's pods, and fetches the node's labels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,41 +8,42 @@ use tiercel_agent_host::health::report_problem;
 use tiercel_http_client::{HttpClient, HttpOptions, Response, StatusCode, read_text};
 use tracing::{info, warn};
 
-use super::documents::{Change, Object, PodList};
 use super::pods::SharedPods;
 use super::server::{ApiServer, COMPONENT};
+use super::types::{Object, PodList, WatchEvent};
 
-/// Timeout for the response of the server, and for the list of pods.
+/// Timeout for receiving a response, and for reading the pod list.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Duration of one watch request. The next watch continues from the last version of this one.
+/// How long each watch request lasts.
 const WATCH_SECONDS: u64 = 240;
 
-/// Delays after failures. They are randomised, so that thousands of agents do not connect at the
-/// same time when an API server is back.
+/// Backoff range. Delays are jittered so that thousands of agents don't reconnect simultaneously
+/// when an API server recovers.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// Limits for the size of a list and of one change. A pod has at most 1.5 MiB, typically 10 KiB.
+/// Size limits for a pod list and a single watch event. A pod is typically 10 KiB and at most 1.5
+/// MiB.
 const LIST_BYTES_MAX: usize = 64 << 20;
 const LINE_BYTES_MAX: usize = 4 << 20;
 
-/// Keeps the list of pods up to date until the runtime is shut down.
+/// Keeps the pod cache up to date until the runtime shuts down.
 pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
     let mut delay = RETRY_DELAY_MIN;
     loop {
         let mut listed = false;
-        let result = session(&server, &pods, &mut listed).await;
+        let result = list_and_watch(&server, &pods, &mut listed).await;
         if listed {
             delay = RETRY_DELAY_MIN;
         }
 
         if let Err(error) = result {
             let error = format!("{error:#}");
-            warn!(error, server = %server.url, retry_s = delay.as_secs(), "failed to watch the pods of this node, retrying");
+            warn!(error, server = %server.url, retry_s = delay.as_secs(), "failed to watch pods on this node, retrying");
             report_problem(
                 COMPONENT,
-                Some(format!("failed to watch the pods of this node: {error}")),
+                Some(format!("failed to watch pods on this node: {error}")),
             );
         }
 
@@ -51,10 +52,10 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
     }
 }
 
-/// Returns the labels of this node. The service account must be permitted to get nodes.
+/// Fetches this node's labels. The service account needs permission to get nodes.
 ///
 /// # Errors
-/// If the request fails.
+/// Returns an error if the request fails.
 pub async fn node_labels(server: &ApiServer) -> anyhow::Result<BTreeMap<String, String>> {
     let client = client(server)?;
     // With `resourceVersion=0`, the server responds from its cache.
@@ -69,25 +70,29 @@ pub async fn node_labels(server: &ApiServer) -> anyhow::Result<BTreeMap<String, 
 
 /// Lists the pods once, then watches them until an error occurs. Sets `listed` as soon as the list
 /// has been received.
-async fn session(server: &ApiServer, pods: &SharedPods, listed: &mut bool) -> anyhow::Result<()> {
+async fn list_and_watch(
+    server: &ApiServer,
+    pods: &SharedPods,
+    listed: &mut bool,
+) -> anyhow::Result<()> {
     let client = client(server)?;
-    let response = get(&client, server, &[]).await?;
-    let list: PodList = serde_json::from_slice(&body(response).await?)
-        .context("failed to parse the list of pods")?;
+    let response = get_pods(&client, server, &[]).await?;
+    let list: PodList = serde_json::from_slice(&read_list_body(response).await?)
+        .context("failed to parse pod list")?;
 
     let mut version = list.metadata.resource_version.clone();
     info!(
         pods = list.items.len(),
         node = server.node,
-        "watching the pods of this node"
+        "watching pods on this node"
     );
     pods.lock().replace(list);
     pods.changed.notify_one();
     report_problem(COMPONENT, None);
     *listed = true;
 
-    // The server ends each watch after `WATCH_SECONDS`. The next one continues at the last resource
-    // version, so that no change is missed.
+    // The server closes each watch after `WATCH_SECONDS`. Resume from the last resource version so
+    // that no events are missed.
     loop {
         let seconds = WATCH_SECONDS.to_string();
         let watch = [
@@ -96,13 +101,13 @@ async fn session(server: &ApiServer, pods: &SharedPods, listed: &mut bool) -> an
             ("timeoutSeconds", &seconds),
             ("resourceVersion", &version),
         ];
-        let response = get(&client, server, &watch).await?;
-        version = watch_changes(response, pods, version).await?;
+        let response = get_pods(&client, server, &watch).await?;
+        version = apply_watch_events(response, pods, version).await?;
     }
 }
 
-/// Applies the changes of one watch; returns the latest resource version.
-async fn watch_changes(
+/// Applies events until the watch closes, and returns the latest resource version.
+async fn apply_watch_events(
     mut response: Response,
     pods: &SharedPods,
     mut version: String,
@@ -111,21 +116,21 @@ async fn watch_changes(
     while let Some(chunk) = response
         .chunk()
         .await
-        .context("failed to read pod changes")?
+        .context("failed to read pod watch events")?
     {
         buffer.extend_from_slice(&chunk);
 
-        // Each complete line is one change.
+        // Events are newline-delimited.
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-            let change: Change =
-                serde_json::from_slice(&buffer[..end]).context("failed to parse a pod change")?;
+            let event: WatchEvent = serde_json::from_slice(&buffer[..end])
+                .context("failed to parse pod watch event")?;
             buffer.drain(..=end);
-            version = pods.lock().apply(change)?;
+            version = pods.lock().apply(event)?;
             pods.changed.notify_one();
         }
 
         if buffer.len() > LINE_BYTES_MAX {
-            bail!("a pod change exceeds {LINE_BYTES_MAX} bytes");
+            bail!("pod watch event exceeds {LINE_BYTES_MAX} bytes");
         }
     }
     Ok(version)
@@ -144,8 +149,8 @@ pub(super) fn client(server: &ApiServer) -> anyhow::Result<HttpClient> {
         .context("failed to set up the HTTP client")
 }
 
-/// Requests the pods of this node, with additional query parameters.
-async fn get(
+/// Requests this node's pods, with additional query parameters.
+async fn get_pods(
     client: &HttpClient,
     server: &ApiServer,
     query: &[(&str, &str)],
@@ -158,30 +163,29 @@ async fn get(
         .append_pair("fieldSelector", &format!("spec.nodeName={}", server.node))
         .extend_pairs(query);
 
-    // The server ends each watch after `WATCH_SECONDS`. A connection that lasts longer is dead.
+    // The server closes each watch after `WATCH_SECONDS`, so a connection that lasts longer is
+    // dead.
     let request = client
         .get(url)
         .timeout(Duration::from_secs(WATCH_SECONDS) + RESPONSE_TIMEOUT);
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.send(request)).await;
 
-    match response.context("the API server did not respond in time")? {
-        Err(error) if error.status == Some(StatusCode::FORBIDDEN) => Err(error)
-            .context("the service account is not permitted to list pods; apply deploy/kubernetes/pods-reader.yaml"),
+    match response.context("API server request timed out")? {
+        Err(error) if error.status == Some(StatusCode::FORBIDDEN) => Err(error).context(
+            "service account is not allowed to list pods; apply \
+                 deploy/kubernetes/pods-reader.yaml",
+        ),
         response => Ok(response?),
     }
 }
 
-/// Reads the body of the list of pods, within the limits for its size and its time.
-async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
+/// Reads the pod list response, with a size limit and a timeout.
+async fn read_list_body(mut response: Response) -> anyhow::Result<Vec<u8>> {
     let read = async {
         let mut body = Vec::new();
-        while let Some(chunk) = response
-            .chunk()
-            .await
-            .context("failed to read the list of pods")?
-        {
+        while let Some(chunk) = response.chunk().await.context("failed to read pod list")? {
             if body.len() + chunk.len() > LIST_BYTES_MAX {
-                bail!("the list of pods exceeds {LIST_BYTES_MAX} bytes");
+                bail!("pod list exceeds {LIST_BYTES_MAX} bytes");
             }
             body.extend_from_slice(&chunk);
         }
@@ -190,5 +194,5 @@ async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
 
     tokio::time::timeout(RESPONSE_TIMEOUT, read)
         .await
-        .context("the list of pods was not received in time")?
+        .context("timed out reading pod list")?
 }

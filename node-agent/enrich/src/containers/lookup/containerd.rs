@@ -1,5 +1,5 @@
-//! Client for containerd's own API, for containers that were not created by Kubernetes but by `ctr`
-//! or `nerdctl`.
+//! Client for containerd's native API, used for containers created outside Kubernetes with `ctr` or
+//! `nerdctl`.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,13 @@ use tiercel_detection::event::cgroup::short_id;
 use super::rpc::Rpc;
 use crate::containers::describe::{ContainerDetails, sorted_labels};
 use crate::containers::image::{self, bare_id};
-use crate::containers::specification::Specification;
+use crate::containers::oci_spec::OciSpec;
 
-/// Limit of namespaces to search. Most nodes have two or three: `default`, `k8s.io`, `moby`.
+/// Maximum number of namespaces to search. Most nodes have two or three: `default`, `k8s.io` and
+/// `moby`.
 const NAMESPACES_MAX: usize = 32;
 
-/// Label with the name of a container that was created by nerdctl.
+/// The label where nerdctl stores the container name.
 const NERDCTL_NAME: &str = "nerdctl/name";
 
 /// Searches all namespaces for a container.
@@ -28,8 +29,8 @@ pub(super) async fn inspect(rpc: &mut Rpc, id: &str) -> anyhow::Result<Option<Co
     let namespaces = list.unwrap_or_default().namespaces;
 
     for Namespace { name } in namespaces.into_iter().take(NAMESPACES_MAX) {
-        let request = ById { id: id.to_owned() };
-        let found: Option<FoundContainer> = rpc
+        let request = GetRequest { id: id.to_owned() };
+        let found: Option<GetContainerResponse> = rpc
             .call_in_namespace(
                 &name,
                 "containerd.services.containers.v1.Containers/Get",
@@ -40,11 +41,11 @@ pub(super) async fn inspect(rpc: &mut Rpc, id: &str) -> anyhow::Result<Option<Co
             continue;
         };
 
-        let request = ById {
+        let request = GetRequest {
             id: container.image.clone(),
         };
         // The image may have been deleted; the other metadata is still valid.
-        let image: Option<FoundImage> = rpc
+        let image: Option<GetImageResponse> = rpc
             .call_in_namespace(&name, "containerd.services.images.v1.Images/Get", request)
             .await
             .unwrap_or(None);
@@ -57,7 +58,7 @@ pub(super) async fn inspect(rpc: &mut Rpc, id: &str) -> anyhow::Result<Option<Co
     Ok(None)
 }
 
-/// Returns the version of containerd; `None` if the server is another program.
+/// Returns the containerd version, or `None` if the server isn't containerd.
 pub(super) async fn version(rpc: &mut Rpc) -> anyhow::Result<Option<String>> {
     let version: Option<Version> = rpc
         .call("containerd.services.version.v1.Version/Version", Empty {})
@@ -66,8 +67,8 @@ pub(super) async fn version(rpc: &mut Rpc) -> anyhow::Result<Option<String>> {
 }
 
 fn describe(container: Container, digest: &str) -> ContainerDetails {
-    let specification = container.specification.unwrap_or_default().value;
-    let specification: Specification = serde_json::from_slice(&specification).unwrap_or_default();
+    let spec = container.spec.unwrap_or_default().value;
+    let spec: OciSpec = serde_json::from_slice(&spec).unwrap_or_default();
     let reference = image::parse(&container.image);
     let name = container
         .labels
@@ -84,17 +85,16 @@ fn describe(container: Container, digest: &str) -> ContainerDetails {
         image_tag: reference.tag,
         image_digest: digest.into(),
         labels: sorted_labels(container.labels),
-        ..specification.into_details()
+        ..spec.into_details()
     }
 }
 
-/// A request without content.
 #[derive(Clone, PartialEq, Message)]
 struct Empty {}
 
-/// Request for a container by its ID, or for an image by its name.
+/// Requests a container by ID or an image by name.
 #[derive(Clone, PartialEq, Message)]
-struct ById {
+struct GetRequest {
     #[prost(string, tag = "1")]
     id: String,
 }
@@ -118,7 +118,7 @@ struct Namespace {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct FoundContainer {
+struct GetContainerResponse {
     #[prost(message, optional, tag = "1")]
     container: Option<Container>,
 }
@@ -131,19 +131,19 @@ struct Container {
     labels: BTreeMap<String, String>,
     #[prost(string, tag = "3")]
     image: String,
-    /// `google.protobuf.Any` with the OCI specification as JSON.
+    /// The JSON-encoded OCI spec, wrapped in a `google.protobuf.Any`.
     #[prost(message, optional, tag = "5")]
-    specification: Option<Wrapped>,
+    spec: Option<ProtobufAny>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Wrapped {
+struct ProtobufAny {
     #[prost(bytes = "vec", tag = "2")]
     value: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct FoundImage {
+struct GetImageResponse {
     #[prost(message, optional, tag = "1")]
     image: Option<Image>,
 }

@@ -1,4 +1,4 @@
-//! Client for the Container Runtime Interface (CRI) of Kubernetes.
+//! Client for the Kubernetes Container Runtime Interface (CRI).
 
 use std::path::Path;
 
@@ -12,38 +12,40 @@ use super::cri_messages::{
     ListContainersRequest, ListContainersResponse, NamespaceOption, PodSandboxStatus,
     PodSandboxStatusRequest, PodSandboxStatusResponse, VersionRequest, VersionResponse,
 };
-use super::response::{Found, Runtime};
+use super::response::{InspectResult, Runtime};
 use super::rpc::Rpc;
 use crate::containers::describe::{ContainerDetails, ContainerMount, sorted_labels};
 use crate::containers::image::{self, bare_id};
 
-/// Value of `NamespaceMode` for the namespace of the node.
+/// The `NamespaceMode` value for sharing the node's namespace.
 const NAMESPACE_NODE: i32 = 2;
 
-/// Name that Kubernetes uses for the sandbox container of a pod.
+/// The name that Kubernetes gives a pod's sandbox container.
 const SANDBOX_NAME: &str = "POD";
 
-/// Requests the metadata of a container from one socket.
-pub(super) async fn inspect(socket: &Path, id: &str) -> anyhow::Result<Found> {
+/// Fetches a container's metadata from the runtime at `socket`.
+pub(super) async fn inspect(socket: &Path, id: &str) -> anyhow::Result<InspectResult> {
     let mut client = Client(Rpc::connect(socket).await?);
 
-    // Only full IDs are sent to CRI. It also accepts ID prefixes, so a container name that looks
-    // like a prefix could match the wrong container.
+    // Only send full IDs. CRI also accepts ID prefixes, so a name that looks like a prefix could
+    // match the wrong container.
     let details = if tiercel_detection::event::cgroup::is_id(id) {
         client.details(id).await?
     } else {
         None
     };
 
-    // containerd does not list a container in CRI unless it was created through CRI.
+    // containerd's CRI service only lists containers that were created through CRI.
     let details = match details {
         Some(details) => Some(details),
         None => containerd::inspect(&mut client.0, id).await?,
     };
-    Ok(details.map_or(Found::Unknown, |details| Found::Known(Box::new(details))))
+    Ok(details.map_or(InspectResult::NotFound, |details| {
+        InspectResult::Found(Box::new(details))
+    }))
 }
 
-/// Returns the name and version of the runtime.
+/// Returns the runtime's name and version.
 pub(super) async fn version(socket: &Path) -> anyhow::Result<Runtime> {
     let mut client = Client(Rpc::connect(socket).await?);
     match client.version().await {
@@ -65,7 +67,7 @@ pub(super) async fn version(socket: &Path) -> anyhow::Result<Runtime> {
 struct Client(Rpc);
 
 impl Client {
-    /// Returns the metadata of the container or pod sandbox with this ID.
+    /// Fetches metadata for a container or pod sandbox.
     async fn details(&mut self, id: &str) -> anyhow::Result<Option<ContainerDetails>> {
         let request = ContainerStatusRequest {
             container_id: id.to_owned(),
@@ -74,28 +76,28 @@ impl Client {
         let response: Option<ContainerStatusResponse> =
             self.call("ContainerStatus", request).await?;
         let Some(response) = response else {
-            // The ID may belong to the sandbox of a pod, which CRI does not count as a container.
+            // The ID may refer to a pod sandbox, which CRI doesn't treat as a container.
             let Some(sandbox) = self.sandbox(id).await? else {
                 return Ok(None);
             };
-            return Ok(Some(of_sandbox(self.engine().await?, &sandbox)));
+            return Ok(Some(sandbox_details(self.engine().await?, &sandbox)));
         };
 
-        let sandbox = match self.sandbox_of(id).await? {
+        let sandbox = match self.find_sandbox_id(id).await? {
             Some(sandbox_id) => self.sandbox(&sandbox_id).await?,
             None => None,
         };
         let status = response.status.unwrap_or_default();
 
-        // CRI has no field for this. Runtimes report it in a JSON document under the key `info`,
-        // which the `verbose` request asks for.
+        // CRI has no `privileged` field. Runtimes report it in the `info` JSON document, which is
+        // only included for `verbose` requests.
         let privileged = response
             .info
             .get("info")
             .is_some_and(|info| is_privileged(info));
 
         let engine = self.engine().await?;
-        Ok(Some(of_container(
+        Ok(Some(container_details(
             engine,
             status,
             privileged,
@@ -103,10 +105,10 @@ impl Client {
         )))
     }
 
-    async fn call<Q, A>(&mut self, method: &str, request: Q) -> anyhow::Result<Option<A>>
+    async fn call<Req, Resp>(&mut self, method: &str, request: Req) -> anyhow::Result<Option<Resp>>
     where
-        Q: prost::Message + 'static,
-        A: prost::Message + Default + 'static,
+        Req: prost::Message + 'static,
+        Resp: prost::Message + Default + 'static,
     {
         self.0
             .call(&format!("runtime.v1.RuntimeService/{method}"), request)
@@ -119,26 +121,26 @@ impl Client {
         };
         self.call("Version", request)
             .await?
-            .context("the server does not support CRI v1")
+            .context("server does not support CRI v1")
     }
 
-    /// Returns Falco's name of the engine.
+    /// Returns Falco's name for the engine.
     async fn engine(&mut self) -> anyhow::Result<Text> {
         Ok(self.version().await?.runtime_name.into())
     }
 
     /// Returns the ID of the pod sandbox that a container belongs to.
-    async fn sandbox_of(&mut self, id: &str) -> anyhow::Result<Option<String>> {
+    async fn find_sandbox_id(&mut self, id: &str) -> anyhow::Result<Option<String>> {
         let filter = Some(ContainerFilter { id: id.to_owned() });
         let list: Option<ListContainersResponse> = self
             .call("ListContainers", ListContainersRequest { filter })
             .await?;
-        let listed = list
+        let entry = list
             .unwrap_or_default()
             .containers
             .into_iter()
             .find(|container| container.id == id);
-        Ok(listed.map(|container| container.pod_sandbox_id))
+        Ok(entry.map(|container| container.pod_sandbox_id))
     }
 
     async fn sandbox(&mut self, id: &str) -> anyhow::Result<Option<PodSandboxStatus>> {
@@ -151,8 +153,8 @@ impl Client {
     }
 }
 
-/// Converts the status of a container, and of its pod's sandbox if there is one, to metadata.
-fn of_container(
+/// Builds metadata from a container's status and, if present, its pod sandbox's status.
+fn container_details(
     engine: Text,
     status: ContainerStatus,
     privileged: bool,
@@ -165,8 +167,8 @@ fn of_container(
         spec.user_specified_image
     };
 
-    // The repository is taken from the requested image, and the digest from the image that the
-    // runtime has resolved. Each falls back to the other source if it is empty.
+    // Take the repository from the requested image and the digest from the resolved image. If
+    // either is empty, fall back to the other image.
     let mut reference = image::parse(&requested);
     let resolved = image::parse(&status.image_ref);
     if reference.repository.is_empty() {
@@ -191,30 +193,33 @@ fn of_container(
         image_tag: reference.tag,
         image_digest: digest,
         privileged,
-        mounts: status.mounts.into_iter().map(mount).collect(),
+        mounts: status.mounts.into_iter().map(convert_mount).collect(),
         labels: sorted_labels(status.labels),
         image: requested.into(),
         ..ContainerDetails::default()
     };
     match sandbox {
-        Some(sandbox) => in_pod(details, sandbox),
+        Some(sandbox) => with_pod_metadata(details, sandbox),
         None => details,
     }
 }
 
-/// Returns the metadata of a sandbox container, which holds the namespaces of a pod.
-fn of_sandbox(engine: Text, sandbox: &PodSandboxStatus) -> ContainerDetails {
+/// Builds metadata for a sandbox container, which holds a pod's namespaces.
+fn sandbox_details(engine: Text, sandbox: &PodSandboxStatus) -> ContainerDetails {
     let details = ContainerDetails {
         engine,
         name: SANDBOX_NAME.into(),
         labels: sorted_labels(sandbox.labels.clone()),
         ..ContainerDetails::default()
     };
-    in_pod(details, sandbox)
+    with_pod_metadata(details, sandbox)
 }
 
-/// Adds the identity, labels, IP address and namespace modes of a pod to one of its containers.
-fn in_pod(mut details: ContainerDetails, sandbox: &PodSandboxStatus) -> ContainerDetails {
+/// Adds the pod's identity, labels, IP address and namespace modes to a container.
+fn with_pod_metadata(
+    mut details: ContainerDetails,
+    sandbox: &PodSandboxStatus,
+) -> ContainerDetails {
     let options = sandbox
         .linux
         .as_ref()
@@ -227,7 +232,7 @@ fn in_pod(mut details: ContainerDetails, sandbox: &PodSandboxStatus) -> Containe
         .into();
 
     let pod = sandbox.metadata.clone().unwrap_or_default();
-    // Kubernetes sets these labels for each container, other CRI clients may not.
+    // Kubernetes sets these labels on every container, but other CRI clients may not.
     for (key, value) in [
         ("name", pod.name),
         ("namespace", pod.namespace),
@@ -252,8 +257,8 @@ fn in_pod(mut details: ContainerDetails, sandbox: &PodSandboxStatus) -> Containe
     }
 }
 
-/// Reads from the runtime-specific JSON whether a container is privileged. containerd and CRI-O
-/// store that in different fields.
+/// Reads the privileged flag from the runtime-specific JSON. containerd and CRI-O store it in
+/// different fields.
 fn is_privileged(info: &str) -> bool {
     let Ok(info) = serde_json::from_str::<Value>(info) else {
         return false;
@@ -267,7 +272,7 @@ fn is_privileged(info: &str) -> bool {
         })
 }
 
-fn mount(mount: CriMount) -> ContainerMount {
+fn convert_mount(mount: CriMount) -> ContainerMount {
     let propagation = match mount.propagation {
         1 => "rslave",
         2 => "rshared",

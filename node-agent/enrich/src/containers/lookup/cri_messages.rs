@@ -1,32 +1,29 @@
-//! Messages of CRI (`runtime.v1`) for container metadata. Unused fields are omitted; decoding skips
-//! them.
+//! The CRI (`runtime.v1`) messages needed for container metadata. Unused fields are omitted, and
+//! the decoder skips them.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 
-/// Requests the version of the runtime.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct VersionRequest {
-    /// CRI version of the client.
+    /// The client's CRI version.
     #[prost(string, tag = "1")]
     pub(super) version: String,
 }
 
-/// Version of the runtime.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct VersionResponse {
-    /// Name of the runtime: `containerd`, `cri-o` ...
+    /// For example, `containerd` or `cri-o`.
     #[prost(string, tag = "2")]
     pub(super) runtime_name: String,
     #[prost(string, tag = "3")]
     pub(super) runtime_version: String,
 }
 
-/// Filter for a list of containers.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ContainerFilter {
-    /// Full ID or its beginning.
+    /// Full ID or ID prefix.
     #[prost(string, tag = "1")]
     pub(super) id: String,
 }
@@ -37,7 +34,6 @@ pub(super) struct ListContainersRequest {
     pub(super) filter: Option<ContainerFilter>,
 }
 
-/// An entry in a list of containers.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ListedContainer {
     /// Full ID.
@@ -66,7 +62,7 @@ pub(super) struct ContainerStatusRequest {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ContainerStatusResponse {
-    /// The part of the status that CRI defines for all runtimes.
+    /// The runtime-independent status.
     #[prost(message, optional, tag = "1")]
     pub(super) status: Option<ContainerStatus>,
     /// Runtime-specific information as JSON.
@@ -74,7 +70,7 @@ pub(super) struct ContainerStatusResponse {
     pub(super) info: BTreeMap<String, String>,
 }
 
-/// Name of a container in its pod.
+/// Identifies a container within its pod.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ContainerMetadata {
     #[prost(string, tag = "1")]
@@ -87,7 +83,7 @@ pub(super) struct ImageSpec {
     /// Reference or ID.
     #[prost(string, tag = "1")]
     pub(super) image: String,
-    /// Reference as written by the user, if the runtime has stored it.
+    /// The reference as the user wrote it, if the runtime kept it.
     #[prost(string, tag = "18")]
     pub(super) user_specified_image: String,
 }
@@ -96,13 +92,11 @@ pub(super) struct ImageSpec {
 pub(super) struct CriMount {
     #[prost(string, tag = "1")]
     pub(super) container_path: String,
-    /// Path on the host.
     #[prost(string, tag = "2")]
     pub(super) host_path: String,
-    /// Whether the mount is read-only.
     #[prost(bool, tag = "3")]
     pub(super) readonly: bool,
-    /// Mount propagation: 0 is private, 1 is from host to container, 2 is bidirectional.
+    /// Mount propagation: 0 is private, 1 is host-to-container and 2 is bidirectional.
     #[prost(int32, tag = "5")]
     pub(super) propagation: i32,
 }
@@ -114,10 +108,10 @@ pub(super) struct ContainerStatus {
     pub(super) id: String,
     #[prost(message, optional, tag = "2")]
     pub(super) metadata: Option<ContainerMetadata>,
-    /// Image as requested.
+    /// The requested image.
     #[prost(message, optional, tag = "8")]
     pub(super) image: Option<ImageSpec>,
-    /// Image as resolved: a reference with digest, or an ID.
+    /// The resolved image: either a reference with a digest or an ID.
     #[prost(string, tag = "9")]
     pub(super) image_ref: String,
     #[prost(btree_map = "string, string", tag = "12")]
@@ -138,12 +132,12 @@ pub(super) struct PodSandboxStatusRequest {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct PodSandboxStatusResponse {
-    /// The part of the status that CRI defines for all runtimes.
+    /// The runtime-independent status.
     #[prost(message, optional, tag = "1")]
     pub(super) status: Option<PodSandboxStatus>,
 }
 
-/// Identity of a pod.
+/// Identifies a pod.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct PodSandboxMetadata {
     #[prost(string, tag = "1")]
@@ -154,15 +148,14 @@ pub(super) struct PodSandboxMetadata {
     pub(super) namespace: String,
 }
 
-/// IP addresses of a pod.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct PodSandboxNetworkStatus {
-    /// Primary address.
+    /// The pod's primary IP address.
     #[prost(string, tag = "1")]
     pub(super) ip: String,
 }
 
-/// Namespace modes of a pod; 2 is the namespace of the node.
+/// A pod's namespace modes. A value of 2 means that the namespace is shared with the node.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct NamespaceOption {
     #[prost(int32, tag = "1")]
@@ -173,7 +166,6 @@ pub(super) struct NamespaceOption {
     pub(super) ipc: i32,
 }
 
-/// Namespaces of a pod sandbox.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct SandboxNamespaces {
     /// Which namespaces the pod shares with the node.
@@ -193,13 +185,10 @@ pub(super) struct PodSandboxStatus {
     /// Full ID.
     #[prost(string, tag = "1")]
     pub(super) id: String,
-    /// Identity of the pod.
     #[prost(message, optional, tag = "2")]
     pub(super) metadata: Option<PodSandboxMetadata>,
-    /// IP addresses of the pod.
     #[prost(message, optional, tag = "5")]
     pub(super) network: Option<PodSandboxNetworkStatus>,
-    /// Linux namespaces of the pod.
     #[prost(message, optional, tag = "6")]
     pub(super) linux: Option<LinuxPodSandboxStatus>,
     #[prost(btree_map = "string, string", tag = "7")]

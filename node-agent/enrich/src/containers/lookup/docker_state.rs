@@ -1,8 +1,8 @@
-//! Reads the files in which the Docker daemon stores a container.
+//! Reads the Docker daemon's per-container state files.
 //!
-//! While a container is being started, the daemon does not respond to requests for it until the
-//! first process is already running. Its files contain the same metadata, except IP addresses, from
-//! the beginning.
+//! The daemon doesn't respond to requests for a starting container until its first process is
+//! already running. The state files are available right away and have the same metadata, except for
+//! IP addresses.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,11 +10,11 @@ use std::path::Path;
 use serde::Deserialize;
 use tiercel_detection::event::cgroup::is_id;
 
-use super::docker_documents::{HostSettings, Inspection, MountPoint, Settings};
+use super::docker_types::{HostSettings, Inspection, MountPoint, Settings};
 use crate::containers::state_files;
 
-/// Reads the files below the root directory of the daemon; `None` if they are missing or not
-/// accessible.
+/// Reads a container's state files under the daemon's data directory. Returns `None` if they're
+/// missing or inaccessible.
 pub(super) fn read(root: &Path, id: &str) -> Option<Inspection> {
     if !is_id(id) {
         return None;

@@ -1,12 +1,12 @@
-//! Requests container metadata from the runtimes. This happens on a separate thread with a bounded
-//! queue, so that it does not delay events.
+//! Fetches container metadata from the runtimes. Lookups run on a separate thread behind a bounded
+//! queue, so they don't block event processing.
 
 mod containerd;
 mod cri;
 mod cri_messages;
 mod docker;
-mod docker_documents;
 mod docker_state;
+mod docker_types;
 mod response;
 mod rpc;
 #[cfg(test)]
@@ -25,20 +25,21 @@ use tracing::{debug, warn};
 
 pub use response::Runtime;
 
-use self::response::Found;
+use self::response::InspectResult;
 use super::describe::{ContainerDetails, ContainerUpdate};
 use super::kubernetes::{self, SharedPods};
 use super::sockets::{ContainerOptions, Engine, Socket};
 
-/// Limit of pending requests. A node runs a few hundred containers, all of which are requested when
-/// the agent starts.
+/// Maximum number of pending requests. A node runs a few hundred containers, and the agent looks
+/// them all up at startup.
 const REQUESTS_MAX: usize = 4_096;
 
-/// Limit of concurrent requests to runtimes, which are under load when many containers start.
+/// Maximum number of concurrent queries. Runtimes are already busy when many containers are
+/// starting.
 const CONCURRENT_MAX: usize = 8;
 
-/// Delays after failed attempts. The first ones are for runtimes that register a container after
-/// creating its cgroup, the others for runtimes that are being restarted.
+/// The backoff schedule. The short delays cover runtimes that register a container after creating
+/// its cgroup, and the long ones cover runtime restarts.
 const RETRY_DELAYS: [Duration; 6] = [
     Duration::from_millis(20),
     Duration::from_millis(80),
@@ -48,14 +49,14 @@ const RETRY_DELAYS: [Duration; 6] = [
     Duration::from_secs(15),
 ];
 
-/// Delay after which Docker is queried for the metadata that its files do not contain.
+/// How long to wait before querying Docker for the metadata that isn't in its state files.
 const REMAINDER_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a failure stays in the agent's health report: longer than the interval of repeated
-/// requests, so that a lasting failure is shown without a gap.
-const FAILURE_SHOWN: Duration = Duration::from_secs(18);
+/// How long a failure appears in the agent's health report. This is longer than the retry interval
+/// so that a persistent failure doesn't flap.
+const HEALTH_WARNING_TTL: Duration = Duration::from_secs(18);
 
-/// Counters of requests: `requests = rejected + found + unknown + failed + pending`.
+/// Lookup counters. `requests = rejected + found + unknown + failed + pending`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LookupCounts {
     /// Containers whose metadata was requested.
@@ -64,7 +65,7 @@ pub struct LookupCounts {
     pub rejected: u64,
     /// Containers found in a runtime.
     pub found: u64,
-    /// Containers that no runtime knows.
+    /// Containers not found in any runtime.
     pub unknown: u64,
     /// Containers for which a runtime could not be queried.
     pub failed: u64,
@@ -90,21 +91,19 @@ fn increment(counter: &AtomicU64) {
 struct LookupRequest {
     id: Text,
     engine: Text,
-    /// `None` for the first request about a container. For a repeated request: whether the
-    /// container's metadata is already known.
+    /// `None` for a container's first lookup. Otherwise, whether its metadata is already known.
     repeated: Option<bool>,
 }
 
-/// Result of a lookup in all runtimes.
+/// The combined result of querying all runtimes.
 enum Outcome {
-    Known(Box<ContainerDetails>),
-    /// No runtime knows the container.
-    Unknown,
-    /// A runtime could not be queried, with the reason.
+    Found(Box<ContainerDetails>),
+    NotFound,
+    /// A runtime couldn't be queried. Holds the error message.
     Failed(String),
 }
 
-/// Handle of the lookup thread. Dropping it stops the thread.
+/// A handle to the lookup thread. Dropping it stops the thread.
 #[derive(Debug)]
 pub struct Lookups {
     requests: mpsc::Sender<LookupRequest>,
@@ -114,13 +113,13 @@ pub struct Lookups {
 }
 
 impl Lookups {
-    /// Starts the thread.
+    /// Starts the lookup thread.
     ///
     /// # Errors
-    /// If the thread or its event loop cannot be created.
+    /// Fails if the thread or its event loop can't be created.
     pub fn start(options: ContainerOptions) -> io::Result<Self> {
-        let (requests, received) = mpsc::channel(REQUESTS_MAX);
-        // If the channel of updates is full, the lookup thread waits, not the event pipeline.
+        let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
+        // A full update channel blocks the lookup thread, not the event pipeline.
         let (sender, updates) = mpsc::channel(REQUESTS_MAX + CONCURRENT_MAX);
         let counters = Arc::new(Counters::default());
 
@@ -131,7 +130,7 @@ impl Lookups {
         let pods = options.kubernetes_api.clone().map(|server| {
             let pods = SharedPods::default();
             runtime.spawn(kubernetes::watch(server.clone(), pods.clone()));
-            runtime.spawn(kubernetes::follow_owners(server, pods.clone()));
+            runtime.spawn(kubernetes::track_owners(server, pods.clone()));
             pods
         });
 
@@ -141,12 +140,12 @@ impl Lookups {
             updates: sender,
             pods: pods.clone(),
             docker_roots: docker::DataRoots::default(),
-            concurrent: Semaphore::new(CONCURRENT_MAX),
+            query_permits: Semaphore::new(CONCURRENT_MAX),
         };
 
         thread::Builder::new()
             .name("containers".to_owned())
-            .spawn(move || runtime.block_on(run(received, Arc::new(context))))?;
+            .spawn(move || runtime.block_on(run(receiver, Arc::new(context))))?;
         Ok(Self {
             requests,
             updates,
@@ -155,8 +154,7 @@ impl Lookups {
         })
     }
 
-    /// Requests the metadata of a container by its full ID. Returns whether there will be an
-    /// update.
+    /// Queues a metadata lookup by full container ID. Returns whether an update will follow.
     pub fn request(&self, id: &Text, engine: &Text) -> bool {
         increment(&self.counters.requests);
         let request = LookupRequest {
@@ -171,22 +169,21 @@ impl Lookups {
         is_accepted
     }
 
-    /// Requests the metadata of a container again, with a single attempt. Returns whether there
-    /// will be an update.
+    /// Queues another lookup for a container, without retries. Returns whether an update will
+    /// follow.
     pub fn repeat(&self, id: &Text, engine: &Text, is_known: bool) -> bool {
-        // podman's service is started on demand by each request. So a request that only checks the
-        // runtime of a known container is not sent to podman.
-        let is_useful =
-            Engine::Cri.may_know(engine) || Engine::Podman.may_know(engine) && !is_known;
+        // Skip health checks for Podman, because every request starts its service on demand.
+        let should_query =
+            Engine::Cri.may_serve(engine) || Engine::Podman.may_serve(engine) && !is_known;
         let request = LookupRequest {
             id: id.clone(),
             engine: engine.clone(),
             repeated: Some(is_known),
         };
-        is_useful && self.requests.try_send(request).is_ok()
+        should_query && self.requests.try_send(request).is_ok()
     }
 
-    /// Returns a pod of this node, its namespace and its owners.
+    /// Returns a local pod, its namespace and its owners.
     pub fn pod_objects(&self, uid: &str) -> Option<Arc<[KubernetesObject]>> {
         self.pods.as_ref()?.objects(uid)
     }
@@ -196,7 +193,7 @@ impl Lookups {
         std::iter::from_fn(|| self.updates.try_recv().ok()).collect()
     }
 
-    /// Returns the counters.
+    /// Returns a snapshot of the lookup counters.
     pub fn counts(&self) -> LookupCounts {
         let Counters {
             requests,
@@ -218,7 +215,7 @@ impl Lookups {
     }
 }
 
-/// Queries the name and version of the runtime at a socket.
+/// Queries a socket for the runtime's name and version.
 fn probe(socket: &Socket) -> anyhow::Result<Runtime> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -231,12 +228,12 @@ fn probe(socket: &Socket) -> anyhow::Result<Runtime> {
     })
 }
 
-/// The main loop of the lookup thread: starts a task for each request, up to [`REQUESTS_MAX`]
-/// tasks.
+/// The lookup thread's main loop. Spawns a task per request, with at most [`REQUESTS_MAX`] in
+/// flight.
 async fn run(mut requests: mpsc::Receiver<LookupRequest>, context: Arc<LookupContext>) {
-    let open = Arc::new(Semaphore::new(REQUESTS_MAX));
+    let in_flight = Arc::new(Semaphore::new(REQUESTS_MAX));
     while let Some(request) = requests.recv().await {
-        let Ok(permit) = Arc::clone(&open).acquire_owned().await else {
+        let Ok(permit) = Arc::clone(&in_flight).acquire_owned().await else {
             return;
         };
 
@@ -252,58 +249,58 @@ async fn run(mut requests: mpsc::Receiver<LookupRequest>, context: Arc<LookupCon
     }
 }
 
-/// Shared state of all lookups.
+/// State shared by all lookups.
 struct LookupContext {
     options: ContainerOptions,
     counters: Arc<Counters>,
     updates: mpsc::Sender<ContainerUpdate>,
-    /// The pods of this node, if the Kubernetes API server is used.
+    /// The pod cache, if the Kubernetes API is enabled.
     pods: Option<SharedPods>,
     docker_roots: docker::DataRoots,
-    /// Held during a query, not between attempts, so that requests for non-existent containers do
-    /// not delay others.
-    concurrent: Semaphore,
+    /// Limits concurrent queries. Permits are released between attempts so that lookups for
+    /// nonexistent containers don't hold up others.
+    query_permits: Semaphore,
 }
 
 impl LookupContext {
-    /// Looks up a new container, and retries with growing delays until a runtime knows it.
+    /// Looks up a new container, retrying with backoff until it's found.
     async fn look_up(&self, request: &LookupRequest) -> Option<Box<ContainerDetails>> {
-        // Docker has partial metadata in its files while the container is still starting.
+        // Docker's state files provide partial metadata while the container is still starting.
         let partial_details = self.look_up_starting(request).await;
         if partial_details.is_some() {
-            // No event waits for the remaining metadata, and Docker would not respond until the
-            // container has started.
+            // Events don't wait for the remaining metadata, and Docker won't respond until the
+            // container has started anyway.
             tokio::time::sleep(REMAINDER_DELAY).await;
         }
 
         for attempt in 0..=RETRY_DELAYS.len() {
             let sockets = self.options.sockets.for_engine(&request.engine);
             let outcome = self.query_all(request, &sockets).await;
-            // The last attempt has no delay after it.
+            // `None` on the last attempt.
             let retry_delay = RETRY_DELAYS.get(attempt);
             match (outcome, retry_delay) {
-                (Outcome::Known(details), _) => {
+                (Outcome::Found(details), _) => {
                     increment(&self.counters.found);
                     return Some(details);
                 }
-                // The container has exited and was removed in the meantime.
-                (Outcome::Unknown, _) if partial_details.is_some() => {
+                // The container exited and was removed in the meantime.
+                (Outcome::NotFound, _) if partial_details.is_some() => {
                     increment(&self.counters.found);
                     return partial_details;
                 }
-                // Without a socket, another attempt is useless, unless the container may be in a
-                // pod that the API server lists later.
-                (Outcome::Unknown, _) if sockets.is_empty() && !self.may_be_in_pod(request) => {
+                // There's no point in retrying without a socket, unless the container might still
+                // show up in a pod.
+                (Outcome::NotFound, _) if sockets.is_empty() && !self.may_be_in_pod(request) => {
                     increment(&self.counters.unknown);
                     return None;
                 }
-                (Outcome::Unknown | Outcome::Failed(_), Some(delay)) => {
+                (Outcome::NotFound | Outcome::Failed(_), Some(delay)) => {
                     increment(&self.counters.retries);
                     tokio::time::sleep(*delay).await;
                 }
-                (Outcome::Unknown, None) => increment(&self.counters.unknown),
-                // This lookup ends here. The log says "retrying" because the request is repeated
-                // later for as long as the container runs.
+                (Outcome::NotFound, None) => increment(&self.counters.unknown),
+                // Give up for now. The container table keeps retrying as long as the container is
+                // running.
                 (Outcome::Failed(error), None) => {
                     increment(&self.counters.failed);
                     warn!(
@@ -316,12 +313,12 @@ impl LookupContext {
         partial_details
     }
 
-    /// Looks up a running container again, with a single attempt. `is_known` says that its metadata
-    /// is already available, so that the lookup only checks that the runtime responds.
+    /// Repeats the lookup for a running container, without retries. If `is_known`, this is just a
+    /// runtime health check.
     ///
-    /// Only failures of repeated requests appear in the agent's health report, because their
-    /// container is still running. A first request can fail for a harmless reason, such as the
-    /// stale socket of another runtime.
+    /// Only repeated lookups affect the agent's health report, because their containers are known
+    /// to be running. A first lookup can fail for a harmless reason, such as another runtime's
+    /// stale socket.
     async fn look_up_again(
         &self,
         request: &LookupRequest,
@@ -333,18 +330,18 @@ impl LookupContext {
 
         let sockets = self.options.sockets.for_engine(&request.engine);
         let error = match self.query_runtimes(request, &sockets).await {
-            Outcome::Known(details) => return Some(details),
+            Outcome::Found(details) => return Some(details),
             Outcome::Failed(error) => Some(error),
-            Outcome::Unknown if is_known && sockets.is_empty() && !self.may_be_in_pod(request) => {
-                Some(format!("the socket of {} is gone", request.engine))
+            Outcome::NotFound if is_known && sockets.is_empty() && !self.may_be_in_pod(request) => {
+                Some(format!("{} socket no longer exists", request.engine))
             }
-            Outcome::Unknown => None,
+            Outcome::NotFound => None,
         };
         if let Some(error) = error {
             components().warn(
                 "container_runtime",
-                &format!("containers can lack name and image: {error}"),
-                FAILURE_SHOWN,
+                &format!("container names and images may be missing: {error}"),
+                HEALTH_WARNING_TTL,
             );
         }
 
@@ -355,14 +352,15 @@ impl LookupContext {
         self.pods.as_ref()?.describe(&request.id)
     }
 
-    /// Returns whether the container may be in a pod of Kubernetes.
+    /// Returns whether the container might belong to a Kubernetes pod.
     fn may_be_in_pod(&self, request: &LookupRequest) -> bool {
         self.pods.is_some() && matches!(&*request.engine, "docker" | "containerd" | "cri-o")
     }
 
-    /// Returns and sends the metadata that is available while Docker starts the container.
+    /// Sends and returns the partial metadata that is available while Docker is starting the
+    /// container.
     async fn look_up_starting(&self, request: &LookupRequest) -> Option<Box<ContainerDetails>> {
-        let _permit = self.concurrent.acquire().await.ok()?;
+        let _permit = self.query_permits.acquire().await.ok()?;
         for Socket { engine, path } in self.options.sockets.for_engine(&request.engine) {
             if engine != Engine::Docker {
                 continue;
@@ -381,23 +379,22 @@ impl LookupContext {
         None
     }
 
-    /// Queries the runtimes. If none knows the container, falls back to the pods of the Kubernetes
-    /// API.
+    /// Queries the runtimes, falling back to the Kubernetes pod cache.
     async fn query_all(&self, request: &LookupRequest, sockets: &[Socket]) -> Outcome {
         let outcome = self.query_runtimes(request, sockets).await;
-        if !matches!(outcome, Outcome::Known(_))
+        if !matches!(outcome, Outcome::Found(_))
             && let Some(pods) = &self.pods
             && let Some(details) = pods.describe(&request.id)
         {
-            return Outcome::Known(details);
+            return Outcome::Found(details);
         }
         outcome
     }
 
-    /// Queries one socket after the other, until a runtime knows the container.
+    /// Tries each socket in turn until the container is found.
     async fn query_runtimes(&self, request: &LookupRequest, sockets: &[Socket]) -> Outcome {
-        let _permit = self.concurrent.acquire().await;
-        let mut outcome = Outcome::Unknown;
+        let _permit = self.query_permits.acquire().await;
+        let mut outcome = Outcome::NotFound;
         for Socket { engine, path } in sockets {
             let found = match engine {
                 Engine::Docker | Engine::Podman => {
@@ -406,8 +403,8 @@ impl LookupContext {
                 Engine::Cri => cri::inspect(path, &request.id).await,
             };
             match found {
-                Ok(Found::Known(details)) => return Outcome::Known(details),
-                Ok(Found::Unknown) => {}
+                Ok(InspectResult::Found(details)) => return Outcome::Found(details),
+                Ok(InspectResult::NotFound) => {}
                 Err(error) => {
                     debug!(socket = %path.display(), error = format!("{error:#}"), "failed to query container runtime");
                     outcome = Outcome::Failed(format!("{}: {error:#}", path.display()));
@@ -417,7 +414,7 @@ impl LookupContext {
         outcome
     }
 
-    /// Completes the metadata of a container with that of its pod, and sends it to enrichment.
+    /// Adds pod metadata to a container and sends the update to the enricher.
     async fn send(
         &self,
         request: &LookupRequest,
@@ -426,7 +423,7 @@ impl LookupContext {
     ) {
         if let Some(details) = &mut details {
             if let Some(pods) = &self.pods {
-                pods.complete(details);
+                pods.add_pod_metadata(details);
             }
             remove_long_labels(details, self.options.label_max_len);
         }
@@ -437,12 +434,12 @@ impl LookupContext {
             is_partial,
         };
         if self.updates.send(update).await.is_err() {
-            debug!("enrichment has stopped, discarding container metadata");
+            debug!("enricher stopped, discarding container metadata");
         }
     }
 }
 
-/// Removes labels whose value is longer than the limit.
+/// Removes labels with values longer than `max_len`.
 fn remove_long_labels(details: &mut ContainerDetails, max_len: usize) {
     let is_short = |(_, value): &(Text, Text)| value.len() <= max_len;
     details.labels.retain(is_short);
@@ -451,7 +448,7 @@ fn remove_long_labels(details: &mut ContainerDetails, max_len: usize) {
     }
 }
 
-/// Queries the runtimes at all existing sockets.
+/// Probes every runtime socket that exists.
 pub fn runtimes(options: &ContainerOptions) -> Vec<(Socket, anyhow::Result<Runtime>)> {
     let existing = options.sockets.existing();
     existing

@@ -1,4 +1,4 @@
-//! What the clients of all container runtimes return, and how long they wait for it.
+//! Response types and the request timeout shared by all runtime clients.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use crate::containers::describe::ContainerDetails;
 /// Timeout for one request to a runtime.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Response of one runtime to a request for a container.
-pub(super) enum Found {
-    Known(Box<ContainerDetails>),
-    Unknown,
+/// The result of looking up a container in a single runtime.
+pub(super) enum InspectResult {
+    Found(Box<ContainerDetails>),
+    NotFound,
 }
 
 /// A container runtime.

@@ -13,7 +13,7 @@ use tonic_prost::ProstCodec;
 
 use super::response::REQUEST_TIMEOUT;
 
-/// Connection to one socket.
+/// A gRPC connection to a runtime socket.
 pub(super) struct Rpc(Grpc<Channel>);
 
 impl Rpc {
@@ -27,24 +27,28 @@ impl Rpc {
     }
 
     /// Calls `SERVICE/METHOD`; returns `None` if the object or the service does not exist.
-    pub(super) async fn call<Q, A>(&mut self, method: &str, request: Q) -> anyhow::Result<Option<A>>
+    pub(super) async fn call<Req, Resp>(
+        &mut self,
+        method: &str,
+        request: Req,
+    ) -> anyhow::Result<Option<Resp>>
     where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
+        Req: Message + 'static,
+        Resp: Message + Default + 'static,
     {
         self.send(method, Request::new(request)).await
     }
 
-    /// Calls a method of containerd for one of its namespaces.
-    pub(super) async fn call_in_namespace<Q, A>(
+    /// Calls a containerd method in the given namespace.
+    pub(super) async fn call_in_namespace<Req, Resp>(
         &mut self,
         namespace: &str,
         method: &str,
-        request: Q,
-    ) -> anyhow::Result<Option<A>>
+        request: Req,
+    ) -> anyhow::Result<Option<Resp>>
     where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
+        Req: Message + 'static,
+        Resp: Message + Default + 'static,
     {
         let mut request = Request::new(request);
         let namespace = MetadataValue::try_from(namespace).context("invalid namespace")?;
@@ -54,16 +58,20 @@ impl Rpc {
         self.send(method, request).await
     }
 
-    async fn send<Q, A>(&mut self, method: &str, request: Request<Q>) -> anyhow::Result<Option<A>>
+    async fn send<Req, Resp>(
+        &mut self,
+        method: &str,
+        request: Request<Req>,
+    ) -> anyhow::Result<Option<Resp>>
     where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
+        Req: Message + 'static,
+        Resp: Message + Default + 'static,
     {
         self.0.ready().await.context("failed to connect")?;
         let path = PathAndQuery::try_from(format!("/{method}")).context("invalid method name")?;
         let response: Result<_, Status> = self
             .0
-            .unary(request, path, ProstCodec::<Q, A>::default())
+            .unary(request, path, ProstCodec::<Req, Resp>::default())
             .await;
 
         match response {

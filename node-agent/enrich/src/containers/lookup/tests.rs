@@ -1,4 +1,4 @@
-//! Tests with fake runtimes on Unix sockets: the Docker Engine API, and CRI by a tonic server.
+//! Tests against fake Docker Engine API and CRI servers on Unix sockets.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -27,7 +27,7 @@ use crate::containers::{RuntimeSockets, describe};
 const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
 const SANDBOX: &str = "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5";
 
-/// Timeout of a test: sufficient for all attempts except the last two.
+/// Long enough for all but the last two lookup attempts.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn wait_for_update(lookups: &mut Lookups) -> ContainerUpdate {
@@ -38,15 +38,15 @@ fn wait_for_update(lookups: &mut Lookups) -> ContainerUpdate {
         }
         assert!(
             started.elapsed() < TIMEOUT,
-            "no update: {:?}",
+            "timed out waiting for an update: {:?}",
             lookups.counts()
         );
         thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// Requests the metadata of [`ID`], and compares the resulting container.
-fn check(engine: &str, sockets: RuntimeSockets, expected: Expect) -> LookupCounts {
+/// Looks up [`ID`], checks the resulting container and returns the lookup counters.
+fn check_lookup(engine: &str, sockets: RuntimeSockets, expected: Expect) -> LookupCounts {
     let options = ContainerOptions {
         sockets,
         label_max_len: 20,
@@ -63,7 +63,7 @@ fn check(engine: &str, sockets: RuntimeSockets, expected: Expect) -> LookupCount
     lookups.counts()
 }
 
-fn only(engine: Engine, path: &Path) -> RuntimeSockets {
+fn single_socket(engine: Engine, path: &Path) -> RuntimeSockets {
     let mut sockets = RuntimeSockets {
         docker: Vec::new(),
         podman: Vec::new(),
@@ -88,10 +88,9 @@ fn serve<F: Future<Output = ()> + Send + 'static>(server: impl FnOnce() -> F + S
     thread::spawn(move || runtime.block_on(async move { server().await }));
 }
 
-/// Fake Docker Engine API. It first returns 404 for the given number of requests.
-fn docker(path: PathBuf, failures: usize) {
-    // `SANDBOX` serves here only as an arbitrary text of 64 hex digits: as the ID of the image, and
-    // as the value of a label that is too long.
+/// Serves a fake Docker Engine API that returns 404 for the first `failures` requests.
+fn start_fake_docker(path: PathBuf, failures: usize) {
+    // `SANDBOX` doubles as an arbitrary image ID and an overlong label value.
     let container = format!(
         r#"{{"Id": "{ID}", "Name": "/web", "Image": "sha256:{SANDBOX}", "Created": "2026-01-01T00:00:00Z",
         "Config": {{"Image": "registry:5000/shop/web:v2", "Labels": {{"tier": "front", "long": "{SANDBOX}"}}}},
@@ -140,19 +139,16 @@ fn docker(path: PathBuf, failures: usize) {
 }
 
 #[test]
-fn docker_describes_a_container() {
+fn docker_provides_container_metadata() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("docker.sock");
     let failed_requests = 0;
-    docker(path.clone(), failed_requests);
+    start_fake_docker(path.clone(), failed_requests);
 
-    // `docker` starts a fake Docker daemon, whose fixed answers contain the values below, and
-    // `only` configures its socket and no other. `check` looks up the container, compares its
-    // metadata, and returns the counters of lookups. The daemon also reports the label `long`,
-    // which is omitted because it exceeds `label_max_len`.
-    let counts = check(
+    // The `long` label is dropped because it exceeds `label_max_len`.
+    let counts = check_lookup(
         "docker",
-        only(Engine::Docker, &path),
+        single_socket(Engine::Docker, &path),
         expect![[r#"
             Some(
                 Container {
@@ -237,15 +233,15 @@ fn docker_describes_a_container() {
 }
 
 #[test]
-fn unknown_container_is_requested_again() {
+fn retries_unknown_container() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("docker.sock");
-    // The first failed request asks for the daemon's root directory. The other two ask for the
-    // container, and cause one retry each.
+    // The first failure is the request for the daemon's data directory. The other two are container
+    // requests, and each causes a retry.
     let failed_requests = 3;
-    docker(path.clone(), failed_requests);
+    start_fake_docker(path.clone(), failed_requests);
     let mut lookups = Lookups::start(ContainerOptions {
-        sockets: only(Engine::Docker, &path),
+        sockets: single_socket(Engine::Docker, &path),
         ..ContainerOptions::default()
     })
     .unwrap();
@@ -263,23 +259,23 @@ fn unknown_container_is_requested_again() {
     );
 }
 
-/// Fake Docker daemon that is starting the container: it responds to `/info`, but not to requests
-/// for the container.
-fn busy_docker(path: PathBuf, root: &Path) {
+/// Simulates a Docker daemon that is starting a container: it serves `/info` but hangs on container
+/// requests.
+fn start_busy_docker(path: PathBuf, root: &Path) {
     let info = format!(r#"{{"DockerRootDir": "{}"}}"#, root.display());
     let listener = std::os::unix::net::UnixListener::bind(path).unwrap();
     listener.set_nonblocking(true).unwrap();
     serve(move || async move {
         let listener = UnixListener::from_std(listener).unwrap();
-        let mut unanswered = Vec::new();
+        let mut stalled_streams = Vec::new();
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = vec![0; 4096];
             let length = stream.read(&mut request).await.unwrap_or(0);
             if request[..length].starts_with(b"GET /containers/") {
-                unanswered.push(stream);
+                stalled_streams.push(stream);
                 continue;
             }
-            // Every other request except `/info` gets 404, as if the image had been removed.
+            // Return 404 for everything else except `/info`, as if the image had been removed.
             let is_info = request[..length].starts_with(b"GET /info ");
             let (status, body) = if is_info {
                 ("200 OK", &*info)
@@ -296,13 +292,12 @@ fn busy_docker(path: PathBuf, root: &Path) {
 }
 
 #[test]
-fn files_of_docker_are_used_while_a_container_starts() {
+fn reads_docker_state_files_during_container_startup() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("docker.sock");
 
-    // Docker has written the files of the container, but does not answer requests for it yet.
-    // `busy_docker` is a fake daemon that only reveals the directory with these files. `SANDBOX`
-    // serves as an arbitrary image ID.
+    // Docker has written the container's state files but isn't serving requests for it yet.
+    // `SANDBOX` doubles as an arbitrary image ID.
     let files = directory.path().join("containers").join(ID);
     std::fs::create_dir_all(&files).unwrap();
     let container = format!(
@@ -316,17 +311,19 @@ fn files_of_docker_are_used_while_a_container_starts() {
         r#"{"Privileged": true, "PidMode": "host"}"#,
     )
     .unwrap();
-    busy_docker(path.clone(), directory.path());
+    start_busy_docker(path.clone(), directory.path());
 
-    // The lookup returns the metadata from these files.
     let options = ContainerOptions {
-        sockets: only(Engine::Docker, &path),
+        sockets: single_socket(Engine::Docker, &path),
         ..ContainerOptions::default()
     };
     let mut lookups = Lookups::start(options).unwrap();
     lookups.request(&ID.into(), &"docker".into());
     let update = wait_for_update(&mut lookups);
-    assert!(update.is_partial, "the IP address is missing");
+    assert!(
+        update.is_partial,
+        "update should be partial without an IP address"
+    );
     let details = update.details.unwrap();
     assert_eq!(
         (
@@ -347,7 +344,7 @@ fn files_of_docker_are_used_while_a_container_starts() {
 }
 
 #[tokio::test]
-async fn docker_data_root_is_cached_until_a_container_is_missing_from_it() {
+async fn docker_data_root_is_cached_and_refreshed_on_miss() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("docker.sock");
     let start_daemon = |root: &str, id: &str| {
@@ -357,7 +354,7 @@ async fn docker_data_root_is_cached_until_a_container_is_missing_from_it() {
         std::fs::create_dir_all(&files).unwrap();
         std::fs::write(files.join("config.v2.json"), container).unwrap();
         std::fs::write(files.join("hostconfig.json"), "{}").unwrap();
-        busy_docker(socket.clone(), &root);
+        start_busy_docker(socket.clone(), &root);
     };
     let roots = docker::DataRoots::default();
     let is_found = async |id| roots.inspect_files(&socket, id).await.unwrap().is_some();
@@ -366,16 +363,19 @@ async fn docker_data_root_is_cached_until_a_container_is_missing_from_it() {
     assert!(is_found(ID).await);
 
     std::fs::remove_file(&socket).unwrap();
-    assert!(is_found(ID).await, "a cached root needs no daemon");
+    assert!(
+        is_found(ID).await,
+        "a cached root should not require the daemon"
+    );
 
     start_daemon("new", SANDBOX);
     assert!(is_found(SANDBOX).await);
 }
 
 #[test]
-fn missing_socket_causes_no_delay() {
-    let sockets = only(Engine::Docker, Path::new("/nonexistent/docker.sock"));
-    let counts = check(
+fn missing_socket_is_not_retried() {
+    let sockets = single_socket(Engine::Docker, Path::new("/nonexistent/docker.sock"));
+    let counts = check_lookup(
         "docker",
         sockets,
         expect![[r#"
@@ -392,7 +392,7 @@ fn missing_socket_causes_no_delay() {
     );
 }
 
-/// Fake CRI runtime with one container in one sandbox; records the called methods.
+/// A fake CRI runtime with one container in one sandbox. Records method calls.
 #[derive(Clone, Default)]
 struct FakeRuntime(Arc<Mutex<Vec<String>>>);
 
@@ -401,31 +401,31 @@ impl NamedService for FakeRuntime {
 }
 
 /// A gRPC method implemented by a function.
-struct Method<Q, A>(fn(Q) -> Result<A, tonic::Status>);
+struct Method<Req, Resp>(fn(Req) -> Result<Resp, tonic::Status>);
 
-impl<Q, A> UnaryService<Q> for Method<Q, A>
+impl<Req, Resp> UnaryService<Req> for Method<Req, Resp>
 where
-    Q: prost::Message + Send + 'static,
-    A: prost::Message + Send + 'static,
+    Req: prost::Message + Send + 'static,
+    Resp: prost::Message + Send + 'static,
 {
-    type Response = A;
-    type Future = BoxFuture<Response<A>, tonic::Status>;
+    type Response = Resp;
+    type Future = BoxFuture<Response<Resp>, tonic::Status>;
 
-    fn call(&mut self, request: tonic::Request<Q>) -> Self::Future {
+    fn call(&mut self, request: tonic::Request<Req>) -> Self::Future {
         let response = (self.0)(request.into_inner()).map(Response::new);
         Box::pin(async move { response })
     }
 }
 
-async fn respond<Q, A>(
-    method: fn(Q) -> Result<A, tonic::Status>,
+async fn respond<Req, Resp>(
+    method: fn(Req) -> Result<Resp, tonic::Status>,
     request: http::Request<Body>,
 ) -> Result<http::Response<Body>, Infallible>
 where
-    Q: prost::Message + Default + Send + 'static,
-    A: prost::Message + Default + Send + 'static,
+    Req: prost::Message + Default + Send + 'static,
+    Resp: prost::Message + Default + Send + 'static,
 {
-    let mut server = Grpc::new(tonic_prost::ProstCodec::<A, Q>::default());
+    let mut server = Grpc::new(tonic_prost::ProstCodec::<Resp, Req>::default());
     Ok(server.unary(Method(method), request).await)
 }
 
@@ -453,7 +453,7 @@ impl Service<http::Request<Body>> for FakeRuntime {
             "ContainerStatus" => Box::pin(respond(container, request)),
             "ListContainers" => Box::pin(respond(list, request)),
             "PodSandboxStatus" => Box::pin(respond(sandbox, request)),
-            other => panic!("unexpected call of {other}"),
+            other => panic!("unexpected call to {other}"),
         }
     }
 }
@@ -465,14 +465,14 @@ fn version(_: cri_api::VersionRequest) -> Result<cri_api::VersionResponse, tonic
     })
 }
 
-fn texts(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+fn string_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs
         .iter()
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
         .collect()
 }
 
-/// Answers `ContainerStatus` for the fake CRI runtime, which has one privileged container.
+/// Handles `ContainerStatus` for the fake runtime's single privileged container.
 fn container(
     request: cri_api::ContainerStatusRequest,
 ) -> Result<cri_api::ContainerStatusResponse, tonic::Status> {
@@ -480,7 +480,7 @@ fn container(
         return Err(tonic::Status::not_found("no such container"));
     }
 
-    // `SANDBOX` serves here only as an arbitrary image ID.
+    // `SANDBOX` doubles as an arbitrary image ID.
     let status = cri_api::ContainerStatus {
         id: ID.into(),
         metadata: Some(ContainerMetadata { name: "web".into() }),
@@ -490,7 +490,7 @@ fn container(
         }),
         image_ref: "docker.io/library/nginx@sha256:99".into(),
         image_id: format!("sha256:{SANDBOX}"),
-        labels: texts(&[
+        labels: string_map(&[
             ("io.kubernetes.pod.name", "web-0"),
             ("io.kubernetes.pod.namespace", "shop"),
         ]),
@@ -502,7 +502,7 @@ fn container(
             propagation: 2,
         }],
     };
-    let info = texts(&[(
+    let info = string_map(&[(
         "info",
         r#"{"config": {"linux": {"security_context": {"privileged": true}}}}"#,
     )]);
@@ -524,7 +524,7 @@ fn list(
     })
 }
 
-/// Answers `PodSandboxStatus` for the fake CRI runtime, which has one pod.
+/// Handles `PodSandboxStatus` for the fake runtime's single pod.
 fn sandbox(
     request: cri_api::PodSandboxStatusRequest,
 ) -> Result<cri_api::PodSandboxStatusResponse, tonic::Status> {
@@ -532,7 +532,7 @@ fn sandbox(
         return Err(tonic::Status::unknown("an error occurred: not found"));
     }
 
-    // The modes of a namespace in CRI: 0 is the pod's, 1 the container's, and 2 the host's.
+    // CRI namespace modes: 0 = pod, 1 = container, 2 = host.
     let options = cri_api::NamespaceOption {
         network: 0,
         pid: 1,
@@ -553,14 +553,14 @@ fn sandbox(
                 options: Some(options),
             }),
         }),
-        labels: texts(&[("app", "shop")]),
+        labels: string_map(&[("app", "shop")]),
     };
     Ok(cri_api::PodSandboxStatusResponse {
         status: Some(status),
     })
 }
 
-fn cri(path: &Path) -> FakeRuntime {
+fn start_fake_cri(path: &Path) -> FakeRuntime {
     let listener = std::os::unix::net::UnixListener::bind(path).unwrap();
     listener.set_nonblocking(true).unwrap();
     let fake = FakeRuntime::default();
@@ -580,15 +580,13 @@ fn cri(path: &Path) -> FakeRuntime {
 fn cri_provides_container_and_pod_metadata() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("cri.sock");
-    let fake = cri(&path);
+    let fake = start_fake_cri(&path);
 
-    // `cri` has started a fake CRI runtime, whose fixed answers contain the values below. `check`
-    // looks up the container, compares its metadata, and returns the counters of lookups. The
-    // labels of the pod, its address, its UID and the `host_*` flags come from the sandbox of the
-    // pod, and all other values from the container.
-    let counts = check(
+    // The sandbox provides the `host_*` flags and the pod's labels, IP address and UID. Everything
+    // else comes from the container.
+    let counts = check_lookup(
         "containerd",
-        only(Engine::Cri, &path),
+        single_socket(Engine::Cri, &path),
         expect![[r#"
             Some(
                 Container {
@@ -692,11 +690,10 @@ fn cri_provides_container_and_pod_metadata() {
         }
     );
 
-    // The fake has recorded its calls. The lookup needs each of these once: for the container, the
-    // ID of its sandbox, the sandbox itself, and the name of the engine.
-    let called = fake.0.lock().unwrap().clone();
+    // One call each for the container, its sandbox ID, the sandbox itself and the engine name.
+    let calls = fake.0.lock().unwrap().clone();
     assert_eq!(
-        called,
+        calls,
         [
             "ContainerStatus",
             "ListContainers",
@@ -722,7 +719,7 @@ fn connection_error_is_reported() {
     );
 }
 
-/// A containerd of this host with its own socket and directories. It runs no containers.
+/// A real containerd instance with its own socket and directories, and no containers.
 struct Containerd(std::process::Child);
 
 impl Containerd {
@@ -776,7 +773,7 @@ fn containerd_reports_its_version_and_unknown_containers_with_server() {
         match probe(&socket) {
             Ok(runtime) => break runtime,
             Err(error) if started.elapsed() > TIMEOUT => {
-                panic!("containerd does not respond: {error:#}")
+                panic!("containerd is not responding: {error:#}")
             }
             Err(_) => thread::sleep(Duration::from_millis(50)),
         }
@@ -789,5 +786,5 @@ fn containerd_reports_its_version_and_unknown_containers_with_server() {
         .build()
         .unwrap();
     let found = executor.block_on(cri::inspect(&path, ID)).unwrap();
-    assert!(matches!(found, Found::Unknown));
+    assert!(matches!(found, InspectResult::NotFound));
 }

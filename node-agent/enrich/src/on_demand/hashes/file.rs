@@ -1,4 +1,5 @@
-//! Finds and hashes a file of a process. This runs in a worker, because a file system can hang.
+//! Locates and hashes a process's executable or script. This runs in a worker because filesystems
+//! can hang.
 
 use std::fs::{self, File, Metadata};
 use std::io::Read as _;
@@ -12,15 +13,16 @@ use serde::{Deserialize, Serialize};
 use tiercel_agent_host::helper::Lookup;
 use tiercel_agent_host::host_files::host_proc;
 
-use crate::on_demand::{Instance, directory_of};
+use crate::on_demand::{Instance, proc_directory};
 
-/// Flags that find a file without opening it, so that devices and pipes are not affected.
-const FIND: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
+/// `O_PATH` locates a file without really opening it, so it has no side effects on devices or
+/// pipes.
+const PATH_ONLY: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 
-/// The magic numbers of the file systems on which a file cannot change unless its change time does:
-/// ext4, XFS, Btrfs, ZFS, F2FS, SquashFS and EROFS. On tmpfs, a write through `mmap` changes no
-/// time, and with FUSE a user chooses all attributes.
-const KEEPS_CHANGE_TIMES: [u64; 7] = [
+/// Magic numbers for filesystems where a file can't change without updating its ctime: ext4, XFS,
+/// Btrfs, ZFS, F2FS, SquashFS and EROFS. On tmpfs, `mmap` writes don't update timestamps, and on
+/// FUSE, the user controls every attribute.
+const RELIABLE_CTIME_FILESYSTEMS: [u64; 7] = [
     0xef53,
     0x5846_5342,
     0x9123_683e,
@@ -30,13 +32,13 @@ const KEEPS_CHANGE_TIMES: [u64; 7] = [
     0xe0f5_e1e2,
 ];
 
-/// The magic numbers of procfs and sysfs. Reading a file there can block or have an effect.
-const KERNEL_FILE_SYSTEMS: [u64; 2] = [0x9fa0, 0x6265_6572];
+/// Magic numbers for procfs and sysfs, where reads can block or have side effects.
+const KERNEL_FILESYSTEMS: [u64; 2] = [0x9fa0, 0x6265_6572];
 
-/// A shell keeps its script open at this descriptor or below.
-const DESCRIPTORS_SEARCHED: usize = 256;
+/// How many file descriptors to search. Shells keep their script open within this range.
+const SEARCH_FDS_MAX: usize = 256;
 
-pub(crate) const SHA256_OF: Lookup<FileRequest, Result<FileHash, Unhashed>> = Lookup {
+pub(crate) const HASH_FILE: Lookup<FileRequest, Result<FileHash, HashError>> = Lookup {
     name: "sha256",
     run: hash,
 };
@@ -44,11 +46,11 @@ pub(crate) const SHA256_OF: Lookup<FileRequest, Result<FileHash, Unhashed>> = Lo
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FileRequest {
     pub(super) process: Instance,
-    /// The processes that see the same files, in case the process itself has exited.
+    /// Processes with the same view of the filesystem, used if this process has exited.
     pub(super) relatives: Vec<u32>,
     pub(super) mount_namespace: u32,
     pub(super) path: String,
-    /// What the kernel has said about the executable; `None` for a script.
+    /// The executable's identity as reported by the kernel; `None` for a script.
     pub(super) executable: Option<Executable>,
     pub(super) bytes_max: u64,
 }
@@ -61,50 +63,52 @@ pub(super) struct Executable {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FileHash {
-    /// Hexadecimal digits in lower case.
-    pub(super) digits: String,
-    /// Whether the content cannot change unless the change time of the file does.
-    pub(super) keeps_change_time: bool,
+    /// Lowercase hex.
+    pub(super) digest: String,
+    /// Whether every change to the contents also updates the file's ctime.
+    pub(super) has_reliable_ctime: bool,
 }
 
-/// Why a file has no hash.
+/// The reason a file couldn't be hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Unhashed {
-    /// The file was deleted or replaced after the process had exited, or it cannot be read.
+pub(crate) enum HashError {
+    /// The file is unreadable, or it was deleted or replaced after the process exited.
     Gone,
     TooLarge,
 }
 
-fn hash(request: FileRequest) -> Result<FileHash, Unhashed> {
+fn hash(request: FileRequest) -> Result<FileHash, HashError> {
     let found = match request.executable {
         Some(executable) => find_executable(&request, executable),
         None => find_script(&request),
     };
-    let found = found.ok_or(Unhashed::Gone)?;
+    let found = found.ok_or(HashError::Gone)?;
 
-    let size = found.metadata().map_err(|_| Unhashed::Gone)?.len();
+    let size = found.metadata().map_err(|_| HashError::Gone)?.len();
     if size > request.bytes_max {
-        return Err(Unhashed::TooLarge);
+        return Err(HashError::TooLarge);
     }
-    let statistics = fstatfs(&found).map_err(|_| Unhashed::Gone)?;
-    let magic = u64::try_from(statistics.f_type).unwrap_or_default();
-    if KERNEL_FILE_SYSTEMS.contains(&magic) {
-        return Err(Unhashed::Gone);
+    let fs_stats = fstatfs(&found).map_err(|_| HashError::Gone)?;
+    let magic = u64::try_from(fs_stats.f_type).unwrap_or_default();
+    if KERNEL_FILESYSTEMS.contains(&magic) {
+        return Err(HashError::Gone);
     }
 
-    let digits = digest(&found, size).map_err(|_| Unhashed::Gone)?;
+    let hex_digest = hash_contents(&found, size).map_err(|_| HashError::Gone)?;
     Ok(FileHash {
-        digits,
-        keeps_change_time: KEEPS_CHANGE_TIMES.contains(&magic),
+        digest: hex_digest,
+        has_reliable_ctime: RELIABLE_CTIME_FILESYSTEMS.contains(&magic),
     })
 }
 
-/// Finds an executable through its process, which also works for a memfd or a deleted file. If the
-/// process has exited or runs another program by now, finds the unchanged file by its path.
+/// Opens an executable through `/proc/PID/exe`, which also works for memfds and deleted files. If
+/// the process has since exited or called exec again, falls back to the path, provided that the
+/// file is unchanged.
 fn find_executable(request: &FileRequest, executable: Executable) -> Option<File> {
     let has_inode = |metadata: &Metadata| metadata.ino() == executable.inode;
-    let running = directory_of(request.process).and_then(|process| find(&process.join("exe")));
-    if let Some(file) = running.filter(|file| file.metadata().is_ok_and(|it| has_inode(&it))) {
+    let running =
+        proc_directory(request.process).and_then(|process| open_regular_file(&process.join("exe")));
+    if let Some(file) = running.filter(|file| file.metadata().is_ok_and(|meta| has_inode(&meta))) {
         return Some(file);
     }
 
@@ -113,79 +117,78 @@ fn find_executable(request: &FileRequest, executable: Executable) -> Option<File
             i128::from(metadata.ctime()) * 1_000_000_000 + i128::from(metadata.ctime_nsec());
         has_inode(&metadata) && changed_ns == i128::from(executable.changed_ns)
     };
-    found_by_others(request).find(|file| file.metadata().is_ok_and(is_unchanged))
+    find_via_other_processes(request).find(|file| file.metadata().is_ok_and(is_unchanged))
 }
 
-/// Returns what the path of a request leads to for other processes with the same mounts. The nearest
-/// relative is first, because it is the most likely to have the same root. A command of `docker exec`
-/// has no relatives in its container, so any process of the container is last.
-fn found_by_others(request: &FileRequest) -> impl Iterator<Item = File> {
+/// Resolves the path through other processes with the same mounts. Tries the closest relative
+/// first, since it's the most likely to share the same root. The last resort is any process in the
+/// mount namespace, because a `docker exec` command has no relatives in its container.
+fn find_via_other_processes(request: &FileRequest) -> impl Iterator<Item = File> {
     let relatives = request.relatives.iter().rev();
-    let stranger = std::iter::once_with(|| any_process_in(request.mount_namespace)).flatten();
+    let fallback = std::iter::once_with(|| any_process_in(request.mount_namespace)).flatten();
     relatives
         .map(|pid| host_proc().join(pid.to_string()))
-        .chain(stranger)
-        .filter_map(|process| find_in_root(&process, &request.path))
+        .chain(fallback)
+        .filter_map(|process| open_in_root(&process, &request.path))
 }
 
-/// Returns the directory in /proc of a process in this mount namespace.
+/// Returns the `/proc` directory of any process in the given mount namespace.
 fn any_process_in(mount_namespace: u32) -> Option<PathBuf> {
-    let wanted = PathBuf::from(format!("mnt:[{mount_namespace}]"));
+    let target = PathBuf::from(format!("mnt:[{mount_namespace}]"));
     let mut processes = fs::read_dir(host_proc())
         .ok()?
         .flatten()
         .map(|entry| entry.path());
-    processes.find(|process| fs::read_link(process.join("ns/mnt")).is_ok_and(|link| link == wanted))
+    processes.find(|process| fs::read_link(process.join("ns/mnt")).is_ok_and(|link| link == target))
 }
 
-/// Finds a script by its path. A script that has deleted itself is still open in its shell.
+/// Opens a script by path. If the script deleted itself, falls back to the shell's open file
+/// descriptor.
 fn find_script(request: &FileRequest) -> Option<File> {
-    let Some(process) = directory_of(request.process) else {
-        return found_by_others(request).next();
+    let Some(process) = proc_directory(request.process) else {
+        return find_via_other_processes(request).next();
     };
 
-    let found = find_in_root(&process, &request.path).or_else(|| {
+    let found = open_in_root(&process, &request.path).or_else(|| {
         let deleted = format!("{} (deleted)", request.path);
         let descriptors = fs::read_dir(process.join("fd")).ok()?.flatten();
-        let mut paths = descriptors
-            .take(DESCRIPTORS_SEARCHED)
-            .map(|entry| entry.path());
-        find(
+        let mut paths = descriptors.take(SEARCH_FDS_MAX).map(|entry| entry.path());
+        open_regular_file(
             &paths
                 .find(|path| fs::read_link(path).is_ok_and(|link| link == Path::new(&deleted)))?,
         )
     });
 
-    // A zombie is still in /proc, but has no root. The process may also have exited just now.
+    // A zombie is still in `/proc` but has no root. The process may also have just exited.
     if found.is_none() && fs::read_link(process.join("root")).is_err() {
-        return found_by_others(request).next();
+        return find_via_other_processes(request).next();
     }
     found
 }
 
-fn find(path: &Path) -> Option<File> {
-    regular(open(path, FIND, Mode::empty()).ok()?.into())
+fn open_regular_file(path: &Path) -> Option<File> {
+    require_regular_file(open(path, PATH_ONLY, Mode::empty()).ok()?.into())
 }
 
-/// Finds a file as a process sees it, given the directory of that process in /proc.
-fn find_in_root(process: &Path, path: &str) -> Option<File> {
-    let root = open(process.join("root"), FIND, Mode::empty()).ok()?;
+/// Opens `path` as seen by a process, given its `/proc` directory.
+fn open_in_root(process: &Path, path: &str) -> Option<File> {
+    let root = open(process.join("root"), PATH_ONLY, Mode::empty()).ok()?;
     let within_root = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    regular(
-        openat2(root, path, FIND, Mode::empty(), within_root)
+    require_regular_file(
+        openat2(root, path, PATH_ONLY, Mode::empty(), within_root)
             .ok()?
             .into(),
     )
 }
 
-fn regular(found: File) -> Option<File> {
-    found.metadata().ok()?.is_file().then_some(found)
+fn require_regular_file(file: File) -> Option<File> {
+    file.metadata().ok()?.is_file().then_some(file)
 }
 
-/// Opens and hashes a file of which `found` is an `O_PATH` descriptor. The file may grow meanwhile,
-/// so only `size` bytes are read.
-fn digest(found: &File, size: u64) -> std::io::Result<String> {
-    let mut content = File::open(format!("/proc/self/fd/{}", found.as_raw_fd()))?.take(size);
+/// Reopens an `O_PATH` descriptor and hashes its contents. Reads only `size` bytes, in case the
+/// file is growing.
+fn hash_contents(file: &File, size: u64) -> std::io::Result<String> {
+    let mut content = File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))?.take(size);
     let mut context = Context::new(&SHA256);
     let mut buffer = vec![0; 64 << 10];
     loop {
@@ -206,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn script_of_a_zombie_is_found_through_its_parent() {
+    fn finds_zombie_script_through_parent() {
         let script = tempfile::NamedTempFile::new().unwrap();
         let mut zombie = Command::new("sh").arg(script.path()).spawn().unwrap();
         let pid = Pid::from_raw(zombie.id().cast_signed());

@@ -1,11 +1,11 @@
-//! The hashes of executables and scripts.
+//! Hashes executables and scripts on demand.
 //!
-//! Hashing a file can take a second, so callers only read a cache. A miss starts a request, which
-//! one of a few threads passes to a worker. Nothing is hashed until an alert, a rule or the
-//! journal needs it.
+//! Hashing a file can take a second, so callers only read a cache. A miss queues a request, which a
+//! small thread pool forwards to a worker. Nothing is hashed until an alert, a rule or the journal
+//! needs it.
 //!
-//! Overflow policy: a file stays without a hash if the queue is full, if hashing has taken too much
-//! time recently, or if its file system hangs. Each such file is counted.
+//! Overflow policy: a file is skipped if the queue is full, the CPU budget is exhausted or its
+//! filesystem is hung. Skipped files are counted.
 
 pub(crate) mod file;
 
@@ -18,56 +18,56 @@ use parking_lot::Mutex;
 use tiercel_agent_host::health::components;
 use tiercel_agent_host::helper::{self, Worker};
 use tiercel_agent_host::metrics::counter_with;
-use tiercel_agent_host::time_debt::TimeDebt;
+use tiercel_agent_host::time_budget::TimeBudget;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{HashedFile, Process, ProcessKey};
 
-use self::file::{Executable, FileHash, FileRequest, SHA256_OF, Unhashed};
-use crate::parameters::with_same_mounts;
+use self::file::{Executable, FileHash, FileRequest, HASH_FILE, HashError};
+use crate::parameters::pids_sharing_mounts;
 use crate::recent::RecentMap;
 
-/// Larger files are not hashed. The largest usual programs, such as browsers, have about this size.
+/// Larger files aren't hashed. The largest common programs, such as browsers, are about this size.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 const REQUESTS_MAX: usize = 1_024;
 
-/// The entries that each of the two caches keeps at least.
-const HASHES_KEPT: usize = 2_048;
+/// Each of the two caches holds at least this many entries.
+const CACHE_CAPACITY: usize = 2_048;
 
-/// With several threads, a large or hanging file does not delay the others.
+/// Multiple threads keep one large or hung file from blocking the rest.
 const THREADS_MAX: usize = 3;
 
-/// Time after which a worker counts as stuck in a file system.
+/// A worker that takes longer than this is considered stuck on a filesystem.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// While this many workers are stuck, nothing is hashed.
+/// Hashing is suspended while this many workers are stuck.
 const STUCK_MAX: usize = 8;
 
-/// Time without a request after which a worker exits, so that an idle agent needs no memory for it.
-const IDLE: Duration = Duration::from_secs(60);
+/// Workers exit after being idle this long, to free their memory.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time after which a file without a hash is tried again for the same process.
-const RETRY: Duration = Duration::from_secs(10);
+/// How long to wait before retrying a file for the same process.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// How long a file that was not hashed stays in the agent's health report. A problem must last
-/// longer than this to raise an alert, so a single such file raises none.
-const LOSS_SHOWN: Duration = Duration::from_secs(10);
+/// How long the health warning for a skipped file lasts. Problems must persist longer than this to
+/// raise an alert, so a single skipped file doesn't raise one.
+const HEALTH_WARNING_TTL: Duration = Duration::from_secs(10);
 
-/// Each hash adds this multiple of its duration to the debt, so hashing takes at most a quarter of a
-/// core in the long run.
-const DEBT_FACTOR: u32 = 4;
+/// Each hash is charged to the CPU budget at this multiple of its duration, which limits sustained
+/// hashing to 25% of a core.
+const COST_FACTOR: u32 = 4;
 
-/// The journal gets a twentieth of a core.
-const JOURNAL_DEBT_FACTOR: u32 = 20;
+/// Limits journal hashing to 5% of a core.
+const JOURNAL_COST_FACTOR: u32 = 20;
 
-/// While the debt exceeds `DEBT_OF_LARGE_FILES_MAX`, only small files are hashed. While it exceeds
-/// `DEBT_MAX`, no file is hashed.
-const DEBT_OF_LARGE_FILES_MAX: Duration = Duration::from_secs(20);
-const DEBT_MAX: Duration = Duration::from_secs(40);
+/// CPU budget limits. Above the soft limit, only small files are hashed. Above the hard limit,
+/// hashing stops.
+const BUDGET_SOFT_LIMIT: Duration = Duration::from_secs(20);
+const BUDGET_HARD_LIMIT: Duration = Duration::from_secs(40);
 const SMALL_FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Who needs the hashes. The journal has caches, a thread and a budget of its own, so that programs
-/// without an alert cannot use up those of the alerts.
+/// The consumer of the hashes. The journal has its own caches, thread and budget so that routine
+/// activity can't starve alerts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Purpose {
     #[default]
@@ -75,25 +75,25 @@ enum Purpose {
     Journal,
 }
 
-/// What is known about the SHA-256 of a file.
+/// The result of a SHA-256 lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sha256 {
-    /// Hexadecimal digits in lower case.
+    /// The digest, in lowercase hex.
     Known(Text),
     Pending,
     /// The process has no such file, or the file could not be hashed.
     Missing,
 }
 
-/// A file of one process, until its next exec.
+/// Identifies a process's executable or script until its next exec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Run {
+struct ExecKey {
     process: ProcessKey,
     exec_count: u32,
     file: HashedFile,
 }
 
-/// One version of an executable, as the kernel has described it at an exec.
+/// Identifies one version of an executable, as reported by the kernel at exec time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Version {
     device: u64,
@@ -104,10 +104,10 @@ struct Version {
 
 #[derive(Debug)]
 struct Request {
-    run: Run,
-    /// `None` for a script, and for a process that started before the agent.
+    exec_key: ExecKey,
+    /// `None` for scripts and for processes that started before the agent.
     version: Option<Version>,
-    /// Whether the executable is a part of the image of a container, which nobody can change.
+    /// Whether the executable is part of a container image and therefore immutable.
     is_in_image: bool,
     file: FileRequest,
 }
@@ -117,66 +117,65 @@ struct Request {
 pub struct Hashes {
     state: Arc<Mutex<State>>,
     requests: Sender<Request>,
-    requested: Receiver<Request>,
+    receiver: Receiver<Request>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     purpose: Purpose,
-    /// Each hash with the time at which it was stored.
-    runs: RecentMap<Run, (Sha256, Instant), HASHES_KEPT>,
-    /// The hashes that hold for every process with the same executable.
-    versions: RecentMap<Version, Text, HASHES_KEPT>,
+    /// Each result and the time it was cached.
+    by_exec: RecentMap<ExecKey, (Sha256, Instant), CACHE_CAPACITY>,
+    /// Hashes shared by all processes that run the same executable.
+    by_version: RecentMap<Version, Text, CACHE_CAPACITY>,
     threads: usize,
-    /// Requests that are in the queue or in progress.
-    unanswered: usize,
-    /// The workers that did not answer in time, each with the place of its file.
-    stuck: Vec<(Worker, Place)>,
-    debt: TimeDebt,
+    /// The number of queued and in-flight requests.
+    pending: usize,
+    /// Workers that timed out, and the filesystems that they're stuck on.
+    stuck: Vec<(Worker, FilesystemId)>,
+    budget: TimeBudget,
 }
 
-/// The file system of a request, as far as it is known.
+/// The best available identifier for a request's filesystem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum FilesystemId {
     Device(u64),
     MountNamespace(u32),
 }
 
 impl Default for Hashes {
     fn default() -> Self {
-        let (requests, requested) = bounded(REQUESTS_MAX);
+        let (requests, receiver) = bounded(REQUESTS_MAX);
         Self {
             state: Arc::default(),
             requests,
-            requested,
+            receiver,
         }
     }
 }
 
 impl Hashes {
-    /// Creates the instance that hashes files for the journal. A file that this instance skips does
-    /// not degrade the agent's health. Instead, a search of the journal reports that hashes are
-    /// missing.
+    /// Creates the journal's instance. Files that it skips don't degrade the agent's health;
+    /// journal searches report the missing hashes instead.
     pub fn for_journal() -> Self {
         let hashes = Self::default();
         hashes.state.lock().purpose = Purpose::Journal;
         hashes
     }
 
-    /// Returns the hash of a file of a process without blocking, and requests it if it is unknown.
-    /// `lineage` are the ancestors of the process.
+    /// Returns the hash of a process's executable or script without blocking. Queues a request on a
+    /// cache miss.
     pub fn get(
         &self,
         process: &Arc<Process>,
         lineage: &[Arc<Process>],
         file: HashedFile,
     ) -> Sha256 {
-        let Some((path, run, version)) = identify(process, file) else {
+        let Some((path, exec_key, version)) = identify(process, file) else {
             return Sha256::Missing;
         };
 
         let mut state = self.state.lock();
-        if let Some(cached) = state.cached(run, version) {
+        if let Some(cached) = state.cached(exec_key, version) {
             return cached;
         }
 
@@ -185,72 +184,74 @@ impl Hashes {
             changed_ns: process.exe_changed_at.0,
         };
         let request = Request {
-            run,
+            exec_key,
             version,
             is_in_image: process.exe_lower_layer,
             file: FileRequest {
                 mount_namespace: process.mount_namespace,
                 process: (process.key.pid, process.key.started_boot_ns),
-                relatives: with_same_mounts(process, lineage),
+                relatives: pids_sharing_mounts(process, lineage),
                 path: path.to_string(),
                 executable: (file == HashedFile::Executable).then_some(executable),
                 bytes_max: FILE_BYTES_MAX,
             },
         };
         let hash = self.enqueue(request, &mut state);
-        state.runs.insert(run, (hash.clone(), Instant::now()));
+        state
+            .by_exec
+            .insert(exec_key, (hash.clone(), Instant::now()));
         hash
     }
 
-    /// Like [`Self::get`], but returns `None` where that would request the hash.
+    /// Like [`Self::get`], but returns `None` on a cache miss instead of queuing a request.
     pub fn cached(&self, process: &Process, file: HashedFile) -> Option<Sha256> {
-        let Some((_, run, version)) = identify(process, file) else {
+        let Some((_, exec_key, version)) = identify(process, file) else {
             return Some(Sha256::Missing);
         };
-        self.state.lock().cached(run, version)
+        self.state.lock().cached(exec_key, version)
     }
 
-    /// Queues a request, and starts a further thread if all are busy.
+    /// Queues a request, spawning another thread if all are busy.
     fn enqueue(&self, request: Request, state: &mut State) -> Sha256 {
         let threads_max = match state.purpose {
             Purpose::Detection => THREADS_MAX,
             Purpose::Journal => 1,
         };
-        if state.unanswered >= state.threads && state.threads < threads_max {
+        if state.pending >= state.threads && state.threads < threads_max {
             let shared = Arc::clone(&self.state);
-            let requested = self.requested.clone();
+            let receiver = self.receiver.clone();
             let thread = std::thread::Builder::new().name("hashes".to_owned());
-            let started = thread.spawn(move || serve(&shared, &requested));
+            let started = thread.spawn(move || serve(&shared, &receiver));
             state.threads += usize::from(started.is_ok());
         }
 
         if state.threads == 0 || self.requests.try_send(request).is_err() {
             return skipped("overloaded", state.purpose);
         }
-        state.unanswered += 1;
+        state.pending += 1;
         Sha256::Pending
     }
 }
 
-/// Returns the path of a file of a process and its keys in the two caches, if the process has the file.
-fn identify(process: &Process, file: HashedFile) -> Option<(&Text, Run, Option<Version>)> {
+/// Returns the file's path and both cache keys, or `None` if the process has no such file.
+fn identify(process: &Process, file: HashedFile) -> Option<(&Text, ExecKey, Option<Version>)> {
     let (path, version) = match (file, &process.script) {
         (HashedFile::Executable, _) if process.exe_inode != 0 => {
-            (&process.exe_path, Version::of(process))
+            (&process.exe_path, Version::for_process(process))
         }
         (HashedFile::Script, Some(script)) => (script, None),
         (HashedFile::Executable | HashedFile::Script, _) => return None,
     };
-    let run = Run {
+    let exec_key = ExecKey {
         process: process.key,
         exec_count: process.exec_count,
         file,
     };
-    Some((path, run, version))
+    Some((path, exec_key, version))
 }
 
 impl Version {
-    fn of(process: &Process) -> Option<Self> {
+    fn for_process(process: &Process) -> Option<Self> {
         (process.exe_device != 0).then_some(Self {
             device: process.exe_device,
             inode: process.exe_inode,
@@ -261,64 +262,66 @@ impl Version {
 }
 
 impl Request {
-    fn place(&self) -> Place {
+    fn filesystem(&self) -> FilesystemId {
         match self.version {
-            Some(version) => Place::Device(version.device),
-            None => Place::MountNamespace(self.file.mount_namespace),
+            Some(version) => FilesystemId::Device(version.device),
+            None => FilesystemId::MountNamespace(self.file.mount_namespace),
         }
     }
 }
 
 impl State {
-    fn cached(&mut self, run: Run, version: Option<Version>) -> Option<Sha256> {
-        if let Some(digits) = version.and_then(|version| self.versions.get(&version)) {
-            return Some(Sha256::Known(digits.clone()));
+    fn cached(&mut self, exec_key: ExecKey, version: Option<Version>) -> Option<Sha256> {
+        if let Some(digest) = version.and_then(|version| self.by_version.get(&version)) {
+            return Some(Sha256::Known(digest.clone()));
         }
-        let (hash, stored_at) = self.runs.get(&run)?;
-        let is_due_again = *hash == Sha256::Missing && stored_at.elapsed() > RETRY;
-        (!is_due_again).then(|| hash.clone())
+        let (hash, stored_at) = self.by_exec.get(&exec_key)?;
+        let should_retry = *hash == Sha256::Missing && stored_at.elapsed() > RETRY_DELAY;
+        (!should_retry).then(|| hash.clone())
     }
 
-    /// Returns the size up to which a file in this place may be hashed now; `None` if none may.
-    fn bytes_max(&mut self, place: Place) -> Option<u64> {
+    /// Returns the current file size limit for a filesystem, or `None` if hashing is suspended.
+    fn bytes_max(&mut self, filesystem: FilesystemId) -> Option<u64> {
         self.stuck.retain(|(worker, _)| worker.is_stuck());
-        if self.stuck.len() >= STUCK_MAX || self.stuck.iter().any(|(_, stuck)| *stuck == place) {
+        if self.stuck.len() >= STUCK_MAX || self.stuck.iter().any(|(_, stuck)| *stuck == filesystem)
+        {
             return None;
         }
 
-        // The journal pays its debt more slowly, but may hash as much in a row as detection.
-        let debt = self.debt.amount(Instant::now()) * DEBT_FACTOR / self.debt_factor();
-        if debt <= DEBT_OF_LARGE_FILES_MAX {
+        // The journal's budget refills more slowly, but it allows the same burst as detection's.
+        let usage = self.budget.debt(Instant::now()) * COST_FACTOR / self.cost_factor();
+        if usage <= BUDGET_SOFT_LIMIT {
             Some(FILE_BYTES_MAX)
         } else {
-            (debt <= DEBT_MAX).then_some(SMALL_FILE_BYTES_MAX)
+            (usage <= BUDGET_HARD_LIMIT).then_some(SMALL_FILE_BYTES_MAX)
         }
     }
 
-    fn debt_factor(&self) -> u32 {
+    fn cost_factor(&self) -> u32 {
         match self.purpose {
-            Purpose::Detection => DEBT_FACTOR,
-            Purpose::Journal => JOURNAL_DEBT_FACTOR,
+            Purpose::Detection => COST_FACTOR,
+            Purpose::Journal => JOURNAL_COST_FACTOR,
         }
     }
 
-    fn charge(&mut self, took: Duration) {
-        self.debt.add(took * self.debt_factor(), Instant::now());
+    fn charge(&mut self, elapsed: Duration) {
+        self.budget
+            .charge(elapsed * self.cost_factor(), Instant::now());
     }
 }
 
-/// Answers one request after the other. This is the main function of each thread.
-fn serve(state: &Mutex<State>, requested: &Receiver<Request>) {
+/// The main loop for each hashing thread.
+fn serve(state: &Mutex<State>, receiver: &Receiver<Request>) {
     let mut worker = None;
     loop {
-        match requested.recv_timeout(IDLE) {
+        match receiver.recv_timeout(IDLE_TIMEOUT) {
             Ok(request) => {
-                let run = request.run;
-                let hash = answer(request, state, &mut worker);
+                let exec_key = request.exec_key;
+                let hash = handle_request(request, state, &mut worker);
 
                 let mut state = state.lock();
-                state.unanswered -= 1;
-                state.runs.insert(run, (hash, Instant::now()));
+                state.pending -= 1;
+                state.by_exec.insert(exec_key, (hash, Instant::now()));
             }
             Err(RecvTimeoutError::Timeout) => worker = None,
             Err(RecvTimeoutError::Disconnected) => return,
@@ -326,18 +329,22 @@ fn serve(state: &Mutex<State>, requested: &Receiver<Request>) {
     }
 }
 
-/// Hashes the file of a request. `idle_worker` keeps the worker of this thread between requests.
-fn answer(mut request: Request, state: &Mutex<State>, idle_worker: &mut Option<Worker>) -> Sha256 {
+/// Hashes the requested file. `idle_worker` holds this thread's worker between requests.
+fn handle_request(
+    mut request: Request,
+    state: &Mutex<State>,
+    idle_worker: &mut Option<Worker>,
+) -> Sha256 {
     let purpose = state.lock().purpose;
     let skipped = |result| skipped(result, purpose);
     let unavailable = |result| unavailable(result, purpose);
     {
-        // Another process may have asked for the same executable while this request was waiting.
+        // The executable may have been hashed for another process while this request was queued.
         let mut state = state.lock();
-        if let Some(known @ Sha256::Known(_)) = state.cached(request.run, request.version) {
+        if let Some(known @ Sha256::Known(_)) = state.cached(request.exec_key, request.version) {
             return known;
         }
-        match state.bytes_max(request.place()) {
+        match state.bytes_max(request.filesystem()) {
             Some(bytes_max) => request.file.bytes_max = bytes_max,
             None => return skipped("overloaded"),
         }
@@ -346,10 +353,10 @@ fn answer(mut request: Request, state: &Mutex<State>, idle_worker: &mut Option<W
     let Some(worker) = idle_worker.take().or_else(helper::new_worker) else {
         return skipped("failed");
     };
-    let (result, took) = match worker.call(&SHA256_OF, &request.file, TIMEOUT) {
-        Ok(answered) => answered,
+    let (result, elapsed) = match worker.call(&HASH_FILE, &request.file, TIMEOUT) {
+        Ok(response) => response,
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
-            state.lock().stuck.push((worker, request.place()));
+            state.lock().stuck.push((worker, request.filesystem()));
             return skipped("timed_out");
         }
         Err(_) => return skipped("failed"),
@@ -357,48 +364,50 @@ fn answer(mut request: Request, state: &Mutex<State>, idle_worker: &mut Option<W
     *idle_worker = Some(worker);
 
     let mut state = state.lock();
-    state.charge(took);
+    state.charge(elapsed);
     match result {
         Ok(FileHash {
-            digits,
-            keeps_change_time,
+            digest,
+            has_reliable_ctime,
         }) => {
-            count("hashed", purpose);
-            let digits = Text::from(digits);
+            count_result("hashed", purpose);
+            let digest = Text::from(digest);
             if let Some(version) = request.version
-                && (keeps_change_time || request.is_in_image)
+                && (has_reliable_ctime || request.is_in_image)
             {
-                state.versions.insert(version, digits.clone());
+                state.by_version.insert(version, digest.clone());
             }
-            Sha256::Known(digits)
+            Sha256::Known(digest)
         }
-        Err(Unhashed::TooLarge) if request.file.bytes_max < FILE_BYTES_MAX => skipped("overloaded"),
-        Err(Unhashed::TooLarge) => unavailable("too_large"),
-        Err(Unhashed::Gone) => unavailable("gone"),
+        Err(HashError::TooLarge) if request.file.bytes_max < FILE_BYTES_MAX => {
+            skipped("overloaded")
+        }
+        Err(HashError::TooLarge) => unavailable("too_large"),
+        Err(HashError::Gone) => unavailable("gone"),
     }
 }
 
-/// Counts a file that cannot be hashed, which is normal.
+/// Counts a file that can't be hashed for an expected reason.
 fn unavailable(result: &'static str, purpose: Purpose) -> Sha256 {
-    count(result, purpose);
+    count_result(result, purpose);
     Sha256::Missing
 }
 
-/// Counts a file that the agent has failed to hash, which shows in its health.
+/// Counts a file that the agent failed to hash and, for detection, raises a health warning.
 fn skipped(result: &'static str, purpose: Purpose) -> Sha256 {
-    let reason = "files were not hashed, because there were too many or a file system hangs; alerts can \
-        lack hashes, and rules about hashes can miss programs";
+    let reason = "some files were not hashed due to overload or a hung filesystem; alerts may be missing \
+         hashes, and hash-based rules may miss programs";
     if purpose == Purpose::Detection {
-        components().warn("hashes", reason, LOSS_SHOWN);
+        components().warn("hashes", reason, HEALTH_WARNING_TTL);
     }
     unavailable(result, purpose)
 }
 
-fn count(result: &'static str, purpose: Purpose) {
+fn count_result(result: &'static str, purpose: Purpose) {
     let name = match purpose {
         Purpose::Detection => "tiercel_agent_hashes_total",
         Purpose::Journal => "tiercel_agent_journal_hashes_total",
     };
-    let description = "Executables and scripts that were to be hashed, by result.";
+    let description = "Hash requests for executables and scripts, by result.";
     counter_with(name, description, &[("result", result)]).increment(1);
 }

@@ -1,8 +1,8 @@
-//! Resolves the host names in the rules periodically, as Falco does. This happens only with the
-//! setting `dns.resolve_names_in_rules`, because a query tells the owner of a domain that it is in a
-//! rule. Otherwise the names of addresses come from the answers that processes receive.
+//! Periodically resolves the hostnames used in rules, as Falco does. This is opt-in
+//! (`dns.resolve_names_in_rules`), because the queries reveal to a domain's owner that it appears
+//! in a rule. By default, hostnames are taken from the DNS responses that processes receive.
 //!
-//! There are no reverse lookups, because the owner of an address controls their result.
+//! Reverse lookups are never used, because the owner of an address controls the result.
 
 mod table;
 
@@ -16,9 +16,9 @@ use tracing::{debug, error};
 
 use table::{NameTable, NamesByAddress, Next};
 
-/// The host names in the rules and their addresses.
+/// The hostnames used in rules, and their addresses.
 #[derive(Debug)]
-pub(super) struct HostNames(Arc<Shared>);
+pub(super) struct Hostnames(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -37,7 +37,7 @@ struct State {
     stopped: bool,
 }
 
-impl Default for HostNames {
+impl Default for Hostnames {
     fn default() -> Self {
         Self(Arc::new(Shared {
             names: RwLock::default(),
@@ -48,15 +48,15 @@ impl Default for HostNames {
     }
 }
 
-impl Drop for HostNames {
+impl Drop for Hostnames {
     fn drop(&mut self) {
         self.0.state.lock().stopped = true;
         self.0.changed.notify_all();
     }
 }
 
-impl HostNames {
-    /// Sets the host names to resolve. The worker thread is started for the first one.
+impl Hostnames {
+    /// Sets the hostnames to resolve. The worker thread is started lazily.
     pub(super) fn set(&self, names: impl IntoIterator<Item = Text>) {
         let mut state = self.0.state.lock();
         state.table.set(names, self.0.started.elapsed());
@@ -66,9 +66,9 @@ impl HostNames {
             let shared = self.0.clone();
             let worker = std::thread::Builder::new()
                 .name("host-names".to_owned())
-                .spawn(move || shared.work());
+                .spawn(move || shared.run());
             state.has_worker = worker
-                .inspect_err(|error| error!(%error, "failed to start resolving host names"))
+                .inspect_err(|error| error!(%error, "failed to start hostname resolver thread"))
                 .is_ok();
         }
 
@@ -76,11 +76,11 @@ impl HostNames {
         self.0.changed.notify_all();
     }
 
-    /// Returns the host names that currently resolve to the address.
-    pub(super) fn of(&self, address: IpAddr) -> Option<Arc<[Text]>> {
+    /// Returns the hostnames that currently resolve to `address`.
+    pub(super) fn for_address(&self, address: IpAddr) -> Option<Arc<[Text]>> {
         let names = self.0.names.read().get(&address.to_canonical()).cloned();
 
-        // Addresses expire unless they are used. If the lock is taken, a later event records a use.
+        // Keep the addresses from expiring. If the lock is contended, leave it to a later event.
         if let Some(mut state) = self.0.state.try_lock()
             && state.table.mark_used(self.0.started.elapsed())
         {
@@ -95,8 +95,8 @@ impl Shared {
         *self.names.write() = table.by_address();
     }
 
-    /// Resolves each name when it is due. The lock is not held during the resolution.
-    fn work(&self) {
+    /// The worker loop. Resolves each name when it's due, releasing the lock while doing so.
+    fn run(&self) {
         let mut state = self.state.lock();
         while !state.stopped {
             match state.table.next(self.started.elapsed()) {
@@ -105,14 +105,13 @@ impl Shared {
                     let found = resolve(&name);
                     state = self.state.lock();
 
-                    // `update` returns whether the addresses have changed.
                     if state.table.update(&name, found, self.started.elapsed()) {
                         self.publish(&state.table);
                     }
                 }
                 Next::Expired => self.publish(&state.table),
-                Next::Wait(Some(time)) => {
-                    self.changed.wait_for(&mut state, time);
+                Next::Wait(Some(timeout)) => {
+                    self.changed.wait_for(&mut state, timeout);
                 }
                 Next::Wait(None) => self.changed.wait(&mut state),
             }
@@ -120,13 +119,13 @@ impl Shared {
     }
 }
 
-/// Resolves a host name with the resolver of the system: `/etc/hosts`, then the servers in
+/// Resolves a hostname with the system resolver: `/etc/hosts`, then the servers in
 /// `/etc/resolv.conf`.
 fn resolve(name: &str) -> Option<Vec<IpAddr>> {
     match (name, 0).to_socket_addrs() {
         Ok(found) => Some(found.map(|address| address.ip().to_canonical()).collect()),
         Err(error) => {
-            debug!(%error, name, "failed to resolve host name");
+            debug!(%error, name, "failed to resolve hostname");
             None
         }
     }

@@ -1,4 +1,4 @@
-//! Schedule and results of host name resolution.
+//! Schedules hostname resolution and stores the results.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,57 +9,55 @@ use rustc_hash::FxHashMap;
 use tiercel_alert::Text;
 use tracing::warn;
 
-/// Host names by address.
 pub(super) type NamesByAddress = FxHashMap<IpAddr, Arc<[Text]>>;
 
-/// Time until a name is resolved again after its addresses have changed; the same as in Falco.
+/// The refresh interval after a name's addresses change. Matches Falco.
 const REFRESH_MIN: Duration = Duration::from_secs(10);
 
-/// Longest time until a name is resolved again. The time doubles up to this value while the
-/// addresses stay the same, as in Falco.
+/// As in Falco, the refresh interval doubles up to this limit while the addresses are unchanged.
 const REFRESH_MAX: Duration = Duration::from_secs(320);
 
-/// Addresses are removed and no longer resolved if no event has used them for this time; the same
-/// as in Falco.
-const EXPIRED_AFTER: Duration = Duration::from_secs(3600);
+/// If no event uses the table for this long, addresses are dropped and resolution stops. Matches
+/// Falco.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Limit of host names. For more of them, rules should use a list of addresses.
+/// Maximum number of hostnames. Rules that need more should use an address list.
 const NAMES_MAX: usize = 1024;
 
-/// Limit of addresses for each name.
+/// Maximum number of addresses per name.
 const ADDRESSES_MAX: usize = 64;
 
-/// Next action of the worker thread.
+/// The worker thread's next action.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
     Resolve(Text),
-    /// All addresses have been removed, because no event has used them for a long time.
+    /// The table was idle for too long, and all addresses were dropped.
     Expired,
-    /// Wait for this time or, if there is none, until an event uses the addresses.
+    /// Wait for the given duration or, if `None`, until an event uses the table.
     Wait(Option<Duration>),
 }
 
-/// Host names with their addresses. Times are relative to a fixed point.
+/// Hostnames and their addresses. Times are relative to an arbitrary epoch.
 #[derive(Debug, Default)]
 pub(super) struct NameTable {
-    names: BTreeMap<Text, HostName>,
+    names: BTreeMap<Text, NameRecord>,
     used_at: Duration,
     expired: bool,
 }
 
 #[derive(Debug)]
-struct HostName {
+struct NameRecord {
     addresses: Vec<IpAddr>,
-    refresh: Duration,
+    refresh_interval: Duration,
     due_at: Duration,
 }
 
-impl HostName {
-    /// Returns a name that has no addresses and is due immediately.
+impl NameRecord {
+    /// Creates an empty record that is due immediately.
     fn unresolved(now: Duration) -> Self {
         Self {
             addresses: Vec::new(),
-            refresh: REFRESH_MIN,
+            refresh_interval: REFRESH_MIN,
             due_at: now,
         }
     }
@@ -70,63 +68,63 @@ impl NameTable {
         self.names.is_empty()
     }
 
-    /// Sets the host names. Known ones keep their addresses, new ones are due immediately.
+    /// Replaces the set of hostnames. Existing names keep their addresses, and new ones are due
+    /// immediately.
     pub(super) fn set(&mut self, names: impl IntoIterator<Item = Text>, now: Duration) {
         let mut previous = std::mem::take(&mut self.names);
         for name in names {
             if self.names.len() == NAMES_MAX {
                 warn!(
                     limit = NAMES_MAX,
-                    "rules contain too many host names, ignoring the rest"
+                    "too many hostnames in rules, ignoring the rest"
                 );
                 break;
             }
-            let host_name = previous.remove(&name).unwrap_or(HostName::unresolved(now));
-            self.names.insert(name, host_name);
+            let record = previous
+                .remove(&name)
+                .unwrap_or(NameRecord::unresolved(now));
+            self.names.insert(name, record);
         }
         self.mark_used(now);
     }
 
-    /// Records that an event has used the addresses; returns whether the worker must be woken up.
+    /// Resets the idle timer. Returns whether the worker needs to be woken.
     pub(super) fn mark_used(&mut self, now: Duration) -> bool {
         self.used_at = now;
         std::mem::take(&mut self.expired)
     }
 
-    /// Returns the next action of the worker thread. Removes all addresses if they have expired.
+    /// Returns the worker's next action, dropping all addresses if they've expired.
     pub(super) fn next(&mut self, now: Duration) -> Next {
         if self.expired || self.names.is_empty() {
             return Next::Wait(None);
         }
 
-        if now.saturating_sub(self.used_at) >= EXPIRED_AFTER {
+        if now.saturating_sub(self.used_at) >= IDLE_TIMEOUT {
             self.expired = true;
-            for host_name in self.names.values_mut() {
-                *host_name = HostName::unresolved(now);
+            for record in self.names.values_mut() {
+                *record = NameRecord::unresolved(now);
             }
             return Next::Expired;
         }
 
-        let earliest = self
-            .names
-            .iter()
-            .min_by_key(|(_, host_name)| host_name.due_at);
+        let earliest = self.names.iter().min_by_key(|(_, record)| record.due_at);
         match earliest {
-            Some((name, host_name)) if host_name.due_at <= now => Next::Resolve(name.clone()),
-            Some((_, host_name)) => Next::Wait(Some(host_name.due_at - now)),
+            Some((name, record)) if record.due_at <= now => Next::Resolve(name.clone()),
+            Some((_, record)) => Next::Wait(Some(record.due_at - now)),
             None => Next::Wait(None),
         }
     }
 
-    /// Sets the result for a name; a failed resolution keeps the previous addresses. Returns
-    /// whether they have changed.
+    /// Records a resolution result and returns whether the addresses changed. A failure keeps the
+    /// previous addresses.
     pub(super) fn update(
         &mut self,
         name: &Text,
         found: Option<Vec<IpAddr>>,
         now: Duration,
     ) -> bool {
-        let Some(host_name) = self.names.get_mut(name) else {
+        let Some(record) = self.names.get_mut(name) else {
             return false;
         };
         let found = found.map(|mut addresses| {
@@ -136,27 +134,27 @@ impl NameTable {
             addresses
         });
 
-        // The time until the next resolution doubles for as long as the addresses stay the same.
+        // Back off while the addresses are unchanged.
         let changed = found
             .as_ref()
-            .is_some_and(|addresses| *addresses != host_name.addresses);
-        host_name.refresh = if changed {
+            .is_some_and(|addresses| *addresses != record.addresses);
+        record.refresh_interval = if changed {
             REFRESH_MIN
         } else {
-            (host_name.refresh * 2).min(REFRESH_MAX)
+            (record.refresh_interval * 2).min(REFRESH_MAX)
         };
-        host_name.due_at = now + host_name.refresh;
+        record.due_at = now + record.refresh_interval;
         if changed {
-            host_name.addresses = found.unwrap_or_default();
+            record.addresses = found.unwrap_or_default();
         }
         changed
     }
 
-    /// Returns the host names of each address, in alphabetical order.
+    /// Maps each address to its hostnames, in alphabetical order.
     pub(super) fn by_address(&self) -> NamesByAddress {
         let mut lists: BTreeMap<IpAddr, Vec<Text>> = BTreeMap::new();
-        for (name, host_name) in &self.names {
-            for address in &host_name.addresses {
+        for (name, record) in &self.names {
+            for address in &record.addresses {
                 lists.entry(*address).or_default().push(name.clone());
             }
         }
@@ -180,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn interval_doubles_while_addresses_stay_the_same() {
+    fn backs_off_while_addresses_are_unchanged() {
         let (mut table, name) = (NameTable::default(), Text::from("db.example"));
         table.set([name.clone()], seconds(0));
         let mut now = seconds(0);
@@ -189,7 +187,7 @@ mod tests {
             assert_eq!(table.next(now), Next::Resolve(name.clone()));
             table.update(&name, Some(vec![address("192.0.2.1")]), now);
             let Next::Wait(Some(wait)) = table.next(now) else {
-                panic!("nothing to wait for")
+                panic!("expected a timed wait")
             };
             waits.push(wait.as_secs());
             now += wait;
@@ -199,13 +197,13 @@ mod tests {
         assert_eq!(table.next(now), Next::Wait(Some(seconds(10))));
         assert!(
             !table.update(&name, None, now),
-            "a failed resolution changes nothing"
+            "a failed resolution should keep the addresses"
         );
         assert_eq!(&*table.by_address()[&address("192.0.2.2")], [name]);
     }
 
     #[test]
-    fn unused_addresses_expire_until_the_next_use() {
+    fn idle_table_expires_and_resumes_on_use() {
         let (mut table, name) = (NameTable::default(), Text::from("db.example"));
         table.set([name.clone()], seconds(0));
         table.update(&name, Some(vec![address("::1")]), seconds(0));
@@ -217,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn address_can_have_several_names_up_to_a_limit() {
+    fn names_are_capped_and_can_share_an_address() {
         let mut table = NameTable::default();
         table.set(
             (0..2 * NAMES_MAX).map(|number| Text::from(format!("n{number}"))),

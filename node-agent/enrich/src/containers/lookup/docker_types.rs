@@ -1,4 +1,4 @@
-//! The JSON documents of the Docker Engine API, and their conversion to container metadata.
+//! Docker Engine API response types and their conversion to container metadata.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub(super) struct Inspection {
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Settings {
-    /// Image as requested.
+    /// The requested image.
     image: String,
     labels: Option<BTreeMap<String, String>>,
 }
@@ -61,7 +61,7 @@ pub(super) struct HostSettings {
 pub(super) struct MountPoint {
     pub(super) source: Text,
     pub(super) destination: Text,
-    /// The state files of the Docker daemon use the former name of this key, `Relabel`.
+    /// Docker's state files still use this key's old name, `Relabel`.
     #[serde(alias = "Relabel")]
     pub(super) mode: Text,
     #[serde(rename = "RW")]
@@ -93,13 +93,13 @@ pub(super) struct Image {
 }
 
 impl Inspection {
-    /// Combines the descriptions of a container and of its image.
+    /// Merges the container and image metadata.
     pub(super) fn into_details(self, engine: Engine, image: Image) -> ContainerDetails {
         let reference = image.complete_reference(&self.config.image);
         let labels = sorted_labels(self.config.labels.unwrap_or_default());
         let mounts = self.mounts.unwrap_or_default();
 
-        // With Kubernetes, the name in Docker is generated and the actual one is a label.
+        // Under Kubernetes, the Docker name is generated and the real name is in a label.
         let name = find_label(&labels, "io.kubernetes.container.name");
         let name = name.unwrap_or_else(|| self.name.trim_start_matches('/').into());
 
@@ -127,8 +127,8 @@ impl Inspection {
 }
 
 impl Image {
-    /// Parses the image reference with which a container was started, and completes it with the
-    /// tags and digests of this image.
+    /// Parses the reference that a container was started with, and fills it in from this image's
+    /// tags and digests.
     fn complete_reference(self, requested: &str) -> ImageReference {
         let mut reference = image::parse(requested);
         let tags = self.repo_tags.unwrap_or_default();
@@ -153,7 +153,7 @@ impl Image {
 }
 
 impl NetworkSettings {
-    /// Returns the first IP address of the container; empty if it has none.
+    /// Returns the container's first IP address, or an empty string.
     fn first_address(self) -> Text {
         let networks = self.networks.unwrap_or_default();
         let others = networks.into_values().map(|network| network.address);

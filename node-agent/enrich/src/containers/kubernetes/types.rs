@@ -10,7 +10,7 @@ pub(super) struct Object {
     pub(super) metadata: Metadata,
 }
 
-/// List of pods, with the resource version from which a watch can continue.
+/// A pod list, with the resource version to start watching from.
 #[derive(Debug, Deserialize)]
 pub(super) struct PodList {
     pub(super) metadata: ListMetadata,
@@ -23,22 +23,21 @@ pub(super) struct ListMetadata {
     pub(super) resource_version: String,
 }
 
-/// An event of a watch.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type", content = "object", rename_all = "UPPERCASE")]
-pub(super) enum Change {
+pub(super) enum WatchEvent {
     Added(Box<Pod>),
     Modified(Box<Pod>),
     Deleted(Box<Pod>),
-    /// No pod has changed; the event only provides a newer resource version to resume from. Its
-    /// object cannot be parsed as a pod, because its list of containers is null.
+    /// Only carries a newer resource version to resume from. The object can't be parsed as a pod
+    /// because its container list is null.
     Bookmark {
         metadata: Box<Metadata>,
     },
     Error(Status),
 }
 
-/// Reason for the end of a watch.
+/// The error that ended a watch.
 #[derive(Debug, Deserialize)]
 pub(super) struct Status {
     #[serde(default)]
@@ -71,7 +70,7 @@ pub(super) struct OwnerReference {
     pub(super) kind: String,
     pub(super) name: String,
     pub(super) uid: String,
-    /// At most one owner of an object is its controller.
+    /// An object has at most one controller among its owners.
     pub(super) controller: bool,
 }
 
@@ -119,7 +118,7 @@ pub(super) struct ContainerStatus {
     /// `containerd://ID`; empty until the container runs.
     #[serde(rename = "containerID")]
     pub(super) container_id: String,
-    /// The reference of the running image, with its digest.
+    /// The running image's reference, including its digest.
     #[serde(rename = "imageID")]
     pub(super) image_id: String,
 }

@@ -1,4 +1,4 @@
-//! The OCI runtime specification: `config.json` of a bundle.
+//! Parses the OCI runtime spec in a bundle's `config.json`.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +6,18 @@ use serde::Deserialize;
 
 use super::describe::{ContainerDetails, ContainerMount};
 
-/// Number of capabilities in Linux 4.19; a container with at least as many is considered to have
-/// all.
+/// The number of capabilities in Linux 4.19. A container with at least this many is treated as
+/// having all of them.
 const ALL_CAPABILITIES_MIN: usize = 38;
 
 /// The parts of the OCI runtime specification that are used in events.
 #[derive(Deserialize, Default)]
 #[serde(default)]
-pub(super) struct Specification {
+pub(super) struct OciSpec {
     process: Process,
     linux: Linux,
     mounts: Vec<Mount>,
-    /// Annotations, set by the client of the runtime.
+    /// Annotations set by the runtime's client.
     pub(super) annotations: BTreeMap<String, String>,
 }
 
@@ -56,7 +56,7 @@ struct Mount {
     options: Option<Vec<String>>,
 }
 
-impl Specification {
+impl OciSpec {
     /// Returns whether the container has all capabilities and no masked or read-only paths.
     pub(super) fn is_privileged(&self) -> bool {
         let bounding = self
@@ -71,7 +71,7 @@ impl Specification {
         )
     }
 
-    /// Returns the metadata in the specification, which contains neither name nor image.
+    /// Converts the spec to container metadata. The spec doesn't include a name or image.
     pub(super) fn into_details(self) -> ContainerDetails {
         let propagation = &self.linux.rootfs_propagation;
         let mounts = self.mounts.iter().map(|mount| mount.describe(propagation));
@@ -85,8 +85,7 @@ impl Specification {
         }
     }
 
-    /// Returns whether the container shares a namespace with the host, which is the case if the
-    /// specification has no entry for that kind of namespace.
+    /// A container shares the host's namespace if the spec has no entry for that namespace type.
     fn uses_host_namespace(&self, kind: &str) -> bool {
         let mut namespaces = self.linux.namespaces.iter();
         !namespaces.any(|namespace| namespace.kind == kind)
