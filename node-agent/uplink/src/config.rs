@@ -1,4 +1,4 @@
-//! The settings of the uplink.
+//! Uplink configuration.
 
 use std::path::PathBuf;
 
@@ -6,33 +6,33 @@ use tiercel_tls::TlsFiles;
 
 use super::spool::SpoolOptions;
 
-/// The settings of the uplink, and the identity of the agent.
+/// The uplink settings and the agent's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UplinkConfig {
-    /// `host:port` of at least one member of the cluster. They are tried in turn.
+    /// The `host:port` addresses of one or more cluster members, which are tried in turn.
     pub aggregators: Vec<String>,
-    /// The name in the certificate of the aggregators; `None` for the host part of their address.
+    /// The name to expect in aggregator certificates. Defaults to the host part of the address.
     pub server_name: Option<String>,
-    /// The certificate of the agent and the CA. They are reloaded before each connection.
+    /// The agent and CA certificates, which are reloaded before each connection.
     pub tls: TlsFiles,
-    /// Where to get a certificate. Without it, the files must exist.
+    /// Where to get a certificate. If unset, the TLS files must already exist.
     pub join: Option<JoinConfig>,
     /// Where alerts are stored until they are acked.
     pub spool: SpoolOptions,
-    /// The version of the agent, for the list of agents.
+    /// The version shown in the agent list.
     pub agent_version: String,
-    /// Identifies the boot of the machine.
+    /// Identifies the machine's current boot.
     pub boot_id: String,
-    /// The release of the kernel, as `uname -r` prints it.
+    /// The kernel release, as printed by `uname -r`.
     pub kernel_release: String,
 }
 
-/// Where an agent without a certificate gets one.
+/// Settings that an agent without a certificate uses to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinConfig {
-    /// `host:port` of the API of an aggregator.
+    /// An aggregator's API address, as `host:port`.
     pub server: String,
     pub token_file: PathBuf,
-    /// Name of the agent.
+    /// The agent's name.
     pub name: String,
 }

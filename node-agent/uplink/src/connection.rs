@@ -1,5 +1,4 @@
-//! The connection: opens a stream to one aggregator and transfers requests and responses until it
-//! ends.
+//! Opens a stream to one aggregator and relays requests and responses until the stream closes.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -18,13 +17,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::config::JoinConfig;
-use super::join::{REJECTED, awaits_renewal, has_certificate, join};
+use super::join::{REJECTED, has_certificate, is_expired_but_renewable, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::request_handler::SharedHandler;
 use super::state_machine::WINDOW_BATCHES_MAX;
 
-/// The capacity of the queue of commands: the windows of all lanes, plus the greeting,
-/// heartbeats and one activity. The worker never sends more at a time, so the queue is never full.
+/// The command queue's capacity: every lane's window, plus the hello, heartbeats and one activity
+/// message. The worker never has more than this in flight, so the queue never fills up.
 pub(super) const COMMANDS_MAX: usize = 3 * WINDOW_BATCHES_MAX + 8;
 
 /// How long an aggregator may take to open the stream.
@@ -33,21 +32,22 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an aggregator may take to close the stream during a clean shutdown.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often the states of the components are compared with those in the last heartbeat.
+/// How often to check whether component health has changed since the last heartbeat.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// After this time without a new heartbeat, the connection repeats the last one. The worker
-/// normally provides one every 10 s, so a longer gap means that it is blocked on the disk.
+/// The connection resends the last heartbeat once it is this old. The worker normally provides one
+/// every 10 seconds, so a longer gap means that the worker is blocked on disk I/O.
 const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// Opens one connection after the other.
+/// Manages one aggregator connection at a time.
 #[derive(Debug)]
 pub(super) struct Connection {
     /// Empty until the agent has joined.
     pub(super) credentials: Arc<OnceLock<Credentials>>,
     pub(super) files: TlsFiles,
     pub(super) join: Option<JoinConfig>,
-    /// Whether the last attempt was rejected, so that the agent has to join again.
+    /// Whether the aggregator rejected the certificate on the last attempt, in which case the agent
+    /// must rejoin.
     pub(super) is_rejected: bool,
     pub(super) server_name: Option<String>,
     pub(super) handler: SharedHandler,
@@ -58,10 +58,10 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Runs until the worker has stopped.
+    /// Runs until the worker stops.
     pub(super) async fn run(mut self) {
         while let Some(command) = self.inbox.recv().await {
-            // All other commands are for a connection that has ended.
+            // Any other command is for a connection that is already closed.
             if let ConnectionCommand::Connect {
                 attempt,
                 address,
@@ -75,7 +75,7 @@ impl Connection {
         }
     }
 
-    /// Opens one connection and uses it until it ends. Returns why it ended.
+    /// Opens a connection and runs it until it closes. Returns the disconnect reason.
     async fn run_connection(
         &mut self,
         attempt: Attempt,
@@ -87,25 +87,27 @@ impl Connection {
             ..hello
         };
         let (requests, receiver) = mpsc::channel(COMMANDS_MAX);
-        let greeting = v1::ForwardRequest {
+        let hello_request = v1::ForwardRequest {
             kind: Some(v1::forward_request::Kind::Hello(hello)),
         };
-        requests.try_send(greeting).expect("the channel is empty");
+        requests
+            .try_send(hello_request)
+            .expect("the channel is empty");
 
         match self.open(address, receiver).await {
             Ok(responses) => {
                 self.report(attempt, ConnectionEvent::Connected).await;
-                self.transfer(attempt, requests, responses).await
+                self.relay(attempt, requests, responses).await
             }
             Err(reason) => reason,
         }
     }
 
-    /// Returns the credentials, read again if their files have changed. First joins the cluster if joining
-    /// is configured and the certificate is missing, invalid or rejected.
+    /// Returns the credentials, reloading them if their files changed. If a join token is
+    /// configured and the certificate is missing, invalid or rejected, joins the cluster first.
     async fn credentials(&self, is_rejected: bool) -> anyhow::Result<&Credentials> {
         if let Some(config) = &self.join
-            && (is_rejected || self.lacks_certificate(&config.name))
+            && (is_rejected || self.needs_to_join(&config.name))
         {
             let token = read_secret(&config.token_file)
                 .map_err(anyhow::Error::msg)
@@ -126,26 +128,27 @@ impl Connection {
         Ok(credentials)
     }
 
-    /// An expired certificate needs no token, as long as the aggregators renew it.
-    fn lacks_certificate(&self, name: &str) -> bool {
-        !has_certificate(&self.files, name) && !awaits_renewal(&self.files, name)
+    /// Returns whether the agent has no usable certificate. An expired certificate doesn't require
+    /// rejoining as long as the aggregators can still renew it.
+    fn needs_to_join(&self, name: &str) -> bool {
+        !has_certificate(&self.files, name) && !is_expired_but_renewable(&self.files, name)
     }
 
-    /// Whether the agent proves its node with a service account token.
+    /// Returns whether the join token is a Kubernetes service account token.
     fn is_kubernetes_node(&self) -> bool {
         let token = self.join.as_ref().map(|join| read_secret(&join.token_file));
         token.is_some_and(|token| token.is_ok_and(|token| is_service_account_token(&token)))
     }
 
-    /// Connects to an aggregator and opens the stream, whose requests come from `requests`.
+    /// Connects to an aggregator and opens a stream fed by `requests`.
     async fn open(
         &mut self,
         address: &str,
         requests: mpsc::Receiver<v1::ForwardRequest>,
     ) -> Result<Streaming<v1::ForwardResponse>, String> {
-        // A rejected certificate makes `credentials` join the cluster again. The flag is cleared, so
-        // that after a failed join the next attempt uses the certificate on disk: `tiercel-agent
-        // join` may have replaced it meanwhile.
+        // A rejected certificate triggers a rejoin. Clear the flag so that if the join fails, the
+        // next attempt uses the certificate on disk, which `tiercel-agent join` may have replaced
+        // by then.
         let is_rejected = std::mem::take(&mut self.is_rejected);
         let credentials = self.credentials(is_rejected).await;
         let tls = ClientTls::new(credentials.map_err(|error| Chain(&*error).to_string())?);
@@ -154,9 +157,9 @@ impl Connection {
         let channel = connection.map_err(|error| Chain(&error).to_string())?;
 
         let mut client = IngestClient::new(channel);
-        let opened =
+        let result =
             tokio::time::timeout(OPEN_TIMEOUT, client.forward(ReceiverStream::new(requests))).await;
-        let response = opened
+        let response = result
             .map_err(|_| format!("aggregator did not open the stream within {OPEN_TIMEOUT:?}"))?;
         match response {
             Ok(response) => Ok(response.into_inner()),
@@ -167,10 +170,9 @@ impl Connection {
         }
     }
 
-    /// Passes requests from the worker to the aggregator, and responses back, until the connection
-    /// ends. Returns why it ended. `attempt` identifies this connection, and each command names the
-    /// connection that it is for.
-    async fn transfer(
+    /// Relays requests and responses between the worker and the aggregator, ignoring commands meant
+    /// for other attempts. Returns the disconnect reason.
+    async fn relay(
         &mut self,
         attempt: Attempt,
         requests: mpsc::Sender<v1::ForwardRequest>,
@@ -182,16 +184,14 @@ impl Connection {
 
         loop {
             tokio::select! {
-                // The last heartbeat is sent again if it is old, or if the health of the agent's
-                // components has changed.
                 _ = health_checks.tick() => if let Some(request) = last_heartbeat.as_mut().and_then(repeat_heartbeat) {
-                    // If the queue is full, a later heartbeat gets through.
+                    // If the queue is full, a later heartbeat will get through.
                     requests.try_send(request).unwrap_or_default();
                 },
                 command = self.inbox.recv() => match command {
                     Some(ConnectionCommand::Request { attempt: target, mut request }) if target == attempt => {
                         if let Some(v1::forward_request::Kind::Heartbeat(heartbeat)) = &mut request.kind {
-                            heartbeat.components = problems();
+                            heartbeat.components = unhealthy_components();
                             last_heartbeat = Some((Instant::now(), heartbeat.clone()));
                         }
                         if requests.send(*request).await.is_err() {
@@ -202,7 +202,7 @@ impl Connection {
                         return "closed by the agent".to_owned();
                     }
                     Some(ConnectionCommand::Goodbye { attempt: target, done }) if target == attempt => {
-                        say_goodbye(requests, responses).await;
+                        send_goodbye(requests, responses).await;
                         // The caller may have timed out.
                         done.send(()).unwrap_or_default();
                         return "the agent is stopping".to_owned();
@@ -242,13 +242,12 @@ impl Connection {
     }
 }
 
-/// Returns the components that are not ok.
-fn problems() -> Vec<v1::Component> {
-    let problems = components()
+fn unhealthy_components() -> Vec<v1::Component> {
+    let unhealthy = components()
         .all()
         .into_iter()
         .filter(|component| component.state != State::Ok);
-    problems
+    unhealthy
         .map(|component| v1::Component {
             name: component.name,
             has_failed: component.state == State::Failed,
@@ -258,12 +257,12 @@ fn problems() -> Vec<v1::Component> {
         .collect()
 }
 
-/// Updates the states of the components in the last heartbeat. Returns the heartbeat if it must be
-/// sent again, because the states have changed or it is old.
+/// Refreshes the component health in the last heartbeat. Returns a request to resend it if the
+/// health changed or the heartbeat is stale.
 fn repeat_heartbeat(
     (sent_at, heartbeat): &mut (Instant, v1::Heartbeat),
 ) -> Option<v1::ForwardRequest> {
-    let previous = std::mem::replace(&mut heartbeat.components, problems());
+    let previous = std::mem::replace(&mut heartbeat.components, unhealthy_components());
     if previous == heartbeat.components && sent_at.elapsed() < HEARTBEAT_AGE_MAX {
         return None;
     }
@@ -274,9 +273,9 @@ fn repeat_heartbeat(
     })
 }
 
-/// Sends the goodbye and waits until the aggregator closes the stream, which it does after it has
-/// read all requests.
-async fn say_goodbye(
+/// Sends `Goodbye` and waits for the aggregator to close the stream, which it does after reading
+/// all requests.
+async fn send_goodbye(
     requests: mpsc::Sender<v1::ForwardRequest>,
     mut responses: Streaming<v1::ForwardResponse>,
 ) {

@@ -1,7 +1,7 @@
-//! The interface of the uplink: a bounded queue to its worker thread.
+//! Starts the uplink and passes alerts to its worker thread through bounded queues.
 //!
-//! Overflow policy: the caller keeps the alerts and waits. The uplink drops nothing before the
-//! spool.
+//! When a queue is full, the caller keeps the alerts and waits. Nothing is dropped on the way to
+//! the spool.
 
 use std::future::Future;
 use std::io;
@@ -46,7 +46,7 @@ impl UplinkHandle {
         Ok(())
     }
 
-    /// Queues alerts when there is room. Returns false if the uplink has stopped.
+    /// Queues alerts, waiting for room if necessary. Returns false if the uplink has stopped.
     pub fn send(&self, alerts: Vec<Outgoing>) -> impl Future<Output = bool> + use<> {
         let commands = self.commands.clone();
         let bulk = self.bulk.clone();
@@ -59,24 +59,24 @@ impl UplinkHandle {
         }
     }
 
-    /// Sets the content of the next heartbeats. Returns false if the queue is full or the uplink
-    /// has stopped.
+    /// Sets the report to include in future heartbeats. Returns false if the queue is full or the
+    /// uplink has stopped.
     pub fn try_report(&self, report: NodeReport) -> bool {
         self.commands
             .try_send(WorkerCommand::Report(report))
             .is_ok()
     }
 
-    /// Queues entries of the journal, and returns the receiver of the cluster's answer. The caller
-    /// waits for that answer before it sends more. If the queue is full, the receiver is closed.
+    /// Queues journal entries and returns a channel for the cluster's response, which the caller
+    /// must await before sending more. If the queue is full, the returned channel is closed.
     pub fn send_activity(
         &self,
         message: v1::Activity,
     ) -> oneshot::Receiver<v1::activity_ack::Outcome> {
-        let (answer, answered) = oneshot::channel();
+        let (reply, reply_receiver) = oneshot::channel();
         let activity = PendingActivity {
             message,
-            answer,
+            reply,
             after_alerts: 0,
             sent_on: None,
         };
@@ -84,25 +84,25 @@ impl UplinkHandle {
             self.commands
                 .try_send(WorkerCommand::SendActivity(activity)),
         );
-        answered
+        reply_receiver
     }
 
-    /// Sets what answers the requests of the cluster. Only the first call has an effect.
+    /// Sets the handler for requests from the cluster. Only the first call has any effect.
     pub fn set_request_handler(&self, handler: Arc<dyn RequestHandler>) {
         drop(self.handler.handler.set(handler));
     }
 
-    /// Returns the messages about rule bundles.
+    /// Returns the channels for rule bundle messages.
     pub fn bundles(&self) -> BundleExchange {
         self.bundles.clone()
     }
 
-    /// Returns the counters and the state of the connection.
+    /// Returns the counters and connection state.
     pub fn status(&self) -> UplinkStatus {
         self.status.lock().clone()
     }
 
-    /// Returns the state of the component `certificate`, and its reason.
+    /// Returns the `certificate` component's state and reason.
     pub fn certificate_health(&self) -> (State, String) {
         self.certificate.health()
     }
@@ -112,9 +112,9 @@ impl UplinkHandle {
         !self.commands.is_closed()
     }
 
-    /// Writes all queued alerts to disk and waits until they are acked, at most for the grace
-    /// period. Returns the number of alerts that remain in the spool, or `None` if the uplink has
-    /// stopped. To be called during shutdown, after the last alert was sent.
+    /// Writes all queued alerts to disk and waits up to `grace` for them to be acked. Returns the
+    /// number of alerts left in the spool, or `None` if the uplink has stopped. Call this during
+    /// shutdown, after sending the last alert.
     pub fn flush(&self, grace: Duration) -> impl Future<Output = Option<u64>> + use<> {
         let commands = self.commands.clone();
         async move {
@@ -130,30 +130,31 @@ impl UplinkHandle {
         }
     }
 
-    /// Announces a clean shutdown to the cluster and closes the connection. Returns when the
-    /// cluster has received it, or immediately without a connection.
-    pub fn say_goodbye(&self) -> impl Future<Output = ()> + use<> {
+    /// Announces a clean shutdown to the cluster and closes the connection. Returns once the
+    /// cluster has received the message, or immediately if disconnected.
+    pub fn send_goodbye(&self) -> impl Future<Output = ()> + use<> {
         let commands = self.commands.clone();
         async move {
-            let (done, is_done) = oneshot::channel();
+            let (done, done_receiver) = oneshot::channel();
             if commands.send(WorkerCommand::Goodbye(done)).await.is_ok() {
-                // An error means that there is no connection. The cluster then detects that the
-                // agent is offline.
-                is_done.await.unwrap_or_default();
+                // An error means that there is no connection, in which case the cluster will detect
+                // that the agent is offline.
+                done_receiver.await.unwrap_or_default();
             }
         }
     }
 }
 
-/// Queues the critical alerts with the commands of the worker, and all other alerts in the bulk
-/// queue.
+/// Sends critical alerts through the worker's command queue, and the rest through the bulk queue.
 fn append(
     mut alerts: Vec<Outgoing>,
     urgent: mpsc::Permit<'_, WorkerCommand>,
     bulk: mpsc::Permit<'_, Vec<Outgoing>>,
 ) {
     let critical: Vec<_> = alerts
-        .extract_if(.., |it| Lane::of(it.alert.priority) == Lane::Critical)
+        .extract_if(.., |outgoing| {
+            Lane::for_priority(outgoing.alert.priority) == Lane::Critical
+        })
         .collect();
     if !critical.is_empty() {
         urgent.send(WorkerCommand::AppendCritical(critical));
@@ -163,13 +164,13 @@ fn append(
     }
 }
 
-/// Why the uplink cannot be started.
+/// An error starting the uplink.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The spool cannot be opened.
+    /// Failed to open the spool.
     #[error(transparent)]
     Spool(#[from] SpoolError),
-    /// A thread cannot be started.
+    /// Failed to spawn a thread.
     #[error("failed to start uplink thread: {0}")]
     Thread(#[from] io::Error),
 }
@@ -177,16 +178,17 @@ pub enum StartError {
 /// Opens the spool and starts the uplink.
 ///
 /// # Errors
-/// If the spool cannot be read, or a thread cannot be started.
+///
+/// Fails if the spool can't be read or a thread can't be spawned.
 pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkHandle, StartError> {
-    // Without a certificate, the agent still detects attacks and keeps its alerts. The cell stays
-    // empty until the agent has joined, or somebody has repaired the files.
+    // Without a certificate, the agent still detects attacks and spools its alerts. The cell
+    // remains empty until the agent joins or the files are fixed.
     let loaded = Credentials::load(config.tls.clone(), Role::Agent);
     let credentials = Arc::new(loaded.map_or_else(|_| OnceLock::new(), OnceLock::from));
     let spool = Spool::open(config.spool.clone())?;
 
-    // The worker owns the spool. Non-critical alerts reach it through their own queue, `bulk`, so
-    // that a flood of them delays neither critical alerts nor acks.
+    // The worker owns the spool. Non-critical alerts get their own queue, so that a flood of them
+    // doesn't delay critical alerts or acks.
     let (commands, worker_inbox) = mpsc::channel(COMMANDS_MAX);
     let (bulk, bulk_inbox) = mpsc::channel(COMMANDS_MAX);
     let (connection, connection_inbox) = mpsc::channel(connection::COMMANDS_MAX);
@@ -209,7 +211,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
 
     let renewal = Renewal {
         certificate: handle.certificate.clone(),
-        members: KnownMembers::of(&config.spool.directory),
+        members: KnownMembers::in_directory(&config.spool.directory),
         files: config.tls.clone(),
         aggregators: config.aggregators,
         server_name: config.server_name.clone(),
@@ -235,8 +237,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
     Ok(handle)
 }
 
-/// Runs a future on a thread of its own, so that a disk that hangs blocks neither the network nor
-/// detection.
+/// Runs a future on a dedicated thread, so that a hung disk doesn't block networking or detection.
 fn run_on_thread(name: &str, work: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! Gets the first certificate of the agent from an aggregator.
+//! Obtains the agent's initial certificate from an aggregator.
 
 use std::fs;
 use std::path::Path;
@@ -14,13 +14,13 @@ use tonic::Code;
 
 use super::members::KnownMembers;
 
-/// With this code, aggregators refuse an agent that has to join again, for example because its
-/// certificate is revoked.
+/// The status code that aggregators return when an agent must rejoin, for example because its
+/// certificate was revoked.
 pub(super) const REJECTED: Code = Code::PermissionDenied;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns whether the files contain a certificate with this name that aggregators accept.
+/// Returns whether the files contain a valid certificate for `name`.
 pub fn has_certificate(tls: &TlsFiles, name: &str) -> bool {
     Credentials::load(tls.clone(), Role::Agent).is_ok_and(|credentials| {
         credentials.identity().name() == name && credentials.verify(None).is_ok()
@@ -28,16 +28,16 @@ pub fn has_certificate(tls: &TlsFiles, name: &str) -> bool {
 }
 
 /// Returns whether the files contain an expired certificate that aggregators may still renew.
-pub(super) fn awaits_renewal(tls: &TlsFiles, name: &str) -> bool {
+pub(super) fn is_expired_but_renewable(tls: &TlsFiles, name: &str) -> bool {
     Credentials::load(tls.clone(), Role::Agent).is_ok_and(|credentials| {
         credentials.identity().name() == name
-            && credentials.are_renewable()
-            && credentials.has_merely_expired()
+            && credentials.is_renewable()
+            && credentials.is_valid_except_for_expiry()
     })
 }
 
-/// Asks the aggregators whether they refuse the certificate, by opening an empty stream to each.
-/// Members saved in `spool_directory` are asked too. Returns `None` if no aggregator responds.
+/// Checks whether the aggregators reject the certificate by opening an empty stream to each one,
+/// including the members saved in `spool_directory`. Returns `None` if none of them responds.
 pub async fn is_rejected(
     tls: &TlsFiles,
     aggregators: &[String],
@@ -45,8 +45,8 @@ pub async fn is_rejected(
     spool_directory: &Path,
 ) -> Option<bool> {
     let credentials = Credentials::load(tls.clone(), Role::Agent).ok()?;
-    let mut answer = None;
-    for address in KnownMembers::of(spool_directory).with(aggregators) {
+    let mut result = None;
+    for address in KnownMembers::in_directory(spool_directory).merged_with(aggregators) {
         let Ok(channel) = ClientTls::new(&credentials)
             .connect(&address, server_name)
             .await
@@ -56,26 +56,27 @@ pub async fn is_rejected(
         let mut client = IngestClient::new(channel);
         match tokio::time::timeout(RESPONSE_TIMEOUT, client.forward(tokio_stream::empty())).await {
             Ok(Err(status)) if status.code() == REJECTED => return Some(true),
-            Ok(Ok(_)) => answer = Some(false),
+            Ok(Ok(_)) => result = Some(false),
             Ok(Err(_)) | Err(_) => {}
         }
     }
-    answer
+    result
 }
 
-/// Joins the cluster with a token: requests a certificate, and writes it to the files of `tls`.
-/// Returns the addresses of the aggregators. `server` is the `host:port` of the API.
+/// Joins the cluster with a token: requests a certificate from the API at `server` (`host:port`)
+/// and writes it to the `tls` files. Returns the aggregator addresses.
 ///
 /// # Errors
-/// A [`RequestError`](tiercel_http_client::RequestError) if the request fails; others if a file
-/// cannot be used.
+///
+/// Returns a [`RequestError`](tiercel_http_client::RequestError) if the request fails, or another
+/// error if a file can't be read or written.
 pub async fn join(
     server: &str,
     token: &str,
     name: &str,
     tls: &TlsFiles,
 ) -> anyhow::Result<Vec<String>> {
-    // A token can contain the CA certificate of the cluster.
+    // A token can embed the cluster's CA certificate.
     let (secret, ca) = split_token(token);
     if let Some(ca) = ca {
         fs::create_dir_all(tls.ca.parent().unwrap_or(Path::new("")))
@@ -83,7 +84,8 @@ pub async fn join(
         replace_ca_file(&tls.ca, &ca)?;
     }
 
-    // The private key is created here and stays on this node. Only the signing request is sent.
+    // The private key is generated here and never leaves this node. Only the signing request is
+    // sent.
     let request = SigningRequest::create()?;
     let signing_request = request.request_pem.clone();
     let agent = NewAgent {
@@ -106,12 +108,12 @@ pub async fn join(
         certificate,
         aggregators,
     } = serde_json::from_str(&response)
-        .with_context(|| format!("unexpected response of {server}"))?;
+        .with_context(|| format!("unexpected response from {server}"))?;
     request.save(&certificate, tls)?;
     Ok(aggregators)
 }
 
-/// Replaces the JSON with which an aggregator has rejected a request by its message and its hint.
+/// Replaces the raw JSON in an aggregator's error response with its message and hint.
 fn explain_rejection(mut error: RequestError) -> RequestError {
     if let Some(start) = error.message.find('{')
         && let Ok(response) = serde_json::from_str::<ErrorResponse>(&error.message[start..])

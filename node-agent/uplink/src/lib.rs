@@ -1,15 +1,24 @@
 //! The uplink: stores alerts on disk and sends them to the cluster until a quorum has acked them.
 //!
 //! ```text
-//! UplinkHandle ─► worker thread: spool (disk) + state machine (pure) ─► connection thread: gRPC over mTLS ─► aggregator
-//!                       ▲      │                                              │
-//!                       │      └─► fallback: a local output                   │
-//!                       └──────────────────── acks, rejections ───────────────┘
+//! UplinkHandle ─► worker thread ─► connection thread ── gRPC over mTLS ─► aggregator
+//!                    │     ▲               │
+//!                    ▼     └───────────────┘
+//!       spool, fallback    acks, rejections
 //! ```
 //!
 //! [`start`] takes an [`UplinkConfig`] and returns the [`UplinkHandle`]. The uplink calls back into
 //! the agent only through [`RequestHandler`] and [`FallbackOutput`]. It also obtains the agent's
 //! certificate ([`join()`]) and renews it.
+//!
+//! # Modules
+//!
+//! - `spool` stores the alerts and assigns the sequence numbers in their IDs.
+//! - `state_machine` is pure, and decides when to connect and send. `worker` executes its commands,
+//!   and `connection` manages the gRPC stream.
+//! - `fallback` writes critical alerts to a local output if they aren't acked in time.
+//! - `members` persists the cluster's member addresses, and `renewal` renews the certificate
+//!   through any member.
 
 mod config;
 mod connection;

@@ -1,5 +1,4 @@
-//! The messages that the worker and the connection exchange, and those that the handle sends to
-//! the worker.
+//! Messages between the handle, the worker and the connection.
 
 use std::time::Instant;
 
@@ -14,40 +13,40 @@ use super::outgoing::Outgoing;
 pub(super) enum WorkerCommand {
     /// Append critical alerts to the spool and send them.
     AppendCritical(Vec<Outgoing>),
-    /// Set the content of the next heartbeats.
+    /// Set the report to include in future heartbeats.
     Report(NodeReport),
-    /// Send entries of the journal after the alerts that are pending now.
+    /// Send journal entries after the currently pending alerts.
     SendActivity(PendingActivity),
     Connection {
         attempt: Attempt,
         event: ConnectionEvent,
     },
-    /// Write all alerts to disk. Answer with the number of pending alerts when there are none, or
-    /// at the deadline.
+    /// Write all alerts to disk. Reply with the pending alert count once it reaches zero or the
+    /// deadline passes.
     Flush {
         deadline: Instant,
         done: oneshot::Sender<u64>,
     },
-    /// Announce a clean shutdown to the cluster and do not connect again.
+    /// Announce a clean shutdown to the cluster and don't reconnect.
     Goodbye(oneshot::Sender<()>),
 }
 
-/// A message of the journal that waits for its turn, or for the answer of the cluster. The journal
-/// keeps the entries until it has that answer, so they need no place in the spool.
+/// A journal message that is waiting to be sent or acked. The journal retains the entries until the
+/// cluster responds, so they don't need to be spooled.
 #[derive(Debug)]
 pub(super) struct PendingActivity {
     pub(super) message: v1::Activity,
-    pub(super) answer: oneshot::Sender<v1::activity_ack::Outcome>,
-    /// How many alerts must have been acked or dropped before the message is sent. The worker sets it.
+    pub(super) reply: oneshot::Sender<v1::activity_ack::Outcome>,
+    /// How many alerts must be acked or dropped before the message is sent. Set by the worker.
     pub(super) after_alerts: u64,
-    /// The connection on which the message was sent. A later connection sends it again.
+    /// The connection that the message was sent on. The message is resent after a reconnect.
     pub(super) sent_on: Option<Attempt>,
 }
 
 /// A message from the worker to the connection.
 #[derive(Debug)]
 pub(super) enum ConnectionCommand {
-    /// Connect and send the greeting.
+    /// Connect and send `hello`.
     Connect {
         attempt: Attempt,
         address: String,
@@ -60,18 +59,18 @@ pub(super) enum ConnectionCommand {
     },
     /// Close the connection.
     Disconnect { attempt: Attempt },
-    /// Announce a clean shutdown, close the connection and confirm it.
+    /// Announce a clean shutdown, close the connection and signal `done`.
     Goodbye {
         attempt: Attempt,
         done: oneshot::Sender<()>,
     },
 }
 
-/// The number of a connection. Commands for and events of earlier connections are ignored.
+/// Identifies a connection attempt. Commands and events for earlier attempts are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Attempt(pub(super) u64);
 
-/// What the connection reports to the worker.
+/// An event that the connection reports to the worker.
 #[derive(Debug)]
 pub(super) enum ConnectionEvent {
     Connected,

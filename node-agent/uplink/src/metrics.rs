@@ -1,4 +1,4 @@
-//! Status and metrics of the uplink.
+//! Uplink status and metrics.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use tiercel_detection::OutputContext;
 
 use super::spool::{SkipReason, SpoolCounts};
 
-/// Rule name of the alert about alerts that an earlier run could not write to disk.
+/// The internal rule that reports alerts that an earlier run couldn't write to disk.
 const LOST_RULE: &str = "Tiercel internal: alerts lost";
 
 /// The state of the connection to the cluster.
@@ -19,54 +19,54 @@ const LOST_RULE: &str = "Tiercel internal: alerts lost";
 pub enum ConnectionState {
     /// There is no connection.
     Disconnected {
-        /// Why the last attempt failed or the last connection ended; `None` before the first
+        /// Why the last attempt failed or the last connection closed. `None` before the first
         /// attempt.
         reason: Option<String>,
     },
     Connecting {
-        /// The address of the aggregator.
+        /// The aggregator's address.
         address: String,
     },
     Connected {
-        /// The address of the aggregator.
+        /// The aggregator's address.
         address: String,
     },
 }
 
-/// Counters since the start, and the state of the connection. The counters of the spool are taken
-/// at the same time, so `recovered + spooled = acked + skipped + pending`.
+/// Counters since startup, plus the connection state. The spool counters are a consistent snapshot,
+/// so `recovered + spooled = acked + skipped + pending`.
 #[derive(Debug, Clone)]
 pub struct UplinkStatus {
-    /// The counters of the spool.
+    /// The spool counters.
     pub spool: SpoolCounts,
     /// Alerts sent, including retransmissions.
     pub sent: u64,
-    /// Alerts sent again.
+    /// Alerts that were resent.
     pub retransmitted: u64,
     /// Connections after the first one.
     pub reconnects: u64,
     /// Batches that an aggregator rejected or deferred.
     pub rejected: u64,
     pub connection: ConnectionState,
-    /// When the worker last finished a step, which it does every 500 ms unless the disk hangs.
+    /// When the worker last finished a step, which it does every 500ms unless the disk hangs.
     pub progress_at: Instant,
 }
 
 /// The part of a heartbeat that other modules provide.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeReport {
-    /// Events evaluated since the start.
+    /// Events evaluated since startup.
     pub events_total: u64,
-    /// Events dropped since the start.
+    /// Events dropped since startup.
     pub lost_total: u64,
     /// The state of each hook.
     pub capabilities: Vec<String>,
     pub dropped_by_class: Vec<(&'static str, u64)>,
-    /// What is not monitored because hooks failed.
+    /// Monitoring gaps caused by failed hooks.
     pub not_monitored: Vec<&'static str>,
     /// The digest of the rule files.
     pub rules_sha256: String,
-    /// The description of the rules, which is sent if the cluster asks for it.
+    /// A description of the rules, sent when the cluster requests it.
     pub rules: Bytes,
     /// The digest of the BPF programs.
     pub bpf_programs_sha256: String,
@@ -75,12 +75,14 @@ pub struct NodeReport {
 }
 
 impl UplinkStatus {
-    /// Returns an alert if the earlier run was killed while alerts were only in memory. To be
-    /// called after the start.
+    /// Returns an internal alert if the previous run was killed while it held alerts only in
+    /// memory. Call this after startup.
     pub fn lost_alerts(&self, context: &OutputContext, now: Timestamp) -> Option<Alert> {
         let lost = *self.spool.skipped.get(&SkipReason::DiskFailed)?;
+        let alerts = if lost == 1 { "alert" } else { "alerts" };
         let message = format!(
-            "{LOST_RULE}. {lost} alerts were lost: the agent was killed while the disk of the spool was full or defective."
+            "{LOST_RULE}. Lost {lost} {alerts} because the agent was killed while the spool \
+             disk was full or failing."
         );
         Some(internal_alert::alert(
             context,
@@ -93,7 +95,7 @@ impl UplinkStatus {
     }
 }
 
-/// The metrics in which an [`UplinkStatus`] is published.
+/// The metrics that export an [`UplinkStatus`].
 #[derive(Debug)]
 pub struct UplinkMetrics {
     recovered: Counter,
@@ -116,14 +118,14 @@ impl Default for UplinkMetrics {
         let bytes = |location| {
             gauge_with(
                 "tiercel_agent_spool_bytes",
-                "Size of the spool, by location.",
+                "Spool size in bytes, by location.",
                 &[("location", location)],
             )
         };
         Self {
             recovered: counter(
                 "tiercel_agent_spool_alerts_recovered_total",
-                "Alerts of earlier runs found in the spool at the start.",
+                "Alerts from earlier runs recovered from the spool at startup.",
             ),
             spooled: counter(
                 "tiercel_agent_alerts_spooled_total",
@@ -131,7 +133,7 @@ impl Default for UplinkMetrics {
             ),
             acked: counter(
                 "tiercel_agent_alerts_acked_total",
-                "Alerts stored by a quorum of the cluster.",
+                "Alerts stored by a quorum of cluster members.",
             ),
             dropped: SkipReason::ALL.map(|reason| {
                 let description = "Alerts dropped from the spool, by reason.";
@@ -143,11 +145,11 @@ impl Default for UplinkMetrics {
             }),
             pending: gauge(
                 "tiercel_agent_spool_alerts_pending",
-                "Alerts in the spool that are not acked.",
+                "Alerts in the spool that are waiting for an ack.",
             ),
             write_errors: counter(
                 "tiercel_agent_spool_write_errors_total",
-                "Failed writes of the spool.",
+                "Failed spool writes.",
             ),
             disk_bytes: bytes("disk"),
             memory_bytes: bytes("memory"),
@@ -157,11 +159,11 @@ impl Default for UplinkMetrics {
             ),
             retransmitted: counter(
                 "tiercel_agent_uplink_alerts_retransmitted_total",
-                "Alerts sent again because they were not acked.",
+                "Alerts resent because they were not acked.",
             ),
             reconnects: counter(
                 "tiercel_agent_uplink_reconnects_total",
-                "Connections after the first one.",
+                "Reconnections to the cluster.",
             ),
             rejected: counter(
                 "tiercel_agent_uplink_batches_rejected_total",
@@ -169,14 +171,14 @@ impl Default for UplinkMetrics {
             ),
             connected: gauge(
                 "tiercel_agent_uplink_connected",
-                "1 if the agent is connected to an aggregator.",
+                "Whether the agent is connected to an aggregator (1) or not (0).",
             ),
         }
     }
 }
 
 impl UplinkMetrics {
-    /// Publishes a status. All its counters are from the same time.
+    /// Publishes a status snapshot.
     pub fn publish(&self, status: &UplinkStatus) {
         let spool = &status.spool;
         self.recovered.absolute(spool.recovered);

@@ -1,7 +1,7 @@
-//! The IP addresses of the node, with which the cluster finds the node that a login came from.
+//! The node's IP addresses, which the cluster uses to trace a login back to its source node.
 //!
-//! They are read from the files in `/proc/1/net`. These files describe the network of the host even
-//! if the agent runs in a pod, and the agent needs no netlink socket for them.
+//! They are read from `/proc/1/net`, which describes the host network even when the agent runs in a
+//! pod, and doesn't require a netlink socket.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -11,27 +11,27 @@ use std::time::{Duration, Instant};
 
 use tiercel_agent_host::host_files::host_proc;
 
-/// Limit for the addresses of each IP version. Most nodes have one or two.
+/// The maximum number of addresses per IP version. Most nodes have one or two.
 const ADDRESSES_MAX: usize = 8;
 
-/// Addresses rarely change, and the tables of a router are long.
+/// Addresses rarely change, and the tables can be large on a router.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const TABLE_BYTES_MAX: u64 = 1 << 20;
 
-/// How the names of interfaces to local containers and virtual machines begin. Many nodes have the
-/// same addresses there.
+/// Name prefixes for local container and VM interfaces, whose addresses are often the same across
+/// nodes.
 const INTERNAL_INTERFACES: [&str; 11] = [
     "br-", "cali", "cilium_", "cni", "docker", "flannel", "kube-", "lxc", "podman", "veth", "virbr",
 ];
 
-/// The addresses as they were last read.
+/// A cache of the node's addresses.
 #[derive(Debug, Default)]
 pub(super) struct NodeAddresses {
     addresses: Vec<String>,
     read_at: Option<Instant>,
 }
 
-/// A network to which the node is directly connected.
+/// A directly connected network.
 #[derive(Debug)]
 struct Subnet<'a> {
     interface: &'a str,
@@ -40,7 +40,8 @@ struct Subnet<'a> {
 }
 
 impl NodeAddresses {
-    /// Returns the addresses, always in the same order: the cluster stores each changed heartbeat.
+    /// Returns the addresses. The order is stable, because the cluster stores every heartbeat that
+    /// differs from the last.
     pub(super) fn get(&mut self, now: Instant) -> Vec<String> {
         let is_fresh = self
             .read_at
@@ -55,22 +56,22 @@ impl NodeAddresses {
     }
 }
 
-/// Returns the content of a file in `/proc/1/net`, or as much of it as could be read.
+/// Reads as much of a file in `/proc/1/net` as possible.
 fn read_table(name: &str) -> String {
     let path = host_proc().join("1/net").join(name);
     let mut text = String::new();
-    let read =
+    let result =
         File::open(&path).and_then(|file| file.take(TABLE_BYTES_MAX).read_to_string(&mut text));
-    if let Err(error) = read {
-        tracing::debug!(%error, path = %path.display(), "failed to read the addresses of the node");
+    if let Err(error) = result {
+        tracing::debug!(%error, path = %path.display(), "failed to read node addresses");
     }
     text
 }
 
 fn ipv4_addresses(trie: &str, routes: &str) -> Vec<IpAddr> {
-    let subnets: Vec<Subnet<'_>> = routes.lines().filter_map(subnet).collect();
+    let subnets: Vec<Subnet<'_>> = routes.lines().filter_map(parse_subnet).collect();
 
-    // The trie does not name interfaces, so the subnet of an address has to tell its interface.
+    // The trie doesn't list interfaces, so infer each address's interface from its subnet.
     let mut addresses = Vec::new();
     let mut without_subnet = Vec::new();
     for address in local_addresses(trie) {
@@ -85,8 +86,8 @@ fn ipv4_addresses(trie: &str, routes: &str) -> Vec<IpAddr> {
         }
     }
 
-    // Some clouds give a node a single address without a subnet, so a few such addresses are kept.
-    // If there are many, they belong to Kubernetes services, which kube-proxy adds to every node.
+    // Some clouds assign a node a single address with no subnet, so keep these if there are only a
+    // few. If there are many, they are Kubernetes service IPs, which kube-proxy adds to every node.
     if without_subnet.len() <= ADDRESSES_MAX / 2 {
         addresses.append(&mut without_subnet);
     }
@@ -94,7 +95,8 @@ fn ipv4_addresses(trie: &str, routes: &str) -> Vec<IpAddr> {
     addresses
 }
 
-/// Returns the addresses of the node in `fib_trie`, where a line `/32 host LOCAL` follows each.
+/// Extracts the node's addresses from `fib_trie`, where each is followed by a `/32 host LOCAL`
+/// line.
 fn local_addresses(trie: &str) -> BTreeSet<Ipv4Addr> {
     let mut addresses = BTreeSet::new();
     let mut leaf: Option<Ipv4Addr> = None;
@@ -110,8 +112,8 @@ fn local_addresses(trie: &str) -> BTreeSet<Ipv4Addr> {
     addresses
 }
 
-/// Parses a line of `route`. Returns `None` for a default route and for a route with a gateway.
-fn subnet(line: &str) -> Option<Subnet<'_>> {
+/// Parses a line from `route`. Returns `None` for default routes and routes with a gateway.
+fn parse_subnet(line: &str) -> Option<Subnet<'_>> {
     let columns: Vec<&str> = line.split_whitespace().collect();
     let [interface, network, gateway, _, _, _, _, mask, ..] = columns[..] else {
         return None;
@@ -125,7 +127,7 @@ fn subnet(line: &str) -> Option<Subnet<'_>> {
     (address_bits(gateway)? == 0 && subnet.mask != 0).then_some(subnet)
 }
 
-/// Parses an address in `route`, which is a hexadecimal number in the byte order of the network.
+/// Parses an address from `route`, which is hexadecimal in network byte order.
 fn address_bits(text: &str) -> Option<u32> {
     u32::from_str_radix(text, 16).ok().map(u32::from_be)
 }
@@ -149,7 +151,7 @@ fn ipv6_addresses(table: &str) -> Vec<IpAddr> {
 fn is_internal(interface: &str) -> bool {
     INTERNAL_INTERFACES
         .iter()
-        .any(|start| interface.starts_with(start))
+        .any(|prefix| interface.starts_with(prefix))
 }
 
 #[cfg(test)]
@@ -170,15 +172,15 @@ mod tests {
             trie += &format!("  |-- {address}\n    /32 host LOCAL\n");
         }
 
-        let found = ipv4_addresses(&trie, ROUTES);
+        let actual = ipv4_addresses(&trie, ROUTES);
         assert_eq!(
-            Vec::from_iter(found.iter().map(IpAddr::to_string)),
+            Vec::from_iter(actual.iter().map(IpAddr::to_string)),
             expected
         );
     }
 
     #[test]
-    fn addresses_that_other_nodes_have_too_are_left_out() {
+    fn omits_addresses_shared_with_other_nodes() {
         check_ipv4("127.0.0.1 169.254.20.10 172.17.0.1 10.0.0.5", &["10.0.0.5"]);
         check_ipv4("192.0.2.7 10.0.0.5 10.0.0.5", &["10.0.0.5", "192.0.2.7"]);
         check_ipv4(
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn only_global_ipv6_addresses_of_real_interfaces_are_reported() {
+    fn reports_only_global_ipv6_addresses_on_real_interfaces() {
         let table = "\
             00000000000000000000000000000001 01 80 10 80 lo
             fe800000000000000000000000000005 02 40 20 80 eth0

@@ -1,4 +1,4 @@
-//! What the agent hands to the uplink.
+//! Alerts submitted to the uplink.
 
 use tiercel_alert::Alert;
 use tiercel_proto::response::Record;

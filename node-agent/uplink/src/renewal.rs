@@ -1,8 +1,8 @@
-//! Renews the certificate of the agent, if an aggregator has issued it, and reports its health.
+//! Renews the agent's certificate, if it was issued by an aggregator, and reports its health.
 //!
-//! Aggregators also renew a certificate that has expired within their grace period, so a host can be
-//! switched off for months. With each certificate they send their CA certificates, so a new CA
-//! reaches the agents within a day.
+//! Aggregators also renew expired certificates within a grace period, so a host can be powered off
+//! for months. Each renewal includes the current CA certificates, so a new CA reaches the agents
+//! within a day.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -21,37 +21,36 @@ use super::members::KnownMembers;
 
 const DAY: Duration = Duration::from_hours(24);
 
-/// A certificate is renewed six days before it expires, that is, one day after it was issued.
+/// Renew six days before expiry, which is one day after issuance.
 const RENEW_BEFORE: Duration = DAY.saturating_mul(6);
 
-/// Failed renewals cause a warning once the certificate expires within this time, that is, after
-/// renewals have failed for one day.
+/// Warn about failed renewals this long before expiry, by which point they have been failing for a
+/// day.
 const WARN_BEFORE: Duration = DAY.saturating_mul(5);
 
-/// A certificate that an operator has to renew is a warning from this time before the expiration.
+/// Warn this long before a manually renewed certificate expires.
 const WARN_BEFORE_MANUAL: Duration = DAY.saturating_mul(30);
 
-/// How often the expiration is checked. The interval is short because a host may be on only
-/// briefly.
+/// How often to check for expiry. This is short because a host may only be up briefly.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause after an attempt doubles from the first to the second of these times. Alerts wait while
-/// the certificate is expired, so the pause is short then.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_mins(10);
-const PAUSE_MAX_IF_EXPIRED: Duration = Duration::from_secs(30);
+/// Exponential backoff between renewal attempts. The cap is lower once the certificate has expired,
+/// because alerts are held up until it is renewed.
+const BACKOFF_MIN: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_mins(10);
+const EXPIRED_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// How long an aggregator may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const JOIN_HINT: &str = "`tiercel-agent join` with a new token gets another one";
+const JOIN_HINT: &str = "run `tiercel-agent join` with a new token to get a new certificate";
 
-/// The certificate of the agent, and the result of its last renewal. Clones share them.
+/// The agent's certificate and the result of its last renewal. Clones share the same state.
 #[derive(Debug, Clone)]
 pub(super) struct Certificate {
     /// Empty until the agent has joined.
     pub(super) credentials: Arc<OnceLock<Credentials>>,
-    /// The files that an operator has to provide, if the agent cannot join by itself.
+    /// The files that an operator must provide, if the agent can't join automatically.
     required_files: Option<TlsFiles>,
     renewal_error: Arc<Mutex<Option<String>>>,
 }
@@ -65,34 +64,35 @@ impl Certificate {
         }
     }
 
-    /// Returns the state of the component `certificate`, and its reason.
+    /// Returns the `certificate` component's state and reason.
     pub(super) fn health(&self) -> (State, String) {
         let Some(credentials) = self.credentials.get() else {
             return self.health_without_credentials();
         };
         let renewal_error = self.renewal_error.lock();
 
-        let left = time_left(credentials);
-        let expiry = match left.as_secs() / 3_600 {
-            _ if left.is_zero() => "it has expired".to_owned(),
-            hours @ ..48 => format!("it expires in {hours} hours"),
-            hours => format!("it expires in {} days", hours / 24),
+        let remaining = time_left(credentials);
+        let expiry = match remaining.as_secs() / 3_600 {
+            _ if remaining.is_zero() => "certificate has expired".to_owned(),
+            1 => "certificate expires in 1 hour".to_owned(),
+            hours @ ..48 => format!("certificate expires in {hours} hours"),
+            hours => format!("certificate expires in {} days", hours / 24),
         };
 
         match (credentials.verify(None), &*renewal_error) {
-            (Err(_), Some(error)) if left.is_zero() => (
+            (Err(_), Some(error)) if remaining.is_zero() => (
                 State::Failed,
-                format!("{expiry}, and was not renewed: {error}; {JOIN_HINT}"),
+                format!("{expiry} and could not be renewed: {error}; {JOIN_HINT}"),
             ),
-            (Err(_), None) if left.is_zero() && credentials.are_renewable() => {
-                (State::Degraded, format!("{expiry}, and is being renewed"))
+            (Err(_), None) if remaining.is_zero() && credentials.is_renewable() => {
+                (State::Degraded, format!("{expiry} and is being renewed"))
             }
             (Err(error), _) => (State::Failed, error.to_string()),
-            (Ok(()), Some(error)) if left < WARN_BEFORE => (
+            (Ok(()), Some(error)) if remaining < WARN_BEFORE => (
                 State::Degraded,
-                format!("{expiry}, and was not renewed: {error}"),
+                format!("{expiry} and could not be renewed: {error}"),
             ),
-            (Ok(()), _) if !credentials.are_renewable() && left < WARN_BEFORE_MANUAL => (
+            (Ok(()), _) if !credentials.is_renewable() && remaining < WARN_BEFORE_MANUAL => (
                 State::Degraded,
                 format!("{expiry}; renew it with `tiercel-certs renew`"),
             ),
@@ -105,7 +105,7 @@ impl Certificate {
         match files.map(|files| Credentials::load(files, Role::Agent)) {
             Some(Err(error)) => (State::Failed, error.to_string()),
             Some(Ok(_)) | None => {
-                let reason = "the agent has not joined yet; alerts wait in the spool";
+                let reason = "the agent has not joined yet; alerts are queued in the spool";
                 (State::Degraded, reason.to_owned())
             }
         }
@@ -117,8 +117,8 @@ impl Certificate {
 }
 
 fn time_left(credentials: &Credentials) -> Duration {
-    let left = credentials.not_after().duration_since(SystemTime::now());
-    left.unwrap_or_default()
+    let remaining = credentials.not_after().duration_since(SystemTime::now());
+    remaining.unwrap_or_default()
 }
 
 /// Replaces the certificate before it expires.
@@ -135,41 +135,41 @@ impl Renewal {
     /// Renews the certificate whenever it is about to expire. Never returns.
     pub(super) async fn run(self) {
         let mut attempted_at = Instant::now();
-        let mut pause = Duration::ZERO;
+        let mut backoff = Duration::ZERO;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(credentials) = self.certificate.credentials.get() else {
                 continue;
             };
 
-            // Somebody may have replaced the files while the connection stays open. If they are
-            // invalid, the next connection logs that.
+            // The files may be replaced while a connection is open. If they are invalid, the next
+            // connection attempt logs the error.
             drop(credentials.refresh());
 
-            let left = time_left(credentials);
-            if !credentials.are_renewable() || left >= RENEW_BEFORE {
+            let remaining = time_left(credentials);
+            if !credentials.is_renewable() || remaining >= RENEW_BEFORE {
                 self.certificate.set_renewal_error(None);
-                pause = Duration::ZERO;
+                backoff = Duration::ZERO;
                 continue;
             }
 
-            if left.is_zero() {
-                pause = pause.min(PAUSE_MAX_IF_EXPIRED);
+            if remaining.is_zero() {
+                backoff = backoff.min(EXPIRED_BACKOFF_MAX);
             }
-            if attempted_at.elapsed() >= pause {
+            if attempted_at.elapsed() >= backoff {
                 let error = self.renew(credentials).await.err();
                 self.certificate.set_renewal_error(error);
                 attempted_at = Instant::now();
-                pause = (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+                backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
             }
         }
     }
 
-    /// Asks one aggregator after the other. The error is that of the first one.
+    /// Tries each aggregator in turn. If they all fail, returns the first error.
     async fn renew(&self, credentials: &Credentials) -> Result<(), String> {
         let mut first_error = None;
-        for address in self.members.with(&self.aggregators) {
-            let Err(error) = self.renew_at(credentials, &address).await else {
+        for address in self.members.merged_with(&self.aggregators) {
+            let Err(error) = self.renew_via(credentials, &address).await else {
                 tracing::info!(address, "renewed certificate");
                 return Ok(());
             };
@@ -179,7 +179,7 @@ impl Renewal {
         Err(first_error.unwrap_or_default())
     }
 
-    async fn renew_at(&self, credentials: &Credentials, address: &str) -> anyhow::Result<()> {
+    async fn renew_via(&self, credentials: &Credentials, address: &str) -> anyhow::Result<()> {
         let request = SigningRequest::create()?;
         let channel = ClientTls::new(credentials)
             .connect(address, self.server_name.as_deref())
@@ -193,15 +193,15 @@ impl Renewal {
             .map_err(|status| WireError::from(&status))?
             .into_inner();
 
-        // The old files stay unless the new ones work.
+        // Keep the old files unless the new certificate verifies.
         verify_issued(&renewed.certificate, &renewed.ca)
             .context("the new certificate is invalid")?;
 
-        // In Kubernetes, the file is read-only, and the kubelet updates it.
+        // In Kubernetes, the CA file is read-only, and the kubelet updates it.
         if let Err(error) = replace_ca_file(&self.files.ca, &renewed.ca) {
-            tracing::warn!(%error, "failed to store the CA certificates of the cluster");
-            let known = std::fs::read_to_string(&self.files.ca)?;
-            verify_issued(&renewed.certificate, &known).map_err(|_| error)?;
+            tracing::warn!(%error, "failed to save cluster CA certificates");
+            let existing_ca = std::fs::read_to_string(&self.files.ca)?;
+            verify_issued(&renewed.certificate, &existing_ca).map_err(|_| error)?;
         }
 
         request.save(&renewed.certificate, &self.files)?;

@@ -1,4 +1,4 @@
-//! Runs the requests of the cluster beside the connection, so that none of them delays an alert.
+//! Handles requests from the cluster in the background, so that they never delay alerts.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 use tiercel_proto::v1::{self, agent_request, agent_response, forward_request};
 use tokio::sync::{Semaphore, mpsc};
 
-/// Limit for the requests that run at a time. Further ones are answered with an error.
-const RUNNING_MAX: usize = 4;
+/// The maximum number of concurrent requests. Additional requests get an error response.
+const CONCURRENT_REQUESTS_MAX: usize = 4;
 
-/// Limit for the time of a request, whatever the cluster permits.
+/// Caps the request timeout set by the cluster.
 const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
-/// Answers requests of the cluster.
+/// Handles requests from the cluster.
 pub trait RequestHandler: std::fmt::Debug + Send + Sync {
-    /// Returns the answer, if possible before the deadline. This method may block.
+    /// Returns the response, before the deadline if possible. May block.
     fn handle(&self, request: agent_request::Kind, deadline: Instant) -> agent_response::Kind;
 }
 
-/// The handler of requests, which exists only once detection has started. Clones share it.
+/// A shared slot for the request handler, which is empty until detection starts.
 #[derive(Debug, Clone)]
 pub(super) struct SharedHandler {
     pub(super) handler: Arc<OnceLock<Arc<dyn RequestHandler>>>,
@@ -29,13 +29,13 @@ impl Default for SharedHandler {
     fn default() -> Self {
         Self {
             handler: Arc::default(),
-            permits: Arc::new(Semaphore::new(RUNNING_MAX)),
+            permits: Arc::new(Semaphore::new(CONCURRENT_REQUESTS_MAX)),
         }
     }
 }
 
 impl SharedHandler {
-    /// Starts to answer a request. The answer is dropped if the stream has ended meanwhile.
+    /// Starts handling a request. The response is dropped if the stream closes first.
     pub(super) fn start(
         &self,
         request: v1::AgentRequest,
@@ -48,31 +48,31 @@ impl SharedHandler {
                 kind: Some(kind),
             })),
         };
-        let refuse = |reason: &str| {
-            // Without room in the stream, the cluster reports that the agent did not answer.
+        let reject = |reason: &str| {
+            // If the stream is full, the cluster will report that the agent didn't respond.
             drop(stream.try_send(message(agent_response::Kind::Error(reason.to_owned()))));
         };
 
         let Some(kind) = request.kind else {
-            return refuse("its version does not know this request");
+            return reject("this agent version does not support the request");
         };
         let Some(handler) = self.handler.get().cloned() else {
-            return refuse("it is starting");
+            return reject("the agent is still starting");
         };
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
-            return refuse("it is busy with other requests");
+            return reject("the agent is busy with other requests");
         };
 
-        // Half of the time is for the work, so that a partial answer arrives in time.
+        // Give the handler half of the timeout, so that a partial response still arrives in time.
         let timeout = Duration::from_millis(request.timeout_millis.into()).min(TIMEOUT_MAX);
         let deadline = Instant::now() + timeout / 2;
 
         // A weak sender does not keep the stream open.
         let stream = stream.downgrade();
         tokio::task::spawn_blocking(move || {
-            let answer = message(handler.handle(kind, deadline));
+            let response = message(handler.handle(kind, deadline));
             if let Some(stream) = stream.upgrade() {
-                drop(stream.blocking_send(answer));
+                drop(stream.blocking_send(response));
             }
             drop(permit);
         });

@@ -1,7 +1,8 @@
-//! Decides when to connect, which lane to send, when to pause it, and when to try another
+//! Decides when to connect, which lane to send from, when to pause a lane, and when to try another
 //! aggregator.
 //!
-//! Pure: time and randomness are arguments, and the actions are returned as commands.
+//! The state machine is pure: time and randomness are passed in, and actions are returned as
+//! commands.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -10,35 +11,34 @@ use tiercel_proto::{Lane, Sequence};
 
 use super::spool::StreamId;
 
-/// The limit for the unacked batches of one lane. Four batches hide the latency of a quorum, and
-/// limit the retransmission after a failure to 1,000 alerts per lane.
+/// The maximum number of unacked batches per lane. Four is enough to hide quorum latency, and
+/// limits retransmissions after a failure to 1,000 alerts per lane.
 pub(super) const WINDOW_BATCHES_MAX: usize = 4;
 
-/// Shortest delay before a reconnect: a failover stays unnoticed by users.
+/// The minimum reconnect delay, short enough that users don't notice a failover.
 const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(250);
 
-/// Longest delay before a reconnect. With it, 10,000 agents make 300 attempts per second.
+/// The maximum reconnect delay. At this rate, 10,000 agents make about 300 attempts per second.
 const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// Time without an ack after which the agent tries another aggregator. An election takes only a few
+/// How long to wait for an ack before trying another aggregator. An election takes only a few
 /// seconds.
 const ACK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Longest pause of a lane that an aggregator can request.
+/// The longest time that an aggregator can pause a lane for.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Shortest pause after a rejection, so that the other batches in the window do not cause a
-/// retransmission each.
+/// The minimum pause after a rejection, so that the other batches in the window don't each trigger
+/// a retransmission.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// The limit for the member addresses that are accepted from the cluster. A cluster has at most
-/// five members.
+/// The maximum number of member addresses to accept. A cluster has at most five members.
 const MEMBERS_MAX: usize = 16;
 
 /// How often the agent sends a heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Everything that can happen to the uplink.
+/// An event that drives the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Input {
     /// Time has passed, or the spool has changed.
@@ -48,39 +48,34 @@ pub(super) enum Input {
     },
     /// The requested connection is established.
     Connected,
-    /// The cluster should get the next heartbeat now.
+    /// The agent's status changed, so a heartbeat is due now.
     StatusChanged,
     /// The requested connection failed or was closed.
     Disconnected {
-        /// Determines the delay before the reconnect.
+        /// Randomizes the reconnect delay.
         jitter: Jitter,
     },
     /// A batch was sent.
     Sent {
-        /// The stream of the batch.
         stream: StreamId,
-        /// The sequence after its last item.
+        /// One past the last item's sequence number.
         end: Sequence,
     },
-    /// The cluster has stored the stream up to and including the sequence.
-    Acked {
-        stream: StreamId,
-        /// The last stored sequence.
-        through: Sequence,
-    },
-    /// The cluster rejected a batch and all later batches of the lane.
+    /// The cluster stored the stream up to and including `through`.
+    Acked { stream: StreamId, through: Sequence },
+    /// The cluster rejected a batch, along with all later batches in the lane.
     Rejected {
         lane: Lane,
-        /// The stream of the batch; `None` stands for the stream of the oldest unacked batch.
+        /// The batch's stream. Defaults to the oldest unacked batch's stream.
         stream: Option<StreamId>,
         /// How long to pause the lane.
         pause: Duration,
-        /// The sequence that the cluster expects, if the batch had another one.
+        /// The sequence number that the cluster expects, if the batch didn't match it.
         expected: Option<Sequence>,
     },
     /// The cluster sent its current members.
     Members {
-        /// The addresses at which the members accept agents.
+        /// The addresses where the members listen for agents.
         addresses: Vec<String>,
     },
     /// The aggregator belongs to a cluster that was replaced by a recovered or restored one.
@@ -114,29 +109,28 @@ pub(super) enum Command {
         /// The reason, for the log.
         reason: &'static str,
     },
-    /// Send the next batch of the lane from the spool, and report it as [`Input::Sent`].
+    /// Send the lane's next batch from the spool, and report it as [`Input::Sent`].
     Send(Lane),
     SendHeartbeat,
     /// Remove acked alerts from the spool.
     Ack {
         stream: StreamId,
-        /// The last stored sequence.
+        /// The last sequence number stored.
         through: Sequence,
     },
-    /// Continue the stream at the sequence that the cluster expects.
+    /// Resume the stream at the sequence number that the cluster expects.
     Expect {
         stream: StreamId,
-        /// The expected sequence.
         sequence: Sequence,
     },
-    /// Continue the lane at the first unacked alert.
+    /// Rewind the lane to its first unacked alert.
     Rewind(Lane),
 }
 
 /// The state of the uplink.
 #[derive(Debug)]
 pub(super) struct StateMachine {
-    /// The configured addresses, then those that the cluster sent.
+    /// The configured addresses, followed by the ones sent by the cluster.
     addresses: Vec<String>,
     /// The number of configured addresses, which are never removed.
     configured: usize,
@@ -154,26 +148,25 @@ enum Phase {
     },
     Connecting,
     Connected {
-        /// When the last ack arrived, or when there was last nothing to ack.
+        /// The last time that an ack arrived or the connection was idle.
         progress_at: Instant,
         heartbeat_at: Instant,
     },
-    /// A disconnect was requested and is not confirmed yet.
+    /// A disconnect was requested but hasn't been confirmed yet.
     Closing,
 }
 
-/// The unacked batches of one lane.
+/// One lane's unacked batches.
 #[derive(Debug, Default)]
 struct Window {
-    /// The stream of each unacked batch, and the sequence after its last item; oldest first.
+    /// Each unacked batch's stream and exclusive end sequence number, oldest first.
     sent: VecDeque<(StreamId, Sequence)>,
     paused_until: Option<Instant>,
-    /// The number of batches without a response, including those removed from `sent` by a
-    /// rejection.
-    unanswered: usize,
-    /// How many of the unanswered batches were sent before the last ack arrived. While the leader
-    /// changes, such a batch can reach the log before the acked batch. If it is then rejected, the
-    /// sequence that the rejection expects may be out of date.
+    /// The number of batches awaiting a response, including any removed from `sent` by a rejection.
+    in_flight: usize,
+    /// How many in-flight batches were sent before the last ack arrived. During a leader change,
+    /// one of these can reach the log ahead of the acked batch. If it is rejected, the expected
+    /// sequence number in the rejection may be stale.
     older_than_ack: usize,
 }
 
@@ -200,7 +193,7 @@ impl StateMachine {
         }
     }
 
-    /// Applies one input and returns the actions that follow from it.
+    /// Applies one input and returns the resulting commands.
     pub(super) fn handle(&mut self, input: Input, now: Instant) -> Vec<Command> {
         match input {
             Input::Tick { unsent } => self.tick(unsent, now),
@@ -213,7 +206,7 @@ impl StateMachine {
             }
             Input::StatusChanged => {
                 if let Phase::Connected { heartbeat_at, .. } = &mut self.phase {
-                    // The next heartbeat carries the new status, so it becomes due at once.
+                    // Send the new status right away.
                     *heartbeat_at = now;
                 }
                 Vec::new()
@@ -222,7 +215,7 @@ impl StateMachine {
             Input::Sent { stream, end } => {
                 let window = &mut self.lanes[stream.lane.index()];
                 window.sent.push_back((stream, end));
-                window.unanswered += 1;
+                window.in_flight += 1;
                 Vec::new()
             }
             Input::Acked { stream, through } => self.acked(stream, through, now),
@@ -239,16 +232,17 @@ impl StateMachine {
             Input::Superseded => {
                 self.phase = Phase::Closing;
                 vec![Command::Disconnect {
-                    reason: "its cluster was replaced by a recovered or restored one",
+                    reason: "aggregator belongs to a cluster that was replaced by a recovered or \
+                         restored one",
                 }]
             }
         }
     }
 
-    /// Replaces the addresses that the cluster has sent, which follow the configured addresses. The
-    /// agent needs them because all configured aggregators may be decommissioned some day.
+    /// Replaces the cluster-provided addresses, keeping the configured ones. The agent needs the
+    /// cluster's list because every configured aggregator may eventually be decommissioned.
     fn update_members(&mut self, members: Vec<String>) {
-        // An aggregator that is not part of a cluster yet knows no members.
+        // An aggregator that hasn't joined a cluster yet reports no members.
         if members.is_empty() {
             return;
         }
@@ -301,10 +295,8 @@ impl StateMachine {
         }
     }
 
-    /// Closes a connection that has stalled. Otherwise sends a heartbeat if it is due, and a batch.
-    /// `unsent` says for each lane whether it has alerts to send. `progress_at` is when the last
-    /// ack arrived or there was last nothing to ack, and `heartbeat_at` is when the next heartbeat
-    /// is due.
+    /// Closes the connection if it has stalled. Otherwise, sends a heartbeat if one is due, and the
+    /// next batch.
     fn tick_connected(
         &mut self,
         unsent: [bool; 3],
@@ -334,8 +326,7 @@ impl StateMachine {
             heartbeat_at,
         };
 
-        // Only one batch is sent, from the most urgent lane. The caller ticks again after each
-        // batch.
+        // Send only one batch, from the most urgent lane. The caller ticks again after each batch.
         let lane = Lane::ALL
             .into_iter()
             .find(|lane| unsent[lane.index()] && self.lanes[lane.index()].may_send(now));
@@ -344,8 +335,8 @@ impl StateMachine {
     }
 
     fn disconnected(&mut self, jitter: Jitter, now: Instant) -> Vec<Command> {
-        // Decorrelated jitter: agents that lost the same aggregator do not reconnect at the same
-        // time.
+        // Decorrelated jitter keeps agents that lost the same aggregator from reconnecting in
+        // lockstep.
         self.reconnect_delay = jitter
             .between(RECONNECT_DELAY_MIN, self.reconnect_delay * 3)
             .min(RECONNECT_DELAY_MAX);
@@ -366,12 +357,12 @@ impl StateMachine {
 
         let Window {
             sent,
-            unanswered,
+            in_flight,
             older_than_ack,
             ..
         } = &mut self.lanes[stream.lane.index()];
-        *unanswered = unanswered.saturating_sub(1);
-        *older_than_ack = *unanswered;
+        *in_flight = in_flight.saturating_sub(1);
+        *older_than_ack = *in_flight;
         while sent
             .front()
             .is_some_and(|(front, end)| *front == stream && *end <= through.plus(1))
@@ -381,8 +372,8 @@ impl StateMachine {
         vec![Command::Ack { stream, through }]
     }
 
-    /// Pauses the lane, and makes it start again at its first unacked alert. `expected` is the
-    /// sequence at which the cluster wants the stream to continue, if the rejection names one.
+    /// Pauses the lane and rewinds it to its first unacked alert, or to `expected` if the rejection
+    /// specifies a sequence number.
     fn rejected(
         &mut self,
         lane: Lane,
@@ -393,15 +384,13 @@ impl StateMachine {
     ) -> Vec<Command> {
         let window = &mut self.lanes[lane.index()];
 
-        // `older_than_ack` counts the unanswered batches that were sent before the last ack
-        // arrived. The sequence that the cluster expects is ignored in the rejection of such a
-        // batch, because it may be out of date.
+        // Ignore the expected sequence number if the batch predates the last ack, because it may be
+        // stale.
         let expected = expected.filter(|_| window.older_than_ack == 0);
         window.older_than_ack = window.older_than_ack.saturating_sub(1);
-        window.unanswered = window.unanswered.saturating_sub(1);
+        window.in_flight = window.in_flight.saturating_sub(1);
 
-        // The window is empty if an earlier rejection has already rewound the lane, so nothing is
-        // left to do.
+        // An empty window means that an earlier rejection already rewound the lane.
         let Some((oldest, _)) = window.sent.front().copied() else {
             return Vec::new();
         };

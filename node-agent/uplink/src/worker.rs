@@ -1,5 +1,5 @@
-//! The worker: one thread that owns the spool and executes the commands of the state machine. No
-//! other thread writes to the spool.
+//! The worker thread, which owns the spool and executes the state machine's commands. No other
+//! thread writes to the spool.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -22,42 +22,43 @@ use super::outgoing::Outgoing;
 use super::spool::{Batch, BatchLimits, Spool, StreamId};
 use super::state_machine::{Command, Input, Jitter, StateMachine};
 
-/// The capacity of the worker's queues, which hold some 10,000 alerts. While a queue is full,
-/// detection waits.
+/// Capacity of the worker's queues, enough for about 10,000 alerts. Detection blocks while a queue
+/// is full.
 pub(super) const COMMANDS_MAX: usize = 256;
 
-/// After appending this many non-critical alerts, which takes a few milliseconds, the worker
-/// handles commands again.
-const TURN_ALERTS_MAX: usize = 1_024;
+/// How many non-critical alerts the worker appends before it checks for commands again. Appending
+/// this many takes a few milliseconds.
+const ALERTS_PER_STEP_MAX: usize = 1_024;
 
-/// Size of a batch: large enough that one fsync of the cluster stores many alerts, far below the
-/// limit of a gRPC message.
+/// Large enough to amortize the cluster's fsync over many alerts, but well below the gRPC message
+/// size limit.
 const BATCH_LIMITS: BatchLimits = BatchLimits {
     items_max: 256,
     bytes_max: 512 * 1024,
 };
 
-/// How long alerts below critical may stay in the page cache. A power failure loses at most these.
+/// How long non-critical alerts may remain unsynced in the page cache. This bounds the loss from a
+/// power failure.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The status that the worker updates after each step.
 pub(super) type SharedStatus = Arc<Mutex<UplinkStatus>>;
 
-/// Holds the latest rule bundle that the cluster has asked the agent to use, and the
-/// status of the bundle that the agent reports back. All clones share these values.
+/// The rule bundle that the cluster most recently requested, and the bundle status that the agent
+/// reports back. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct BundleExchange {
-    wanted: watch::Sender<Option<v1::UseBundle>>,
+    requested: watch::Sender<Option<v1::UseBundle>>,
     status: watch::Sender<Option<v1::BundleStatus>>,
 }
 
 impl BundleExchange {
-    /// Returns the last message of the cluster.
-    pub fn wanted(&self) -> Option<v1::UseBundle> {
-        self.wanted.borrow().clone()
+    /// Returns the cluster's latest bundle request.
+    pub fn requested(&self) -> Option<v1::UseBundle> {
+        self.requested.borrow().clone()
     }
 
-    /// Returns whether the active rules are those of a bundle in its canary period.
+    /// Returns whether the active bundle is in its canary period.
     pub fn is_in_canary_period(&self) -> bool {
         self.status
             .borrow()
@@ -65,10 +66,10 @@ impl BundleExchange {
             .is_some_and(|status| status.in_canary_period)
     }
 
-    /// Sets the status of the bundle in heartbeats. A change triggers a heartbeat at once.
+    /// Sets the bundle status reported in heartbeats. A change triggers an immediate heartbeat.
     pub fn report(&self, status: v1::BundleStatus) {
         self.status
-            .send_if_modified(|known| known.replace(status) != *known);
+            .send_if_modified(|current| current.replace(status) != *current);
     }
 }
 
@@ -79,8 +80,8 @@ pub(super) struct Worker {
     state: StateMachine,
     members: KnownMembers,
     inbox: mpsc::Receiver<WorkerCommand>,
-    /// The queue of non-critical alerts. It is separate so that a flood of these alerts delays
-    /// neither critical alerts nor acks.
+    /// Non-critical alerts have their own queue so that a flood can't delay critical alerts or
+    /// acks.
     bulk: mpsc::Receiver<Vec<Outgoing>>,
     connection: mpsc::Sender<ConnectionCommand>,
     status: SharedStatus,
@@ -91,21 +92,21 @@ pub(super) struct Worker {
     node_addresses: NodeAddresses,
     bundles: BundleExchange,
     bundle_status: watch::Receiver<Option<v1::BundleStatus>>,
-    /// The callers that wait for a flush, each with its deadline.
+    /// Callers waiting for a flush, and their deadlines.
     flushes: Vec<(Instant, oneshot::Sender<u64>)>,
     sync_at: Instant,
     has_unsynced_critical: bool,
-    /// The reason of the last logged rejection. An ack clears it.
+    /// The most recently logged rejection reason. Cleared by an ack.
     logged_rejection: Option<String>,
     /// Whether the aggregator belongs to a cluster that was replaced.
     is_superseded: bool,
-    has_said_goodbye: bool,
+    has_sent_goodbye: bool,
     agent_version: String,
     boot_id: String,
     kernel_release: String,
 }
 
-/// The part of the status that the worker itself counts.
+/// The status fields that the worker tracks itself.
 #[derive(Debug)]
 struct Counters {
     sent: u64,
@@ -134,7 +135,7 @@ impl Worker {
         };
         let bundles = BundleExchange::default();
 
-        let members = KnownMembers::of(&config.spool.directory);
+        let members = KnownMembers::in_directory(&config.spool.directory);
         let mut state = StateMachine::new(config.aggregators.clone(), now);
         let addresses = members.read();
         state.handle(Input::Members { addresses }, now);
@@ -160,7 +161,7 @@ impl Worker {
             has_unsynced_critical: false,
             logged_rejection: None,
             is_superseded: false,
-            has_said_goodbye: false,
+            has_sent_goodbye: false,
             agent_version: config.agent_version.clone(),
             boot_id: config.boot_id.clone(),
             kernel_release: config.kernel_release.clone(),
@@ -186,11 +187,10 @@ impl Worker {
                     Some(command) => self.handle_all(command),
                     None => break,
                 },
-                // `bulk` is the queue of the non-critical alerts.
                 Some(alerts) = self.bulk.recv() => self.spool.append(&alerts, Instant::now()),
                 () = tokio::time::sleep_until(wake_at.into()) => {}
             }
-            self.append_bulk(TURN_ALERTS_MAX);
+            self.append_bulk(ALERTS_PER_STEP_MAX);
 
             let now = Instant::now();
             self.sync(now);
@@ -217,7 +217,7 @@ impl Worker {
 
     fn wake_at(&self, now: Instant) -> Instant {
         let flush = self.flushes.iter().map(|(deadline, _)| *deadline).min();
-        let tick_at = if self.has_said_goodbye {
+        let tick_at = if self.has_sent_goodbye {
             self.sync_at
         } else {
             self.state.next_tick(now)
@@ -237,7 +237,7 @@ impl Worker {
         }
     }
 
-    /// Appends queued alerts below critical until the limit is reached.
+    /// Appends queued non-critical alerts until `limit` is reached.
     fn append_bulk(&mut self, mut limit: usize) {
         while limit > 0
             && let Ok(alerts) = self.bulk.try_recv()
@@ -255,7 +255,8 @@ impl Worker {
                 self.spool.append(&alerts, now);
             }
             WorkerCommand::Report(report) => {
-                // The cluster needs new rules at once, for the advice in its notifications.
+                // The cluster needs new rules right away, because notifications include each rule's
+                // advice.
                 if report.rules != self.report.rules {
                     self.apply(Input::StatusChanged, now);
                 }
@@ -271,8 +272,8 @@ impl Worker {
                 self.flushes.push((deadline, done));
             }
             WorkerCommand::Goodbye(done) => {
-                self.has_said_goodbye = true;
-                self.command_connection(ConnectionCommand::Goodbye {
+                self.has_sent_goodbye = true;
+                self.send_to_connection(ConnectionCommand::Goodbye {
                     attempt: self.attempt,
                     done,
                 });
@@ -280,8 +281,7 @@ impl Worker {
         }
     }
 
-    /// Updates the status after an event of the connection, and passes the event to the state
-    /// machine.
+    /// Updates the connection status and forwards the event to the state machine.
     fn handle_event(&mut self, event: ConnectionEvent, now: Instant) {
         match event {
             ConnectionEvent::Connected => {
@@ -295,11 +295,11 @@ impl Worker {
                 }
                 self.apply(Input::Connected, now);
             }
-            ConnectionEvent::Disconnected { .. } if self.has_said_goodbye => {
+            ConnectionEvent::Disconnected { .. } if self.has_sent_goodbye => {
                 self.counters.connection = ConnectionState::Disconnected { reason: None };
             }
             ConnectionEvent::Disconnected { reason } => {
-                tracing::warn!(%reason, "not connected to any aggregator, alerts are kept in the spool");
+                tracing::warn!(%reason, "not connected to any aggregator, keeping alerts in the spool");
                 self.counters.connection = ConnectionState::Disconnected {
                     reason: Some(reason),
                 };
@@ -314,26 +314,29 @@ impl Worker {
         }
     }
 
-    /// Handles a response of the aggregator, and returns the input for the state machine that
-    /// follows from it, if any. Invalid responses are ignored.
+    /// Handles an aggregator response and returns the resulting state machine input, if any.
+    /// Invalid responses are ignored.
     fn handle_response(&mut self, response: v1::ForwardResponse) -> Option<Input> {
         if self.is_superseded {
-            // The cluster of this aggregator was replaced by a recovered or restored one, so the
-            // connection is being closed.
+            // This aggregator's cluster was replaced by a recovered or restored one, so the
+            // connection is already being closed.
             return None;
         }
 
         match response.kind? {
             forward_response::Kind::Ack(ack) => {
                 let Some(stream) = stream_id(&ack.spool_id, ack.generation, ack.lane) else {
-                    tracing::warn!(?ack, "ignored ack of an invalid stream");
+                    tracing::warn!(?ack, "ignoring ack for an invalid stream");
                     return None;
                 };
                 let through = Sequence(ack.sequence);
-                let unverified = ack.unverified_time_unix_nanos.map(Timestamp);
-                if self.spool.contradicts(stream, through, unverified) {
-                    let reason = "the cluster has other alerts with the same IDs; \
-                        this machine was probably reverted, cloned or renamed";
+                let unverified_time = ack.unverified_time_unix_nanos.map(Timestamp);
+                if self
+                    .spool
+                    .conflicts_with_ack(stream, through, unverified_time)
+                {
+                    let reason = "the cluster has different alerts with the same IDs; this machine was \
+                         probably reverted, cloned or renamed";
                     return Some(self.resolve_conflict(stream, reason));
                 }
 
@@ -348,7 +351,7 @@ impl Worker {
                 self.counters.rejected += 1;
                 self.log_rejection(&retry);
 
-                // In the protocol, the expected sequence 0 means that none is expected.
+                // On the wire, 0 means that no particular sequence number is expected.
                 Some(Input::Rejected {
                     lane: Lane::from_number(retry.lane)?,
                     stream: stream_id(&retry.spool_id, retry.generation, retry.lane),
@@ -358,7 +361,7 @@ impl Worker {
                 })
             }
             forward_response::Kind::Members(members) => {
-                // The spool does not accept a cluster that it knows to be replaced.
+                // The spool rejects clusters that are known to have been replaced.
                 self.is_superseded = !self
                     .spool
                     .accept_cluster(&members.cluster_id, &members.ancestors);
@@ -371,8 +374,8 @@ impl Worker {
                     })
                 }
             }
-            forward_response::Kind::UseBundle(wanted) => {
-                self.bundles.wanted.send_replace(Some(wanted));
+            forward_response::Kind::UseBundle(request) => {
+                self.bundles.requested.send_replace(Some(request));
                 None
             }
             forward_response::Kind::SendRules(v1::SendRules {}) => {
@@ -381,21 +384,22 @@ impl Worker {
             }
             forward_response::Kind::ActivityAck(ack) => {
                 let attempt = Some(self.attempt);
-                let activity = self.activity.take_if(|it| it.sent_on == attempt)?;
-                // Sending the answer fails if the journal has stopped, which is harmless.
-                activity.answer.send(ack.outcome()).unwrap_or_default();
+                let activity = self
+                    .activity
+                    .take_if(|pending| pending.sent_on == attempt)?;
+                // Fails harmlessly if the journal has stopped.
+                activity.reply.send(ack.outcome()).unwrap_or_default();
                 None
             }
-            // The connection answers requests itself.
+            // The connection handles requests itself.
             forward_response::Kind::Request(_) => None,
         }
     }
 
-    /// Gives the unacked alerts of a stream new IDs, because the cluster may have other alerts
-    /// under their current IDs. Returns the input that makes the state machine send the alerts
-    /// again.
+    /// Assigns new IDs to a stream's unacked alerts, because the cluster may have different alerts
+    /// under the current ones. Returns the input that makes the state machine resend them.
     fn resolve_conflict(&mut self, stream: StreamId, reason: &str) -> Input {
-        tracing::warn!(%stream, reason, "sending the unacked alerts under new IDs");
+        tracing::warn!(%stream, reason, "resending unacked alerts with new IDs");
         self.counters.rejected += 1;
         self.spool.rename(stream);
         Input::Rejected {
@@ -406,20 +410,21 @@ impl Worker {
         }
     }
 
-    /// Sends the description of the rules, unless it is too large.
+    /// Sends the rule set description, unless it is too large.
     fn send_rules(&mut self) {
         let description = self.report.rules.clone();
         if description.len() > RULES_BYTES_MAX {
             tracing::debug!(
                 bytes = description.len(),
-                "rules are too large to be shown by the cluster"
+                "rule set is too large for the cluster to display"
             );
         } else {
             self.request(forward_request::Kind::Rules(v1::Rules { description }));
         }
     }
 
-    /// Logs each reason once until the next ack: a busy cluster rejects many batches per second.
+    /// Warns once per reason until the next ack, because a busy cluster rejects many batches per
+    /// second.
     fn log_rejection(&mut self, retry: &v1::Retry) {
         let v1::Retry {
             lane,
@@ -435,7 +440,7 @@ impl Worker {
         }
     }
 
-    /// Writes critical alerts to disk before they are sent, the others within [`SYNC_INTERVAL`].
+    /// Syncs critical alerts to disk before they are sent, and all others within [`SYNC_INTERVAL`].
     fn sync(&mut self, now: Instant) {
         if std::mem::take(&mut self.has_unsynced_critical) {
             self.spool.sync(Lane::Critical, now);
@@ -460,8 +465,8 @@ impl Worker {
 
     /// Sends batches until every window is full or every lane is empty.
     fn send_all(&mut self, now: Instant) {
-        // After the goodbye, a heartbeat would announce the agent as connected again.
-        while !self.has_said_goodbye {
+        // A heartbeat after the goodbye would mark the agent as connected again.
+        while !self.has_sent_goodbye {
             let unsent = Lane::ALL.map(|lane| self.spool.has_unsent(lane, now));
             if !self.apply(Input::Tick { unsent }, now) {
                 return;
@@ -469,9 +474,9 @@ impl Worker {
         }
     }
 
-    /// Queues activity from the journal behind all alerts that the uplink has received so far. The
-    /// activity thus never reaches the cluster before the alert that begins its incident. It does
-    /// not wait for later alerts, so a steady stream of alerts cannot delay it for ever.
+    /// Queues journal activity behind all alerts received so far, so that it never reaches the
+    /// cluster before the alert that opens its incident. The activity doesn't wait for later
+    /// alerts, so a steady stream of alerts can't starve it.
     fn queue_activity(&mut self, mut activity: PendingActivity) {
         for _ in 0..self.bulk.len() {
             self.append_bulk(1);
@@ -481,14 +486,14 @@ impl Worker {
         self.activity = Some(activity);
     }
 
-    /// Sends the queued activity if it is its turn.
+    /// Sends the queued activity once the alerts ahead of it are no longer pending.
     fn send_activity(&mut self) {
         let Some(activity) = &mut self.activity else {
             return;
         };
         let is_connected = matches!(self.counters.connection, ConnectionState::Connected { .. })
             && !self.is_superseded
-            && !self.has_said_goodbye;
+            && !self.has_sent_goodbye;
         let counts = self.spool.counts();
         let settled = (counts.recovered + counts.spooled).saturating_sub(counts.pending);
 
@@ -502,8 +507,8 @@ impl Worker {
         }
     }
 
-    /// Executes the commands that follow from an input. Returns whether a batch was sent, so that
-    /// there may be more to send.
+    /// Feeds `input` to the state machine and executes the resulting commands. Returns whether a
+    /// batch was sent, in which case there may be more to send.
     fn apply(&mut self, input: Input, now: Instant) -> bool {
         let commands = self.state.handle(input, now);
         let has_sent = commands
@@ -515,18 +520,17 @@ impl Worker {
         has_sent
     }
 
-    /// Executes a command of the state machine, on the connection or on the spool.
     fn execute(&mut self, command: Command, now: Instant) {
         match command {
             Command::Connect { address } => {
-                // Each connection gets a new number, so that messages about an earlier one can be
+                // Number each attempt so that stale messages about an earlier connection can be
                 // ignored.
                 self.attempt = Attempt(self.attempt.0 + 1);
                 self.counters.connection = ConnectionState::Connecting {
                     address: address.clone(),
                 };
                 let hello = self.hello();
-                self.command_connection(ConnectionCommand::Connect {
+                self.send_to_connection(ConnectionCommand::Connect {
                     attempt: self.attempt,
                     address,
                     hello,
@@ -534,7 +538,7 @@ impl Worker {
             }
             Command::Disconnect { reason } => {
                 tracing::warn!(%reason, "disconnecting from aggregator");
-                self.command_connection(ConnectionCommand::Disconnect {
+                self.send_to_connection(ConnectionCommand::Disconnect {
                     attempt: self.attempt,
                 });
             }
@@ -550,7 +554,7 @@ impl Worker {
             Command::Ack { stream, through } => {
                 self.spool.ack(stream, through);
             }
-            Command::Expect { stream, sequence } => self.spool.expect(stream, sequence),
+            Command::Expect { stream, sequence } => self.spool.rewind_to_expected(stream, sequence),
             Command::Rewind(lane) => self.spool.rewind(lane),
         }
     }
@@ -578,15 +582,15 @@ impl Worker {
 
     fn request(&mut self, kind: forward_request::Kind) {
         let request = Box::new(v1::ForwardRequest { kind: Some(kind) });
-        self.command_connection(ConnectionCommand::Request {
+        self.send_to_connection(ConnectionCommand::Request {
             attempt: self.attempt,
             request,
         });
     }
 
-    fn command_connection(&mut self, command: ConnectionCommand) {
-        // The queue cannot fill up, because each lane has only a few unacked batches. If a request
-        // were lost all the same, it would be sent again after the ack timeout.
+    fn send_to_connection(&mut self, command: ConnectionCommand) {
+        // The queue can't fill up, because each lane has only a few batches in flight. Even if a
+        // request were lost, it would be resent after the ack timeout.
         if let Err(error) = self.connection.try_send(command) {
             tracing::error!(%error, "failed to send a command to the connection");
         }
@@ -599,7 +603,7 @@ impl Worker {
             spool_id: self.spool.id().0.to_vec().into(),
             generation: self.spool.generation().0,
             kernel_release: self.kernel_release.clone(),
-            // The connection replaces this value before it sends the hello.
+            // Filled in by the connection before it sends the hello.
             is_kubernetes_node: false,
         }
     }
@@ -610,8 +614,8 @@ impl Worker {
             .unwrap_or_default();
         let report = self.report.clone();
 
-        // The first heartbeat can precede the first report. It must not make the cluster ask for
-        // rules, because an agent is asked only twice in a minute.
+        // The first heartbeat can precede the first report. It must not prompt the cluster to
+        // request the rules, because such requests are limited to two per agent per minute.
         let rules_description_sha256 = if report.rules.is_empty() {
             String::new()
         } else {
@@ -641,25 +645,25 @@ impl Worker {
                     dropped,
                 })
                 .collect(),
-            // The connection adds the components.
+            // Filled in by the connection.
             components: Vec::new(),
             addresses: self.node_addresses.get(Instant::now()),
             bundle: self.bundle_status.borrow().clone(),
         }
     }
 
-    /// Answers the flushes for which no alert is pending any more, or whose deadline has passed.
+    /// Completes each flush once no alerts are pending or its deadline has passed.
     fn complete_flushes(&mut self, now: Instant) {
         if self.flushes.is_empty() {
             return;
         }
 
         let pending = self.spool.counts().pending;
-        let (completed, open): (Vec<_>, Vec<_>) = self
+        let (completed, waiting): (Vec<_>, Vec<_>) = self
             .flushes
             .drain(..)
             .partition(|(deadline, _)| pending == 0 || now >= *deadline);
-        self.flushes = open;
+        self.flushes = waiting;
         if completed.is_empty() {
             return;
         }
@@ -668,7 +672,7 @@ impl Worker {
         if let Some(fallback) = &mut self.fallback {
             fallback.finish(&mut self.spool, now);
         }
-        self.spool.save_memory();
+        self.spool.persist_memory_segments();
         self.spool.checkpoint();
 
         let pending = self.spool.counts().pending;

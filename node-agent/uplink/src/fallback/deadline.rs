@@ -1,46 +1,46 @@
-//! Determines which critical alerts of this run were not acked in time. Pure: time is an argument.
+//! Tracks which of this run's critical alerts weren't acked in time. The caller supplies the
+//! current time.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use tiercel_proto::Sequence;
 
-/// How many samples are taken within the time limit. Sampling makes the memory independent of the
-/// number of alerts, and an alert is found to be overdue at most one sample late.
+/// The number of samples per timeout period. Sampling keeps memory use independent of the alert
+/// count, at the cost of detecting an overdue alert up to one sample late.
 const SAMPLES: u32 = 60;
 
-/// Finds the overdue alerts by recording, at intervals, which sequence was next at that time.
+/// Finds overdue alerts by periodically sampling the next sequence number.
 #[derive(Debug)]
 pub(super) struct Deadline {
-    after: Duration,
-    /// Each sample is a time and the sequence that was next at that time; oldest first.
+    timeout: Duration,
+    /// The next sequence number at each sample time, oldest first.
     samples: VecDeque<(Instant, Sequence)>,
     overdue: Option<Sequence>,
 }
 
 impl Deadline {
-    /// Sets the time limit for each alert. For alerts of earlier runs it starts at `now`: after a
-    /// long downtime, the agent must be able to connect first.
-    pub(super) fn new(after: Duration, now: Instant) -> Self {
+    /// Creates a tracker with the given per-alert timeout. For alerts from earlier runs, the
+    /// timeout starts at `now`, which gives the agent a chance to connect after a long downtime.
+    pub(super) fn new(timeout: Duration, now: Instant) -> Self {
         Self {
-            after,
+            timeout,
             samples: VecDeque::from([(now, Sequence::FIRST)]),
             overdue: None,
         }
     }
 
-    /// Returns a sequence such that all earlier alerts, including those of earlier runs, are
-    /// overdue; `None` if nothing is overdue yet. `next` is the sequence that the next alert will
-    /// get.
+    /// Returns the sequence number below which all alerts, including those from earlier runs, are
+    /// overdue, or `None` if nothing is overdue yet. `next` is the next alert's sequence number.
     pub(super) fn overdue(&mut self, next: Sequence, now: Instant) -> Option<Sequence> {
         while let Some((sampled_at, before)) = self.samples.front().copied()
-            && now >= sampled_at + self.after
+            && now >= sampled_at + self.timeout
         {
             self.overdue = Some(before);
             self.samples.pop_front();
         }
 
-        let interval = self.after / SAMPLES;
+        let interval = self.timeout / SAMPLES;
         if self
             .samples
             .back()
@@ -56,13 +56,13 @@ impl Deadline {
 mod tests {
     use super::*;
 
-    const AFTER: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// Calls the deadline twice per second, as the worker does. `next` returns the next sequence at
-    /// a time in milliseconds. Returns the times at which the result changed, with the result.
+    /// Polls the deadline twice a second, as the worker does, and returns the time and value of
+    /// each change in the result. `next` maps a time in milliseconds to the next sequence number.
     fn changes(next: impl Fn(u64) -> u64, until_ms: u64) -> Vec<(u64, u64)> {
         let start = Instant::now();
-        let mut deadline = Deadline::new(AFTER, start);
+        let mut deadline = Deadline::new(TIMEOUT, start);
         let mut changes: Vec<(u64, u64)> = Vec::new();
         for ms in (0..until_ms).step_by(500) {
             let overdue = deadline.overdue(Sequence(next(ms)), start + Duration::from_millis(ms));
@@ -81,8 +81,8 @@ mod tests {
     }
 
     #[test]
-    fn alert_is_overdue_at_most_one_sample_after_its_time_limit() {
-        // Two alerts after 10.2 s, a third one after 80 s.
+    fn alert_is_overdue_within_one_sample_of_timeout() {
+        // Two alerts arrive at 10.2s, and a third at 80s.
         let next = |ms| 1 + 2 * u64::from(ms >= 10_200) + u64::from(ms >= 80_000);
         assert_eq!(
             changes(next, 200_000),
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn alert_storm_causes_no_early_result_and_few_samples() {
+    fn alert_storm_keeps_samples_bounded_and_never_expires_early() {
         let expected: Vec<_> = (60..300)
             .map(|second| (second * 1000, 1 + (second - 60) * 1000))
             .collect();

@@ -1,5 +1,5 @@
-//! The fallback output: critical alerts that the cluster does not ack in time are also written to a
-//! local output, each once. They stay in the spool, and reach the cluster later under the same ID.
+//! Writes critical alerts to a local fallback output if the cluster doesn't ack them in time. Each
+//! alert is written once, remains in the spool and reaches the cluster later under the same ID.
 
 mod deadline;
 #[cfg(test)]
@@ -14,16 +14,16 @@ use tiercel_proto::{Envelope, Lane};
 use self::deadline::Deadline;
 use super::spool::{FallbackBatch, Spool};
 
-/// How often alerts are written. The worker calls [`Fallback::tick`] at least as often.
+/// How often alerts are written. The worker calls [`Fallback::tick`] at least this often.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The limit for the alerts per interval; further alerts wait in the spool. With the default of
-/// `net.unix.max_dgram_qlen`, the socket of the system log accepts this many datagrams at once.
+/// The maximum number of alerts per interval; the rest wait in the spool. This is how many
+/// datagrams the syslog socket can queue with the default `net.unix.max_dgram_qlen`.
 const ALERTS_MAX: usize = 10;
 
-/// The limit for the alerts that are written during shutdown if the disk fails. This many fit into
-/// the queue of an output.
-const LAST_ALERTS_MAX: usize = 4_096;
+/// The maximum number of alerts to write at shutdown if the disk is failing. Sized to fit an
+/// output's queue.
+const SHUTDOWN_ALERTS_MAX: usize = 4_096;
 
 /// How long the output may take to write the remaining alerts during shutdown.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,10 +46,10 @@ pub trait FallbackOutput: Debug + Send {
 /// The fallback output and its progress.
 #[derive(Debug)]
 pub struct Fallback {
-    after: Duration,
+    ack_timeout: Duration,
     output: Box<dyn FallbackOutput>,
     deadline: Deadline,
-    next_at: Instant,
+    next_tick_at: Instant,
     /// Alerts sent to the output.
     sent: u64,
     is_active: bool,
@@ -57,24 +57,24 @@ pub struct Fallback {
 
 impl Fallback {
     /// Creates a fallback that writes each critical alert to `output` unless it is acked within
-    /// `after`. For alerts of earlier runs, this time starts at `now`.
-    pub fn new(after: Duration, output: impl FallbackOutput + 'static, now: Instant) -> Self {
+    /// `ack_timeout`. For alerts from earlier runs, the timeout starts at `now`.
+    pub fn new(ack_timeout: Duration, output: impl FallbackOutput + 'static, now: Instant) -> Self {
         Self {
-            after,
+            ack_timeout,
             output: Box::new(output),
-            deadline: Deadline::new(after, now),
-            next_at: now,
+            deadline: Deadline::new(ack_timeout, now),
+            next_tick_at: now,
             sent: 0,
             is_active: false,
         }
     }
 
-    /// Sends overdue alerts to the output, if it has written all previous ones.
+    /// Sends overdue alerts to the output, unless it is still writing the previous batch.
     pub(super) fn tick(&mut self, spool: &mut Spool, now: Instant) {
-        if now < self.next_at {
+        if now < self.next_tick_at {
             return;
         }
-        self.next_at = now + INTERVAL;
+        self.next_tick_at = now + INTERVAL;
 
         let next = spool.next_critical();
         let overdue = self.deadline.overdue(next, now);
@@ -95,11 +95,11 @@ impl Fallback {
         }
     }
 
-    /// Waits until the output has written all alerts. If the disk of the spool fails, first sends
-    /// all critical alerts, which would otherwise be lost when the process exits.
+    /// Waits for the output to write all alerts. If the spool's disk is failing, first sends all
+    /// critical alerts, which would otherwise be lost when the process exits.
     pub(super) fn finish(&mut self, spool: &mut Spool, now: Instant) {
         if spool.counts().is_degraded {
-            self.send(spool.next_fallback_batch(spool.next_critical(), LAST_ALERTS_MAX));
+            self.send(spool.next_fallback_batch(spool.next_critical(), SHUTDOWN_ALERTS_MAX));
         }
         if self.output.finish(now + FINISH_TIMEOUT) && self.output.completed() >= self.sent {
             spool.confirm_fallback();
@@ -108,7 +108,7 @@ impl Fallback {
 
     fn send(&mut self, batch: FallbackBatch) {
         self.output.count_missing(batch.missing);
-        let alerts: Vec<Alert> = batch.alerts.into_iter().map(marked).collect();
+        let alerts: Vec<Alert> = batch.alerts.into_iter().map(mark_as_fallback).collect();
         self.sent += alerts.len() as u64;
         self.output.try_send(&alerts);
     }
@@ -116,16 +116,16 @@ impl Fallback {
     fn set_active(&mut self, is_active: bool) {
         match (std::mem::replace(&mut self.is_active, is_active), is_active) {
             (false, true) => {
-                tracing::warn!(after = ?self.after, "cluster does not ack critical alerts, writing them to the fallback output");
+                tracing::warn!(after = ?self.ack_timeout, "cluster is not acking critical alerts, writing them to the fallback output");
             }
-            (true, false) => tracing::info!("cluster acks critical alerts again"),
+            (true, false) => tracing::info!("cluster is acking critical alerts again"),
             (true, true) | (false, false) => {}
         }
     }
 }
 
-/// Marks an alert as written by the fallback, and adds the ID that it has in the cluster.
-fn marked(Envelope { id, mut alert }: Envelope) -> Alert {
+/// Marks an alert as written by the fallback, and adds its alert ID.
+fn mark_as_fallback(Envelope { id, mut alert }: Envelope) -> Alert {
     let output = format!(
         "{} | tiercel.fallback=true tiercel.alert_id={id}",
         alert.output

@@ -1,4 +1,4 @@
-//! The fallback output with a real spool and without a cluster.
+//! Tests the fallback output with a real spool and no cluster.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ use tiercel_proto::{AlertId, Generation, Lane, Sequence};
 use super::*;
 use crate::spool::{BatchLimits, SpoolOptions};
 
-const AFTER: Duration = Duration::from_secs(60);
+const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An output that writes instantly. Clones share their contents.
 #[derive(Debug, Clone, Default)]
@@ -39,22 +39,22 @@ impl FallbackOutput for MemoryOutput {
     }
 }
 
-struct Setup {
-    folder: TempDir,
+struct Fixture {
+    dir: TempDir,
     spool: Spool,
     fallback: Fallback,
     output: MemoryOutput,
     now: Instant,
 }
 
-impl Setup {
+impl Fixture {
     fn new(bytes_max: u64) -> Self {
-        let folder = TempDir::new().unwrap();
+        let dir = TempDir::new().unwrap();
         let now = Instant::now();
         let output = MemoryOutput::default();
-        let (spool, fallback) = open(folder.path(), bytes_max, output.clone(), now);
+        let (spool, fallback) = open(dir.path(), bytes_max, output.clone(), now);
         Self {
-            folder,
+            dir,
             spool,
             fallback,
             output,
@@ -65,16 +65,16 @@ impl Setup {
     /// Kills and restarts the agent.
     fn restart(self) -> Self {
         let Self {
-            folder,
+            dir,
             spool,
             fallback,
             output,
             now,
         } = self;
         drop((spool, fallback));
-        let (spool, fallback) = open(folder.path(), 1 << 20, output.clone(), now);
+        let (spool, fallback) = open(dir.path(), 1 << 20, output.clone(), now);
         Self {
-            folder,
+            dir,
             spool,
             fallback,
             output,
@@ -89,9 +89,9 @@ impl Setup {
         self.spool.append(&alerts, self.now);
     }
 
-    /// Advances the time. The output writes all alerts of an interval before the next one.
-    fn advance(&mut self, time: Duration) {
-        let until = self.now + time;
+    /// Advances the clock, ticking once per interval. The output finishes writing between ticks.
+    fn advance(&mut self, duration: Duration) {
+        let until = self.now + duration;
         while self.now < until {
             self.now += INTERVAL;
             self.fallback.tick(&mut self.spool, self.now);
@@ -99,7 +99,7 @@ impl Setup {
         self.spool.checkpoint();
     }
 
-    /// Returns the numbers of the written alerts with their IDs.
+    /// Returns the number and ID of each written alert.
     fn written(&self) -> Vec<(u64, String)> {
         let alerts = self.output.alerts.lock();
         alerts
@@ -109,13 +109,13 @@ impl Setup {
     }
 }
 
-fn open(folder: &Path, bytes_max: u64, output: MemoryOutput, now: Instant) -> (Spool, Fallback) {
+fn open(dir: &Path, bytes_max: u64, output: MemoryOutput, now: Instant) -> (Spool, Fallback) {
     let spool = Spool::open(SpoolOptions {
-        directory: folder.join("spool"),
+        directory: dir.join("spool"),
         bytes_max,
     })
     .unwrap();
-    (spool, Fallback::new(AFTER, output, now))
+    (spool, Fallback::new(ACK_TIMEOUT, output, now))
 }
 
 fn alert(number: u64, priority: Priority, size: usize) -> Alert {
@@ -141,7 +141,7 @@ fn number(alert: &Alert) -> u64 {
         .unwrap()
 }
 
-/// Returns the ID, which must be in the text and in the fields of the alert.
+/// Returns the alert ID, asserting that it appears in both the output and the fields.
 fn id(alert: &Alert) -> String {
     let id = alert.text("tiercel.alert_id").unwrap();
     assert_eq!(
@@ -164,20 +164,20 @@ fn numbers(written: &[(u64, String)]) -> Vec<u64> {
 fn unacked_critical_alert_is_written_once_after_its_deadline() {
     let spool_bytes = 1 << 20;
     let alert_bytes = 10;
-    let mut setup = Setup::new(spool_bytes);
+    let mut fixture = Fixture::new(spool_bytes);
 
     // Alerts 0 to 2 are critical, and 3 and 4 are not. No aggregator acks any of them.
-    setup.append(0..3, Priority::Critical, alert_bytes);
-    setup.append(3..5, Priority::Error, alert_bytes);
+    fixture.append(0..3, Priority::Critical, alert_bytes);
+    fixture.append(3..5, Priority::Error, alert_bytes);
 
-    // Nothing is written until the deadline `AFTER` has passed.
-    setup.advance(AFTER - Duration::from_secs(1));
-    assert_eq!(setup.fallback.sent, 0);
+    // Nothing is written before the timeout.
+    fixture.advance(ACK_TIMEOUT - Duration::from_secs(1));
+    assert_eq!(fixture.fallback.sent, 0);
 
-    // Writing alerts to the fallback output does not affect their delivery: long after the
-    // deadline, the spool still has all three, and none counts as a retransmission.
-    setup.advance(AFTER * 3);
-    let batch = setup
+    // The fallback output doesn't affect delivery: long after the deadline, all three alerts are
+    // still in the spool, and none counts as a retransmission.
+    fixture.advance(ACK_TIMEOUT * 3);
+    let batch = fixture
         .spool
         .next_batch(
             Lane::Critical,
@@ -191,13 +191,12 @@ fn unacked_critical_alert_is_written_once_after_its_deadline() {
     assert_eq!(
         (batch.first, batch.alerts, batch.retransmitted),
         (Sequence(1), 3, 0),
-        "the alerts stay in the spool"
+        "the alerts should remain in the spool"
     );
 
-    // The fallback output has each critical alert once. `written` returns the number and the ID of
-    // each alert. Sequences begin at 1, so alert 0 has sequence 1.
+    // Each critical alert was written exactly once. Sequence numbers start at 1.
     let id = |sequence| AlertId {
-        spool: setup.spool.id(),
+        spool: fixture.spool.id(),
         generation: Generation(1),
         lane: Lane::Critical,
         sequence: Sequence(sequence),
@@ -205,14 +204,14 @@ fn unacked_critical_alert_is_written_once_after_its_deadline() {
     let expected: Vec<_> = (0..3)
         .map(|number| (number, id(number + 1).to_string()))
         .collect();
-    assert_eq!(setup.written(), expected);
+    assert_eq!(fixture.written(), expected);
 }
 
 #[test]
 fn acked_alerts_are_not_written() {
-    let mut setup = Setup::new(1 << 20);
-    setup.append(0..5, Priority::Critical, 10);
-    let batch = setup
+    let mut fixture = Fixture::new(1 << 20);
+    fixture.append(0..5, Priority::Critical, 10);
+    let batch = fixture
         .spool
         .next_batch(
             Lane::Critical,
@@ -223,27 +222,27 @@ fn acked_alerts_are_not_written() {
             Instant::now(),
         )
         .unwrap();
-    setup.spool.ack(batch.stream, Sequence(3));
-    setup.advance(AFTER * 2);
-    assert!(setup.fallback.is_active);
-    setup.spool.ack(batch.stream, Sequence(5));
-    setup.advance(INTERVAL);
-    assert!(!setup.fallback.is_active);
-    assert_eq!(numbers(&setup.written()), [3, 4]);
+    fixture.spool.ack(batch.stream, Sequence(3));
+    fixture.advance(ACK_TIMEOUT * 2);
+    assert!(fixture.fallback.is_active);
+    fixture.spool.ack(batch.stream, Sequence(5));
+    fixture.advance(INTERVAL);
+    assert!(!fixture.fallback.is_active);
+    assert_eq!(numbers(&fixture.written()), [3, 4]);
 }
 
 #[test]
-fn next_run_writes_only_alerts_that_this_one_did_not() {
-    let mut setup = Setup::new(1 << 20);
-    setup.append(0..3, Priority::Critical, 10);
-    setup.advance(AFTER + Duration::from_secs(2));
-    setup.append(3..5, Priority::Critical, 10);
-    let mut setup = setup.restart();
-    setup.append(5..6, Priority::Critical, 10);
-    setup.advance(AFTER + Duration::from_secs(2));
-    let mut setup = setup.restart();
-    setup.advance(AFTER * 2);
-    let written = setup.written();
+fn restart_does_not_write_alerts_twice() {
+    let mut fixture = Fixture::new(1 << 20);
+    fixture.append(0..3, Priority::Critical, 10);
+    fixture.advance(ACK_TIMEOUT + Duration::from_secs(2));
+    fixture.append(3..5, Priority::Critical, 10);
+    let mut fixture = fixture.restart();
+    fixture.append(5..6, Priority::Critical, 10);
+    fixture.advance(ACK_TIMEOUT + Duration::from_secs(2));
+    let mut fixture = fixture.restart();
+    fixture.advance(ACK_TIMEOUT * 2);
+    let written = fixture.written();
     assert_eq!(numbers(&written), [0, 1, 2, 3, 4, 5]);
     assert!(
         written[4].1.ends_with("-1-0-5") && written[5].1.ends_with("-2-0-1"),
@@ -253,41 +252,39 @@ fn next_run_writes_only_alerts_that_this_one_did_not() {
 
 #[test]
 fn backlog_is_written_slowly_and_evicted_alerts_are_counted() {
-    // The spool has 256 KiB, and the lane of critical alerts a quarter of that: about 130
-    // alerts of 400 bytes. `append` takes the numbers of the alerts, and `advance` lets time
-    // pass. The deadline, `AFTER`, is never reached in this test.
-    let mut setup = Setup::new(1 << 18);
-    setup.append(0..40, Priority::Critical, 400);
-    setup.advance(INTERVAL);
-    assert_eq!(setup.fallback.sent, 0, "the lane is less than half full");
+    // The critical lane gets a quarter of the 256 KiB spool, or about 130 alerts of 400 bytes each.
+    // This test never reaches the ack timeout.
+    let mut fixture = Fixture::new(1 << 18);
+    fixture.append(0..40, Priority::Critical, 400);
+    fixture.advance(INTERVAL);
+    assert_eq!(fixture.fallback.sent, 0, "the lane is less than half full");
 
-    // The lane overflows, so its oldest alerts are lost. The fallback output starts on the
-    // others without waiting for their deadline, with at most `ALERTS_MAX` alerts in an
-    // interval.
-    setup.append(40..300, Priority::Critical, 400);
-    let lost = setup.spool.counts().skipped.values().sum::<u64>();
-    setup.advance(INTERVAL);
-    assert_eq!(setup.fallback.sent, ALERTS_MAX as u64);
-    setup.advance(AFTER / 3);
+    // The lane overflows and loses its oldest alerts. The fallback writes the rest without waiting
+    // for their deadline, up to `ALERTS_MAX` per interval.
+    fixture.append(40..300, Priority::Critical, 400);
+    let lost = fixture.spool.counts().skipped.values().sum::<u64>();
+    fixture.advance(INTERVAL);
+    assert_eq!(fixture.fallback.sent, ALERTS_MAX as u64);
+    fixture.advance(ACK_TIMEOUT / 3);
     assert_eq!(
-        numbers(&setup.written()),
+        numbers(&fixture.written()),
         (lost..300).collect::<Vec<_>>(),
-        "before their deadline"
+        "alerts should be written before their deadline"
     );
 
     assert!(lost > 0);
-    assert_eq!(*setup.output.missing.lock(), lost);
+    assert_eq!(*fixture.output.missing.lock(), lost);
 }
 
 #[test]
 fn alerts_in_memory_are_written_during_shutdown() {
-    let mut setup = Setup::new(1 << 20);
-    let spool = setup.folder.path().join("spool");
-    let moved = setup.folder.path().join("moved");
+    let mut fixture = Fixture::new(1 << 20);
+    let spool = fixture.dir.path().join("spool");
+    let moved = fixture.dir.path().join("moved");
     // Without its directory the spool cannot create a segment.
     fs::rename(&spool, &moved).unwrap();
-    setup.append(0..3, Priority::Critical, 10);
+    fixture.append(0..3, Priority::Critical, 10);
     fs::rename(&moved, &spool).unwrap();
-    setup.fallback.finish(&mut setup.spool, setup.now);
-    assert_eq!(numbers(&setup.written()), [0, 1, 2]);
+    fixture.fallback.finish(&mut fixture.spool, fixture.now);
+    assert_eq!(numbers(&fixture.written()), [0, 1, 2]);
 }

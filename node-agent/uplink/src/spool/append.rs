@@ -1,4 +1,4 @@
-//! Appends alerts: to disk, or to memory while the disk fails.
+//! Appends alerts to disk, or to memory while the disk is failing.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -12,41 +12,41 @@ use super::eviction::MEMORY_BYTES_MAX;
 use super::segment::Segment;
 use crate::outgoing::Outgoing;
 
-/// Size at which a segment is closed: a full spool has few files, and evicting one drops only a
-/// small part of a lane.
+/// The size at which a segment is rotated: large enough that a full spool has few files, and small
+/// enough that an eviction drops only a small part of a lane.
 const SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// A full lane has at least this many segments, so that evicting one drops only a part of the lane.
+/// A full lane has at least this many segments, so that an eviction drops only part of it.
 const SEGMENTS_PER_LANE_MIN: u64 = 4;
 
-/// Smallest segment size, for the small spools of tests.
+/// The minimum segment size, for the tiny spools used in tests.
 pub(super) const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
 
-/// Size at which a segment in memory is closed.
+/// The size at which an in-memory segment is rotated.
 const MEMORY_SEGMENT_BYTES: u64 = 1024 * 1024;
 
 /// The size of one write. A segment exceeds its size limit by at most one write.
 const WRITE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Time between a disk failure and the next attempt. Alerts are kept in memory until then.
+/// How long to wait before retrying a failed disk. Alerts are held in memory until then.
 pub(super) const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 // Every truncated alert must fit in one record.
 const _: () = assert!(ALERT_BYTES_MAX <= record::PAYLOAD_BYTES_MAX);
 
 impl Spool {
-    /// Assigns sequences to the alerts and stores them. This cannot fail: if the disk fails, alerts
-    /// are kept in memory, and if a limit is reached, the oldest alerts of the lane are evicted.
+    /// Assigns sequence numbers to the alerts and stores them. This can't fail: alerts are held in
+    /// memory if the disk fails, and a lane that reaches its limit evicts its oldest alerts.
     pub(crate) fn append(&mut self, alerts: &[Outgoing], now: Instant) {
-        // The checkpoint contains the last assigned sequence, which reveals alerts that are missing
-        // at the end of a file.
-        self.has_changed |= !alerts.is_empty();
+        // The checkpoint records the last assigned sequence number, so that recovery can detect
+        // alerts missing from the end of a file.
+        self.is_dirty |= !alerts.is_empty();
 
         for lane in Lane::ALL {
             let mut records = Vec::new();
             for alert in alerts
                 .iter()
-                .filter(|it| Lane::of(it.alert.priority) == lane)
+                .filter(|outgoing| Lane::for_priority(outgoing.alert.priority) == lane)
             {
                 self.append_one(lane, alert, &mut records, now);
             }
@@ -55,14 +55,14 @@ impl Spool {
         }
 
         if self.counts.is_degraded {
-            // The checkpoint is written at once, so that after a kill the next run can report the
+            // Checkpoint immediately, so that if the agent is killed, the next run can report the
             // alerts that were only in memory.
             self.checkpoint();
         }
     }
 
-    /// Assigns the next sequence to an alert and adds it to `records`, which are written when they
-    /// are large enough.
+    /// Assigns the next sequence number to an alert and adds it to the `records` buffer, flushing
+    /// the buffer when it is full.
     fn append_one(&mut self, lane: Lane, alert: &Outgoing, records: &mut Vec<u8>, now: Instant) {
         self.counts.spooled += 1;
         let mut message = v1::Alert::from(alert);
@@ -78,8 +78,9 @@ impl Spool {
         }
     }
 
-    /// Appends encoded records to the newest segment of the lane, or to memory if the disk fails,
-    /// and clears `records`. The last record must have the last assigned sequence of the lane.
+    /// Appends encoded records to the lane's newest segment, or to memory if the disk fails, and
+    /// clears `records`. The last record must have the lane's most recently assigned sequence
+    /// number.
     fn write(&mut self, lane: Lane, records: &mut Vec<u8>, now: Instant) {
         if records.is_empty() {
             return;
@@ -96,11 +97,11 @@ impl Spool {
             .expect("a segment was just added");
         if let Err(error) = newest.append(records, end) {
             if newest.bytes() == 0 {
-                // A full disk allows creating a file, but not writing to it. The empty segment is
-                // queued for deletion, so that failed attempts leave no files.
+                // On a full disk, creating a file can succeed even though writing to it fails.
+                // Queue the empty segment for deletion so that retries don't leave files behind.
                 let empty = stream.segments.pop_back();
-                self.settled.extend(empty);
-                self.has_changed = true;
+                self.pending_deletion.extend(empty);
+                self.is_dirty = true;
             }
             self.append_to_memory(lane, records, end);
             self.disk_failed("write to", &error, now);
@@ -120,13 +121,13 @@ impl Spool {
     fn needs_segment(&mut self, lane: Lane, now: Instant) -> bool {
         let bytes_max = self.segment_bytes_max(lane);
         let retry_due = self.disk_retry_at.is_some_and(|at| now >= at);
-        let Some(head) = self.current(lane).segments.back() else {
+        let Some(newest) = self.current(lane).segments.back() else {
             return true;
         };
-        if head.is_memory() {
-            head.bytes() >= MEMORY_SEGMENT_BYTES || retry_due
+        if newest.is_in_memory() {
+            newest.bytes() >= MEMORY_SEGMENT_BYTES || retry_due
         } else {
-            head.bytes() >= bytes_max || head.is_broken()
+            newest.bytes() >= bytes_max || newest.is_broken()
         }
     }
 
@@ -137,7 +138,7 @@ impl Spool {
         if self.disk_retry_at.is_none_or(|at| now >= at) {
             match Segment::create(&self.options.directory, stream, first) {
                 Ok(segment) => {
-                    self.has_unsynced_names = true;
+                    self.needs_directory_sync = true;
                     return self.current(lane).segments.push_back(segment);
                 }
                 Err(error) => self.disk_failed("create a segment in", &error, now),
@@ -148,17 +149,17 @@ impl Spool {
             .push_back(Segment::in_memory(first));
     }
 
-    /// Syncs the lane. All alerts that were appended before survive a power failure.
+    /// Syncs the lane, so that all alerts appended so far survive a power failure.
     pub(crate) fn sync(&mut self, lane: Lane, now: Instant) {
         let synced = self.current(lane).sync();
-        let names_synced = if std::mem::take(&mut self.has_unsynced_names) {
+        let directory_synced = if std::mem::take(&mut self.needs_directory_sync) {
             sync_directory(&self.options.directory)
         } else {
             Ok(())
         };
-        self.has_unsynced_names |= names_synced.is_err();
+        self.needs_directory_sync |= directory_synced.is_err();
 
-        match synced.and_then(|had_unsynced| names_synced.map(|()| had_unsynced)) {
+        match synced.and_then(|had_unsynced| directory_synced.map(|()| had_unsynced)) {
             Ok(true) => self.disk_recovered(),
             Ok(false) => {}
             Err(error) => self.disk_failed("sync", &error, now),
@@ -172,18 +173,18 @@ impl Spool {
             self.counts.is_degraded = true;
             tracing::error!(
                 %error, directory = %self.options.directory.display(), memory_bytes_max = MEMORY_BYTES_MAX,
-                "failed to {operation} spool, alerts are kept in memory"
+                "failed to {operation} spool, keeping alerts in memory"
             );
         }
     }
 
-    /// Records that the disk works again. Only a successful sync proves that: creating files and
-    /// writing to them may succeed on a full or defective disk.
+    /// Records that the disk is working again. Only a successful sync proves this, because creating
+    /// and writing files may succeed on a full or faulty disk.
     fn disk_recovered(&mut self) {
         self.disk_retry_at = None;
         if self.counts.is_degraded {
             self.counts.is_degraded = false;
-            tracing::info!(directory = %self.options.directory.display(), "spool disk has recovered, alerts are written to disk again");
+            tracing::info!(directory = %self.options.directory.display(), "spool disk recovered, writing alerts to disk again");
         }
     }
 
@@ -193,11 +194,11 @@ impl Spool {
     }
 }
 
-/// Returns the sequence of the first encoded record.
+/// Returns the first encoded record's sequence number.
 fn first_sequence(records: &[u8]) -> Sequence {
     match record::parse(records) {
-        record::Parsed::Record(record) => Sequence(record.sequence),
-        record::Parsed::Short { .. } | record::Parsed::Damaged => {
+        record::ParseResult::Record(record) => Sequence(record.sequence),
+        record::ParseResult::Incomplete { .. } | record::ParseResult::Corrupt => {
             unreachable!("the records were just encoded")
         }
     }

@@ -1,12 +1,12 @@
-//! The checkpoint of the spool: how far each stream is acked, and which alerts were dropped.
+//! The spool checkpoint, which records each stream's ack position and dropped alerts.
 //!
-//! The checkpoint may be older than the segments, or missing. Then some alerts are sent again under
-//! the same ID, or a gap is reported without the names of its rules. No alert is lost or counted
-//! twice, but some may be written to the fallback output again.
+//! If the checkpoint is missing or older than the segments, some alerts are resent under the same
+//! ID, or a gap is reported without rule names. No alert is lost or counted twice, but some may be
+//! written to the fallback output again.
 //!
-//! While the disk is full, the checkpoint is written to the reserve, a file that was allocated
-//! beforehand. The checkpoint lists the alerts that are only in memory, so that the next run can
-//! report them as lost if the agent is killed.
+//! While the disk is full, the checkpoint is written to a preallocated reserve file. It lists the
+//! alerts that are only in memory, so that the next run can report them as lost if the agent is
+//! killed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -23,36 +23,39 @@ use super::stream::Stream;
 
 const MAGIC: &[u8; 8] = b"TIERCKP1";
 
-/// Size of the reserve. A checkpoint has some 100 bytes, and a few KiB if it names the rules of
-/// dropped alerts.
+/// The size of the reserve file. A checkpoint takes on the order of 100 bytes, or a few KiB if it
+/// includes rule names for dropped alerts.
 const RESERVE_BYTES: usize = 16 * 1024;
 
 /// Size of the magic bytes and the checksum.
 const HEADER_BYTES: usize = 12;
 
-/// The state of one stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(super) struct StreamCheckpoint {
     spool: SpoolId,
     generation: Generation,
     lane: Lane,
-    /// All earlier sequences are acked.
+    /// The first unacked sequence number.
     pub(super) unacked: Sequence,
-    /// All earlier sequences are assigned. Later ones may have been assigned after this checkpoint.
+    /// The next sequence number to assign, as of this checkpoint. More may have been assigned
+    /// since.
     pub(super) next: Sequence,
     pub(super) skipped: Vec<SkippedRange>,
-    /// The first sequence of each segment in memory, and the sequence after its last alert.
+    /// The half-open sequence range of each in-memory segment.
     pub(super) in_memory: Vec<(Sequence, Sequence)>,
 }
 
-impl Entry {
+impl StreamCheckpoint {
     pub(super) fn new(stream: &Stream) -> Self {
         let StreamId {
             spool,
             generation,
             lane,
         } = stream.id;
-        let in_memory = stream.segments.iter().filter(|segment| segment.is_memory());
+        let in_memory = stream
+            .segments
+            .iter()
+            .filter(|segment| segment.is_in_memory());
         Self {
             spool,
             generation,
@@ -75,10 +78,10 @@ impl Entry {
     }
 }
 
-/// The content of the file.
+/// The contents of the checkpoint file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<StreamCheckpoint>,
     /// The last critical alert that was written to the fallback output. All earlier ones were
     /// written as well.
     pub(super) fallback: Option<AlertId>,
@@ -87,9 +90,9 @@ pub(super) struct Checkpoint {
 #[derive(Debug)]
 pub(super) struct CheckpointFile {
     path: PathBuf,
-    /// The reserve, or `None` if it could not be allocated.
+    /// The reserve file, or `None` if it couldn't be allocated.
     reserve: Option<File>,
-    /// Whether the reserve may contain a checkpoint, which is then newer than the file.
+    /// Whether the reserve may hold a checkpoint, which would be newer than the main file.
     is_reserve_used: bool,
 }
 
@@ -97,7 +100,8 @@ impl CheckpointFile {
     pub(super) fn in_directory(directory: &Path) -> Self {
         let reserve = open_reserve(&directory.join("checkpoint.reserve"));
         if let Err(error) = &reserve {
-            tracing::warn!(%error, "failed to allocate reserve of spool checkpoint, alerts lost on a full disk may not be reported");
+            tracing::warn!(%error, "failed to allocate spool checkpoint reserve, alerts lost on a full disk may not \
+                 be reported");
         }
         Self {
             path: directory.join("checkpoint"),
@@ -106,7 +110,7 @@ impl CheckpointFile {
         }
     }
 
-    /// Reads the checkpoint. A missing or damaged file counts as empty.
+    /// Reads the checkpoint. A missing or corrupt file is treated as empty.
     pub(super) fn read(&self) -> Checkpoint {
         let mut reserve = vec![0; RESERVE_BYTES];
         if let Some(file) = &self.reserve
@@ -128,34 +132,33 @@ impl CheckpointFile {
         Checkpoint::default()
     }
 
-    /// Replaces the checkpoint. If that fails, writes it to the reserve, and returns the error
-    /// nevertheless.
+    /// Replaces the checkpoint. On failure, falls back to the reserve but still returns the error.
     pub(super) fn write(
         &mut self,
         checkpoint: &Checkpoint,
         durability: Durability,
     ) -> io::Result<()> {
         let mut body = postcard::to_stdvec(checkpoint).map_err(io::Error::other)?;
-        let written = write_atomically(&self.path, &encode(&body), durability);
+        let result = write_atomically(&self.path, &encode(&body), durability);
 
         let Some(reserve) = &self.reserve else {
-            return written;
+            return result;
         };
-        if written.is_err() && body.len() <= RESERVE_BYTES - HEADER_BYTES {
-            // The decoder ignores the zeros at the end.
+        if result.is_err() && body.len() <= RESERVE_BYTES - HEADER_BYTES {
+            // The decoder ignores trailing zeros.
             body.resize(RESERVE_BYTES - HEADER_BYTES, 0);
             reserve.write_all_at(&encode(&body), 0)?;
             self.is_reserve_used = true;
-        } else if written.is_ok() && self.is_reserve_used {
-            // Invalidates the reserve, which would otherwise be read instead of the newer file.
+        } else if result.is_ok() && self.is_reserve_used {
+            // Invalidate the reserve, which would otherwise take precedence over the newer file.
             reserve.write_all_at(&[0; HEADER_BYTES], 0)?;
             self.is_reserve_used = false;
         }
-        written
+        result
     }
 }
 
-/// Opens the reserve, and allocates it if it is new: overwriting a file needs no free space.
+/// Opens the reserve, preallocating it if it is new so that later overwrites need no free space.
 fn open_reserve(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new()
         .read(true)
@@ -175,8 +178,8 @@ fn encode(body: &[u8]) -> Vec<u8> {
 }
 
 fn decode(bytes: &[u8]) -> Option<Checkpoint> {
-    let (sum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
-    if u32::from_le_bytes(*sum) != crc32fast::hash(body) {
+    let (checksum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
+    if u32::from_le_bytes(*checksum) != crc32fast::hash(body) {
         return None;
     }
     postcard::from_bytes(body).ok()

@@ -1,7 +1,7 @@
-//! The cluster that the agent belongs to, and the earlier clusters that it has replaced.
+//! Tracks the agent's current cluster and that cluster's predecessors.
 //!
 //! A recovered or restored cluster has a new ID. Members of the old one may still be running, and
-//! would ack alerts that no user sees.
+//! would ack alerts that no user would ever see.
 
 use std::fs;
 use std::io;
@@ -9,17 +9,16 @@ use std::path::{Path, PathBuf};
 
 use tiercel_disk::{Durability, write_atomically};
 
-/// The IDs that the last cluster reported, stored beside the checkpoint.
+/// The IDs reported by the most recent cluster, stored next to the checkpoint.
 #[derive(Debug)]
 pub(super) struct ClusterHistory {
     path: PathBuf,
-    /// The current cluster, then the clusters that it has replaced. Empty before the first
-    /// connection.
+    /// The current cluster, followed by the ones it replaced. Empty before the first connection.
     clusters: Vec<String>,
 }
 
 impl ClusterHistory {
-    /// Reads the history. Without a readable file, every cluster is accepted.
+    /// Reads the history. If the file is missing or unreadable, any cluster is accepted.
     pub(super) fn in_directory(directory: &Path) -> Self {
         let path = directory.join("cluster");
         let text = fs::read_to_string(&path).unwrap_or_default();

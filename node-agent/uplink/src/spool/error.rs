@@ -1,15 +1,15 @@
-//! Why the spool cannot be opened.
+//! Spool errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why the spool cannot be opened. Later errors are handled by the spool itself.
+/// An error opening the spool. Once open, the spool handles errors internally.
 #[derive(Debug, thiserror::Error)]
 pub enum SpoolError {
-    /// Another process uses the directory.
+    /// The directory is in use by another process.
     #[error("spool {} is in use by another process", directory.display())]
     Busy { directory: PathBuf },
-    /// The directory cannot be used.
+    /// An I/O operation on the directory failed.
     #[error("failed to {operation} spool {}: {source}", directory.display())]
     Io {
         /// The failed operation.

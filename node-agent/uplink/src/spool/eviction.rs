@@ -1,59 +1,60 @@
-//! Keeps the spool within its size limits: evicts the oldest segments of a full lane.
+//! Keeps the spool within its size limits by evicting the oldest segments from full lanes.
 
 use tiercel_proto::Lane;
 
 use super::segment::Segment;
 use super::{SkipReason, Spool};
 
-/// Size of the alerts of one lane that are kept in memory while the disk fails: some 10,000 alerts.
+/// The per-lane memory limit while the disk is failing, enough for about 10,000 alerts.
 pub(super) const MEMORY_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// Percentage of the spool size for each lane: critical, important, rest.
+/// Each lane's percentage of the spool size, from highest to lowest priority.
 const LANE_PERCENT: [u64; 3] = [25, 50, 25];
 
 impl Spool {
     /// Evicts segments until the lane is within its limits.
     pub(super) fn enforce_limits(&mut self, lane: Lane) {
-        // Acked segments are in no lane, but use the disk until the next checkpoint.
-        if !self.settled.is_empty() && self.counts().disk_bytes > self.options.bytes_max {
+        // Acked segments no longer belong to a lane, but take up disk space until the next
+        // checkpoint.
+        if !self.pending_deletion.is_empty() && self.counts().disk_bytes > self.options.bytes_max {
             self.checkpoint();
         }
 
         let quota = self.lane_bytes_max(lane);
         while self.lane_bytes(lane, Segment::disk_bytes) > quota
-            && self.evict_oldest(lane, SkipReason::OverQuota, |segment| !segment.is_memory())
-        {
-        }
+            && self.evict_oldest(lane, SkipReason::OverQuota, |segment| {
+                !segment.is_in_memory()
+            })
+        {}
         while self.lane_bytes(lane, Segment::memory_bytes) > MEMORY_BYTES_MAX
-            && self.evict_oldest(lane, SkipReason::DiskFailed, Segment::is_memory)
+            && self.evict_oldest(lane, SkipReason::DiskFailed, Segment::is_in_memory)
         {}
     }
 
-    /// Writes the alerts in memory to disk, because the process exits. Alerts that still cannot be
-    /// written are evicted with the reason that the disk failed; otherwise the next run would
-    /// report them as damaged.
-    pub(crate) fn save_memory(&mut self) {
+    /// Writes in-memory alerts to disk at shutdown. Alerts that still can't be written are evicted
+    /// as `DiskFailed`, so that the next run doesn't report them as corrupt.
+    pub(crate) fn persist_memory_segments(&mut self) {
         for lane in Lane::ALL {
             let stream = self.lanes[lane.index()]
                 .back_mut()
-                .expect("every lane has the stream of this run");
+                .expect("every lane has a stream for the current run");
             for segment in stream
                 .segments
                 .iter_mut()
-                .filter(|segment| segment.is_memory())
+                .filter(|segment| segment.is_in_memory())
             {
                 match segment.save(&self.options.directory, stream.id) {
-                    Ok(()) => self.has_unsynced_names = true,
+                    Ok(()) => self.needs_directory_sync = true,
                     Err(error) => {
-                        tracing::warn!(%error, %lane, "failed to write alerts in memory to disk")
+                        tracing::warn!(%error, %lane, "failed to write in-memory alerts to disk")
                     }
                 }
             }
-            while self.evict_oldest(lane, SkipReason::DiskFailed, Segment::is_memory) {}
+            while self.evict_oldest(lane, SkipReason::DiskFailed, Segment::is_in_memory) {}
         }
     }
 
-    /// Evicts the oldest eligible segment of the lane. Returns false if there is none.
+    /// Evicts the lane's oldest eligible segment. Returns false if there is none.
     fn evict_oldest(
         &mut self,
         lane: Lane,
@@ -72,13 +73,13 @@ impl Spool {
 
         self.count_skipped(reason, dropped);
         tracing::warn!(%lane, reason = reason.name(), alerts = dropped, "spool is full, dropped oldest alerts");
-        self.settled.push(segment);
-        self.has_changed = true;
+        self.pending_deletion.push(segment);
+        self.is_dirty = true;
         self.checkpoint();
         true
     }
 
-    /// Returns whether more than half of the lane's limit on disk or in memory is used, so that
+    /// Returns whether the lane is using more than half of its disk or memory limit, meaning that
     /// alerts may be evicted soon.
     pub(crate) fn is_half_full(&self, lane: Lane) -> bool {
         self.lane_bytes(lane, Segment::disk_bytes) > self.lane_bytes_max(lane) / 2

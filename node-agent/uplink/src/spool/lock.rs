@@ -1,4 +1,4 @@
-//! Makes sure that only one agent uses the directory of a spool.
+//! Ensures that only one agent uses a spool directory.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -13,7 +13,7 @@ use super::error::SpoolError;
 const LOCK_FILE: &str = "lock";
 const DIRECTORY_MODE: u32 = 0o700;
 
-/// Creates the directory if necessary, and locks it until the result is dropped.
+/// Creates the directory if necessary, and locks it until the returned guard is dropped.
 pub(super) fn lock(directory: &Path) -> Result<Flock<File>, SpoolError> {
     DirBuilder::new()
         .recursive(true)
@@ -27,7 +27,7 @@ pub(super) fn lock(directory: &Path) -> Result<Flock<File>, SpoolError> {
         .truncate(false)
         .mode(PRIVATE_FILE_MODE)
         .open(directory.join(LOCK_FILE))
-        .map_err(SpoolError::io("open the lock of", directory))?;
+        .map_err(SpoolError::io("open lock file for", directory))?;
 
     Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| {
         if errno == Errno::EWOULDBLOCK {

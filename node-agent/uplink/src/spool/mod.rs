@@ -1,19 +1,21 @@
-//! The spool: stores alerts on disk until a quorum of the cluster has acked them.
+//! Stores alerts on disk until a quorum of the cluster has acked them.
 //!
-//! Each run of the agent creates one stream per lane and assigns consecutive sequences from 1. A
-//! dropped alert keeps its sequence: it becomes part of a skipped range with a reason and a count,
-//! which is reported to the cluster. So at any time
+//! Each agent run creates one stream per lane and assigns consecutive sequence numbers, starting
+//! at 1. A dropped alert keeps its sequence number and becomes part of a skipped range, which is
+//! reported to the cluster with a reason and a count. This invariant always holds:
 //!
 //! ```text
 //! recovered + spooled = acked + skipped (by reason) + pending
 //! ```
 //!
-//! If the agent is killed, no alert is lost for which [`Spool::append`] had returned, unless the
-//! disk is full: the next run then reports the number of alerts that were only in memory. A power
-//! failure may lose the alerts since the last [`Spool::sync`] of their lane. Their sequences are
-//! not reused, because each run draws a new spool ID. For the same reason, a disk can be reverted to
-//! a snapshot or cloned. Only a snapshot with memory brings a run back: the cluster then notices
-//! that it has other alerts under these IDs, and the agent [renames](Spool::rename) the stream.
+//! Once [`Spool::append`] returns, killing the agent can't lose the alert unless the disk is full,
+//! in which case the next run reports how many alerts were only in memory. A power failure may lose
+//! alerts appended since their lane's last [`Spool::sync`].
+//!
+//! Alert IDs aren't reused after a loss, because each run picks a new spool ID. This also makes it
+//! safe to clone a disk or revert it to a snapshot. Only a snapshot that includes memory can resume
+//! an old run. The cluster then detects that it has different alerts under the same IDs, and the
+//! agent [renames](Spool::rename) the stream.
 
 mod append;
 mod checkpoint;
@@ -46,7 +48,7 @@ use tiercel_alert::Timestamp;
 use tiercel_disk::{Durability, sync_directory};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
 
-use checkpoint::{Checkpoint, CheckpointFile, Entry};
+use checkpoint::{Checkpoint, CheckpointFile, StreamCheckpoint};
 use cluster_history::ClusterHistory;
 use segment::Segment;
 use skipped_ranges::SkippedRanges;
@@ -55,13 +57,14 @@ use stream::Stream;
 /// The location and size of the spool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpoolOptions {
-    /// The directory. Only one agent can use it.
+    /// The spool directory, which can't be shared between agents.
     pub directory: PathBuf,
-    /// The size limit on disk. A quarter is for critical alerts, and half for errors and warnings.
+    /// The disk space limit. A quarter is reserved for critical alerts, and half for errors and
+    /// warnings.
     pub bytes_max: u64,
 }
 
-/// The counters of one run.
+/// Counters for the current run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SpoolCounts {
     /// Unacked alerts that earlier runs left in the spool.
@@ -76,37 +79,37 @@ pub struct SpoolCounts {
     pub pending: u64,
     /// The size of the spool's segments on disk.
     pub disk_bytes: u64,
-    /// The size of the alerts that are kept in memory because they could not be written to disk.
+    /// The size of the alerts held in memory because they couldn't be written to disk.
     pub memory_bytes: u64,
-    /// Bytes that were truncated at the start because a write was incomplete.
+    /// Bytes from torn writes that were truncated at startup.
     pub torn_bytes: u64,
     /// Failed writes.
     pub write_errors: u64,
-    /// Whether the disk fails at the moment.
+    /// Whether the disk is currently failing.
     pub is_degraded: bool,
 }
 
-/// A queue of alerts on disk. Every method may block on the disk.
+/// An on-disk alert queue. Any method may block on disk I/O.
 #[derive(Debug)]
 pub(crate) struct Spool {
     options: SpoolOptions,
     _lock: Flock<File>,
-    /// The spool ID with which this run has begun.
+    /// The spool ID that this run started with.
     id: SpoolId,
     generation: Generation,
     cluster_history: ClusterHistory,
     checkpoint_file: CheckpointFile,
-    /// The streams of each lane, oldest first. The last stream of a lane belongs to this run.
+    /// Each lane's streams, oldest first. The last one belongs to the current run.
     lanes: [VecDeque<Stream>; 3],
-    /// Segments that are deleted after the next checkpoint.
-    settled: Vec<Segment>,
+    /// Segments to delete after the next checkpoint.
+    pending_deletion: Vec<Segment>,
     /// Whether the checkpoint is out of date.
-    has_changed: bool,
+    is_dirty: bool,
     is_checkpoint_failing: bool,
     disk_retry_at: Option<Instant>,
-    /// Whether segments were created whose names may not survive a power failure.
-    has_unsynced_names: bool,
-    /// The last critical alert that was sent to the fallback output and is not confirmed.
+    /// Whether the directory has new entries that may not survive a power failure.
+    needs_directory_sync: bool,
+    /// The last critical alert sent to the fallback output, if it is still unconfirmed.
     fallback_sent: Option<AlertId>,
     /// The last critical alert that the fallback output has written.
     fallback_written: Option<AlertId>,
@@ -114,24 +117,25 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    /// Opens the directory, starts a new generation, and reads the alerts of earlier runs.
+    /// Opens the directory, starts a new generation, and recovers alerts from earlier runs.
     ///
     /// # Errors
-    /// If the directory cannot be used, or another process uses it.
+    ///
+    /// Fails if the directory is inaccessible or in use by another process.
     pub(crate) fn open(options: SpoolOptions) -> Result<Self, SpoolError> {
         let lock = lock::lock(&options.directory)?;
         let checkpoint_file = CheckpointFile::in_directory(&options.directory);
         let recovery = recovery::recover(&options.directory, &checkpoint_file)?;
 
-        // A run that was killed may not have synced the names of its segments.
+        // A killed run may not have synced the directory entries for its segments.
         if let Err(error) = sync_directory(&options.directory) {
-            tracing::warn!(%error, "failed to sync the directory of the spool");
+            tracing::warn!(%error, "failed to sync spool directory");
         }
 
         let spool = SpoolId::random();
         let generation = Generation(recovery.last_generation.saturating_add(1));
 
-        // Alerts that the previous run had only in memory count as both recovered and skipped, so
+        // Alerts that the previous run held only in memory count as both recovered and skipped, so
         // that the counters add up.
         let lost = recovery.lost_in_memory;
         let counts = SpoolCounts {
@@ -144,7 +148,7 @@ impl Spool {
             ..SpoolCounts::default()
         };
 
-        // Each lane has one stream for each run, oldest first. This run adds its own.
+        // Add this run's stream to each lane.
         let mut lanes = recovery.streams;
         for lane in Lane::ALL {
             let id = StreamId {
@@ -166,7 +170,7 @@ impl Spool {
         if lost > 0 {
             tracing::error!(
                 alerts = lost,
-                "alerts were lost: the agent was killed while it could not write the spool"
+                "alerts were lost because the agent was killed while the spool was unwritable"
             );
         }
 
@@ -178,17 +182,17 @@ impl Spool {
             generation,
             checkpoint_file,
             lanes,
-            settled: recovery.settled,
-            has_changed: true,
+            pending_deletion: recovery.settled,
+            is_dirty: true,
             is_checkpoint_failing: false,
             disk_retry_at: None,
-            has_unsynced_names: false,
+            needs_directory_sync: false,
             fallback_sent: None,
             fallback_written: recovery.fallback_written,
             counts,
         };
 
-        // The checkpoint tells the next run that this generation is taken.
+        // Record this generation so that the next run doesn't reuse it.
         spool.checkpoint();
         Ok(spool)
     }
@@ -197,7 +201,6 @@ impl Spool {
         self.id
     }
 
-    /// Returns the number of this run.
     pub(crate) fn generation(&self) -> Generation {
         self.generation
     }
@@ -210,8 +213,8 @@ impl Spool {
         first.is_some_and(|stream| stream.may_read(now))
     }
 
-    /// Returns the next items of the lane, those of earlier runs first. Returns `None` if there are
-    /// none, or if the disk fails.
+    /// Returns the lane's next items, starting with earlier runs. Returns `None` if there are none
+    /// or the disk is failing.
     pub(crate) fn next_batch(
         &mut self,
         lane: Lane,
@@ -222,73 +225,73 @@ impl Spool {
             .iter_mut()
             .find(|stream| stream.has_unsent());
         let stream = first.filter(|stream| stream.may_read(now))?;
-        let (mut batch, damaged) = stream.next_batch(limits, now);
+        let (mut batch, corrupt) = stream.next_batch(limits, now);
         if stream.id.generation != self.generation {
             batch.final_sequence = Some(Sequence(stream.next.0 - 1));
         }
 
-        self.count_skipped(SkipReason::Corrupt, damaged);
+        self.count_skipped(SkipReason::Corrupt, corrupt);
         (!batch.items.is_empty()).then_some(batch)
     }
 
-    /// Marks the stream as acked up to and including the sequence.
-    pub(crate) fn ack(&mut self, stream: StreamId, through: Sequence) {
-        let is_current = self.generation == stream.generation;
-        let Some(found) = self.stream_mut(stream) else {
+    /// Marks the stream as acked up to and including `through`.
+    pub(crate) fn ack(&mut self, stream_id: StreamId, through: Sequence) {
+        let is_current = self.generation == stream_id.generation;
+        let Some(stream) = self.stream_mut(stream_id) else {
             return;
         };
-        let result = found.ack(through.plus(1), is_current);
-        self.settled.extend(result.segments);
+        let result = stream.ack(through.plus(1), is_current);
+        self.pending_deletion.extend(result.segments);
         self.counts.acked += result.alerts;
-        self.has_changed = true;
+        self.is_dirty = true;
     }
 
-    /// Returns whether an ack shows that the cluster has other alerts under the IDs of the stream
-    /// than this spool. `time` is that of the cluster's alert with the sequence `through`, if the
-    /// cluster could not compare the alerts itself.
-    pub(crate) fn contradicts(
+    /// Returns whether an ack reveals that the cluster and this spool have different alerts under
+    /// the same IDs. `time` is the timestamp of the cluster's alert at `through`, provided when the
+    /// cluster couldn't compare the alerts itself.
+    pub(crate) fn conflicts_with_ack(
         &mut self,
-        stream: StreamId,
+        stream_id: StreamId,
         through: Sequence,
         time: Option<Timestamp>,
     ) -> bool {
-        let Some(found) = self.stream_mut(stream) else {
+        let Some(stream) = self.stream_mut(stream_id) else {
             return false;
         };
 
-        let is_other_time = |time| found.time_at(through).is_some_and(|own| own != time);
-        through >= found.next || time.is_some_and(is_other_time)
+        let time_differs = |time| stream.time_at(through).is_some_and(|local| local != time);
+        through >= stream.next || time.is_some_and(time_differs)
     }
 
-    /// Gives the unacked alerts of a stream, and its future ones, a new spool ID. They keep their
-    /// sequences.
-    pub(crate) fn rename(&mut self, stream: StreamId) {
+    /// Assigns a new spool ID to a stream's unacked and future alerts. Sequence numbers are
+    /// unchanged.
+    pub(crate) fn rename(&mut self, stream_id: StreamId) {
         let directory = self.options.directory.clone();
-        let Some(found) = self.stream_mut(stream) else {
+        let Some(stream) = self.stream_mut(stream_id) else {
             return;
         };
 
-        found.id.spool = SpoolId::random();
-        found.restart_at(Sequence::FIRST, SkipReason::AckedUnderPreviousId);
-        tracing::info!(old = %stream, new = %found.id, "unacked alerts got a new spool ID");
+        stream.id.spool = SpoolId::random();
+        stream.restart_at(Sequence::FIRST, SkipReason::AckedUnderPreviousId);
+        tracing::info!(old = %stream_id, new = %stream.id, "assigned a new spool ID to unacked alerts");
 
-        for segment in &mut found.segments {
-            if let Err(error) = segment.rename(&directory, found.id) {
+        for segment in &mut stream.segments {
+            if let Err(error) = segment.rename(&directory, stream.id) {
                 tracing::error!(%error, "failed to rename spool segment, its alerts may be sent twice");
             }
         }
-        self.has_unsynced_names = true;
-        self.has_changed = true;
+        self.needs_directory_sync = true;
+        self.is_dirty = true;
         self.checkpoint();
     }
 
-    /// Continues the lane at the first unacked alert.
+    /// Rewinds the lane to its first unacked alert.
     pub(crate) fn rewind(&mut self, lane: Lane) {
         self.lanes[lane.index()].iter_mut().for_each(Stream::rewind);
     }
 
-    /// Sets the cluster that receives the alerts. Returns false if the current cluster has replaced
-    /// this one: it must not receive alerts, and its acks are ignored.
+    /// Sets the cluster that receives the alerts. Returns false if `cluster` has been replaced by
+    /// the current one, in which case it must not receive alerts and its acks are ignored.
     pub(crate) fn accept_cluster(&mut self, cluster: &str, ancestors: &[String]) -> bool {
         if self.cluster_history.is_replaced(cluster) {
             return false;
@@ -303,66 +306,66 @@ impl Spool {
         true
     }
 
-    /// Goes back to the sequence that the cluster expects, if the cluster has lost its state.
+    /// Rewinds to the sequence number that the cluster expects, if the cluster has lost its state.
     ///
-    /// If the cluster expects a later sequence than the first unacked one, that does not count as
-    /// an ack, because the cluster may have other alerts under these IDs. Sending the unacked
-    /// alerts again reveals whether it has.
-    pub(crate) fn expect(&mut self, stream: StreamId, expected: Sequence) {
-        if let Some(found) = self.stream_mut(stream)
-            && expected < found.unacked
+    /// An expected sequence number beyond the first unacked one doesn't count as an ack, because
+    /// the cluster may have different alerts under those IDs. Resending the unacked alerts reveals
+    /// any conflict.
+    pub(crate) fn rewind_to_expected(&mut self, stream: StreamId, expected: Sequence) {
+        if let Some(local) = self.stream_mut(stream)
+            && expected < local.unacked
         {
             tracing::warn!(
-                %stream, acked_before = %found.unacked, %expected,
-                "cluster has lost alerts that it had acked, reporting them as skipped"
+                %stream, acked_before = %local.unacked, %expected,
+                "cluster lost previously acked alerts, reporting them as skipped"
             );
-            found.restart_at(expected, SkipReason::AckedByPreviousCluster);
-            self.has_changed = true;
+            local.restart_at(expected, SkipReason::AckedByPreviousCluster);
+            self.is_dirty = true;
         }
     }
 
-    /// Writes the checkpoint if it is out of date, and deletes the segments that are no longer
-    /// needed. These are in `self.settled`: they have no alert left to send.
+    /// Writes the checkpoint if it is out of date, and deletes segments that have nothing left to
+    /// send.
     pub(crate) fn checkpoint(&mut self) {
-        if !std::mem::take(&mut self.has_changed) {
+        if !std::mem::take(&mut self.is_dirty) {
             return;
         }
 
-        // If segments will be deleted, the checkpoint is synced first. Otherwise a power failure
-        // could bring back an older checkpoint that refers to the deleted segments.
-        let durability = if self.settled.is_empty() {
+        // Sync the checkpoint before deleting segments, or a power failure could bring back an
+        // older checkpoint that refers to them.
+        let durability = if self.pending_deletion.is_empty() {
             Durability::Cached
         } else {
             Durability::Synced
         };
         let checkpoint = self.to_checkpoint();
-        let written = self.checkpoint_file.write(&checkpoint, durability);
-        // The segments are deleted even if the write has failed: disk space is needed, and an old
-        // checkpoint causes only retransmissions.
-        self.has_changed = written.is_err();
-        self.log_checkpoint_error(written);
+        let result = self.checkpoint_file.write(&checkpoint, durability);
+        // Delete the segments even if the write failed: the disk space is needed, and a stale
+        // checkpoint only causes retransmissions.
+        self.is_dirty = result.is_err();
+        self.log_checkpoint_error(result);
 
-        for segment in std::mem::take(&mut self.settled) {
+        for segment in std::mem::take(&mut self.pending_deletion) {
             if let Err(error) = segment.delete() {
                 tracing::error!(%error, directory = %self.options.directory.display(), "failed to delete spool segment");
             }
         }
 
-        // Removes the fully acked streams of earlier runs. The stream of this run always stays.
+        // Remove fully acked streams from earlier runs, but always keep the current one.
         for streams in &mut self.lanes {
             let current = streams.pop_back();
             let before = streams.len();
             streams.retain(|stream| !stream.is_settled());
-            self.has_changed |= streams.len() != before;
+            self.is_dirty |= streams.len() != before;
             streams.extend(current);
         }
     }
 
-    /// Counts a failure to write the checkpoint. Logs only the first of several failures in a row,
-    /// because a checkpoint is written twice per second.
-    fn log_checkpoint_error(&mut self, written: io::Result<()>) {
-        let was_failing = std::mem::replace(&mut self.is_checkpoint_failing, written.is_err());
-        if let Err(error) = written {
+    /// Counts a checkpoint write failure. Only the first in a series of failures is logged, because
+    /// checkpoints are written twice a second.
+    fn log_checkpoint_error(&mut self, result: io::Result<()>) {
+        let was_failing = std::mem::replace(&mut self.is_checkpoint_failing, result.is_err());
+        if let Err(error) = result {
             self.counts.write_errors += 1;
             if !was_failing {
                 let directory = self.options.directory.display();
@@ -372,20 +375,24 @@ impl Spool {
     }
 
     fn to_checkpoint(&self) -> Checkpoint {
-        let entries = self.lanes.iter().flatten().map(Entry::new).collect();
+        let entries = self
+            .lanes
+            .iter()
+            .flatten()
+            .map(StreamCheckpoint::new)
+            .collect();
         Checkpoint {
             entries,
             fallback: self.fallback_written,
         }
     }
 
-    /// Returns the counters.
     pub(crate) fn counts(&self) -> SpoolCounts {
         let streams = || self.lanes.iter().flatten();
         let segments = || {
             streams()
                 .flat_map(|stream| &stream.segments)
-                .chain(&self.settled)
+                .chain(&self.pending_deletion)
         };
         SpoolCounts {
             pending: streams().map(Stream::pending).sum(),
@@ -398,14 +405,14 @@ impl Spool {
     fn count_skipped(&mut self, reason: SkipReason, count: u64) {
         if count > 0 {
             *self.counts.skipped.entry(reason).or_default() += count;
-            self.has_changed = true;
+            self.is_dirty = true;
         }
     }
 
     fn current(&mut self, lane: Lane) -> &mut Stream {
         self.lanes[lane.index()]
             .back_mut()
-            .expect("every lane has the stream of this run")
+            .expect("every lane has a stream for the current run")
     }
 
     fn stream_mut(&mut self, id: StreamId) -> Option<&mut Stream> {

@@ -1,26 +1,26 @@
-//! Reads alerts from segments, and the gaps between them that damage has left.
+//! Reads alerts from segments and detects gaps left by corruption.
 
 use std::io;
 
 use prost::Message;
-use tiercel_disk::record::{self, Parsed};
+use tiercel_disk::record::{self, ParseResult};
 use tiercel_proto::{Sequence, v1};
 
 use super::segment::{Segment, sequence_limit};
 
-/// Bytes to read at a time: a batch and the largest record after it.
+/// The read-ahead size: one batch plus a maximum-size record.
 const WINDOW_BYTES: usize = 512 * 1024 + record::PAYLOAD_BYTES_MAX + record::HEADER_BYTES;
 
-/// The result of reading a sequence.
+/// The result of reading at a sequence number.
 #[derive(Debug)]
-pub(super) enum Found {
-    /// The alert with this sequence, and its size.
+pub(super) enum ReadOutcome {
+    /// The requested alert and its size.
     Alert { alert: v1::Alert, bytes: usize },
-    /// The requested alert is missing, and so are all alerts before this sequence.
+    /// The alerts from the requested one up to, but excluding, this sequence number are missing.
     GapUntil(Sequence),
 }
 
-/// A position between two records. The next record has this sequence or a later one.
+/// A record boundary. The next record's sequence number is at least `sequence`.
 #[derive(Debug, Clone, Copy)]
 struct Position {
     segment: Sequence,
@@ -28,7 +28,7 @@ struct Position {
     sequence: Sequence,
 }
 
-/// Bytes that were read ahead.
+/// A read-ahead buffer.
 #[derive(Debug)]
 struct Window {
     segment: Sequence,
@@ -43,68 +43,70 @@ pub(super) struct Reader {
     window: Option<Window>,
 }
 
-/// What the bytes at an offset mean for the search for a sequence.
+/// The result of examining one record while seeking to a sequence number.
 enum Step {
-    /// The record has the sequence. `alert` is `None` if its payload cannot be decoded.
+    /// The record matches. `alert` is `None` if its payload can't be decoded.
     Found {
         alert: Option<v1::Alert>,
         length: usize,
     },
-    /// The record has an earlier sequence, and is skipped.
+    /// The record precedes the target and is skipped.
     Earlier { length: usize },
-    /// The record has the later sequence `until`, so the alerts before it are missing.
+    /// The record is past the target, so the alerts up to `until` are missing.
     Gap { until: Sequence },
-    /// The record continues beyond the window, which must be read again.
-    ReadOn,
-    /// The bytes are damaged, so the next valid record must be searched for.
-    Search,
+    /// The record extends beyond the window.
+    Refill,
+    /// The bytes are corrupt, so the reader must scan for the next valid record.
+    Resync,
 }
 
 impl Reader {
-    /// Reads the alert with this sequence, which must be in the range of the segment.
-    pub(super) fn read(&mut self, segment: &Segment, sequence: Sequence) -> io::Result<Found> {
-        // `step` examines the record at an offset. `set_position` remembers where the next read
-        // continues. A record whose payload cannot be decoded is a gap of one alert.
+    /// Reads the alert at `sequence`, which must be within the segment's range. An undecodable
+    /// record is reported as a one-alert gap.
+    pub(super) fn read(
+        &mut self,
+        segment: &Segment,
+        sequence: Sequence,
+    ) -> io::Result<ReadOutcome> {
         let mut position = self.start(segment, sequence);
         loop {
             match self.step(segment, position.offset, sequence)? {
                 Step::Found { alert, length } => {
                     self.set_position(segment, position.offset + length as u64, sequence.plus(1));
                     return Ok(match alert {
-                        Some(alert) => Found::Alert {
+                        Some(alert) => ReadOutcome::Alert {
                             alert,
                             bytes: length,
                         },
-                        None => Found::GapUntil(sequence.plus(1)),
+                        None => ReadOutcome::GapUntil(sequence.plus(1)),
                     });
                 }
                 Step::Earlier { length } => position.offset += length as u64,
-                // The record continues beyond the buffered bytes, so the buffer is read again.
-                Step::ReadOn => self.window = None,
+                Step::Refill => self.window = None,
                 Step::Gap { until } => {
                     self.set_position(segment, position.offset, until);
-                    return Ok(Found::GapUntil(until));
+                    return Ok(ReadOutcome::GapUntil(until));
                 }
-                Step::Search => {
-                    // The bytes at this offset are damaged. The search for the next valid record
-                    // starts one byte later, and accepts only sequences that can be in the rest.
-                    let rest = segment.read_rest(position.offset)?;
+                Step::Resync => {
+                    // Scan for a valid record from the next byte, accepting only sequence numbers
+                    // that are plausible given the remaining length.
+                    let rest = segment.read_to_end(position.offset)?;
                     let limit = sequence_limit(sequence, rest.len()).min(segment.end);
                     match record::find(&rest, 1, sequence.0..limit.0) {
                         Some((start, _)) => position.offset += start as u64,
-                        None => return Ok(Found::GapUntil(segment.end)),
+                        None => return Ok(ReadOutcome::GapUntil(segment.end)),
                     }
                 }
             }
         }
     }
 
-    /// Returns the position after the last read alert, or the start of the segment.
+    /// Returns the position after the last alert read, or the start of the segment.
     fn start(&self, segment: &Segment, sequence: Sequence) -> Position {
-        let known = self
+        let cached = self
             .position
             .filter(|position| position.segment == segment.first && position.sequence <= sequence);
-        known.unwrap_or(Position {
+        cached.unwrap_or(Position {
             segment: segment.first,
             offset: 0,
             sequence: segment.first,
@@ -125,22 +127,24 @@ impl Reader {
     fn step(&mut self, segment: &Segment, offset: u64, sequence: Sequence) -> io::Result<Step> {
         let bytes = self.window_at(segment, offset)?;
         Ok(match record::parse(bytes) {
-            Parsed::Record(record) if Sequence(record.sequence) < sequence => Step::Earlier {
+            ParseResult::Record(record) if Sequence(record.sequence) < sequence => Step::Earlier {
                 length: record.length(),
             },
-            Parsed::Record(record) if Sequence(record.sequence) > sequence => Step::Gap {
+            ParseResult::Record(record) if Sequence(record.sequence) > sequence => Step::Gap {
                 until: Sequence(record.sequence),
             },
-            Parsed::Record(record) => Step::Found {
+            ParseResult::Record(record) => Step::Found {
                 alert: v1::Alert::decode(record.payload).ok(),
                 length: record.length(),
             },
-            Parsed::Short { needed } if offset + needed as u64 <= segment.bytes() => Step::ReadOn,
-            Parsed::Short { .. } | Parsed::Damaged => Step::Search,
+            ParseResult::Incomplete { needed } if offset + needed as u64 <= segment.bytes() => {
+                Step::Refill
+            }
+            ParseResult::Incomplete { .. } | ParseResult::Corrupt => Step::Resync,
         })
     }
 
-    /// Returns the bytes from the offset on. Reads a new window unless the current one has them.
+    /// Returns the buffered bytes starting at `offset`, reading a new window if necessary.
     fn window_at(&mut self, segment: &Segment, offset: u64) -> io::Result<&[u8]> {
         let start = self
             .window

@@ -1,4 +1,4 @@
-//! Reads what earlier runs left in the directory of the spool.
+//! Recovers the state that earlier runs left in the spool directory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
@@ -7,34 +7,34 @@ use std::path::{Path, PathBuf};
 
 use tiercel_proto::{AlertId, Lane, Sequence};
 
-use super::checkpoint::{Checkpoint, CheckpointFile, Entry};
+use super::checkpoint::{Checkpoint, CheckpointFile, StreamCheckpoint};
 use super::error::SpoolError;
 use super::segment::{self, Segment, StreamId};
 use super::skipped_ranges::{SkipReason, SkippedRanges};
 use super::stream::Stream;
 
-/// The state of the spool at the start.
+/// The spool's state at startup.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
     /// Streams with unacked alerts by lane, oldest first.
     pub(super) streams: [VecDeque<Stream>; 3],
-    /// The generation of the latest earlier run; 0 if there was none.
+    /// The previous run's generation, or 0 if this is the first run.
     pub(super) last_generation: u32,
     /// Segments without unacked alerts, which can be deleted.
     pub(super) settled: Vec<Segment>,
-    /// Bytes that were truncated because a write was incomplete.
+    /// Bytes truncated because of torn writes.
     pub(super) torn_bytes: u64,
-    /// Alerts that were only in memory when the earlier run ended.
+    /// Alerts that were only in memory when the previous run ended.
     pub(super) lost_in_memory: u64,
     /// The last critical alert that was written to the fallback output.
     pub(super) fallback_written: Option<AlertId>,
 }
 
-/// Reads the directory. Segments that cannot be read become gaps, which are reported to the cluster
-/// in their order.
+/// Reads the directory. Unreadable segments become gaps, which are reported to the cluster in
+/// sequence order.
 pub(super) fn recover(directory: &Path, file: &CheckpointFile) -> Result<Recovery, SpoolError> {
     let Checkpoint { entries, fallback } = file.read();
-    let mut entries: BTreeMap<StreamId, Entry> = entries
+    let mut entries: BTreeMap<StreamId, StreamCheckpoint> = entries
         .into_iter()
         .map(|entry| (entry.id(), entry))
         .collect();
@@ -59,36 +59,38 @@ pub(super) fn recover(directory: &Path, file: &CheckpointFile) -> Result<Recover
 type Files = BTreeMap<Sequence, PathBuf>;
 
 fn segment_files(directory: &Path) -> io::Result<BTreeMap<StreamId, Files>> {
-    let mut found: BTreeMap<StreamId, Files> = BTreeMap::new();
-    for item in fs::read_dir(directory)? {
-        let path = item?.path();
+    let mut files_by_stream: BTreeMap<StreamId, Files> = BTreeMap::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str());
         if let Some((stream, first)) = name.and_then(segment::parse_file_name) {
-            found.entry(stream).or_default().insert(first, path);
+            files_by_stream
+                .entry(stream)
+                .or_default()
+                .insert(first, path);
         }
     }
-    Ok(found)
+    Ok(files_by_stream)
 }
 
 impl Recovery {
-    /// Rebuilds one stream from its entry in the checkpoint and its segment files.
-    fn add(&mut self, id: StreamId, entry: Option<Entry>, files: Files) {
+    /// Rebuilds a stream from its checkpoint entry and segment files.
+    fn add(&mut self, id: StreamId, entry: Option<StreamCheckpoint>, files: Files) {
         let oldest = files.keys().next().copied();
 
-        // The ranges of sequences, as `(first, end)`, that the checkpoint lists as only in memory.
         let mut in_memory = Vec::new();
         let mut stream = match entry {
             Some(entry) => {
                 in_memory = entry.in_memory;
-                // A segment that has a file was saved from memory before the run ended.
+                // An in-memory segment that now has a file was persisted before the run ended.
                 in_memory.retain(|(first, _)| !files.contains_key(first));
                 let mut stream =
                     Stream::new(id, entry.unacked, SkippedRanges::from_ranges(entry.skipped));
                 stream.next = entry.next.max(entry.unacked);
                 stream
             }
-            // Without an entry in the checkpoint, all alerts before the oldest segment count as
-            // acked, because dropped alerts would have been recorded in the checkpoint.
+            // With no checkpoint entry, assume that everything before the oldest segment was acked,
+            // because drops would have been checkpointed.
             None => Stream::new(
                 id,
                 oldest.unwrap_or(Sequence::FIRST),
@@ -102,8 +104,6 @@ impl Recovery {
             };
             stream.next = stream.next.max(segment.end);
 
-            // A settled segment has no alert left to send, and is deleted after the next
-            // checkpoint.
             if is_settled(&stream, &segment) {
                 self.settled.push(segment)
             } else {
@@ -123,9 +123,9 @@ impl Recovery {
         }
     }
 
-    /// Returns the first sequence of the stream that was not written to the fallback output. The
-    /// fallback writes older streams first, so every stream before that of its last alert was
-    /// written completely.
+    /// Returns the stream's first sequence number that wasn't written to the fallback output. The
+    /// fallback writes streams in order, so any stream older than its last alert was written in
+    /// full.
     fn fallback_next(&self, stream: &Stream) -> Sequence {
         let written = self.fallback_written.filter(|id| id.lane == stream.id.lane);
         match written {
@@ -158,8 +158,8 @@ impl Recovery {
     }
 }
 
-/// Returns whether every alert of the segment was acked or dropped. A segment with dropped alerts
-/// remains if the agent was killed after it wrote the checkpoint and before it deleted the file.
+/// Returns whether every alert in the segment was acked or dropped. An evicted segment can still
+/// exist if the agent was killed between writing the checkpoint and deleting the file.
 fn is_settled(stream: &Stream, segment: &Segment) -> bool {
     segment.end <= stream.unacked
         || stream

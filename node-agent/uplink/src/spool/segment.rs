@@ -7,20 +7,20 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use tiercel_disk::PRIVATE_FILE_MODE;
-use tiercel_disk::record::{self, Parsed};
+use tiercel_disk::record::{self, ParseResult};
 use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
 
 const EXTENSION: &str = "segment";
 
-/// Each file counts with at least this size against the limit, so that a crash loop cannot fill the
+/// Each file counts as at least this much toward the limit, so that a crash loop can't fill the
 /// disk with tiny files.
 const BLOCK_BYTES: u64 = 4096;
 
-/// Identifies a stream: the alerts of one lane in one run of an agent.
+/// Identifies a stream: one lane's alerts from one agent run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct StreamId {
     pub(crate) spool: SpoolId,
-    /// The run of the agent.
+    /// Identifies the agent run.
     pub(crate) generation: Generation,
     pub(crate) lane: Lane,
 }
@@ -40,7 +40,7 @@ impl std::fmt::Display for StreamId {
 /// Where the records are stored.
 #[derive(Debug)]
 enum Store {
-    /// On disk. The file is open while it is appended to or has unsynced records.
+    /// On disk. The file is kept open while it is being appended to or has unsynced records.
     Disk {
         path: PathBuf,
         file: Option<File>,
@@ -55,24 +55,24 @@ enum Store {
 enum State {
     Synced,
     Unsynced,
-    /// A sync failed. The kernel may have discarded the unwritten pages, and the next sync would
-    /// succeed without them. So nothing more is appended, and records that cannot be read back
-    /// become a gap.
+    /// A sync failed. The kernel may have discarded the dirty pages, and the next sync would
+    /// succeed without them, so the segment accepts no more appends. Records that can't be read
+    /// back become a gap.
     Broken,
 }
 
-/// Records with ascending sequences, starting at `first` or later.
+/// Records with ascending sequence numbers, starting at `first` or later.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) first: Sequence,
-    /// The sequence after the last record.
+    /// One past the last record's sequence number.
     pub(super) end: Sequence,
     bytes: u64,
     store: Store,
 }
 
 impl Segment {
-    /// Creates a file. Its name contains the stream and the first sequence.
+    /// Creates a segment file, named after its stream and first sequence number.
     pub(super) fn create(directory: &Path, stream: StreamId, first: Sequence) -> io::Result<Self> {
         let path = directory.join(file_name(stream, first));
         let file = OpenOptions::new()
@@ -93,7 +93,6 @@ impl Segment {
         })
     }
 
-    /// Creates a segment in memory, in place of a file.
     pub(super) fn in_memory(first: Sequence) -> Self {
         Self {
             first,
@@ -103,8 +102,8 @@ impl Segment {
         }
     }
 
-    /// Opens a file of an earlier run and checks all records. Truncates an incomplete record at the
-    /// end, and returns the number of truncated bytes.
+    /// Opens a file from an earlier run and validates its records. Truncates any incomplete
+    /// trailing record, and returns the segment and the number of bytes truncated.
     pub(super) fn recover(path: PathBuf, first: Sequence) -> io::Result<(Self, u64)> {
         let bytes = fs::read(&path)?;
         let scan = scan(&bytes, first);
@@ -134,18 +133,15 @@ impl Segment {
         Ok((segment, torn_bytes as u64))
     }
 
-    /// Appends encoded records. `end` is the sequence after the last of them. After an error, the
+    /// Appends encoded records. `end` is one past the last record's sequence number. On error, the
     /// segment is unchanged.
     pub(super) fn append(&mut self, records: &[u8], end: Sequence) -> io::Result<()> {
         match &mut self.store {
             Store::Memory(bytes) => bytes.extend_from_slice(records),
             Store::Disk { file, state, .. } => {
-                let file = file
-                    .as_mut()
-                    .expect("the file of the newest segment is open");
+                let file = file.as_mut().expect("the newest segment's file is open");
                 if let Err(error) = file.write_all(records) {
-                    // Removes records that were written before the error, because they will be
-                    // stored elsewhere.
+                    // Roll back the partial write, because these records will be stored elsewhere.
                     drop(file.set_len(self.bytes));
                     return Err(error);
                 }
@@ -157,7 +153,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Moves the records from memory to a file. After an error the segment is unchanged.
+    /// Moves the records from memory to a file. On error, the segment is unchanged.
     pub(super) fn save(&mut self, directory: &Path, stream: StreamId) -> io::Result<()> {
         let Store::Memory(bytes) = &self.store else {
             return Ok(());
@@ -171,7 +167,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Gives the file the name that it has in another stream.
+    /// Renames the file so that it belongs to `stream`.
     pub(super) fn rename(&mut self, directory: &Path, stream: StreamId) -> io::Result<()> {
         if let Store::Disk { path, .. } = &mut self.store {
             let renamed = directory.join(file_name(stream, self.first));
@@ -189,7 +185,7 @@ impl Segment {
                 state: state @ State::Unsynced,
                 ..
             } => {
-                // The state stays broken if the sync fails.
+                // If the sync fails, the segment is left broken.
                 *state = State::Broken;
                 file.sync_data()?;
                 *state = State::Synced;
@@ -211,7 +207,7 @@ impl Segment {
         }
     }
 
-    /// Returns whether a sync has failed, so that nothing may be appended.
+    /// Returns whether a sync failed, in which case nothing more may be appended.
     pub(super) fn is_broken(&self) -> bool {
         matches!(
             self.store,
@@ -222,10 +218,10 @@ impl Segment {
         )
     }
 
-    /// Reads at most `length_max` bytes from the offset on.
+    /// Reads up to `length_max` bytes, starting at `offset`.
     pub(super) fn read(&self, offset: u64, length_max: usize) -> io::Result<Vec<u8>> {
-        let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let length = left.min(length_max);
+        let remaining = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let length = remaining.min(length_max);
         match &self.store {
             Store::Memory(bytes) => {
                 let start = usize::try_from(offset)
@@ -244,8 +240,8 @@ impl Segment {
         }
     }
 
-    /// Reads everything from the offset on.
-    pub(super) fn read_rest(&self, offset: u64) -> io::Result<Vec<u8>> {
+    /// Reads from `offset` to the end of the segment.
+    pub(super) fn read_to_end(&self, offset: u64) -> io::Result<Vec<u8>> {
         self.read(offset, usize::MAX)
     }
 
@@ -262,40 +258,39 @@ impl Segment {
         self.bytes
     }
 
-    /// Returns the size that counts towards the limit on disk.
+    /// Returns the size that counts toward the disk limit.
     pub(super) fn disk_bytes(&self) -> u64 {
-        if self.is_memory() {
+        if self.is_in_memory() {
             0
         } else {
             self.bytes.next_multiple_of(BLOCK_BYTES).max(BLOCK_BYTES)
         }
     }
 
-    /// Returns the size that counts towards the limit in memory.
+    /// Returns the size that counts toward the memory limit.
     pub(super) fn memory_bytes(&self) -> u64 {
-        if self.is_memory() { self.bytes } else { 0 }
+        if self.is_in_memory() { self.bytes } else { 0 }
     }
 
-    /// Returns whether the segment is in memory, and lost when the process exits.
-    pub(super) fn is_memory(&self) -> bool {
+    /// Returns whether the segment exists only in memory, and would be lost on exit.
+    pub(super) fn is_in_memory(&self) -> bool {
         matches!(self.store, Store::Memory(_))
     }
 }
 
 struct Scan {
-    /// The sequence after the last record.
+    /// One past the last record's sequence number.
     end: Sequence,
     /// The number of bytes up to the end of the last record.
     length: usize,
 }
 
-/// Reads all records, skips damaged ones, and returns the end of the last complete one. In the
-/// result, `end` is the sequence after that record, and `length` the offset after it.
+/// Finds the end of the last complete record, skipping corrupt records along the way.
 fn scan(bytes: &[u8], first: Sequence) -> Scan {
     let mut end = first;
     let mut offset = 0;
     loop {
-        if let Parsed::Record(record) = record::parse(&bytes[offset..])
+        if let ParseResult::Record(record) = record::parse(&bytes[offset..])
             && Sequence(record.sequence) >= end
         {
             end = Sequence(record.sequence).plus(1);
@@ -303,7 +298,7 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
             continue;
         }
 
-        // There is no valid record here. Continue after the next valid one, if there is one.
+        // No valid record here. Resume after the next valid one, if any.
         let remaining = bytes.len() - offset;
         let plausible = end.0..sequence_limit(end, remaining).0;
         if let Some((start, record)) = record::find(bytes, offset + 1, plausible) {
@@ -312,8 +307,8 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
             continue;
         }
 
-        // A last record with the right length was written completely and damaged later, so it
-        // counts as one alert. Any other remainder is an incomplete write.
+        // A final record with the right length was fully written and corrupted later, so it counts
+        // as one alert. Anything else is a torn write.
         if record::claimed_length(&bytes[offset..]) == Some(remaining) {
             return Scan {
                 end: end.plus(1),
@@ -327,9 +322,9 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
     }
 }
 
-/// Returns an exclusive upper bound for the sequences in `bytes` bytes of records that start at the
-/// sequence `from`. Without this bound, a search in damaged bytes could accept a far too high
-/// sequence, and cause a huge gap.
+/// Returns an exclusive upper bound on the sequence numbers that fit in `bytes` bytes of records
+/// starting at `from`. Without it, scanning corrupt data could accept a wildly high sequence number
+/// and create a huge gap.
 pub(super) fn sequence_limit(from: Sequence, bytes: usize) -> Sequence {
     from.plus((bytes / (record::HEADER_BYTES + 1)) as u64 + 1)
 }
@@ -348,7 +343,7 @@ fn file_name(stream: StreamId, first: Sequence) -> String {
     )
 }
 
-/// Parses a file name. Returns `None` for other files than segments.
+/// Parses a segment filename. Returns `None` for any other file.
 pub(super) fn parse_file_name(name: &str) -> Option<(StreamId, Sequence)> {
     let mut parts = name.strip_suffix(EXTENSION)?.strip_suffix('.')?.split('-');
     let spool = parts.next()?.parse().ok()?;

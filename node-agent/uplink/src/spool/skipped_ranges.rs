@@ -1,18 +1,18 @@
-//! Ranges of sequences whose alerts were dropped, with the reason and the number of alerts by rule.
+//! Sequence ranges of dropped alerts, each with a reason and per-rule counts.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tiercel_proto::{Sequence, v1};
 
-/// The limit for the rules that are counted separately in a range. A rule set has about 100 rules,
-/// and only a few of them cause an alert storm.
+/// The maximum number of rules counted individually per range. A rule set has about 100 rules, and
+/// only a few of them are involved in an alert storm.
 const RULES_MAX: usize = 64;
 
 /// The name under which all other rules are counted.
 const OTHER_RULES: &str = "(other)";
 
-/// Why the spool does not contain an alert.
+/// The reason an alert is no longer in the spool.
 #[derive(
     Debug,
     Clone,
@@ -30,18 +30,19 @@ const OTHER_RULES: &str = "(other)";
 pub enum SkipReason {
     /// The lane was full, and its oldest alerts were evicted.
     OverQuota,
-    /// The disk failed, and the memory limit was reached.
+    /// The disk failed, and the alert was evicted from memory or lost when the agent exited.
     DiskFailed,
     /// The alert could not be read from disk.
     Corrupt,
-    /// A cluster that has since lost its state acked the alert. This is not a loss of the agent.
+    /// The alert was acked by a cluster that has since lost its state. The agent doesn't count this
+    /// as a loss.
     AckedByPreviousCluster,
     /// The cluster acked the alert before its stream was renamed.
     AckedUnderPreviousId,
 }
 
 impl SkipReason {
-    /// The reasons that metrics show.
+    /// The reasons that are exported as metrics.
     pub const ALL: [Self; 4] = [
         Self::OverQuota,
         Self::DiskFailed,
@@ -49,12 +50,12 @@ impl SkipReason {
         Self::AckedByPreviousCluster,
     ];
 
-    /// Returns the name in the protocol and in metrics.
+    /// Returns the name used in the protocol and in metrics.
     pub fn name(self) -> &'static str {
         self.into()
     }
 
-    /// Whether no cluster has ever acked the alerts.
+    /// Returns whether the alerts were dropped without ever being acked.
     pub(super) fn is_loss(self) -> bool {
         match self {
             Self::OverQuota | Self::DiskFailed | Self::Corrupt => true,
@@ -63,7 +64,7 @@ impl SkipReason {
     }
 }
 
-/// The number of alerts by rule, for a limited number of rules.
+/// Per-rule alert counts, for up to [`RULES_MAX`] rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RuleCounts(BTreeMap<String, u64>);
 
@@ -81,18 +82,18 @@ impl RuleCounts {
     }
 }
 
-/// A range of sequences with the same reason.
+/// Consecutive alerts that were skipped for the same reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SkippedRange {
     pub(super) first: Sequence,
-    /// The number of sequences in the range; at least 1.
+    /// The length of the range, which is at least 1.
     pub(super) count: u64,
     pub(super) reason: SkipReason,
     pub(super) rules: RuleCounts,
 }
 
 impl SkippedRange {
-    /// Returns the sequence after the range.
+    /// Returns the exclusive end of the range.
     pub(super) fn end(&self) -> Sequence {
         self.first.plus(self.count)
     }
@@ -106,7 +107,7 @@ impl SkippedRange {
     }
 }
 
-/// The ranges of one stream. They do not overlap, and adjacent ranges with the same reason are
+/// One stream's skipped ranges. They never overlap, and adjacent ranges with the same reason are
 /// merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SkippedRanges(BTreeMap<Sequence, SkippedRange>);
@@ -124,12 +125,12 @@ impl SkippedRanges {
         self.0.values()
     }
 
-    /// Adds a range and replaces those that it covers. Returns the number of sequences that were
-    /// not skipped before.
+    /// Adds a range, replacing any ranges that it covers. Returns the number of newly skipped
+    /// alerts.
     pub(super) fn insert(&mut self, mut range: SkippedRange) -> u64 {
         let before = self.total();
 
-        // An earlier range that overlaps the start of this one keeps the common part.
+        // If an earlier range overlaps the start of this one, it keeps the overlap.
         if let Some((_, earlier)) = self.0.range(..range.first).next_back()
             && earlier.end() > range.first
         {
@@ -158,7 +159,7 @@ impl SkippedRanges {
         self.total() - before
     }
 
-    /// Inserts a range, and merges it with neighbours that have the same reason.
+    /// Inserts a range, merging it with neighbors that have the same reason.
     fn merge_adjacent(&mut self, mut range: SkippedRange) {
         if let Some(mut after) = self
             .0
@@ -182,7 +183,7 @@ impl SkippedRanges {
         self.0.insert(range.first, range);
     }
 
-    /// Returns the range that contains the sequence, without the part before it.
+    /// Returns the range containing `sequence`, trimmed to start there.
     pub(super) fn at(&self, sequence: Sequence) -> Option<SkippedRange> {
         let (_, range) = self.0.range(..=sequence).next_back()?;
         (range.end() > sequence).then(|| {
@@ -195,12 +196,12 @@ impl SkippedRanges {
         })
     }
 
-    /// Returns the start of the first range at or after the sequence.
+    /// Returns the start of the first range at or after `sequence`.
     pub(super) fn next_start(&self, sequence: Sequence) -> Option<Sequence> {
         self.0.range(sequence..).next().map(|(first, _)| *first)
     }
 
-    /// Removes all ranges before the sequence. Returns the number of removed sequences.
+    /// Removes everything before `sequence`. Returns the number of skipped alerts removed.
     pub(super) fn remove_before(&mut self, sequence: Sequence) -> u64 {
         let before = self.total();
         let rest = self.at(sequence);
@@ -211,7 +212,7 @@ impl SkippedRanges {
         before - self.total()
     }
 
-    /// Returns the number of skipped sequences.
+    /// Returns the total number of skipped alerts.
     pub(super) fn total(&self) -> u64 {
         self.0.values().map(|range| range.count).sum()
     }
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn ack_cuts_a_range() {
+    fn ack_trims_range() {
         let mut skipped = SkippedRanges::from_ranges(vec![range(3, 4, SkipReason::Corrupt)]);
         assert_eq!(skipped.remove_before(Sequence(5)), 2);
         assert_eq!(skipped.at(Sequence(5)).map(|range| range.count), Some(2));

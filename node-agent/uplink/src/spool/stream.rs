@@ -1,4 +1,4 @@
-//! The alerts of one lane and one run: their segments, what was acked and sent, and what was
+//! A stream holds one lane's segments from one run, and tracks which alerts were sent, acked or
 //! dropped.
 
 use std::collections::VecDeque;
@@ -7,37 +7,37 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use tiercel_alert::{Alert, Timestamp};
-use tiercel_disk::record::{self, Parsed};
+use tiercel_disk::record::{self, ParseResult};
 use tiercel_proto::{AlertId, Envelope, Sequence, v1};
 
-use super::reader::{Found, Reader};
+use super::reader::{ReadOutcome, Reader};
 use super::segment::{Segment, StreamId};
 use super::skipped_ranges::{RuleCounts, SkipReason, SkippedRange, SkippedRanges};
 
-/// How often the agent tries to read a segment while the disk fails.
+/// How often to retry reading a segment while the disk is failing.
 pub(super) const READ_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time after which the alerts of an unreadable segment are dropped, so that the following ones can
-/// be sent.
+/// How long to retry an unreadable segment before dropping its alerts so that later ones can be
+/// sent.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Consecutive items of one stream.
+/// Consecutive items from one stream.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Batch {
     pub(crate) stream: StreamId,
-    /// The sequence of the first item.
+    /// The first item's sequence number.
     pub(crate) first: Sequence,
-    /// The time of the alert before the first item, if the previous batch has ended with it.
+    /// The timestamp of the alert just before the first item, if the previous batch ended with it.
     pub(crate) previous_time: Option<Timestamp>,
-    /// The last sequence of the stream, if the stream belongs to an earlier run.
+    /// The stream's last sequence number, if it belongs to an earlier run.
     pub(crate) final_sequence: Option<Sequence>,
-    /// The sequence after the last item.
+    /// One past the last item's sequence number.
     pub(crate) end: Sequence,
     /// Alerts and skipped ranges.
     pub(crate) items: Vec<v1::Item>,
     /// The number of alerts.
     pub(crate) alerts: u64,
-    /// The number of alerts that were sent before.
+    /// The number of alerts that are being resent.
     pub(crate) retransmitted: u64,
 }
 
@@ -46,16 +46,15 @@ pub(crate) struct Batch {
 pub(crate) struct FallbackBatch {
     /// The alerts, oldest first.
     pub(crate) alerts: Vec<Envelope>,
-    /// The number of alerts between them that are no longer in the spool.
+    /// The number of alerts in the same range that are no longer in the spool.
     pub(crate) missing: u64,
 }
 
-/// The size limit of a batch.
+/// Batch size limits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BatchLimits {
-    /// The largest number of items.
     pub(crate) items_max: usize,
-    /// The size from which on no further item is added.
+    /// No more items are added once the batch reaches this size.
     pub(crate) bytes_max: usize,
 }
 
@@ -69,38 +68,39 @@ pub(super) struct AckResult {
 
 /// A segment that cannot be read.
 #[derive(Debug)]
-struct Unreadable {
+struct UnreadableSegment {
     error: io::Error,
     /// The end of the segment.
     until: Sequence,
 }
 
-/// Since when a segment cannot be read, and when the next attempt is due.
+/// Retry state for an unreadable segment.
 #[derive(Debug, Clone, Copy)]
 struct ReadRetry {
     since: Instant,
     next_at: Instant,
 }
 
-/// The alerts of one lane in one run of the agent.
+/// One lane's alerts from one agent run.
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) id: StreamId,
     pub(super) segments: VecDeque<Segment>,
-    /// All earlier sequences are acked.
+    /// The first unacked sequence number.
     pub(super) unacked: Sequence,
-    /// The sequence that the next alert gets.
+    /// The next sequence number to assign.
     pub(super) next: Sequence,
     pub(super) skipped: SkippedRanges,
-    /// The next sequence to send, never before `unacked`.
+    /// The next sequence number to send. It is rewound after a rejection or disconnect, but never
+    /// past `unacked`.
     unsent: Sequence,
-    /// All earlier sequences were sent at least once.
+    /// The high-water mark for `unsent`. Sending an earlier alert is a retransmission.
     sent: Sequence,
-    /// The sequence and the time of the alert that was last put into a batch.
+    /// The sequence number and timestamp of the last alert added to a batch.
     last_read: Option<(Sequence, Timestamp)>,
     reader: Reader,
     read_retry: Option<ReadRetry>,
-    /// The next sequence for the fallback output.
+    /// The next sequence number for the fallback output.
     pub(super) fallback_next: Sequence,
     fallback_reader: Reader,
 }
@@ -123,7 +123,7 @@ impl Stream {
         }
     }
 
-    /// Returns the number of unacked alerts.
+    /// Returns the number of alerts that are neither acked nor dropped.
     pub(super) fn pending(&self) -> u64 {
         self.next.0 - self.unacked.0 - self.skipped.total()
     }
@@ -132,7 +132,7 @@ impl Stream {
         self.unsent < self.next
     }
 
-    /// Returns whether the next alert can be read, or the next attempt is due.
+    /// Returns false while waiting to retry a failed read.
     pub(super) fn may_read(&self, now: Instant) -> bool {
         self.read_retry.is_none_or(|retry| now >= retry.next_at)
     }
@@ -141,15 +141,13 @@ impl Stream {
         self.unacked == self.next
     }
 
-    /// Continues at the first unacked alert.
+    /// Rewinds to the first unacked alert.
     pub(super) fn rewind(&mut self) {
         self.unsent = self.unacked;
     }
 
-    /// Returns the next items, which may be none if the disk fails, and the number of alerts that
-    /// turned out to be damaged. `self.unsent` is the next sequence to send. It goes back after a
-    /// rejection or a lost connection, whereas `self.sent` only grows, so an alert before
-    /// `self.sent` is a retransmission.
+    /// Returns the next batch and the number of corrupt alerts found. The batch may be empty if the
+    /// disk is failing.
     pub(super) fn next_batch(&mut self, limits: BatchLimits, now: Instant) -> (Batch, u64) {
         let previous = self
             .last_read
@@ -165,7 +163,7 @@ impl Stream {
             retransmitted: 0,
         };
         let mut bytes = 0;
-        let mut damaged = 0;
+        let mut corrupt = 0;
         let mut reader = std::mem::take(&mut self.reader);
 
         while batch.items.len() < limits.items_max && bytes < limits.bytes_max && self.has_unsent()
@@ -178,15 +176,17 @@ impl Stream {
                 continue;
             }
 
-            // After a read error, the batch ends here if the read will be retried later. Otherwise
-            // the unreadable alerts become a gap.
-            let found = match self.read_at(self.unsent, &mut reader) {
-                Err(Unreadable { error, .. }) if self.schedule_read_retry(&error, now) => break,
-                found => self.or_gap(self.unsent, found),
+            // On a read error, end the batch if the read will be retried. Otherwise, the unreadable
+            // alerts become a gap.
+            let outcome = match self.read_at(self.unsent, &mut reader) {
+                Err(UnreadableSegment { error, .. }) if self.schedule_read_retry(&error, now) => {
+                    break;
+                }
+                result => self.error_to_gap(self.unsent, result),
             };
             self.read_retry = None;
-            match found {
-                Found::Alert {
+            match outcome {
+                ReadOutcome::Alert {
                     alert,
                     bytes: length,
                 } => {
@@ -199,9 +199,9 @@ impl Stream {
                     bytes += length;
                     self.unsent = self.unsent.plus(1);
                 }
-                Found::GapUntil(until) => {
-                    // The next round adds the gap to the batch, as a skipped range.
-                    damaged += self.skip(self.unsent, until, SkipReason::Corrupt)
+                ReadOutcome::GapUntil(until) => {
+                    // The next iteration adds the gap to the batch as a skipped range.
+                    corrupt += self.skip(self.unsent, until, SkipReason::Corrupt)
                 }
             }
         }
@@ -209,11 +209,11 @@ impl Stream {
         self.reader = reader;
         self.sent = self.sent.max(self.unsent);
         batch.end = self.unsent;
-        (batch, damaged)
+        (batch, corrupt)
     }
 
-    /// Adds the next alerts before `end` to the batch for the fallback output, until the batch has
-    /// `alerts_max` alerts. Alerts that are no longer in the spool are counted as missing.
+    /// Fills a fallback batch with up to `alerts_max` alerts, stopping before `end`. Alerts that
+    /// are no longer in the spool are counted as missing.
     pub(super) fn read_for_fallback(
         &mut self,
         end: Sequence,
@@ -231,9 +231,9 @@ impl Stream {
                 continue;
             }
 
-            let found = self.read_at(self.fallback_next, &mut reader);
-            match self.or_gap(self.fallback_next, found) {
-                Found::Alert { alert, .. } => {
+            let result = self.read_at(self.fallback_next, &mut reader);
+            match self.error_to_gap(self.fallback_next, result) {
+                ReadOutcome::Alert { alert, .. } => {
                     let id = self.alert_id(self.fallback_next);
                     match Alert::try_from(alert) {
                         Ok(alert) => batch.alerts.push(Envelope { id, alert }),
@@ -241,7 +241,7 @@ impl Stream {
                     }
                     self.fallback_next = self.fallback_next.plus(1);
                 }
-                Found::GapUntil(until) => {
+                ReadOutcome::GapUntil(until) => {
                     batch.missing += until.0 - self.fallback_next.0;
                     self.fallback_next = until;
                 }
@@ -250,11 +250,11 @@ impl Stream {
         self.fallback_reader = reader;
     }
 
-    /// Returns the time of the alert with this sequence, if the spool still has that alert.
+    /// Returns the timestamp of the alert at `sequence`, if it is still in the spool.
     pub(super) fn time_at(&self, sequence: Sequence) -> Option<Timestamp> {
         match self.read_at(sequence, &mut Reader::default()).ok()? {
-            Found::Alert { alert, .. } => Some(Timestamp(alert.time_unix_nanos)),
-            Found::GapUntil(_) => None,
+            ReadOutcome::Alert { alert, .. } => Some(Timestamp(alert.time_unix_nanos)),
+            ReadOutcome::GapUntil(_) => None,
         }
     }
 
@@ -267,42 +267,52 @@ impl Stream {
         }
     }
 
-    /// Reads the alert with this sequence, which must be before `next` and not skipped.
-    fn read_at(&self, sequence: Sequence, reader: &mut Reader) -> Result<Found, Unreadable> {
+    /// Reads the alert at `sequence`, which must be before `next` and not skipped.
+    fn read_at(
+        &self,
+        sequence: Sequence,
+        reader: &mut Reader,
+    ) -> Result<ReadOutcome, UnreadableSegment> {
         let index = self
             .segments
             .partition_point(|segment| segment.end <= sequence);
         match self.segments.get(index) {
             Some(segment) if segment.first <= sequence => {
-                reader.read(segment, sequence).map_err(|error| Unreadable {
-                    error,
-                    until: segment.end,
-                })
+                reader
+                    .read(segment, sequence)
+                    .map_err(|error| UnreadableSegment {
+                        error,
+                        until: segment.end,
+                    })
             }
-            Some(segment) => Ok(Found::GapUntil(segment.first)),
-            None => Ok(Found::GapUntil(self.next)),
+            Some(segment) => Ok(ReadOutcome::GapUntil(segment.first)),
+            None => Ok(ReadOutcome::GapUntil(self.next)),
         }
     }
 
-    /// Converts a read error into a gap. The gap ends before the next range of alerts that were
-    /// skipped on purpose, so that this range is still reported with its own reason and rule names.
-    fn or_gap(&self, sequence: Sequence, found: Result<Found, Unreadable>) -> Found {
-        let found = found.unwrap_or_else(|Unreadable { error, until }| {
+    /// Converts a read error into a gap. The gap stops at the next skipped range, so that the range
+    /// is still reported with its own reason and rule names.
+    fn error_to_gap(
+        &self,
+        sequence: Sequence,
+        result: Result<ReadOutcome, UnreadableSegment>,
+    ) -> ReadOutcome {
+        let outcome = result.unwrap_or_else(|UnreadableSegment { error, until }| {
             tracing::error!(%error, stream = %self.id, "failed to read spool segment, its alerts are lost");
-            Found::GapUntil(until)
+            ReadOutcome::GapUntil(until)
         });
-        match found {
-            Found::GapUntil(until) => Found::GapUntil(
+        match outcome {
+            ReadOutcome::GapUntil(until) => ReadOutcome::GapUntil(
                 self.skipped
                     .next_start(sequence)
                     .map_or(until, |start| start.min(until)),
             ),
-            alert @ Found::Alert { .. } => alert,
+            alert @ ReadOutcome::Alert { .. } => alert,
         }
     }
 
-    /// Schedules another attempt to read a segment. Returns false if that is useless, because the
-    /// file is missing or truncated, or if the timeout has expired.
+    /// Schedules a retry for a failed segment read. Returns false if the error is permanent (the
+    /// file is missing or truncated) or the timeout has expired.
     fn schedule_read_retry(&mut self, error: &io::Error, now: Instant) -> bool {
         let since = self.read_retry.map_or(now, |retry| retry.since);
         let is_permanent = matches!(
@@ -322,8 +332,7 @@ impl Stream {
         true
     }
 
-    /// Marks the alerts from `first` to before `end` as dropped. Returns how many of them were not
-    /// dropped before.
+    /// Marks the alerts in `first..end` as dropped. Returns how many were newly dropped.
     pub(super) fn skip(&mut self, first: Sequence, end: Sequence, reason: SkipReason) -> u64 {
         let count = end.0.saturating_sub(first.0);
         if count == 0 {
@@ -351,8 +360,8 @@ impl Stream {
         result
     }
 
-    /// Marks all sequences before `before` as acked. `is_current` says whether this stream belongs
-    /// to the current run.
+    /// Acks everything up to but excluding `before`. `is_current` is true if this stream belongs to
+    /// the current run.
     pub(super) fn ack(&mut self, before: Sequence, is_current: bool) -> AckResult {
         let before = before.min(self.next);
         if before <= self.unacked {
@@ -365,7 +374,7 @@ impl Stream {
         self.unsent = self.unsent.max(before);
 
         let mut segments = Vec::new();
-        // The newest segment of the current run is still appended to.
+        // Keep the current run's newest segment, which is still being appended to.
         while self.segments.len() > usize::from(is_current)
             && self
                 .segments
@@ -377,8 +386,8 @@ impl Stream {
         AckResult { alerts, segments }
     }
 
-    /// Moves the start of the stream back to an acked sequence that the cluster does not know. The
-    /// cluster accepts new alerts only after the sequences that it lacks have been reported as
+    /// Moves the start of the stream back to an acked sequence number that the cluster has no
+    /// record of. The cluster won't accept new alerts until the missing range is reported as
     /// skipped.
     pub(super) fn restart_at(&mut self, first: Sequence, reason: SkipReason) {
         if first >= self.unacked {
@@ -394,7 +403,7 @@ impl Stream {
         self.rewind();
     }
 
-    /// Removes the segment at this index. Returns it with the number of dropped alerts.
+    /// Removes the segment at `index`, and returns it along with the number of alerts dropped.
     pub(super) fn evict(&mut self, index: usize, reason: SkipReason) -> Option<(Segment, u64)> {
         let segment = self.segments.remove(index)?;
         let first = segment.first.max(self.unacked);
@@ -402,7 +411,7 @@ impl Stream {
         if count == 0 {
             return Some((segment, 0));
         }
-        let rules = rules_in(&segment, first);
+        let rules = count_by_rule(&segment, first);
         let dropped = self.skipped.insert(SkippedRange {
             first,
             count,
@@ -412,8 +421,8 @@ impl Stream {
         Some((segment, dropped))
     }
 
-    /// Returns the index of the oldest segment, preferably one without sent alerts. The newest
-    /// segment is returned only if there is no other.
+    /// Returns the index of the oldest eligible segment, preferring one with no alerts in flight.
+    /// The newest segment is a last resort.
     pub(super) fn oldest(&self, eligible: impl Fn(&Segment) -> bool) -> Option<usize> {
         let last = self.segments.len().saturating_sub(1);
         let mut candidates = self
@@ -428,23 +437,23 @@ impl Stream {
     }
 }
 
-/// The rule of an alert. Decoding ignores all other fields.
+/// Decodes only an alert's rule name, ignoring all other fields.
 #[derive(Clone, PartialEq, prost::Message)]
-struct RuleOfAlert {
+struct AlertRuleName {
     #[prost(string, tag = "2")]
     rule: String,
 }
 
-/// Counts the alerts of a segment by rule, from the sequence `from` on.
-fn rules_in(segment: &Segment, from: Sequence) -> RuleCounts {
+/// Counts a segment's alerts by rule, starting at `from`.
+fn count_by_rule(segment: &Segment, from: Sequence) -> RuleCounts {
     let mut rules = RuleCounts::default();
-    let Ok(bytes) = segment.read_rest(0) else {
+    let Ok(bytes) = segment.read_to_end(0) else {
         return rules;
     };
     let mut rest = bytes.as_slice();
-    while let Parsed::Record(record) = record::parse(rest) {
+    while let ParseResult::Record(record) = record::parse(rest) {
         if Sequence(record.sequence) >= from
-            && let Ok(alert) = RuleOfAlert::decode(record.payload)
+            && let Ok(alert) = AlertRuleName::decode(record.payload)
         {
             rules.add(&alert.rule, 1);
         }

@@ -16,7 +16,6 @@ use crate::{
     start,
 };
 
-/// Longest wait for a condition.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Setup {
@@ -61,9 +60,8 @@ impl Setup {
         start(self.config(aggregators), None).unwrap()
     }
 
-    /// Checks that each alert below `count` was counted exactly once.
     #[track_caller]
-    fn check_counted(&self, count: u64) {
+    fn assert_counted_once(&self, count: u64) {
         let numbers = self.cluster.read(|counts| counts.alerts.clone());
         let distinct: BTreeSet<_> = numbers.iter().copied().collect();
         assert_eq!(numbers.len(), distinct.len(), "an alert was counted twice");
@@ -107,13 +105,16 @@ async fn send(agent: &UplinkHandle, numbers: std::ops::Range<u64>) {
 async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "waited {TIMEOUT:?} for {what}");
+        assert!(
+            Instant::now() < deadline,
+            "timed out after {TIMEOUT:?} waiting for {what}"
+        );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// Restarts the agent without a flush. The threads exit after the last handle was dropped, and
-/// release the lock of the spool.
+/// Restarts the agent without flushing. Retries until the old agent's threads have exited and
+/// released the spool lock.
 async fn restart(agent: UplinkHandle, setup: &Setup, aggregators: &[&str]) -> UplinkHandle {
     drop(agent);
     let config = setup.config(aggregators);
@@ -128,7 +129,7 @@ async fn restart(agent: UplinkHandle, setup: &Setup, aggregators: &[&str]) -> Up
 }
 
 #[track_caller]
-fn check_sums(agent: &UplinkHandle, produced: u64) {
+fn assert_counters_balance(agent: &UplinkHandle, produced: u64) {
     let spool = agent.status().spool;
     let skipped: u64 = spool.skipped.values().sum();
     assert_eq!(spool.spooled, produced);
@@ -140,9 +141,9 @@ fn check_sums(agent: &UplinkHandle, produced: u64) {
 }
 
 #[actix::test]
-async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
+async fn delivers_alerts_under_certificate_identity() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::Good);
+    let aggregator = setup.aggregator("a1", ResponseMode::AlwaysAcks);
     let agent = setup.agent(&[&aggregator.address]);
     let report = NodeReport {
         events_total: 42,
@@ -151,13 +152,10 @@ async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
     };
     assert!(agent.try_report(report));
 
-    // The alerts 0 to 999 are all acked, so `flush` reports that none is pending. `check_counted`
-    // checks that the cluster has each of them once, and `check_sums` that the counters of the
-    // spool add up.
     send(&agent, 0..1000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    setup.check_counted(1000);
-    check_sums(&agent, 1000);
+    setup.assert_counted_once(1000);
+    assert_counters_balance(&agent, 1000);
     let status = agent.status();
     assert_eq!(
         status.connection,
@@ -170,8 +168,7 @@ async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
         (1000, 0, 0)
     );
 
-    // The cluster knows the agent by the identity in its certificate. `Setup` has issued it for
-    // `web-0`, and the first run of an agent has generation 1.
+    // The cluster identifies the agent by its certificate, which `Setup` issued for `web-0`.
     setup.cluster.read(|counts| {
         assert_eq!(counts.agents, ["spiffe://tiercel/agent/web-0"]);
         assert_eq!(counts.hellos[0].generation, 1);
@@ -187,7 +184,7 @@ async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
 #[actix::test]
 async fn new_rules_are_announced_before_the_next_regular_heartbeat() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::Good);
+    let aggregator = setup.aggregator("a1", ResponseMode::AlwaysAcks);
     let agent = setup.agent(&[&aggregator.address]);
     let heartbeats = || setup.cluster.read(|counts| counts.heartbeats.clone());
     wait_until("the first heartbeat", || !heartbeats().is_empty()).await;
@@ -210,7 +207,7 @@ async fn new_rules_are_announced_before_the_next_regular_heartbeat() {
 #[actix::test]
 async fn certificate_is_renewed_before_it_expires() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::Good);
+    let aggregator = setup.aggregator("a1", ResponseMode::AlwaysAcks);
     let tls = setup.pki.join("web-7");
     let agent = start(
         UplinkConfig {
@@ -235,14 +232,13 @@ async fn certificate_is_renewed_before_it_expires() {
 #[actix::test]
 async fn agent_sends_nothing_after_the_goodbye() {
     let setup = Setup::new();
-    let aggregator = setup.aggregator("a1", ResponseMode::Good);
+    let aggregator = setup.aggregator("a1", ResponseMode::AlwaysAcks);
     let agent = setup.agent(&[&aggregator.address]);
     send(&agent, 0..10).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    agent.say_goodbye().await;
+    agent.send_goodbye().await;
 
-    // Returns how many goodbyes, hellos and batches the cluster has received. Each connection
-    // begins with one hello.
+    // Every connection starts with a hello, so a reconnect would show up here.
     let received = || {
         setup
             .cluster
@@ -253,49 +249,48 @@ async fn agent_sends_nothing_after_the_goodbye() {
     assert_eq!(
         (goodbyes, hellos),
         (1, 1),
-        "the cluster has received the goodbye"
+        "the cluster should have received the goodbye"
     );
 
-    // Later alerts cause neither a new connection nor a batch. `flush` returns the pending alerts.
+    // Later alerts trigger neither a reconnect nor a batch.
     send(&agent, 10..20).await;
     assert_eq!(
         agent.flush(Duration::from_secs(1)).await,
         Some(10),
-        "the alerts stay in the spool"
+        "the alerts should remain in the spool"
     );
     assert_eq!(received(), before);
 
-    // The goodbye also returns if no aggregator can be reached.
+    // `send_goodbye` must not hang when no aggregator is reachable.
     let disconnected = Setup::new();
-    disconnected.agent(&["127.0.0.1:1"]).say_goodbye().await;
+    disconnected.agent(&["127.0.0.1:1"]).send_goodbye().await;
 }
 
 #[actix::test]
 async fn replaced_cluster_receives_no_alerts() {
     let setup = Setup::new();
 
-    // The cluster `new` names `old` among its ancestors, so it has replaced `old`. `send` takes the
-    // numbers of the alerts, and `flush` returns how many are still pending. `restart` keeps the
-    // spool, and gives the agent other addresses.
+    // `new` lists `old` as an ancestor, which marks `old` as replaced.
     let old = Cluster::named("old", &[]);
     let new = Cluster::named("new", &["older", "old"]);
-    let replaced = FakeAggregator::start(&setup.pki, "a1", &old, ResponseMode::Good);
+    let replaced = FakeAggregator::start(&setup.pki, "a1", &old, ResponseMode::AlwaysAcks);
     let agent = setup.agent(&[&replaced.address]);
     send(&agent, 0..10).await;
     assert_eq!(
         agent.flush(TIMEOUT).await,
         Some(0),
-        "the cluster is not replaced yet"
+        "the cluster hasn't been replaced yet"
     );
 
-    // The agent delivers to the new cluster, and so learns that the old one is replaced.
-    let successor = FakeAggregator::start(&setup.pki, "a2", &new, ResponseMode::Good);
+    // By connecting to the new cluster, the agent discovers that the old one was replaced.
+    let successor = FakeAggregator::start(&setup.pki, "a2", &new, ResponseMode::AlwaysAcks);
     let agent = restart(agent, &setup, &[&successor.address]).await;
     send(&agent, 10..20).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     drop(successor);
 
-    // With only the old cluster, the agent keeps reconnecting, and its ten alerts stay pending.
+    // With only the old cluster available, the agent keeps reconnecting and its alerts remain
+    // pending.
     let agent = restart(agent, &setup, &[&replaced.address]).await;
     send(&agent, 20..30).await;
     let connections = || old.read(|counts| counts.hellos.len());
@@ -304,8 +299,8 @@ async fn replaced_cluster_receives_no_alerts() {
     let spool = agent.status().spool;
     assert_eq!((spool.acked, spool.pending), (0, 10));
 
-    // With both clusters, the pending alerts reach the new one.
-    let successor = FakeAggregator::start(&setup.pki, "a2", &new, ResponseMode::Good);
+    // With both clusters available, the pending alerts go to the new one.
+    let successor = FakeAggregator::start(&setup.pki, "a2", &new, ResponseMode::AlwaysAcks);
     let agent = restart(agent, &setup, &[&replaced.address, &successor.address]).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     let counted: BTreeSet<u64> = new.read(|counts| counts.alerts.iter().copied().collect());
@@ -319,8 +314,8 @@ async fn alerts_are_counted_once_despite_lost_acks_and_closed_streams() {
     let agent = setup.agent(&[&aggregator.address]);
     send(&agent, 0..3000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    setup.check_counted(3000);
-    check_sums(&agent, 3000);
+    setup.assert_counted_once(3000);
+    assert_counters_balance(&agent, 3000);
     assert!(agent.status().reconnects > 0);
     assert!(setup.cluster.read(|counts| counts.retransmitted) > 0);
     assert!(agent.status().retransmitted > 0);
@@ -333,7 +328,7 @@ async fn busy_aggregator_receives_all_alerts() {
     let agent = setup.agent(&[&aggregator.address]);
     send(&agent, 0..3000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    setup.check_counted(3000);
+    setup.assert_counted_once(3000);
     assert!(agent.status().rejected > 0);
     assert_eq!(agent.status().reconnects, 0);
 }
@@ -341,8 +336,8 @@ async fn busy_aggregator_receives_all_alerts() {
 #[actix::test]
 async fn agent_fails_over_to_the_next_address() {
     let setup = Setup::new();
-    let first = setup.aggregator("a1", ResponseMode::Good);
-    let second = setup.aggregator("a2", ResponseMode::Good);
+    let first = setup.aggregator("a1", ResponseMode::AlwaysAcks);
+    let second = setup.aggregator("a2", ResponseMode::AlwaysAcks);
     let agent = setup.agent(&[&first.address, &second.address]);
     send(&agent, 0..500).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
@@ -352,10 +347,10 @@ async fn agent_fails_over_to_the_next_address() {
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     assert!(
         killed_at.elapsed() < Duration::from_secs(4),
-        "fail-over took {:?}",
+        "failover took {:?}",
         killed_at.elapsed()
     );
-    setup.check_counted(1000);
+    setup.assert_counted_once(1000);
     assert_eq!(
         agent.status().connection,
         ConnectionState::Connected {
@@ -378,13 +373,13 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
         agent.status().spool.spooled == 2000
     })
     .await;
-    let good = setup.aggregator("a2", ResponseMode::Good);
-    let agent = restart(agent, &setup, &[&good.address]).await;
+    let healthy = setup.aggregator("a2", ResponseMode::AlwaysAcks);
+    let agent = restart(agent, &setup, &[&healthy.address]).await;
     assert_eq!(agent.status().spool.recovered, 2000);
     send(&agent, 2000..2500).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    setup.check_counted(2500);
-    check_sums(&agent, 500);
+    setup.assert_counted_once(2500);
+    assert_counters_balance(&agent, 500);
     let generations: BTreeSet<_> = setup
         .cluster
         .read(|counts| counts.hellos.iter().map(|hello| hello.generation).collect());
@@ -397,7 +392,7 @@ async fn alerts_stay_in_the_spool_without_an_aggregator() {
     let agent = setup.agent(&["127.0.0.1:1"]);
     send(&agent, 0..100).await;
     assert_eq!(agent.flush(Duration::from_millis(50)).await, Some(100));
-    wait_until("a reason", || {
+    wait_until("a disconnect reason", || {
         matches!(
             agent.status().connection,
             ConnectionState::Disconnected { reason: Some(_) }
@@ -408,25 +403,24 @@ async fn alerts_stay_in_the_spool_without_an_aggregator() {
         reason: Some(reason),
     } = agent.status().connection
     else {
-        panic!("the state was just checked")
+        panic!("expected a disconnect reason")
     };
     assert!(
         reason.contains("failed to connect to 127.0.0.1:1: Connection refused"),
         "{reason}"
     );
-    check_sums(&agent, 100);
+    assert_counters_balance(&agent, 100);
 }
 
 #[actix::test]
-async fn aggregator_with_a_foreign_certificate_receives_nothing() {
-    // Each `Setup` has its own CA, so the agent does not trust the aggregator of `other`. The agent
-    // must report why it is disconnected, and keep its ten alerts.
+async fn untrusted_aggregator_receives_nothing() {
+    // Each `Setup` has its own CA, so the agent doesn't trust `other`'s aggregator.
     let setup = Setup::new();
     let other = Setup::new();
-    let foreign = other.aggregator("a1", ResponseMode::Good);
-    let agent = setup.agent(&[&foreign.address]);
+    let untrusted = other.aggregator("a1", ResponseMode::AlwaysAcks);
+    let agent = setup.agent(&[&untrusted.address]);
     send(&agent, 0..10).await;
-    wait_until("a reason", || {
+    wait_until("a disconnect reason", || {
         matches!(
             agent.status().connection,
             ConnectionState::Disconnected { reason: Some(_) }
@@ -437,7 +431,7 @@ async fn aggregator_with_a_foreign_certificate_receives_nothing() {
         reason: Some(reason),
     } = agent.status().connection
     else {
-        panic!("the state was just checked")
+        panic!("expected a disconnect reason")
     };
     assert!(
         reason.contains("certificate was issued by an unknown CA"),
@@ -479,7 +473,7 @@ async fn second_agent_cannot_use_the_spool() {
 }
 
 #[actix::test]
-async fn agent_starts_without_its_certificate_and_names_the_cause() {
+async fn agent_starts_and_reports_missing_certificate() {
     let setup = Setup::new();
     let mut config = setup.config(&["127.0.0.1:1"]);
     config.tls.certificate = Path::new("/nonexistent.pem").to_owned();

@@ -1,5 +1,5 @@
-//! An aggregator with real mutual TLS that counts alerts as the cluster does, and can simulate
-//! failures.
+//! A fake aggregator that uses real mutual TLS, counts alerts the way the cluster does, and can
+//! simulate failures.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::{Response, Status, Streaming};
 
-/// Certificates of one test.
+/// The CAs and certificates for one test.
 pub(super) struct Pki {
     dir: TempDir,
     authority: Ca,
@@ -40,7 +40,7 @@ impl Pki {
         }
     }
 
-    /// Issues a certificate that aggregators can renew. It is valid for a day.
+    /// Issues a one-day certificate that aggregators can renew.
     pub(super) fn join(&self, name: &str) -> TlsFiles {
         let path = self.dir.path().join(name);
         let files = TlsFiles {
@@ -55,9 +55,9 @@ impl Pki {
         files
     }
 
-    /// Returns the certificate with this name, and issues it first if necessary.
+    /// Returns the certificate for `name`, issuing it if necessary.
     pub(super) fn issue(&self, role: Role, name: &str) -> TlsFiles {
-        let KeyPairFiles { certificate, key } = KeyPairFiles::of(self.dir.path(), role, name);
+        let KeyPairFiles { certificate, key } = KeyPairFiles::for_peer(self.dir.path(), role, name);
         if !certificate.exists() {
             let validity = Validity::days(SystemTime::now(), 1);
             let request = Request {
@@ -97,23 +97,23 @@ fn sign(ca: &Ca, agent: &str, days: u32, signing_request: &str) -> String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ResponseMode {
     /// Acks every batch.
-    Good,
+    AlwaysAcks,
     /// Counts every batch, but sends no acks.
     NeverAcks,
-    /// Closes the stream instead of every third ack.
+    /// Closes the stream on every third batch instead of acking it.
     ClosesStreams,
-    /// Rejects half of the batches, in random order.
+    /// Rejects a pseudorandom half of the batches.
     Busy,
 }
 
-/// The state of the cluster, shared by its members.
+/// State shared by all cluster members.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cluster(Arc<Mutex<Counts>>);
 
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    pub(super) next: BTreeMap<(Vec<u8>, u32, u32), u64>,
-    /// Times of the alerts, in the order in which they were counted.
+    pub(super) next_sequences: BTreeMap<(Vec<u8>, u32, u32), u64>,
+    /// Alert timestamps, which tests use as alert numbers, in arrival order.
     pub(super) alerts: Vec<u64>,
     pub(super) retransmitted: u64,
     pub(super) skipped: u64,
@@ -122,12 +122,12 @@ pub(super) struct Counts {
     pub(super) hellos: Vec<v1::Hello>,
     pub(super) agents: Vec<String>,
     pub(super) goodbyes: u64,
-    /// Sent to agents after their greeting.
+    /// Sent in response to an agent's hello.
     pub(super) members: Option<v1::Members>,
 }
 
 impl Cluster {
-    /// Creates a cluster that sends its ID.
+    /// Creates a cluster that announces its ID and ancestors to agents.
     pub(super) fn named(id: &str, ancestors: &[&str]) -> Self {
         let ancestors = ancestors.iter().map(ToString::to_string).collect();
         let members = v1::Members {
@@ -145,21 +145,19 @@ impl Cluster {
         read(&self.0.lock().unwrap())
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Counts) -> T) -> T {
+    fn update<T>(&self, change: impl FnOnce(&mut Counts) -> T) -> T {
         change(&mut self.0.lock().unwrap())
     }
 }
 
 impl Counts {
-    /// Counts each sequence of a batch once, and returns the sequence to ack. A batch after a gap
-    /// is rejected: the error is the sequence that the cluster expects.
+    /// Records a batch, counting each sequence number once, and returns the sequence number to ack.
+    /// If the batch would leave a gap, fails with the expected sequence number.
     fn add(&mut self, batch: &v1::Batch) -> Result<u64, u64> {
         self.batches += 1;
 
-        // `next` is the first sequence of the stream that the cluster has not seen. The time of an
-        // alert serves as its number.
         let next = self
-            .next
+            .next_sequences
             .entry((batch.spool_id.to_vec(), batch.generation, batch.lane))
             .or_insert(1);
         if batch.first_sequence > *next {
@@ -173,10 +171,11 @@ impl Counts {
                 }
                 item::Kind::Alert(_) => self.retransmitted += 1,
                 item::Kind::SkippedRange(skip) => {
-                    // Only the part of the range from `next` on is new.
+                    // Only the part of the range at or after `next` is new.
                     self.skipped += (sequence + skip.count).saturating_sub(sequence.max(*next));
 
-                    // The missing 1 is added after the `match`, as for every item.
+                    // The increment after the `match` accounts for the range's last sequence
+                    // number.
                     sequence += skip.count - 1;
                 }
             }
@@ -199,16 +198,15 @@ const LIMITS: Limits = Limits {
     buffered_bytes_max: 64 << 20,
 };
 
-/// A member of the cluster. When it is dropped, its connections are closed like those of a killed
-/// process.
+/// A cluster member. Dropping it closes its connections as if the process had been killed.
 pub(super) struct FakeAggregator {
     pub(super) address: String,
     runtime: Option<Runtime>,
 }
 
 impl FakeAggregator {
-    /// Starts an aggregator on a free port, with a runtime of its own. It records the requests in
-    /// `cluster`, and answers batches as `mode` says.
+    /// Starts an aggregator on a free port with its own runtime. It records requests in `cluster`
+    /// and responds to batches according to `mode`.
     pub(super) fn start(pki: &Pki, name: &str, cluster: &Cluster, mode: ResponseMode) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -251,7 +249,7 @@ struct Service {
     cluster: Cluster,
     mode: ResponseMode,
     agent_ca: Arc<Ca>,
-    /// The CA certificates of the cluster, as PEM.
+    /// The cluster's PEM-encoded CA certificates.
     ca: String,
 }
 
@@ -264,7 +262,7 @@ impl Ingest for Service {
         request: tonic::Request<Streaming<v1::ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
         let agent = peer(&request)?.identity.to_string();
-        self.cluster.change(|counts| counts.agents.push(agent));
+        self.cluster.update(|counts| counts.agents.push(agent));
         let (responses, receiver) = mpsc::channel(64);
         tokio::spawn(serve(
             self.cluster.clone(),
@@ -293,7 +291,7 @@ impl Ingest for Service {
     }
 }
 
-/// Handles the stream of one agent: records its requests, and answers its batches as `mode` says.
+/// Serves one agent's stream.
 async fn serve(
     cluster: Cluster,
     mode: ResponseMode,
@@ -303,7 +301,7 @@ async fn serve(
     while let Ok(Some(request)) = requests.message().await {
         let batch = match request.kind.unwrap() {
             forward_request::Kind::Hello(hello) => {
-                let members = cluster.change(|counts| {
+                let members = cluster.update(|counts| {
                     counts.hellos.push(hello);
                     counts.members.clone()
                 });
@@ -314,11 +312,11 @@ async fn serve(
                 continue;
             }
             forward_request::Kind::Heartbeat(heartbeat) => {
-                cluster.change(|counts| counts.heartbeats.push(heartbeat));
+                cluster.update(|counts| counts.heartbeats.push(heartbeat));
                 continue;
             }
             forward_request::Kind::Goodbye(v1::Goodbye {}) => {
-                cluster.change(|counts| counts.goodbyes += 1);
+                cluster.update(|counts| counts.goodbyes += 1);
                 continue;
             }
             forward_request::Kind::Rules(_)
@@ -327,13 +325,12 @@ async fn serve(
             forward_request::Kind::Batch(batch) => batch,
         };
 
-        // A busy aggregator rejects half of the batches, which `is_rejected` selects.
-        let (batch_number, result) = cluster.change(|counts| {
-            let is_rejected = mode == ResponseMode::Busy && is_rejected(counts.batches);
+        let (batch_number, result) = cluster.update(|counts| {
+            let is_rejected = mode == ResponseMode::Busy && should_reject(counts.batches);
             let result = if is_rejected {
                 counts.batches += 1;
 
-                // The sequence 0 means that the rejection expects no particular sequence.
+                // 0 means that no particular sequence number is expected.
                 Err(0)
             } else {
                 counts.add(&batch)
@@ -341,11 +338,10 @@ async fn serve(
             (counts.batches, result)
         });
 
-        // In the mode `ClosesStreams`, every third batch ends the stream without an answer.
         match mode {
             ResponseMode::NeverAcks => continue,
             ResponseMode::ClosesStreams if batch_number.is_multiple_of(3) => return,
-            ResponseMode::Good | ResponseMode::Busy | ResponseMode::ClosesStreams => {}
+            ResponseMode::AlwaysAcks | ResponseMode::Busy | ResponseMode::ClosesStreams => {}
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
         if responses.send(Ok(response(&batch, result))).await.is_err() {
@@ -354,9 +350,9 @@ async fn serve(
     }
 }
 
-/// Selects half of the batches by a hash of their number. Simply rejecting every second batch could
-/// hit the same alerts at each retransmission.
-fn is_rejected(batch: u64) -> bool {
+/// Picks half of the batches by hashing the batch number. Rejecting every other batch could hit the
+/// same alerts on every retransmission.
+fn should_reject(batch: u64) -> bool {
     batch.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1
 }
 

@@ -1,4 +1,4 @@
-//! Tests of the state machine with scripts, and of the whole uplink with a fake aggregator.
+//! Scripted state machine tests, and end-to-end uplink tests against a fake aggregator.
 
 mod delivery;
 mod fake_aggregator;

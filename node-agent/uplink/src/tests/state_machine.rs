@@ -1,5 +1,7 @@
-//! Each line of a script is `TIME EVENT`. The expected text contains the resulting commands with
-//! their times.
+//! Scripted state machine tests.
+//!
+//! Each script line has the form `TIME EVENT`, and the snapshot lists the resulting commands. The
+//! configured aggregators are `a:1` and `b:1`, and each lane can have four batches in flight.
 
 use std::time::{Duration, Instant};
 
@@ -9,14 +11,14 @@ use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
 use crate::spool::StreamId;
 use crate::state_machine::{Command, Input, Jitter, StateMachine};
 
-/// The uplink with a fake spool, which always has alerts in the `unsent` lanes and sends batches of
-/// ten.
+/// The state machine with a fake spool that supplies endless batches of ten alerts for the `unsent`
+/// lanes.
 struct Setup {
     uplink: StateMachine,
     start: Instant,
     unsent: [bool; 3],
     next: [u64; 3],
-    text: String,
+    output: String,
 }
 
 fn stream(lane: Lane) -> StreamId {
@@ -35,9 +37,13 @@ fn lane(word: &str) -> Lane {
 }
 
 impl Setup {
-    /// Executes one line of a script, `TIME EVENT`. The events with arguments are `unsent LANE...`,
-    /// `disconnected JITTER_PERCENT`, `ack LANE SEQUENCE`, `members ADDRESS...` and `rejected LANE
-    /// PAUSE_MS [EXPECTED_SEQUENCE]`.
+    /// Runs one script line. These events take arguments:
+    ///
+    /// - `unsent LANE...`: sets the lanes that have alerts to send
+    /// - `disconnected JITTER_PERCENT`: 0 selects the shortest backoff
+    /// - `ack LANE SEQUENCE`
+    /// - `members ADDRESS...`
+    /// - `rejected LANE DELAY_MS [EXPECTED_SEQUENCE]`
     fn run(&mut self, line: &str) {
         let words: Vec<_> = line.split_whitespace().collect();
         let milliseconds: u64 = words[0].strip_suffix("ms").unwrap().parse().unwrap();
@@ -51,7 +57,7 @@ impl Setup {
             }
             "connected" => Input::Connected,
             "disconnected" => {
-                // The percentage of the range of delays.
+                // The argument is a percentage of the backoff range.
                 let bits = u16::try_from(u64::from(u16::MAX) * number(2) / 100).unwrap();
                 Input::Disconnected {
                     jitter: Jitter::from_bits(bits),
@@ -92,11 +98,10 @@ impl Setup {
         }
     }
 
-    /// Adds a line to the output for each command, and plays the spool, which sends batches of ten
-    /// alerts.
+    /// Records each command in the output and simulates the spool.
     fn execute(&mut self, milliseconds: u64, commands: Vec<Command>, now: Instant) {
         for command in commands {
-            let what = match command {
+            let line = match command {
                 Command::Connect { address } => format!("connect {address}"),
                 Command::Disconnect { reason } => format!("disconnect: {reason}"),
                 Command::SendHeartbeat => "heartbeat".to_owned(),
@@ -119,7 +124,7 @@ impl Setup {
                     format!("send {lane} {first}..{}", first + 10)
                 }
             };
-            self.text += &format!("{milliseconds}ms {what}\n");
+            self.output += &format!("{milliseconds}ms {line}\n");
         }
     }
 }
@@ -133,14 +138,14 @@ fn check(script: &str, expected: Expect) {
         start,
         unsent: [false; 3],
         next: [1; 3],
-        text: String::new(),
+        output: String::new(),
     };
     script
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty())
         .for_each(|line| setup.run(line));
-    expected.assert_eq(&setup.text);
+    expected.assert_eq(&setup.output);
 }
 
 #[test]
@@ -165,12 +170,8 @@ fn urgent_lane_is_sent_first_and_the_window_is_limited() {
 }
 
 #[test]
-fn members_of_the_cluster_are_tried_after_configured_addresses() {
-    // Each line of the script is an input with its time, and each line of the snapshot is a
-    // resulting command. `a:1` and `b:1` are configured. The second list of members replaces the
-    // first, so the `connect` lines go through a, b and d and back to a, and never to c.
-    // `disconnected 0` loses the connection and selects the shortest delay, which has passed at the
-    // next tick. Each loss rewinds the three lanes to their first unacked alert.
+fn discovered_members_are_tried_after_configured_addresses() {
+    // The second member list replaces the first, so `c:1` is never tried.
     check(
         "0ms tick
          1ms connected
@@ -211,7 +212,7 @@ fn replaced_cluster_is_disconnected() {
        999ms tick",
         expect![[r#"
             0ms connect a:1
-            1ms disconnect: its cluster was replaced by a recovered or restored one
+            1ms disconnect: aggregator belongs to a cluster that was replaced by a recovered or restored one
             3ms rewind critical
             3ms rewind important
             3ms rewind rest
@@ -246,12 +247,9 @@ fn ack_opens_the_window_by_whole_batches() {
 }
 
 #[test]
-fn lost_connection_causes_another_address_and_retransmission() {
-    // Each line of the script is an input with its time, and each line of the snapshot is a
-    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
-    // four batches of ten alerts without an ack. The connection is lost at 7 ms, which rewinds each
-    // lane to its first unacked alert. `disconnected 0` selects the shortest delay, 250 ms, so the
-    // agent connects to the next address at 257 ms, and sends the same batches again.
+fn disconnect_triggers_failover_and_retransmission() {
+    // The shortest backoff is 250ms, so the agent connects to the next address at 257ms and resends
+    // the same batches.
     check(
         "0ms tick
          0ms connected
@@ -288,8 +286,8 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
     let mut now = start;
     let mut delays = Vec::new();
 
-    // Connects, gets an ack if `is_acked`, loses the connection, and records the delay until the
-    // next attempt. The jitter selects the longest possible delay.
+    // Connects, optionally receives an ack, disconnects, and records the backoff with maximum
+    // jitter.
     let mut fail = |uplink: &mut StateMachine, is_acked: bool| {
         uplink.handle(Input::Tick { unsent: [true; 3] }, now);
         uplink.handle(Input::Connected, now);
@@ -312,8 +310,8 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
         now = uplink.next_tick(now);
     };
 
-    // The longest delay is three times 250 ms after the first failure, and triples with each
-    // further one, up to the limit of 30 s. After an ack, it starts again at 750 ms.
+    // The maximum backoff starts at 3 × 250ms and triples with each failure, up to 30s. An ack
+    // resets it.
     for _ in 0..7 {
         fail(&mut uplink, false);
     }
@@ -323,11 +321,8 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
 
 #[test]
 fn rejected_lane_is_paused_and_the_others_continue() {
-    // Each line of the script is an input with its time, and each line of the snapshot is a
-    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
-    // four batches of ten alerts without an ack. At 3 ms, the lane `rest` is rejected with a pause
-    // of 300 ms, which the second rejection does not extend. At 5 ms, an ack up to sequence 10 lets
-    // the lane `critical` send another batch, but `rest` sends again only at 303 ms.
+    // The first rejection pauses `rest` until 303ms, and the second doesn't extend the pause.
+    // Meanwhile, an ack lets `critical` send another batch.
     check(
         "0ms tick
          0ms connected
@@ -361,7 +356,7 @@ fn rejected_lane_is_paused_and_the_others_continue() {
 }
 
 #[test]
-fn expected_sequence_is_applied_before_the_lane_continues() {
+fn expected_sequence_is_applied_before_the_lane_resumes() {
     check(
         "0ms tick
          0ms connected
@@ -382,16 +377,11 @@ fn expected_sequence_is_applied_before_the_lane_continues() {
 }
 
 #[test]
-fn expected_sequence_counts_only_for_a_batch_that_was_sent_after_the_last_ack() {
-    // Each line of the script is an input with its time, and each line of the snapshot is a
-    // resulting command. `unsent important` makes that lane send four batches, and `unsent` alone
-    // stops further ones. `rejected important 0 1` is a rejection that asks for a pause of 0 ms and
-    // expects sequence 1. The command `expect` passes that sequence to the spool.
-    //
-    // The ack at 1 ms answers the first batch, so three batches from before the ack are still
-    // unanswered. The next three rejections, two at 2 ms and one at 61 ms, count as their answers.
-    // The sequence in them may be out of date, so they cause no `expect`. Only the fourth
-    // rejection, at 121 ms, is for a batch from after the ack, and causes one.
+fn ignores_expected_sequence_for_batches_sent_before_last_ack() {
+    // The ack at 1ms covers the first batch and leaves three in flight. The next three rejections
+    // (two at 2ms, one at 61ms) are treated as responses to those batches, so their expected
+    // sequence number may be stale and is ignored. Only the rejection at 121ms belongs to a batch
+    // sent after the ack and produces an `expect` command.
     check(
         "0ms tick
          0ms connected
@@ -431,12 +421,9 @@ fn expected_sequence_counts_only_for_a_batch_that_was_sent_after_the_last_ack() 
 }
 
 #[test]
-fn aggregator_without_acks_is_disconnected() {
-    // Each line of the script is an input with its time, and each line of the snapshot is a
-    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
-    // four batches of ten alerts without an ack. No batch is acked, so the agent disconnects once,
-    // after exactly 20 s. `disconnected 0` confirms that and selects the shortest delay, so the
-    // agent connects to the next address 250 ms later.
+fn disconnects_after_ack_timeout() {
+    // Nothing is acked, so the agent disconnects once, after exactly 20s, and tries the next
+    // address 250ms later.
     check(
         "0ms tick
          0ms connected
@@ -465,11 +452,8 @@ fn aggregator_without_acks_is_disconnected() {
 
 #[test]
 fn aggregator_that_only_rejects_is_disconnected() {
-    // Each line of the script is an input with its time, and each line of the snapshot is a
-    // resulting command. `unsent` names the lanes that have alerts from then on. A lane sends up to
-    // four batches of ten alerts without an ack. Each rejection asks for a pause of 60,000 ms,
-    // which the agent limits to 10 s. A rejection is no progress, so the agent disconnects after
-    // 20 s without an ack.
+    // The agent caps the requested 60s delay at 10s. Rejections don't count as progress, so the ack
+    // timeout still fires after 20s.
     check(
         "0ms tick
          0ms connected

@@ -1,4 +1,4 @@
-//! Tests of single failures.
+//! Tests for individual failure scenarios.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -48,7 +48,7 @@ fn every_run_has_a_new_id_and_the_next_generation() {
 }
 
 #[test]
-fn alerts_after_a_revert_of_the_disk_are_counted_and_earlier_ones_only_once() {
+fn disk_revert_does_not_lose_or_duplicate_alerts() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 3, 10);
     let files = fs::read_dir(simulation.directory.path()).unwrap();
@@ -80,15 +80,15 @@ fn renamed_stream_keeps_its_unacked_alerts_across_a_restart() {
     simulation.append(Priority::Critical, 2, 10);
     let (old, _) = simulation.cluster.counted[&0];
 
-    // The alert with sequence 4 has the time 3. The stream has no sequence 5 yet.
+    // The alert at sequence number 4 has timestamp 3. Sequence number 5 hasn't been assigned yet.
     let spool = simulation.spool();
-    assert!(!spool.contradicts(old, Sequence(4), Some(Timestamp(3))));
-    assert!(spool.contradicts(old, Sequence(4), Some(Timestamp(77))));
-    assert!(spool.contradicts(old, Sequence(5), None));
+    assert!(!spool.conflicts_with_ack(old, Sequence(4), Some(Timestamp(3))));
+    assert!(spool.conflicts_with_ack(old, Sequence(4), Some(Timestamp(77))));
+    assert!(spool.conflicts_with_ack(old, Sequence(5), None));
 
     spool.rename(old);
     simulation.append(Priority::Critical, 1, 10);
-    simulation.check_sums();
+    simulation.assert_counters_balance();
     simulation.open();
     check(
         &mut simulation,
@@ -98,13 +98,13 @@ fn renamed_stream_keeps_its_unacked_alerts_across_a_restart() {
     );
 
     simulation.drain();
-    simulation.check_sums();
+    simulation.assert_counters_balance();
     let (new, _) = simulation.cluster.counted[&4];
     assert_ne!(new.spool, old.spool);
     assert_eq!(simulation.segments(), Vec::<PathBuf>::new());
 }
 
-/// Returns all batches as `generation/lane first..end: items`.
+/// Renders each batch as `generation/lane first..end: items`, where `#N` is alert number N.
 fn render(simulation: &mut Simulation) -> String {
     let mut text = String::new();
     for lane in Lane::ALL {
@@ -134,7 +134,7 @@ fn render(simulation: &mut Simulation) -> String {
 #[track_caller]
 fn check(simulation: &mut Simulation, expected: Expect) {
     expected.assert_eq(&render(simulation));
-    simulation.check_sums();
+    simulation.assert_counters_balance();
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn evicted_alerts_are_reported_by_rule() {
 }
 
 #[test]
-fn damaged_record_loses_one_alert() {
+fn corrupt_record_loses_one_alert() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 5, 10);
     let path = simulation.segments().remove(0);
@@ -267,8 +267,7 @@ fn missing_segment_is_reported() {
 #[test]
 fn unreadable_segment_is_retried_until_a_timeout() {
     for recovers in [true, false] {
-        // An earlier run has left a segment with three alerts, and the current run adds a fourth.
-        // Each has 10 bytes, and `open` starts a new run.
+        // An earlier run leaves a segment with three alerts, and the current run adds a fourth.
         let mut simulation = Simulation::new(1024 * 1024);
         simulation.append(Priority::Critical, 3, 10);
         simulation.open();
@@ -276,8 +275,8 @@ fn unreadable_segment_is_retried_until_a_timeout() {
 
         // The earlier segment becomes unreadable.
         let file = simulation.segments().remove(0);
-        let aside = file.with_extension("aside");
-        fs::rename(&file, &aside).unwrap();
+        let backup = file.with_extension("aside");
+        fs::rename(&file, &backup).unwrap();
         // A directory can be opened, but not read.
         fs::create_dir(&file).unwrap();
 
@@ -295,16 +294,16 @@ fn unreadable_segment_is_retried_until_a_timeout() {
             None
         );
 
-        // At the timeout, a segment that is readable again provides its three alerts. Otherwise the
-        // batch has one item, which reports them as skipped.
+        // At the timeout, a recovered segment yields its three alerts. Otherwise, the batch has a
+        // single item that reports them as skipped.
         if recovers {
             fs::remove_dir(&file).unwrap();
-            fs::rename(&aside, &file).unwrap();
+            fs::rename(&backup, &file).unwrap();
         }
-        let last = now + READ_TIMEOUT;
+        let deadline = now + READ_TIMEOUT;
         let batch = simulation
             .spool()
-            .next_batch(Lane::Critical, LIMITS, last)
+            .next_batch(Lane::Critical, LIMITS, deadline)
             .unwrap();
         assert_eq!(
             (batch.alerts, batch.items.len()),
@@ -333,7 +332,7 @@ fn oversized_alert_is_truncated() {
 }
 
 #[test]
-fn expected_later_sequence_is_no_ack() {
+fn expecting_later_sequence_does_not_ack() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 5, 10);
     let stream = simulation
@@ -341,7 +340,7 @@ fn expected_later_sequence_is_no_ack() {
         .next_batch(Lane::Critical, LIMITS, Instant::now())
         .unwrap()
         .stream;
-    simulation.spool().expect(stream, Sequence(4));
+    simulation.spool().rewind_to_expected(stream, Sequence(4));
     simulation.spool().rewind(Lane::Critical);
     check(
         &mut simulation,
@@ -362,7 +361,7 @@ fn acked_alerts_are_reported_as_skipped_to_a_cluster_that_lost_them() {
         .unwrap()
         .stream;
     simulation.spool().ack(stream, Sequence(3));
-    simulation.spool().expect(stream, Sequence(1));
+    simulation.spool().rewind_to_expected(stream, Sequence(1));
     check(
         &mut simulation,
         expect![[r#"
@@ -372,19 +371,17 @@ fn acked_alerts_are_reported_as_skipped_to_a_cluster_that_lost_them() {
     simulation.spool().ack(stream, Sequence(5));
     let counts = simulation.spool().counts();
     assert_eq!((counts.acked, counts.pending), (5, 0));
-    simulation.check_sums();
+    simulation.assert_counters_balance();
 }
 
 #[test]
 fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
     let mut simulation = Simulation::new(64 * 1024 * 1024);
 
-    // `append` takes the priority, the number of alerts and the size of each.
     simulation.append(Priority::Critical, 1, 10);
 
-    // Moving the directory away simulates a disk failure: the spool cannot create a segment. Two
-    // further alerts are still available, from memory. The snapshot has one batch in each line:
-    // `GENERATION/LANE SEQUENCES: ALERTS`. A range excludes its end, and `#N` is alert number N.
+    // Simulate a disk failure by moving the directory, so that the spool can't create a segment.
+    // The next two alerts are served from memory.
     let now = Instant::now();
     let moved = simulation.directory.path().with_extension("moved");
     fs::rename(simulation.directory.path(), &moved).unwrap();
@@ -398,21 +395,20 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
     "#]],
     );
 
-    // 200 alerts of 100 kB exceed the limit for memory, 8 MiB, which holds about 80 of them. The
-    // others are dropped. `check_sums` checks that the counters of the spool add up.
+    // Only about 80 of these 200 alerts fit in the 8 MiB memory limit. The rest are dropped.
     for _ in 0..20 {
         simulation.append(Priority::Warning, 10, 100_000);
-        simulation.check_sums();
+        simulation.assert_counters_balance();
         assert!(simulation.spool().counts().memory_bytes <= MEMORY_BYTES_MAX);
     }
     let lost = simulation.spool().counts().skipped[&SkipReason::DiskFailed];
     assert!(
         (100..150).contains(&lost),
-        "{lost} of 202 alerts of 100 kB did not fit into 8 MiB"
+        "lost {lost} of 202 alerts (100 kB each) with an 8 MiB limit"
     );
 
-    // The disk works again. An append after the retry interval goes to the disk, and the next sync
-    // ends the degraded state. `produced` is the number of alerts so far.
+    // Restore the disk. An append after the retry interval goes to disk, and the next sync clears
+    // the degraded state.
     fs::rename(&moved, simulation.directory.path()).unwrap();
     let late = [alert(simulation.produced, Priority::Warning, 10)];
     simulation.produced += 1;
@@ -426,7 +422,7 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
     simulation.spool().sync(Lane::Important, now);
     assert!(!simulation.spool().counts().is_degraded);
 
-    // The cluster learns about every alert, either as received or as skipped.
+    // Every alert is either delivered or reported as skipped.
     simulation.drain();
     assert_eq!(
         simulation.cluster.counted.len() as u64 + simulation.cluster.skipped,
@@ -435,19 +431,19 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
 }
 
 #[test]
-fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
+fn in_memory_alerts_are_dropped_at_shutdown_if_disk_still_fails() {
     let mut simulation = Simulation::new(64 * 1024 * 1024);
     let alert_bytes = 10;
     simulation.append(Priority::Critical, 1, alert_bytes);
 
-    // One alert is on disk. Moving the directory away simulates a disk failure, so the next three
-    // alerts stay in memory. `save_memory`, which runs when the agent exits, cannot write them.
+    // With one alert on disk, simulate a disk failure by moving the directory. The next three
+    // alerts are held in memory and can't be persisted at shutdown.
     let moved = simulation.directory.path().with_extension("moved");
     fs::rename(simulation.directory.path(), &moved).unwrap();
     simulation.append(Priority::Warning, 3, alert_bytes);
-    simulation.spool().save_memory();
+    simulation.spool().persist_memory_segments();
 
-    // The directory returns, so that the checkpoint can record the three alerts as dropped.
+    // Restore the directory so that the checkpoint can record the three alerts as dropped.
     fs::rename(&moved, simulation.directory.path()).unwrap();
     simulation.spool().checkpoint();
     assert_eq!(simulation.spool().counts().memory_bytes, 0);
@@ -456,7 +452,7 @@ fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
         3
     );
 
-    // The next run, which `open` starts, does not mistake the dropped alerts for damaged ones.
+    // The next run doesn't mistake the dropped alerts for corrupt ones.
     simulation.open();
     let skipped = simulation
         .spool()
@@ -465,9 +461,9 @@ fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
         .get(&SkipReason::Corrupt)
         .copied()
         .unwrap_or_default();
-    assert_eq!(skipped, 0, "no alert on disk is damaged");
+    assert_eq!(skipped, 0, "no alerts on disk are corrupt");
 
-    // The cluster receives the one alert, and learns that three were skipped.
+    // The cluster receives one alert and a report that three were skipped.
     simulation.drain();
     assert_eq!(
         (
@@ -479,7 +475,7 @@ fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
 }
 
 #[test]
-fn alerts_in_memory_are_written_at_the_end_if_the_disk_has_recovered() {
+fn in_memory_alerts_are_persisted_at_shutdown_if_disk_recovered() {
     let mut simulation = Simulation::new(64 * 1024 * 1024);
     let moved = simulation.directory.path().with_extension("moved");
     fs::rename(simulation.directory.path(), &moved).unwrap();
@@ -490,7 +486,7 @@ fn alerts_in_memory_are_written_at_the_end_if_the_disk_has_recovered() {
         simulation.segments().is_empty(),
         "the disk is not retried immediately"
     );
-    simulation.spool().save_memory();
+    simulation.spool().persist_memory_segments();
     simulation.spool().checkpoint();
     simulation.open();
     simulation.drain();
@@ -509,7 +505,7 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
         return;
     }
 
-    // The spool may use 64 MiB, but is opened again on a disk of only 128 KiB.
+    // Reopen the 64 MiB spool on a 128 KiB disk.
     let mut simulation = Simulation::new(64 * 1024 * 1024);
     let disk = SmallDisk::mount(simulation.directory.path());
     simulation.open();
@@ -519,11 +515,10 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
     simulation.append(Priority::Warning, 100, 3000);
     assert!(
         simulation.spool().counts().is_degraded,
-        "300 kB do not fit into 128 KiB"
+        "300 kB should not fit in 128 KiB"
     );
 
-    // For a minute, one alert arrives each second, and the spool keeps retrying the full disk.
-    // `produced` is the number of alerts so far, and `check_sums` checks that the counters add up.
+    // Append one alert per second for a minute, while the spool keeps retrying the full disk.
     for second in 1..60 {
         let late = [alert(simulation.produced, Priority::Warning, 10)];
         simulation.produced += 1;
@@ -533,12 +528,12 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
         simulation
             .spool()
             .sync(Lane::Important, now + Duration::from_secs(second));
-        simulation.check_sums();
+        simulation.assert_counters_balance();
     }
     let files = simulation.segments().len();
     assert!(
         files <= 3,
-        "{files} files: failed attempts on a full disk leave no files"
+        "found {files} files; retries on a full disk should not leave files behind"
     );
 
     // The cluster receives all alerts, and none is skipped.
@@ -551,7 +546,7 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
         (simulation.produced, 0)
     );
 
-    // The spool is closed before its disk is unmounted.
+    // Close the spool before unmounting its disk.
     simulation.spool = None;
     drop(disk);
 }
@@ -565,14 +560,14 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
         return;
     }
 
-    // The spool may use 64 MiB, but is opened again on a disk of only 128 KiB.
+    // Reopen the 64 MiB spool on a 128 KiB disk.
     let mut simulation = Simulation::new(64 * 1024 * 1024);
     let disk = SmallDisk::mount(simulation.directory.path());
     simulation.open();
     let mut lost = 0;
 
-    // Each of three runs appends alerts of 3,000 bytes to the full disk, and is killed by the next
-    // `open`. The next run must count the alerts that were only in memory as lost.
+    // Each run appends to the full disk and is then killed. The next run must count the in-memory
+    // alerts as lost.
     for (priority, count) in [
         (Priority::Warning, 100),
         (Priority::Critical, 40),
@@ -588,16 +583,16 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
             counts.pending + counts.skipped[&SkipReason::DiskFailed],
             pending_before_kill
         );
-        simulation.check_sums();
+        simulation.assert_counters_balance();
     }
 
     // The disk holds at most about 40 of the 160 alerts, so the others are lost.
     assert!(
         (120..160).contains(&lost),
-        "{lost} of 160 alerts of 3 kB did not fit on a disk of 128 KiB"
+        "lost {lost} of 160 alerts (3 kB each) on a 128 KiB disk"
     );
 
-    // The cluster learns about the losses of all three runs.
+    // The losses from all three runs are reported to the cluster.
     simulation.drain();
     assert_eq!(
         (
@@ -614,29 +609,29 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
             .skipped
             .get(&SkipReason::DiskFailed),
         None,
-        "reported once"
+        "losses should be reported only once"
     );
 
-    // The spool is closed before its disk is unmounted.
+    // Close the spool before unmounting its disk.
     simulation.spool = None;
     drop(disk);
 }
 
-/// A file system of 128 KiB, which is unmounted when this is dropped.
+/// A 128 KiB filesystem that is unmounted on drop.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn mount(at: &Path) -> Self {
+    fn mount(path: &Path) -> Self {
         let none = None::<&str>;
         nix::mount::mount(
             none,
-            at,
+            path,
             Some("tmpfs"),
             nix::mount::MsFlags::empty(),
             Some("size=128k"),
         )
         .unwrap();
-        Self(at.to_owned())
+        Self(path.to_owned())
     }
 }
 
@@ -647,7 +642,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
-fn error_names_the_unusable_directory() {
+fn open_error_includes_the_directory() {
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
@@ -679,7 +674,7 @@ fn response_record_survives_a_kill() {
 
     let batch = simulation
         .spool()
-        .next_batch(Lane::of(Priority::Notice), LIMITS, Instant::now())
+        .next_batch(Lane::for_priority(Priority::Notice), LIMITS, Instant::now())
         .unwrap();
     let Some(v1::item::Kind::Alert(message)) = &batch.items[0].kind else {
         panic!("expected an alert: {batch:?}");

@@ -1,4 +1,4 @@
-//! Kills a process while it appends alerts.
+//! Kills a process while it is appending alerts.
 
 use std::env;
 use std::io::{BufRead, BufReader, Write};
@@ -11,14 +11,15 @@ use tiercel_proto::{AlertId, Lane, Sequence, v1};
 use super::{LIMITS, Simulation, alert};
 use crate::spool::{Spool, SpoolOptions, StreamId};
 
-/// The spool directory of the process to kill. Without it, [`process_to_kill`] does nothing.
+/// The environment variable that holds the child's spool directory. If it is unset,
+/// [`process_to_kill`] is a no-op.
 const DIRECTORY: &str = "TIERCEL_TEST_SPOOL_TO_KILL";
 
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// The child process of `run_and_kill`; as an ordinary test it does nothing. Appends alerts until
-/// it is killed, and prints `appended NUMBER` for each alert and `counted ID NUMBER` for each alert
-/// that it sends to the cluster, which the parent simulates.
+/// The child process for `run_and_kill`; a no-op when run as an ordinary test. Appends alerts until
+/// killed. Prints `appended NUMBER` for each alert, and `counted ID NUMBER` for each one sent to
+/// the cluster, which the parent simulates.
 #[test]
 fn process_to_kill() {
     let Some(directory) = env::var_os(DIRECTORY) else {
@@ -32,14 +33,14 @@ fn process_to_kill() {
     let first: u64 = env::var("FIRST").unwrap().parse().unwrap();
     let mut output = std::io::stdout();
     for number in first.. {
-        // The alerts go to the three lanes in turn.
+        // Cycle through the three lanes.
         let priority = [Priority::Critical, Priority::Error, Priority::Notice]
             [usize::try_from(number % 3).unwrap()];
         spool.append(&[alert(number, priority, 300)], Instant::now());
         writeln!(output, "appended {number}").unwrap();
         output.flush().unwrap();
 
-        // Once in 100 alerts, a batch of critical alerts is sent and acked.
+        // Every 100 alerts, send and ack a batch of critical alerts.
         if number % 100 == 50 {
             let batch = spool
                 .next_batch(Lane::Critical, LIMITS, Instant::now())
@@ -57,7 +58,7 @@ fn process_to_kill() {
                     lane,
                     sequence: batch.first.plus(index as u64),
                 };
-                writeln!(output, "counted {id} {}", number_of(item)).unwrap();
+                writeln!(output, "counted {id} {}", alert_number(item)).unwrap();
             }
             output.flush().unwrap();
             spool.ack(batch.stream, Sequence(batch.end.0 - 1));
@@ -66,31 +67,30 @@ fn process_to_kill() {
     }
 }
 
-fn number_of(item: &v1::Item) -> u64 {
+fn alert_number(item: &v1::Item) -> u64 {
     match item.kind.as_ref().unwrap() {
         v1::item::Kind::Alert(alert) => alert.time_unix_nanos,
-        v1::item::Kind::SkippedRange(skip) => panic!("no alert was dropped, but there is {skip:?}"),
+        v1::item::Kind::SkippedRange(skip) => panic!("unexpected skipped range: {skip:?}"),
     }
 }
 
-/// Eight child processes use the same spool in turn. Each appends numbered alerts, and is killed
-/// soon after it has reached the number `goal`. `appended` is the number with which the next
-/// process continues.
+/// Eight child processes use the same spool in turn. Each appends numbered alerts, picking up where
+/// the last one left off, until it is killed.
 #[test]
 fn killed_process_loses_no_appended_alert() {
     const RUNS: u64 = 8;
     let mut simulation = Simulation::new(BYTES_MAX);
 
-    // The spool is closed, so that the child processes can lock its directory.
+    // Close the spool so that the child processes can lock its directory.
     simulation.spool = None;
     let mut appended = 0;
     for run in 0..RUNS {
-        // The number of alerts and the delay differ, so that each run is killed at another point.
-        let goal = appended + 60 + 37 * run;
+        // Vary the alert count and delay, so that each run is killed at a different point.
+        let target = appended + 60 + 37 * run;
         appended = run_and_kill(
             &mut simulation,
             appended,
-            goal,
+            target,
             Duration::from_micros(100 * run),
         );
         // The next alert may have been appended before the kill, so its number is not reused.
@@ -100,8 +100,8 @@ fn killed_process_loses_no_appended_alert() {
     simulation.open();
     simulation.drain();
 
-    // `drain` has checked that no alert was counted twice. The one number that was left out after
-    // each run may or may not belong to an alert.
+    // `drain` verified that no alert was counted twice. The number skipped after each run may or
+    // may not have been used.
     let counted = simulation.cluster.counted.len() as u64;
     assert_eq!(simulation.cluster.skipped, 0);
     assert!(
@@ -110,10 +110,10 @@ fn killed_process_loses_no_appended_alert() {
     );
 }
 
-/// Starts a process that appends alerts from the number `first` on, kills it `delay` after it has
-/// reached the number `goal`, and counts the alerts that it has sent. Returns the first number that
-/// the process did not report as appended.
-fn run_and_kill(simulation: &mut Simulation, first: u64, goal: u64, delay: Duration) -> u64 {
+/// Spawns a process that appends alerts numbered from `first`, kills it `delay` after it reaches
+/// `target`, and counts the alerts it sent. Returns the first number that it didn't report as
+/// appended.
+fn run_and_kill(simulation: &mut Simulation, first: u64, target: u64, delay: Duration) -> u64 {
     let mut child = Command::new(env::current_exe().unwrap())
         .args([
             "--exact",
@@ -127,7 +127,7 @@ fn run_and_kill(simulation: &mut Simulation, first: u64, goal: u64, delay: Durat
         .unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let (mut appended, mut is_killed) = (first, false);
-    // Lines that were written before the kill are read after it.
+    // Keep reading after the kill, to drain any buffered lines.
     for line in lines.map_while(Result::ok) {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["appended", number] => appended = number.parse::<u64>().unwrap() + 1,
@@ -136,7 +136,7 @@ fn run_and_kill(simulation: &mut Simulation, first: u64, goal: u64, delay: Durat
             }
             _ => {}
         }
-        if appended >= goal && !is_killed {
+        if appended >= target && !is_killed {
             std::thread::sleep(delay);
             child.kill().unwrap();
             is_killed = true;

@@ -1,5 +1,5 @@
-//! Tests of the spool with a model of the cluster. After any failure of the agent or its files,
-//! each alert is counted once under its ID, or reported as skipped.
+//! Tests the spool against a model cluster. After any agent or disk failure, each alert must be
+//! either counted exactly once under its ID or reported as skipped.
 
 mod cases;
 mod kill;
@@ -23,7 +23,7 @@ const LIMITS: BatchLimits = BatchLimits {
     bytes_max: 16 * 1024,
 };
 
-/// Returns an alert that is identified by its time, with a text of this size.
+/// Returns an alert with `size` bytes of output. Its timestamp doubles as its identifying number.
 fn alert(number: u64, priority: Priority, size: usize) -> Outgoing {
     Outgoing::from(Alert {
         time: Timestamp(number),
@@ -38,7 +38,7 @@ fn alert(number: u64, priority: Priority, size: usize) -> Outgoing {
     })
 }
 
-/// The model of the cluster: the next sequence of each stream, and the counted alerts.
+/// A model cluster that tracks each stream's next sequence number and the alerts counted so far.
 #[derive(Debug, Clone, Default)]
 struct Cluster {
     next: BTreeMap<StreamId, Sequence>,
@@ -50,12 +50,9 @@ struct Cluster {
 type AlertNumber = u64;
 
 impl Cluster {
-    /// Counts the alerts and the skipped sequences of a batch that the cluster has not seen yet,
-    /// and returns the sequence to ack. Fails if the batch follows a gap, or if an alert is counted
-    /// twice.
+    /// Counts a batch's previously unseen alerts and skipped ranges, and returns the sequence
+    /// number to ack. Panics if the batch follows a gap or an alert is counted twice.
     fn add(&mut self, batch: &Batch) -> Sequence {
-        // `next` is the first sequence of the stream that the cluster has not seen. The time of an
-        // alert serves as its number.
         let next = self.next.entry(batch.stream).or_insert(Sequence::FIRST);
         assert!(
             batch.first <= *next,
@@ -82,7 +79,7 @@ impl Cluster {
                 v1::item::Kind::SkippedRange(skip) => {
                     let end = sequence.plus(skip.count);
                     if end > *next {
-                        // Sequences that were already counted are not lost.
+                        // Alerts that were already counted aren't lost.
                         self.skipped += end.0 - sequence.0.max(next.0);
                         for (rule, count) in &skip.alerts_by_rule {
                             *self.skipped_by_rule.entry(rule.clone()).or_default() += count;
@@ -93,7 +90,7 @@ impl Cluster {
             }
             *next = (*next).max(sequence);
         }
-        assert_eq!(sequence, batch.end, "the items end at the end of the batch");
+        assert_eq!(sequence, batch.end, "the items should span the whole batch");
         Sequence(next.0 - 1)
     }
 }
@@ -121,7 +118,7 @@ impl Simulation {
         simulation
     }
 
-    /// Opens the spool. An open spool is dropped first without a shutdown, as if the agent was
+    /// Starts a new run. Any open spool is first dropped without a shutdown, as if the agent were
     /// killed.
     fn open(&mut self) {
         self.spool = None;
@@ -136,7 +133,7 @@ impl Simulation {
         self.spool.as_mut().unwrap()
     }
 
-    /// Appends `count` alerts, each with a text of `size` bytes.
+    /// Appends `count` alerts, each with `size` bytes of output.
     fn append(&mut self, priority: Priority, count: u64, size: usize) {
         let alerts: Vec<_> = (0..count)
             .map(|index| alert(self.produced + index, priority, size))
@@ -145,7 +142,7 @@ impl Simulation {
         self.spool().append(&alerts, Instant::now());
     }
 
-    /// Sends one batch of the lane. Without `is_acked`, the ack is lost.
+    /// Sends one batch from the lane. If `is_acked` is false, the ack is lost.
     fn send(&mut self, lane: Lane, is_acked: bool) -> bool {
         let Some(batch) = self
             .spool
@@ -172,7 +169,7 @@ impl Simulation {
     }
 
     #[track_caller]
-    fn check_sums(&self) {
+    fn assert_counters_balance(&self) {
         let counts = self.spool.as_ref().unwrap().counts();
         let skipped: u64 = counts.skipped.values().sum();
         assert_eq!(
@@ -187,11 +184,13 @@ impl Simulation {
             .unwrap()
             .map(|file| file.unwrap().path());
         let mut files: Vec<_> = files
-            .filter(|file| file.extension().is_some_and(|end| end == "segment"))
+            .filter(|file| {
+                file.extension()
+                    .is_some_and(|extension| extension == "segment")
+            })
             .collect();
 
-        // A file name begins with the spool ID, which is random. Sort by the rest of the name,
-        // which begins with the generation.
+        // Skip the random spool ID prefix, so that the files sort by generation.
         files.sort_by_key(|file| {
             let name = file.file_name().unwrap().to_str().unwrap();
             name.split_once('-').unwrap().1.to_owned()

@@ -1,4 +1,4 @@
-//! Simulates a power failure at any time.
+//! Simulates power failures at arbitrary points.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -15,7 +15,7 @@ use super::{AlertNumber, Cluster, Simulation};
 
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Operations per run of the test. Some of them restart the agent.
+/// Operations per test run. Some of them restart the agent.
 const OPERATIONS: usize = 120;
 
 const SEEDS: u64 = 4;
@@ -44,14 +44,13 @@ fn simulation(directory: TempDir, cluster: Cluster, produced: u64) -> Simulation
     }
 }
 
-/// Performs random operations on the spool. Returns, for the time after each operation, what a
-/// power failure must not lose. `steps` returns how many steps the journal of the disk has so far.
+/// Performs random operations on the spool, and returns the state that must survive a power failure
+/// after each one. `steps` returns the disk journal's current length.
 fn run(
     simulation: &mut Simulation,
     steps: &dyn Fn() -> usize,
-    random: &mut StdRng,
+    rng: &mut StdRng,
 ) -> Vec<Expectation> {
-    // The numbers of the alerts that are not synced yet, by lane, and of those that are synced.
     let mut unsynced = [(); 3].map(|()| Vec::new());
     let mut synced = BTreeSet::new();
     let mut expectations = vec![Expectation {
@@ -61,13 +60,13 @@ fn run(
     }];
     simulation.open();
     for _ in 0..OPERATIONS {
-        let priority = *PRIORITIES.choose(random).unwrap();
-        let lane = Lane::of(priority);
-        match random.random_range(0..10) {
+        let priority = *PRIORITIES.choose(rng).unwrap();
+        let lane = Lane::for_priority(priority);
+        match rng.random_range(0..10) {
             0..4 => {
                 let first = simulation.produced;
-                let count = random.random_range(1..5);
-                let size = random.random_range(0..900);
+                let count = rng.random_range(1..5);
+                let size = rng.random_range(0..900);
                 simulation.append(priority, count, size);
                 unsynced[lane.index()].extend(first..simulation.produced);
             }
@@ -76,7 +75,7 @@ fn run(
                 synced.extend(unsynced[lane.index()].drain(..));
             }
             6 | 7 => {
-                let is_acked = random.random();
+                let is_acked = rng.random();
                 simulation.send(lane, is_acked);
             }
             8 => simulation.spool().checkpoint(),
@@ -96,23 +95,23 @@ fn run(
 #[test]
 fn power_failure_loses_no_synced_alert_and_reuses_no_sequence() {
     for seed in 0..SEEDS {
-        let random = &mut StdRng::seed_from_u64(seed);
+        let rng = &mut StdRng::seed_from_u64(seed);
         let directory = TempDir::new().unwrap();
         let path = directory.path().to_owned();
         let mut simulation = simulation(directory, Cluster::default(), 0);
         let mut expectations = Vec::new();
         let journal = Journal::record(&path, |steps| {
-            expectations = run(&mut simulation, steps, random)
+            expectations = run(&mut simulation, steps, rng)
         });
         for steps in (0..=journal.steps())
-            .filter(|_| random.random_ratio(1, STEPS_PER_FAILURE))
+            .filter(|_| rng.random_ratio(1, STEPS_PER_FAILURE))
             .collect::<Vec<_>>()
         {
             let expected_state = expectations
                 .iter()
                 .rfind(|expected_state| expected_state.steps <= steps)
                 .unwrap();
-            check_restart(&journal, steps, expected_state, simulation.produced, random);
+            check_restart(&journal, steps, expected_state, simulation.produced, rng);
         }
     }
 }
@@ -120,7 +119,7 @@ fn power_failure_loses_no_synced_alert_and_reuses_no_sequence() {
 /// A killed run leaves unsynced alerts. The next run must sync them, so that they survive a later
 /// power failure.
 #[test]
-fn alerts_of_a_killed_run_are_synced_by_the_next_one() {
+fn next_run_syncs_alerts_from_killed_run() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().to_owned();
     let mut simulation = simulation(directory, Cluster::default(), 0);
@@ -134,31 +133,30 @@ fn alerts_of_a_killed_run_are_synced_by_the_next_one() {
         cluster: Cluster::default(),
         synced: (0..5).collect(),
     };
-    let random = &mut StdRng::seed_from_u64(1);
+    let rng = &mut StdRng::seed_from_u64(1);
     for _ in 0..20 {
         check_restart(
             &journal,
             journal.steps(),
             &expected_state,
             simulation.produced,
-            random,
+            rng,
         );
     }
 }
 
-/// Restarts the agent after a power failure. All synced and all new alerts must reach the cluster.
-/// `produced` is the number of alerts that were appended before, so the new alerts are numbered
-/// from there on.
+/// Restarts the agent after a power failure, and checks that all synced and new alerts reach the
+/// cluster. New alerts are numbered starting at `produced`.
 fn check_restart(
     journal: &Journal,
     steps: usize,
     expected_state: &Expectation,
     produced: u64,
-    random: &mut StdRng,
+    rng: &mut StdRng,
 ) {
-    // Rebuilds the disk as a power failure after `steps` steps of the journal could have left it.
+    // Rebuild the disk as it might look after a power failure at this journal step.
     let directory = TempDir::new().unwrap();
-    journal.replay(steps, directory.path(), random).unwrap();
+    journal.replay(steps, directory.path(), rng).unwrap();
     let mut simulation = simulation(directory, expected_state.cluster.clone(), produced);
     simulation.open();
 

@@ -34,7 +34,7 @@ enum Operation {
     },
     FlipBit {
         file: prop::sample::Index,
-        place: prop::sample::Index,
+        position: prop::sample::Index,
     },
 }
 
@@ -64,14 +64,12 @@ fn destructive_operations() -> BoxedStrategy<Operation> {
         8 => regular_operations(),
         1 => Just(Operation::DeleteCheckpoint),
         1 => (any::<prop::sample::Index>(), 1..2000_u64).prop_map(|(file, bytes)| Operation::Truncate { file, bytes }),
-        2 => (any::<prop::sample::Index>(), any::<prop::sample::Index>()).prop_map(|(file, place)| Operation::FlipBit { file, place }),
+        2 => (any::<prop::sample::Index>(), any::<prop::sample::Index>()).prop_map(|(file, position)| Operation::FlipBit { file, position }),
     ]
     .boxed()
 }
 
 /// Applies one operation to the spool, and checks that its counters still add up.
-/// `simulation.open()` kills and restarts the agent, and `damage` changes a segment file between
-/// the kill and the restart.
 fn perform(simulation: &mut Simulation, operation: &Operation) {
     match operation {
         Operation::Append {
@@ -93,24 +91,28 @@ fn perform(simulation: &mut Simulation, operation: &Operation) {
             ));
             simulation.open();
         }
-        Operation::Truncate { file, bytes } => damage(simulation, *file, |bytes_on_disk| {
-            let length = bytes_on_disk
-                .len()
-                .saturating_sub(usize::try_from(*bytes).unwrap());
-            bytes_on_disk.truncate(length);
-        }),
-        Operation::FlipBit { file, place } => damage(simulation, *file, |bytes_on_disk| {
-            if !bytes_on_disk.is_empty() {
-                let bit = place.index(bytes_on_disk.len() * 8);
-                bytes_on_disk[bit / 8] ^= 1 << (bit % 8);
-            }
-        }),
+        Operation::Truncate { file, bytes } => {
+            corrupt_segment(simulation, *file, |bytes_on_disk| {
+                let length = bytes_on_disk
+                    .len()
+                    .saturating_sub(usize::try_from(*bytes).unwrap());
+                bytes_on_disk.truncate(length);
+            })
+        }
+        Operation::FlipBit { file, position } => {
+            corrupt_segment(simulation, *file, |bytes_on_disk| {
+                if !bytes_on_disk.is_empty() {
+                    let bit = position.index(bytes_on_disk.len() * 8);
+                    bytes_on_disk[bit / 8] ^= 1 << (bit % 8);
+                }
+            })
+        }
     }
-    simulation.check_sums();
+    simulation.assert_counters_balance();
 }
 
-/// Changes a segment while the agent is stopped.
-fn damage(
+/// Kills the agent, modifies a segment file, and restarts the agent.
+fn corrupt_segment(
     simulation: &mut Simulation,
     file: prop::sample::Index,
     change: impl FnOnce(&mut Vec<u8>),
@@ -130,14 +132,14 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn killed_agent_loses_and_duplicates_no_alert(operations in prop::collection::vec(regular_operations(), 1..60)) {
+    fn kill_does_not_lose_or_duplicate_alerts(operations in prop::collection::vec(regular_operations(), 1..60)) {
         let mut simulation = Simulation::new(64 * 1024 * 1024);
         operations.iter().for_each(|operation| perform(&mut simulation, operation));
         simulation.drain();
         prop_assert_eq!(simulation.cluster.counted.len() as u64, simulation.produced);
         prop_assert_eq!(simulation.cluster.skipped, 0);
         prop_assert_eq!(simulation.spool().counts().pending, 0);
-        // All segments are deleted, except those that this run appends to.
+        // All segments are deleted, except the ones that the current run is appending to.
         simulation.open();
         simulation.drain();
         prop_assert_eq!(simulation.segments(), Vec::<PathBuf>::new());
@@ -155,22 +157,22 @@ proptest! {
     }
 
     #[test]
-    fn damaged_spool_never_assigns_a_wrong_id(operations in prop::collection::vec(destructive_operations(), 1..60)) {
+    fn corrupt_spool_never_assigns_wrong_id(operations in prop::collection::vec(destructive_operations(), 1..60)) {
         let mut simulation = Simulation::new(1024 * 1024);
         operations.iter().for_each(|operation| perform(&mut simulation, operation));
         simulation.drain();
         prop_assert_eq!(simulation.spool().counts().pending, 0);
-        // The spool cannot detect alerts that were truncated together with the end of a file.
+        // The spool can't detect alerts that were truncated from the end of a file.
         prop_assert!(simulation.cluster.counted.len() as u64 + simulation.cluster.skipped <= simulation.produced);
         let identities: BTreeSet<_> = simulation.cluster.counted.values().collect();
         prop_assert_eq!(identities.len(), simulation.cluster.counted.len());
     }
 }
 
-/// Acked segments stay on the disk until the next checkpoint, and this test requests none. The
-/// spool must stay within its limit all the same.
+/// Acked segments remain on disk until the next checkpoint, which this test never requests. The
+/// spool must still respect its limit.
 #[test]
-fn acked_segments_count_towards_the_limit() {
+fn acked_segments_count_toward_limit() {
     let mut simulation = Simulation::new(128 * 1024);
     let priorities = [
         Priority::Critical,
@@ -189,11 +191,11 @@ fn acked_segments_count_towards_the_limit() {
                 },
             );
 
-            // Each of the three lanes may exceed its share by one segment.
+            // Each of the three lanes may exceed its quota by one segment.
             assert!(simulation.spool().counts().disk_bytes <= 128 * 1024 + 3 * SEGMENT_BYTES_MIN);
         }
 
-        // Two batches of each lane are sent and acked.
+        // Send and ack two batches per lane.
         for lane in [Lane::ALL; 2].concat() {
             perform(
                 &mut simulation,
