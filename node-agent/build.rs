@@ -1,15 +1,15 @@
-//! Puts the default rules into the binary, in the order of their names.
+//! Embeds the default rules in the binary, sorted by filename.
 
 use std::fmt::Write as _;
 use std::path::Path;
 use std::{env, fs};
 
-/// Generates `builtin_rules.rs`, which embeds the name and the text of each default rule file.
+/// Generates `builtin_rules.rs`, which embeds each default rule file's name and contents.
 fn main() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../detection/rules");
-    println!("cargo::rerun-if-changed={}", folder.display());
-    let mut paths: Vec<_> = fs::read_dir(&folder)
-        .expect("the workspace holds detection/rules")
+    let rules_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../detection/rules");
+    println!("cargo::rerun-if-changed={}", rules_dir.display());
+    let mut paths: Vec<_> = fs::read_dir(&rules_dir)
+        .expect("detection/rules exists in the workspace")
         .map(|entry| entry.expect("detection/rules is readable").path())
         .filter(|path| {
             path.extension()

@@ -1,17 +1,21 @@
-//! Measures the evaluation of real events on one core, by the number of rules, the stages from
-//! record to alert, and the replay of capture files.
+//! Benchmarks detection on real events: single-core evaluation by rule count, each stage from
+//! record to alert, and capture file replay.
 //!
-//! `cargo bench -p tiercel-agent --bench evaluation`; with `additions`, only the cost of
-//! correlations and Sigma rules. Rules: Falco's official ones from `TIERCEL_COMPAT_DIR`, and
-//! generated ones up to the number in the row. Events: the capture file in
-//! `TIERCEL_BENCH_RECORDING`, a new capture file (as root), or that of the demo; and the capture
-//! files of Falco and sysdig in `TIERCEL_COMPAT_DIR`. All results are the best of several rounds.
-//! Except for replays they are CPU times, which other programs hardly affect.
+//! Run `cargo bench -p tiercel-agent --bench evaluation`. Pass `additions` to measure only the cost
+//! of correlations and Sigma rules.
+//!
+//! The rules are Falco's official rules from `TIERCEL_COMPAT_DIR`, padded with generated rules to
+//! each row's rule count. Events come from the capture file in `TIERCEL_BENCH_RECORDING`, a fresh
+//! recording (as root) or the demo capture, plus the Falco and sysdig captures in
+//! `TIERCEL_COMPAT_DIR`.
+//!
+//! Results are the best of several rounds. Except for replays, they measure CPU time, which is
+//! largely unaffected by other processes.
 
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "the table is the result"
+    reason = "benchmark output"
 )]
 
 #[path = "../../detection/benches/counting.rs"]
@@ -42,51 +46,51 @@ use tiercel_scap::CaptureState;
 use tiercel_scap::file::Reader;
 
 #[global_allocator]
-static ALLOCATOR: counting::Counting = counting::Counting;
+static ALLOCATOR: counting::CountingAllocator = counting::CountingAllocator;
 
-/// Shortest duration of a round, to average out interrupts.
+/// Minimum round duration, to average out interrupts.
 const ROUND_TIME_MIN: Duration = Duration::from_millis(150);
 
-/// Rounds per measurement. The best one counts.
+/// Rounds per measurement. The best one is reported.
 const ROUNDS: u32 = 5;
 
-/// Rounds for comparing one and two cores. This needs more rounds, to get at least one in which no
-/// other program uses the cores.
+/// Rounds for comparing one and two cores. It takes more rounds to get at least one without
+/// contention from other processes.
 const SCALING_ROUNDS: u32 = 7;
 
-/// Rounds for the cost of correlations and Sigma rules, which is a few percent.
+/// Rounds for measuring the overhead of correlations and Sigma rules, which is only a few percent.
 const ADDITIONS_ROUNDS: u32 = 21;
 
-/// These rules of SigmaHQ match each round of the workload. The cost of their alerts has a row of
-/// its own.
+/// SigmaHQ rules that match on every iteration of the workload. The cost of their alerts gets its
+/// own row.
 const SIGMA_MATCHES: [&str; 3] = [
     "Chmod Targeting Sensitive Directories",
     "File Deletion",
     "Local System Accounts Discovery - Linux",
 ];
 
-/// Recorded events in the measurement of the rules alone.
-const EVALUATED_MAX: usize = 50_000;
+/// Maximum number of recorded events in the evaluation-only measurement.
+const EVALUATED_EVENTS_MAX: usize = 50_000;
 
-/// The `.scap` file in `TIERCEL_COMPAT_DIR` with the most system calls, and the position of its
-/// first event.
+/// The `.scap` file in `TIERCEL_COMPAT_DIR` with the most syscalls, and the offset of its first
+/// event.
 const SCAP: (&str, usize) = ("scap/sf-collector/namespaces/setns.scap", 410_156);
 
-/// How often the 9,947 events of [`SCAP`] are repeated, to make the start-up time negligible.
+/// How many times to repeat the 9,947 events in [`SCAP`], so that startup time is negligible.
 const SCAP_REPETITIONS: usize = 100;
 
 /// The workload for a new capture file: process, file and network events, similar to a build, and
 /// one event that matches a rule.
 const WORKLOAD: &str = r#"
-folder=$(mktemp -d)
+dir=$(mktemp -d)
 for i in $(seq 1000); do
   cat /etc/hostname /etc/passwd >/dev/null
   ls -l /usr/lib >/dev/null
-  echo "$i" >"$folder/$i" && mv "$folder/$i" "$folder/x" && chmod 600 "$folder/x" && rm "$folder/x"
+  echo "$i" >"$dir/$i" && mv "$dir/$i" "$dir/x" && chmod 600 "$dir/x" && rm "$dir/x"
   (: </dev/null) 2>/dev/null
 done
 cat /etc/shadow >/dev/null
-rm -r "$folder"
+rm -r "$dir"
 "#;
 
 fn main() -> ExitCode {
@@ -99,19 +103,19 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints the tables of the benchmark. With the argument `additions`, only the first is printed:
-/// the cost of adding correlations and Sigma rules.
+/// Prints the benchmark tables. The `additions` argument selects only the first: the overhead of
+/// correlations and Sigma rules.
 fn run() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir().context("failed to make a directory")?;
-    let recording = find_recording(folder.path())?;
+    let temp_dir = tempfile::tempdir().context("failed to create a temporary directory")?;
+    let recording = find_recording(temp_dir.path())?;
     if let Some(recording) = &recording {
-        additions(recording)?;
+        measure_additions(recording)?;
     }
     if env::args().any(|argument| argument == "additions") {
         return Ok(());
     }
 
-    // This table has the cost of evaluation alone, for each source of events and each rule set.
+    // Evaluation cost alone, for each event source and rule set.
     let sets = rule_sets()?;
     let mut sources = Vec::new();
     match &recording {
@@ -120,7 +124,7 @@ fn run() -> anyhow::Result<()> {
             "recorded events: no capture file, and none can be created (needs root and BPF)",
         ),
     }
-    match captured_events()? {
+    match scap_events()? {
         Some(events) => sources.push(("replayed", events)),
         None => tiercel_skip::skip("replayed events: no capture files in TIERCEL_COMPAT_DIR"),
     }
@@ -141,46 +145,55 @@ fn run() -> anyhow::Result<()> {
         }
     }
 
-    // The first two sets are the official rules. The last two tables replay whole files with them:
-    // stage by stage, and on one and two cores.
+    // The last two tables replay whole files against the official rules (the first two sets): stage
+    // by stage, then on one and two cores.
     let official = &sets[..sets.len().min(2)];
     if let Some(recording) = &recording {
         println!(
             "\n{:<36} {:>12} {:>10} {:>13}",
             "recorded, 1 core", "events/s", "ns/event", "allocs/event"
         );
-        official.iter().try_for_each(|set| stages(recording, set))?;
+        official
+            .iter()
+            .try_for_each(|set| measure_stages(recording, set))?;
     }
     println!(
         "\n{:<22} {:>13} {:>13} {:>7} {:>21}",
-        "replay", "1 core", "2 cores", "ratio", "two replays at once"
+        "replay", "1 core", "2 cores", "ratio", "two parallel replays"
     );
-    for file in recording.into_iter().chain(long_scap(folder.path())?) {
-        official.iter().try_for_each(|set| scaling(&file, set))?;
+    for file in recording.into_iter().chain(long_scap(temp_dir.path())?) {
+        official
+            .iter()
+            .try_for_each(|set| measure_scaling(&file, set))?;
     }
     Ok(())
 }
 
-/// The rules of one row.
+/// The rule set for one table row.
 struct Rules {
     enabled: usize,
     set: RuleSet,
 }
 
-/// Returns the official rules that are enabled by default, all official rules, and all of them with
-/// generated ones.
+/// Returns the official rules that are enabled by default, all official rules, and all official
+/// rules padded with generated ones.
 fn rule_sets() -> anyhow::Result<Vec<Rules>> {
     let official = workload::official(workload::ALL);
     if official.is_none() {
         tiercel_skip::skip("official rules: not found in TIERCEL_COMPAT_DIR");
     }
-    let with = |count: usize| {
+    let with_generated = |count: usize| {
         let mut files = official.clone().unwrap_or_default();
         files.push(workload::generated(count));
         files
     };
     let stable = workload::official(workload::STABLE);
-    let files = [stable, official.clone(), Some(with(907)), Some(with(9_907))];
+    let files = [
+        stable,
+        official.clone(),
+        Some(with_generated(907)),
+        Some(with_generated(9_907)),
+    ];
     files
         .into_iter()
         .flatten()
@@ -197,45 +210,44 @@ fn prepare(files: &[RuleFile]) -> anyhow::Result<Rules> {
     })
 }
 
-/// Evaluates the events whose kind the rules need, as the agent does, and prints one row of the
-/// table. `enabled` is the number of enabled rules.
+/// Evaluates only the event kinds that the rules need, as the agent does, and prints one table row.
 fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     let kinds = set.required_kinds();
     let filters = set.value_filters();
     let mut engine = Engine::new(set.clone(), workload::context());
     let mut alerts = Vec::new();
-    let mut quiet = Vec::new();
+    let mut unmatched = Vec::new();
     let mut evaluated = 0_u64;
     let mut filtered = 0_u64;
     let mut fired = 0_usize;
 
-    // The first pass counts the alerts, and the events that the kernel filters would exclude. It
-    // collects the events that cause no alert in `quiet`.
+    // The first pass counts alerts and events that the kernel would filter out, and collects the
+    // events that match no rule.
     for event in events.iter().filter(|event| kinds.contains(event.kind)) {
         evaluated += 1;
         filtered += u64::from(!filters.passes(event));
         engine.evaluate(event, &mut alerts);
         if alerts.is_empty() {
-            quiet.push(event);
+            unmatched.push(event);
         }
         fired += alerts.len();
         alerts.clear();
     }
 
-    // The second pass counts the allocations for those events.
+    // The second pass counts allocations for the unmatched events.
     let before = counting::allocations();
-    quiet
+    unmatched
         .iter()
         .for_each(|event| engine.evaluate(event, &mut alerts));
-    let allocations = (counting::allocations() - before) as f64 / quiet.len() as f64;
+    let allocations = (counting::allocations() - before) as f64 / unmatched.len() as f64;
 
-    // The last passes measure the time.
-    let wanted: Vec<&Event> = events
+    // The remaining passes are timed.
+    let required_events: Vec<&Event> = events
         .iter()
         .filter(|event| kinds.contains(event.kind))
         .collect();
-    let ns = best_ns(wanted.len(), || {
-        wanted
+    let ns = best_ns(required_events.len(), || {
+        required_events
             .iter()
             .for_each(|event| engine.evaluate(event, &mut alerts));
         alerts.clear();
@@ -248,28 +260,28 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
 }
 
 /// Measures how much the default correlations and SigmaHQ's rules slow down detection. Each round
-/// runs every rule set once, so that a change of the machine's speed affects all sets alike. The
-/// printed ratios are medians over the rounds.
-fn additions(recording: &Path) -> anyhow::Result<()> {
-    let sigma = rules::read_with_sigma(&[data_folder().join("correlation/sigmahq")]);
+/// runs every rule set once, so fluctuations in machine speed affect all sets equally. The printed
+/// ratios are medians across rounds.
+fn measure_additions(recording: &Path) -> anyhow::Result<()> {
+    let sigma = rules::read_with_sigma(&[data_directory().join("correlation/sigmahq")]);
     let (Some(official), Ok(sigma)) = (workload::official(workload::ALL), sigma) else {
         tiercel_skip::skip("correlations and Sigma rules: no rules in TIERCEL_COMPAT_DIR");
         return Ok(());
     };
-    let default = rules::builtin::files();
-    let defaults = prepare(&default)?.set;
+    let default_files = rules::builtin::files();
+    let default_rules = prepare(&default_files)?.set;
     println!(
         "\n{:<36} {:>6} {:>12} {:>16} {:>16}",
-        "recorded, 1 core", "rules", "events/s", "speed: evaluate", "whole replay"
+        "recorded, 1 core", "rules", "events/s", "speed: evaluate", "full replay"
     );
 
-    // There are two base rule sets: Falco's official rules, and our default rules. Each gets five
-    // rows: the base alone as the reference, and then the base with additions.
+    // There are two base rule sets: Falco's official rules and our default rules. Each gets a
+    // baseline row and four rows with additions.
     for (base, official) in [("official", &official[..]), ("default", &[])] {
         let mut rows = Vec::new();
 
-        // `muted` names the Sigma rules that the workload matches. They are disabled, so that only
-        // the last row includes the cost of alerts.
+        // Mute the Sigma rules that the workload matches, so that only the last row includes the
+        // cost of alerts.
         for (name, has_correlations, sigma, muted) in [
             ("", false, &[][..], &[][..]),
             (" + correlations", true, &[], &[]),
@@ -280,26 +292,26 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
             // The default rules are always loaded, because they contain the correlations. Disable
             // the correlations unless the row has them, and disable the other default rules if the
             // base is the official rules.
-            let is_unwanted = |rule: &&Rule| {
+            let should_disable = |rule: &&Rule| {
                 if rule.correlation.is_some() {
                     !has_correlations
                 } else {
                     !official.is_empty()
                 }
             };
-            let unwanted = defaults
+            let disabled = default_rules
                 .rules()
                 .iter()
-                .filter(is_unwanted)
+                .filter(should_disable)
                 .map(|rule| &*rule.name)
                 .chain(muted.iter().copied());
-            let overrides = unwanted
+            let overrides = disabled
                 .map(|name| RuleOverride {
                     selector: Selector::Name(name.to_owned()),
                     enabled: false,
                 })
                 .collect();
-            let files = [&default[..], official, sigma].concat();
+            let files = [&default_files[..], official, sigma].concat();
             let (set, report) = RuleSet::load(
                 &files,
                 &LoadOptions {
@@ -317,7 +329,7 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
             ));
         }
 
-        // `rounds[round][row]` has the cost of both stages, and the number of events.
+        // Indexed by round, then by row.
         let round = |_| {
             rows.iter()
                 .map(|(_, rules)| replay_stages(recording, &rules.set))
@@ -328,13 +340,13 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
             .collect::<anyhow::Result<_>>()?;
         let base_row = 0;
         for (row, (name, Rules { enabled, .. })) in rows.iter().enumerate() {
-            // Stage 0 is decoding and stage 1 is detection. `evaluate` is the relative speed of
-            // detection alone, and `whole` is that of both stages.
-            let [evaluate, whole] = [1, 0].map(|first_stage| {
-                let time = |(stages, _): &([Spent; 2], f64)| {
+            // Compute the relative speed of detection alone (stage 1) and of decoding plus
+            // detection (stages 0 and 1).
+            let [evaluate, overall] = [1, 0].map(|first_stage| {
+                let time = |(stages, _): &([Cost; 2], f64)| {
                     stages[first_stage..]
                         .iter()
-                        .map(|spent| spent.time)
+                        .map(|cost| cost.time)
                         .sum::<Duration>()
                 };
                 let mut ratios: Vec<_> = rounds
@@ -345,7 +357,7 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
                 ratios[ratios.len() / 2]
             });
 
-            // The rate is the events per second of detection in the best round.
+            // Detection throughput in the best round, in events per second.
             let rate = rounds
                 .iter()
                 .map(|round| {
@@ -353,15 +365,15 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
                     *events / detection.time.as_secs_f64()
                 })
                 .fold(0.0, f64::max);
-            println!("{name:<36} {enabled:>6} {rate:>12.0} {evaluate:>16.3} {whole:>16.3}");
+            println!("{name:<36} {enabled:>6} {rate:>12.0} {evaluate:>16.3} {overall:>16.3}");
         }
     }
     Ok(())
 }
 
-/// Replays batch by batch, as in the agent. Returns the cost of decoding and of detection, and the
-/// number of events.
-fn replay_stages(recording: &Path, set: &RuleSet) -> anyhow::Result<([Spent; 2], f64)> {
+/// Replays batch by batch, as the agent does. Returns the decoding and detection costs and the
+/// event count.
+fn replay_stages(recording: &Path, set: &RuleSet) -> anyhow::Result<([Cost; 2], f64)> {
     let Input {
         mut source,
         enricher,
@@ -369,23 +381,23 @@ fn replay_stages(recording: &Path, set: &RuleSet) -> anyhow::Result<([Spent; 2],
         ..
     } = Input::recording(recording)?;
     let mut detector = Detector::new(enricher, set.clone(), context);
-    let [mut decode, mut detect] = [Spent::default(); 2];
+    let [mut decode, mut detect] = [Cost::default(); 2];
     let mut batch = Vec::new();
-    while decode.on(|| source.next_batch(&mut batch))?.events > 0 {
-        detect.on(|| detector.handle(&batch));
-        decode.on(|| batch.clear());
+    while decode.measure(|| source.next_batch(&mut batch))?.events > 0 {
+        detect.measure(|| detector.handle(&batch));
+        decode.measure(|| batch.clear());
     }
     Ok(([decode, detect], detector.counters().received as f64))
 }
 
 /// Measures decoding and detection separately, and prints a row for each from its fastest round:
 /// events per second, nanoseconds per event, and allocations per event.
-fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
+fn measure_stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
     let rounds = (0..ROUNDS)
         .map(|_| replay_stages(recording, set))
         .collect::<anyhow::Result<Vec<_>>>()?;
 
-    // Each round has the cost of both stages, and the number of events, which is always the same.
+    // The event count is the same in every round.
     let (_, events) = rounds[0];
     for (stage, name) in [
         "read and decode",
@@ -397,7 +409,7 @@ fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()
         let best = rounds
             .iter()
             .map(|(round, _)| round[stage])
-            .min_by_key(|spent| spent.time)
+            .min_by_key(|cost| cost.time)
             .unwrap_or_default();
         let ns = best.time.as_nanos() as f64 / events;
         println!(
@@ -409,34 +421,34 @@ fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()
     Ok(())
 }
 
-/// Writes a long `.scap` file; `None` if its source is missing.
-fn long_scap(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
-    let Ok(bytes) = std::fs::read(data_folder().join(SCAP.0)) else {
+/// Writes a long `.scap` file. Returns `None` if the source file is missing.
+fn long_scap(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
+    let Ok(bytes) = std::fs::read(data_directory().join(SCAP.0)) else {
         return Ok(None);
     };
-    let (host, events) = bytes
+    let (header, events) = bytes
         .split_at_checked(SCAP.1)
         .with_context(|| format!("{} is too short", SCAP.0))?;
-    let path = folder.join("bench.scap");
-    std::fs::write(&path, [host, &events.repeat(SCAP_REPETITIONS)].concat())
+    let path = directory.join("bench.scap");
+    std::fs::write(&path, [header, &events.repeat(SCAP_REPETITIONS)].concat())
         .context("failed to write a capture file")?;
     Ok(Some(path))
 }
 
-/// Measures a whole replay, and the speedup by a second core. The rounds alternate, so that other
-/// programs affect all of them alike. Two independent replays show the largest possible speedup on
-/// this machine.
-fn scaling(file: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
+/// Measures a full replay and the speedup from a second core. The configurations are interleaved so
+/// that background load affects them equally. Two independent replays give the upper bound for the
+/// speedup on this machine.
+fn measure_scaling(file: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
     let rate = |cores: &[usize]| on_cores(cores, || replay_rate(file, set.clone()));
-    let [mut one, mut two, mut apart] = [0.0_f64; 3];
+    let [mut one, mut two, mut independent] = [0.0_f64; 3];
     for _ in 0..SCALING_ROUNDS {
         one = one.max(rate(&[0])?);
         two = two.max(rate(&[0, 1])?);
         let [first, second] = thread::scope(|scope| {
             let threads = [0, 1].map(|core| scope.spawn(move || rate(&[core])));
-            threads.map(|it| it.join().expect("a panic ends the process"))
+            threads.map(|handle| handle.join().expect("a panic aborts the process"))
         });
-        apart = apart.max(2.0 * first?.min(second?));
+        independent = independent.max(2.0 * first?.min(second?));
     }
     let name = format!(
         ".{}, {enabled} rules",
@@ -445,18 +457,17 @@ fn scaling(file: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
     println!(
         "{name:<22} {one:>10.0} /s {two:>10.0} /s {:>7.2} {:>21.2}",
         two / one,
-        apart / one
+        independent / one
     );
     Ok(())
 }
 
-/// Runs the work on a thread that is limited to these cores, together with all threads that it
-/// starts.
+/// Runs `work` on a thread pinned to `cores`. Any threads that it spawns inherit the affinity.
 fn on_cores<T: Send>(
     cores: &[usize],
     work: impl FnOnce() -> anyhow::Result<T> + Send,
 ) -> anyhow::Result<T> {
-    let confined = || {
+    let run_pinned = || {
         let mut set = CpuSet::new();
         cores.iter().try_for_each(|core| set.set(*core))?;
         sched_setaffinity(Pid::from_raw(0), &set).context("failed to set the CPU affinity")?;
@@ -464,17 +475,17 @@ fn on_cores<T: Send>(
     };
     thread::scope(|scope| {
         scope
-            .spawn(confined)
+            .spawn(run_pinned)
             .join()
-            .expect("a panic ends the process")
+            .expect("a panic aborts the process")
     })
 }
 
 /// Replays a capture file as `tiercel-agent replay` does. Returns the events per second.
 fn replay_rate(file: &Path, rules: RuleSet) -> anyhow::Result<f64> {
     let started = Instant::now();
-    let replayed = replay(file, rules, default_threads(), |_| Ok(()))?;
-    Ok(replayed.events as f64 / started.elapsed().as_secs_f64())
+    let summary = replay(file, rules, default_threads(), |_| Ok(()))?;
+    Ok(summary.events as f64 / started.elapsed().as_secs_f64())
 }
 
 fn recorded_events(recording: &Path) -> anyhow::Result<Vec<Event>> {
@@ -484,7 +495,7 @@ fn recorded_events(recording: &Path) -> anyhow::Result<Vec<Event>> {
         ..
     } = Input::recording(recording)?;
     let mut records = Vec::new();
-    while records.len() < EVALUATED_MAX
+    while records.len() < EVALUATED_EVENTS_MAX
         && source.next_batch(&mut records)?.progress != Progress::Finished
     {}
     anyhow::ensure!(
@@ -498,9 +509,9 @@ fn recorded_events(recording: &Path) -> anyhow::Result<Vec<Event>> {
         .collect())
 }
 
-/// Returns the events of all capture files. For a damaged file, returns those before the damage.
-fn captured_events() -> anyhow::Result<Option<Vec<Event>>> {
-    let mut pending = vec![data_folder().join("scap")];
+/// Returns the events from all `.scap` files, reading corrupt files up to the first error.
+fn scap_events() -> anyhow::Result<Option<Vec<Event>>> {
+    let mut pending = vec![data_directory().join("scap")];
     if !pending[0].is_dir() {
         return Ok(None);
     }
@@ -537,33 +548,33 @@ fn best_ns(count: usize, mut pass: impl FnMut()) -> f64 {
     for _ in 0..ROUNDS {
         let started = Instant::now();
         let mut passes = 0_usize;
-        let mut spent = Spent::default();
-        spent.on(|| {
+        let mut cost = Cost::default();
+        cost.measure(|| {
             while started.elapsed() < ROUND_TIME_MIN {
                 pass();
                 passes += 1;
             }
         });
-        best = best.min(spent.time.as_nanos() as f64 / passes as f64 / count as f64);
+        best = best.min(cost.time.as_nanos() as f64 / passes as f64 / count as f64);
     }
     best
 }
 
-/// CPU time and allocations of this thread.
+/// CPU time and allocations on the current thread.
 #[derive(Clone, Copy, Default)]
-struct Spent {
+struct Cost {
     time: Duration,
     allocations: u64,
 }
 
-impl Spent {
-    /// Runs the work and adds its cost.
-    fn on<T>(&mut self, work: impl FnOnce() -> T) -> T {
+impl Cost {
+    /// Runs `work` and adds its cost.
+    fn measure<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let cpu_time = || {
             Duration::from(
                 ClockId::CLOCK_THREAD_CPUTIME_ID
                     .now()
-                    .expect("Linux has this clock"),
+                    .expect("Linux supports the thread CPU clock"),
             )
         };
         let before = Self {
@@ -591,17 +602,17 @@ fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-fn data_folder() -> PathBuf {
+fn data_directory() -> PathBuf {
     env::var_os("TIERCEL_COMPAT_DIR")
         .map_or_else(|| workspace().join(".compat-data"), PathBuf::from)
 }
 
-fn find_recording(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
+fn find_recording(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     if let Some(path) = env::var_os("TIERCEL_BENCH_RECORDING") {
         return Ok(Some(path.into()));
     }
     if nix::unistd::geteuid().is_root() {
-        let path = folder.join("bench.tcap");
+        let path = directory.join("bench.tcap");
         match make_recording(&path) {
             Ok(()) => return Ok(Some(path)),
             Err(error) => println!("failed to create a capture file: {error:#}"),
@@ -612,7 +623,7 @@ fn find_recording(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
     Ok(bundled.into_iter().find(|path| path.is_file()))
 }
 
-/// Records only the events of the workload.
+/// Records only the workload's events.
 fn make_recording(path: &Path) -> anyhow::Result<()> {
     // The shell waits in `read` until its standard input is closed.
     let mut workload = Command::new("sh")
@@ -630,7 +641,7 @@ fn make_recording(path: &Path) -> anyhow::Result<()> {
         bytes_max: u64::MAX,
     };
 
-    // The recorder calls the closure again and again, and stops when it returns true.
+    // The recorder polls the closure until it returns `true`.
     let summary = recorder.record(path, || {
         // The hooks are attached now. Closing the pipe starts the workload.
         drop(start_pipe.take());
@@ -639,7 +650,7 @@ fn make_recording(path: &Path) -> anyhow::Result<()> {
     if summary.is_err() {
         workload
             .kill()
-            .or_else(ignore_gone)
+            .or_else(ignore_already_exited)
             .context("failed to stop the workload")?;
     }
     let summary = summary?;
@@ -652,7 +663,7 @@ fn make_recording(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn ignore_gone(error: io::Error) -> io::Result<()> {
+fn ignore_already_exited(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::InvalidInput {
         Ok(())
     } else {

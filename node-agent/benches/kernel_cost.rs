@@ -1,8 +1,9 @@
-//! Cost of the BPF programs for monitored processes, in nanoseconds of CPU time per system call:
-//! without the programs, for calls that no rule needs, for calls that are filtered by value or
-//! path, and for captured calls. The variants alternate in one run; the best round counts.
+//! Measures the BPF programs' overhead on monitored processes, in nanoseconds of CPU time per
+//! syscall. It compares a baseline without the programs to syscalls that no rule needs, syscalls
+//! filtered by value or path, and captured syscalls. The variants are interleaved, and the best
+//! round is reported.
 //!
-//! `cargo bench -p tiercel-agent --bench kernel_cost`; needs root and a kernel with BTF.
+//! Run `cargo bench -p tiercel-agent --bench kernel_cost` as root on a kernel with BTF.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitCode, Stdio};
@@ -16,29 +17,29 @@ use nix::sys::time::TimeValLike;
 use tiercel_agent_capture::{KernelOptions, KernelSource, OpenError, RequiredSyscalls, Source};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-/// The environment variable that marks the worker process. A separate process makes the system
-/// calls, because the sensor ignores those of its own process.
+/// The environment variable that marks the worker process. The syscalls come from a separate
+/// process because the sensor ignores its own.
 const WORKER: &str = "TIERCEL_BENCH_WORKER";
 /// Number of rounds: enough to get one undisturbed round on a busy machine, within a few seconds.
 const ROUNDS: usize = 5;
 
 /// An operation that the worker repeats in a loop.
 #[derive(Debug, Clone, Copy)]
-enum Load {
+enum Workload {
     Getppid,
     OpenMissing,
     OpenClose,
     Exec,
 }
 
-const LOADS: [Load; 4] = [
-    Load::Getppid,
-    Load::OpenMissing,
-    Load::OpenClose,
-    Load::Exec,
+const WORKLOADS: [Workload; 4] = [
+    Workload::Getppid,
+    Workload::OpenMissing,
+    Workload::OpenClose,
+    Workload::Exec,
 ];
 
-impl Load {
+impl Workload {
     fn name(self) -> &'static str {
         match self {
             Self::Getppid => "getppid",
@@ -56,14 +57,15 @@ impl Load {
         }
     }
 
-    fn once(self) -> io::Result<()> {
+    fn run_once(self) -> io::Result<()> {
         match self {
             Self::Getppid => {
                 nix::unistd::getppid();
             }
             Self::OpenMissing => {
-                fs::File::open("/no/such/file")
-                    .map_or(Ok(()), |_| Err(io::Error::other("the missing file exists")))?;
+                fs::File::open("/no/such/file").map_or(Ok(()), |_| {
+                    Err(io::Error::other("file unexpectedly exists"))
+                })?;
             }
             Self::OpenClose => {
                 fs::File::open("/etc/hostname").or_else(|_| fs::File::open("/proc/self/stat"))?;
@@ -76,45 +78,45 @@ impl Load {
     }
 }
 
-/// The configuration of the sensor while a load runs.
+/// The sensor configuration under test.
 #[derive(Debug, Clone, Copy)]
 enum Variant {
-    Bare,
-    NotWanted,
+    Baseline,
+    NotNeeded,
     /// The rules match only files that are opened for writing.
-    OtherValues,
-    /// The rules match only files with another name.
-    OtherPath,
-    Recorded,
+    FilteredByValue,
+    /// The rules match only a different path.
+    FilteredByPath,
+    Captured,
 }
 
 const VARIANTS: [Variant; 5] = [
-    Variant::Bare,
-    Variant::NotWanted,
-    Variant::OtherValues,
-    Variant::OtherPath,
-    Variant::Recorded,
+    Variant::Baseline,
+    Variant::NotNeeded,
+    Variant::FilteredByValue,
+    Variant::FilteredByPath,
+    Variant::Captured,
 ];
 
 impl Variant {
     fn open(self) -> Result<Option<KernelSource>, OpenError> {
-        let calls = match self {
-            Self::Bare => return Ok(None),
-            Self::NotWanted => RequiredSyscalls::state(),
-            Self::OtherValues => wanted_by("evt.is_open_write = true and evt.failed = false"),
-            Self::OtherPath => wanted_by("fd.name startswith /root/.ssh"),
-            Self::Recorded => RequiredSyscalls::all(),
+        let syscalls = match self {
+            Self::Baseline => return Ok(None),
+            Self::NotNeeded => RequiredSyscalls::for_process_table(),
+            Self::FilteredByValue => required_by("evt.is_open_write = true and evt.failed = false"),
+            Self::FilteredByPath => required_by("fd.name startswith /root/.ssh"),
+            Self::Captured => RequiredSyscalls::all(),
         };
         KernelSource::open(&KernelOptions {
-            syscalls: calls,
+            syscalls,
             ..KernelOptions::default()
         })
         .map(Some)
     }
 }
 
-/// Returns the system calls and filters that a rule about opens with this condition needs.
-fn wanted_by(condition: &str) -> RequiredSyscalls {
+/// Returns the syscalls and filters required by a file open rule with `condition`.
+fn required_by(condition: &str) -> RequiredSyscalls {
     let condition = format!("evt.type in (open, openat) and {condition}");
     let text = format!("- {{rule: r, desc: x, priority: INFO, output: x, condition: {condition}}}");
     let (rules, _) = RuleSet::load(
@@ -127,10 +129,10 @@ fn wanted_by(condition: &str) -> RequiredSyscalls {
     RequiredSyscalls::for_rules(&rules)
 }
 
-/// The process that makes the calls.
+/// The process that makes the syscalls.
 struct Worker {
     process: Child,
-    orders: ChildStdin,
+    commands: ChildStdin,
     results: BufReader<ChildStdout>,
 }
 
@@ -141,27 +143,27 @@ impl Worker {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let (Some(orders), Some(results)) = (process.stdin.take(), process.stdout.take()) else {
+        let (Some(commands), Some(results)) = (process.stdin.take(), process.stdout.take()) else {
             return Err(io::Error::other("the worker has no pipes"));
         };
         Ok(Self {
             process,
-            orders,
+            commands,
             results: BufReader::new(results),
         })
     }
 
-    /// Runs one load, and returns the nanoseconds per repetition.
-    fn run(&mut self, load: usize) -> io::Result<f64> {
-        writeln!(self.orders, "{load}")?;
+    /// Runs the workload at `index` in [`WORKLOADS`], and returns the nanoseconds per repetition.
+    fn run(&mut self, index: usize) -> io::Result<f64> {
+        writeln!(self.commands, "{index}")?;
         let mut line = String::new();
         self.results.read_line(&mut line)?;
         line.trim().parse().map_err(io::Error::other)
     }
 }
 
-/// Returns the CPU time of this process and its exited children, in nanoseconds. Unlike wall time,
-/// it hardly depends on other load on the machine.
+/// Returns the CPU time of this process and its exited children, in nanoseconds. Unlike wall-clock
+/// time, it is largely unaffected by other load on the machine.
 fn cpu_ns() -> io::Result<f64> {
     let mut total = 0.0;
     for who in [UsageWho::RUSAGE_SELF, UsageWho::RUSAGE_CHILDREN] {
@@ -173,23 +175,23 @@ fn cpu_ns() -> io::Result<f64> {
     Ok(total)
 }
 
-#[expect(
-    clippy::print_stdout,
-    reason = "the worker answers on its standard output"
-)]
-fn work() -> io::Result<()> {
+#[expect(clippy::print_stdout, reason = "the worker reports results on stdout")]
+fn run_worker() -> io::Result<()> {
     for line in io::stdin().lock().lines() {
-        let load = LOADS[line?.parse::<usize>().map_err(io::Error::other)?];
+        let workload = WORKLOADS[line?.parse::<usize>().map_err(io::Error::other)?];
         let start = cpu_ns()?;
-        for _ in 0..load.repetitions() {
-            load.once()?;
+        for _ in 0..workload.repetitions() {
+            workload.run_once()?;
         }
-        println!("{}", (cpu_ns()? - start) / f64::from(load.repetitions()));
+        println!(
+            "{}",
+            (cpu_ns()? - start) / f64::from(workload.repetitions())
+        );
     }
     Ok(())
 }
 
-/// Reads and discards the events of a source until `stop` is set.
+/// Reads and discards events until `stop` is set.
 fn drain(source: Option<KernelSource>, stop: &AtomicBool) {
     let Some(mut source) = source else { return };
     let mut batch = Vec::new();
@@ -202,12 +204,12 @@ fn drain(source: Option<KernelSource>, stop: &AtomicBool) {
     }
 }
 
-/// Nanoseconds of each load under each variant.
-type Times = [[f64; VARIANTS.len()]; LOADS.len()];
+/// Nanoseconds per repetition, indexed by workload and variant.
+type Times = [[f64; VARIANTS.len()]; WORKLOADS.len()];
 
-/// Returns the best of all rounds, by load and variant.
+/// Returns the best times across all rounds.
 fn measure(worker: &mut Worker) -> Result<Times, Box<dyn std::error::Error>> {
-    let mut best = [[f64::INFINITY; VARIANTS.len()]; LOADS.len()];
+    let mut best = [[f64::INFINITY; VARIANTS.len()]; WORKLOADS.len()];
     for _ in 0..ROUNDS {
         for (column, variant) in VARIANTS.iter().enumerate() {
             let source = variant.open()?;
@@ -222,38 +224,38 @@ fn measure(worker: &mut Worker) -> Result<Times, Box<dyn std::error::Error>> {
             stop.store(true, Ordering::Relaxed);
             drainer
                 .join()
-                .map_err(|_| "the reader of the rings panicked")?;
+                .map_err(|_| "the ring buffer reader panicked")?;
         }
     }
     Ok(best)
 }
 
-#[expect(clippy::print_stdout, reason = "the table is what a bench is for")]
+#[expect(clippy::print_stdout, reason = "benchmark output")]
 fn print(best: &Times) {
     println!(
         "{:<22} {:>8} {:>16} {:>16} {:>16} {:>16}",
-        "ns a call, best round", "bare", "not wanted", "other values", "other path", "recorded"
+        "ns/call, best round", "baseline", "not needed", "value filter", "path filter", "captured"
     );
-    for (load, [bare, watched @ ..]) in LOADS.iter().zip(best) {
-        print!("{:<22} {bare:>8.0}", load.name());
-        watched
+    for (workload, [baseline, monitored @ ..]) in WORKLOADS.iter().zip(best) {
+        print!("{:<22} {baseline:>8.0}", workload.name());
+        monitored
             .iter()
-            .for_each(|time| print!(" {:>16}", format!("{time:.0} ({:.2}x)", time / bare)));
+            .for_each(|time| print!(" {:>16}", format!("{time:.0} ({:.2}x)", time / baseline)));
         println!();
     }
 }
 
 fn main() -> ExitCode {
     if env::var_os(WORKER).is_some() {
-        return work().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+        return run_worker().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
-    let measured = Worker::start().map_err(Into::into).and_then(|mut worker| {
+    let result = Worker::start().map_err(Into::into).and_then(|mut worker| {
         let best = measure(&mut worker);
-        drop(worker.orders);
+        drop(worker.commands);
         worker.process.wait()?;
         best
     });
-    match measured {
+    match result {
         Ok(best) => {
             print(&best);
             ExitCode::SUCCESS

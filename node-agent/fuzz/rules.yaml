@@ -1,6 +1,6 @@
-# Fields of every class, so that the whole of an event is described and evaluated.
+# These rules use fields from every class, so that fuzzing evaluates and formats every part of an event.
 - rule: File
-  desc: descriptors and paths
+  desc: file descriptors and paths
   condition: evt.type in (open, openat, openat2, rename, renameat2, unlinkat) and (fd.name startswith /etc or fs.path.name glob "/tmp/*")
   output: file (fd=%fd.name raw=%fd.nameraw path=%fs.path.name source=%fs.path.source target=%fs.path.target type=%fd.types args=%evt.args)
   priority: INFO
@@ -18,7 +18,7 @@
   priority: WARNING
 
 - rule: Result
-  desc: results and raw arguments of everything else
+  desc: return values and raw arguments for all other events
   condition: evt.rawres < 0 or evt.count > 0
   output: any (info=%evt.info res=%evt.res latency=%evt.deltatime user=%user.name group=%group.name container=%container.info buffer=%evt.buffer)
   priority: DEBUG

@@ -5,13 +5,13 @@ use std::sync::LazyLock;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tiercel_tls::Rejections;
 
-/// The connections and requests that the listeners of the agent have rejected.
+/// Counts the connections and requests rejected by the agent's listeners.
 pub(crate) static REJECTIONS: LazyLock<Rejections> = LazyLock::new(Rejections::default);
 
-/// Installs the recorder of this process. Metrics that were registered before are not exported.
+/// Installs the global recorder. Metrics registered before this call aren't exported.
 ///
 /// # Errors
-/// If the process already has a recorder.
+/// Returns an error if a recorder is already installed.
 pub(crate) fn install() -> anyhow::Result<PrometheusHandle> {
     Ok(PrometheusBuilder::new().install_recorder()?)
 }

@@ -1,7 +1,7 @@
-//! Reads the lists of indicators from their files, and again whenever a file changes.
+//! Loads indicator lists from files and reloads them when they change.
 //!
-//! A feed is downloaded by a job, which can fail halfway or get an error page. So a list keeps its
-//! previous entries if its file cannot be read or has nothing but invalid lines.
+//! The job that downloads a feed can fail partway through or save an error page, so a list keeps
+//! its previous entries if its file is unreadable or has no valid lines.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -21,44 +21,49 @@ use tracing::{info, warn};
 use crate::config::DEFAULT_INDICATORS;
 
 /// How often the files are checked for changes.
-const INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The limit for one list, at which it needs 40 MB.
+/// Maximum entries per list. A full list uses 40 MB.
 const ENTRIES_MAX: usize = 5_000_000;
 
-/// The rest of a longer line is ignored. No indicator is nearly as long.
+/// Longer lines are truncated. No valid indicator comes close to this length.
 const LINE_BYTES_MAX: u64 = 4_096;
 
-/// The files of the lists, and what was read from each.
+/// The indicator files and the list loaded from each.
 #[derive(Debug)]
 pub struct IndicatorFiles {
     /// The configured files and directories.
     paths: Vec<PathBuf>,
     files: BTreeMap<PathBuf, ListFile>,
-    /// Why paths cannot be listed.
+    /// Errors from listing the configured paths.
     path_problems: Vec<String>,
 }
 
 #[derive(Debug, Default)]
 struct ListFile {
-    /// Identifies the content that was read last.
+    /// The version that was last read.
     version: Option<Version>,
     list: Option<Arc<IndicatorList>>,
     problem: Option<String>,
 }
 
-/// The inode number, the size, and the change time in seconds and nanoseconds.
+/// Inode number, size and ctime (seconds and nanoseconds).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Version(u64, u64, i64, i64);
 
 impl From<&Metadata> for Version {
-    fn from(file: &Metadata) -> Self {
-        Self(file.ino(), file.len(), file.ctime(), file.ctime_nsec())
+    fn from(metadata: &Metadata) -> Self {
+        Self(
+            metadata.ino(),
+            metadata.len(),
+            metadata.ctime(),
+            metadata.ctime_nsec(),
+        )
     }
 }
 
 impl IndicatorFiles {
-    /// Reads the lists in these files and directories.
+    /// Reads the lists from the given files and directories.
     pub fn read(paths: Vec<PathBuf>) -> Self {
         let mut files = Self {
             paths,
@@ -69,7 +74,7 @@ impl IndicatorFiles {
         files
     }
 
-    /// Returns the lists, in the order of their paths.
+    /// Returns the lists, sorted by path.
     pub fn lists(&self) -> Indicators {
         Indicators(
             self.files
@@ -79,20 +84,20 @@ impl IndicatorFiles {
         )
     }
 
-    /// Returns what is wrong with the files, one sentence for each.
+    /// Returns a message for each problem with the files.
     pub fn problems(&self) -> impl Iterator<Item = &str> {
-        let of_files = self.files.values().filter_map(|file| file.problem.as_ref());
+        let file_problems = self.files.values().filter_map(|file| file.problem.as_ref());
         self.path_problems
             .iter()
-            .chain(of_files)
+            .chain(file_problems)
             .map(String::as_str)
     }
 
-    /// Gives the lists to the rules, and starts a thread that keeps them up to date for as long as
-    /// `state` exists.
+    /// Makes the lists available to rules, and starts a thread that keeps them up to date until
+    /// `state` is dropped.
     ///
     /// # Errors
-    /// If no thread can be started.
+    /// Returns an error if the thread can't be spawned.
     pub fn watch(mut self, state: &Arc<OnDemandState>) -> io::Result<()> {
         self.publish(state);
         let state = Arc::downgrade(state);
@@ -102,7 +107,7 @@ impl IndicatorFiles {
 
     fn run(&mut self, state: &Weak<OnDemandState>) {
         loop {
-            std::thread::sleep(INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
             let has_changed = self.refresh();
             match state.upgrade() {
                 Some(state) if has_changed => self.publish(&state),
@@ -114,7 +119,7 @@ impl IndicatorFiles {
 
     fn publish(&self, state: &OnDemandState) {
         state.set_indicators(self.lists());
-        tiercel_agent_host::memory::release_free();
+        tiercel_agent_host::memory::trim_heap();
 
         let problems = Vec::from_iter(self.problems());
         for problem in &problems {
@@ -123,15 +128,15 @@ impl IndicatorFiles {
         report_problem("indicators", problems.first().map(ToString::to_string));
     }
 
-    /// Reads the files that are new or have changed. Returns whether anything has changed.
+    /// Reads new and modified files. Returns whether anything changed.
     fn refresh(&mut self) -> bool {
         let mut previous = std::mem::take(&mut self.files);
         let previous_problems = std::mem::take(&mut self.path_problems);
         let mut has_changed = false;
 
         for path in &self.paths {
-            let found = match files_at(path) {
-                Ok(found) => found,
+            let entries = match files_at(path) {
+                Ok(entries) => entries,
                 Err(error) => {
                     let path_text = path.display();
                     self.path_problems.push(format!(
@@ -143,12 +148,12 @@ impl IndicatorFiles {
                 }
             };
 
-            for (path, version) in found {
-                let known = previous.remove(&path);
+            for (path, version) in entries {
+                let existing = previous.remove(&path);
                 let file = self
                     .files
                     .entry(path.clone())
-                    .or_insert(known.unwrap_or_default());
+                    .or_insert(existing.unwrap_or_default());
                 if file.version.replace(version) != Some(version) {
                     file.read(&path);
                     has_changed = true;
@@ -157,8 +162,8 @@ impl IndicatorFiles {
         }
 
         for path in previous.keys() {
-            info!(file = %path.display(), "removed a list of indicators");
-            show_size(path, 0);
+            info!(file = %path.display(), "removed indicator list");
+            set_size_gauge(path, 0);
         }
         has_changed || !previous.is_empty() || self.path_problems != previous_problems
     }
@@ -166,16 +171,16 @@ impl IndicatorFiles {
 
 impl ListFile {
     fn read(&mut self, path: &Path) {
-        // A failed download can leave an empty file, which must not switch a list off unnoticed.
+        // A failed download can leave an empty file, which must not silently disable the list.
         let had_entries = self
             .list
             .as_ref()
             .is_some_and(|list| list.entry_count() > 0);
         let result = read_list(path).and_then(|(list, problem)| {
-            let is_emptied = had_entries && list.entry_count() == 0;
+            let became_empty = had_entries && list.entry_count() == 0;
             ensure!(
-                !is_emptied,
-                "{} has no entries; delete the file to end its list",
+                !became_empty,
+                "{} has no entries; delete the file to remove the list",
                 path.display()
             );
             Ok((list, problem))
@@ -183,19 +188,19 @@ impl ListFile {
 
         match result {
             Ok((list, problem)) => {
-                info!(file = %path.display(), entries = list.entry_count(), "loaded a list of indicators");
-                show_size(path, list.entry_count());
+                info!(file = %path.display(), entries = list.entry_count(), "loaded indicator list");
+                set_size_gauge(path, list.entry_count());
                 self.list = Some(Arc::new(list));
                 self.problem = problem;
             }
             Err(error) => {
-                // An error of the disk can pass without a change of the file, so it is read again.
+                // An I/O error may be transient, so retry even if the file doesn't change.
                 if error.downcast_ref::<io::Error>().is_some() {
                     self.version = None;
                 }
 
                 let consequence = if self.list.is_some() {
-                    "the list keeps its previous entries"
+                    "keeping the previous entries"
                 } else {
                     "the list is empty"
                 };
@@ -205,18 +210,18 @@ impl ListFile {
     }
 }
 
-fn show_size(path: &Path, entries: usize) {
+fn set_size_gauge(path: &Path, entries: usize) {
     let label = [("file", path.display().to_string())];
     gauge_with(
         "tiercel_agent_indicators",
-        "Entries in each list of indicators.",
+        "Entries in each indicator list.",
         &label,
     )
     .set(entries as f64);
 }
 
-/// Returns the file at a path, or the files in the directory there. Hidden files are left out,
-/// because a download or an editor may be writing them.
+/// Returns `path` if it's a file, or the files in it if it's a directory. Skips hidden files, which
+/// a download or an editor may still be writing.
 fn files_at(path: &Path) -> io::Result<Vec<(PathBuf, Version)>> {
     let metadata = match fs::metadata(path) {
         Err(error)
@@ -233,7 +238,7 @@ fn files_at(path: &Path) -> io::Result<Vec<(PathBuf, Version)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(path)? {
         let entry = entry?;
-        // The files of a ConfigMap are links, which `fs::metadata` follows.
+        // ConfigMap files are symlinks, which `fs::metadata` follows.
         if !entry.file_name().as_encoded_bytes().starts_with(b".")
             && let Ok(metadata) = fs::metadata(entry.path())
             && metadata.is_file()
@@ -244,18 +249,18 @@ fn files_at(path: &Path) -> io::Result<Vec<(PathBuf, Version)>> {
     Ok(files)
 }
 
-/// Reads one list, whose name is that of the file without its extension. Also returns a message
-/// about invalid lines, which are skipped.
+/// Reads one list, named after the file stem. Invalid lines are skipped and summarized in the
+/// returned message.
 fn read_list(path: &Path) -> anyhow::Result<(IndicatorList, Option<String>)> {
-    let failed = || format!("failed to read {}", path.display());
-    let mut reader = BufReader::new(File::open(path).with_context(failed)?);
+    let read_error = || format!("failed to read {}", path.display());
+    let mut reader = BufReader::new(File::open(path).with_context(read_error)?);
     let mut builder = IndicatorListBuilder::default();
     let mut first_error = None;
     let mut invalid_lines = 0_u64;
 
     let mut line = Vec::new();
     for number in 1_u64.. {
-        if !read_line(&mut reader, &mut line).with_context(failed)? {
+        if !read_line(&mut reader, &mut line).with_context(read_error)? {
             break;
         }
         if let Err(error) = builder.add_line(&String::from_utf8_lossy(&line)) {
@@ -276,12 +281,12 @@ fn read_list(path: &Path) -> anyhow::Result<(IndicatorList, Option<String>)> {
         bail!("{error}");
     }
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
-    let problem = first_error
-        .map(|error| format!("{error}; invalid lines that were skipped: {invalid_lines}"));
+    let problem =
+        first_error.map(|error| format!("{error}; invalid lines skipped: {invalid_lines}"));
     Ok((builder.finish(name.as_ref().into()), problem))
 }
 
-/// Replaces `line` by the beginning of the next line. Returns false at the end of the file.
+/// Reads the next line into `line`, truncating it to [`LINE_BYTES_MAX`]. Returns false at EOF.
 fn read_line(reader: &mut BufReader<File>, line: &mut Vec<u8>) -> io::Result<bool> {
     line.clear();
     reader
@@ -306,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_follow_their_files() {
+    fn lists_track_file_changes() {
         let directory = tempfile::tempdir().unwrap();
         let feed = directory.path().join("feed.txt");
         let mut files = IndicatorFiles::read(vec![directory.path().to_owned()]);
@@ -325,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_lines_are_skipped_and_the_first_is_named() {
+    fn skips_invalid_lines_and_reports_the_first() {
         let feed = tempfile::NamedTempFile::new().unwrap();
         let long_line = "x".repeat(10_000);
         fs::write(&feed, format!("evil.test\n{long_line}\n\u{0}\n192.0.2.1\n")).unwrap();
@@ -333,7 +338,7 @@ mod tests {
         let files = IndicatorFiles::read(vec![feed.path().to_owned()]);
         assert_eq!(sizes(&files)[0].1, 2);
         let expected = format!(
-            "{}:2: expected an address, a network, a domain or a SHA-256; invalid lines that were skipped: 2",
+            "{}:2: expected an IP address, network, domain or SHA-256 hash; invalid lines skipped: 2",
             feed.path().display()
         );
         assert_eq!(Vec::from_iter(files.problems()), [expected]);
@@ -353,7 +358,7 @@ mod tests {
             assert!(
                 files
                     .problems()
-                    .any(|it| it.ends_with("keeps its previous entries"))
+                    .any(|problem| problem.ends_with("keeping the previous entries"))
             );
         }
 
@@ -363,7 +368,7 @@ mod tests {
         assert!(
             files
                 .problems()
-                .any(|it| it.starts_with("failed to read the indicators"))
+                .any(|problem| problem.starts_with("failed to read the indicators"))
         );
     }
 }

@@ -1,5 +1,5 @@
-//! Opens a source of events with everything that is needed to interpret them: the kernel of this
-//! machine, or a capture file.
+//! Opens an event source (the local kernel or a capture file) along with the state needed to
+//! interpret its events.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,18 +23,18 @@ use crate::config::Config;
 use crate::recording::Recording;
 use crate::self_protection::privileges::PrivilegedThread;
 
-/// A source with the state of the machine that its events come from.
+/// An event source and the state of the host that produced the events.
 pub struct Input {
     pub source: Box<dyn Source>,
-    /// The processes, containers and users of the machine.
+    /// Tracks the host's processes, containers and users.
     pub enricher: Enricher,
-    /// The host name and the time zone of the machine, for alerts.
+    /// The hostname and time zone used in alerts.
     pub context: OutputContext,
     /// `tiercel_ebpf`, `recording` or `nodriver`.
     pub engine_name: &'static str,
-    /// When the machine was booted, in nanoseconds since the epoch.
+    /// Boot time, in nanoseconds since the epoch.
     pub boot_ns: u64,
-    /// The BPF programs of self-protection, if they were requested.
+    /// The self-protection BPF programs, if requested.
     pub(crate) self_protection: Option<Result<SelfProtectionPrograms, SelfProtectionError>>,
 }
 
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Input {
 }
 
 impl Input {
-    /// Captures the events of this machine. With `dns_thread`, DNS is captured too.
+    /// Captures live events from this host, including DNS traffic if `dns_thread` is given.
     ///
     /// # Errors
     /// If the BPF programs cannot be loaded, or /proc cannot be read.
@@ -56,14 +56,14 @@ impl Input {
         config: &Config,
         dns_thread: Option<PrivilegedThread>,
     ) -> anyhow::Result<Self> {
-        // The kernel filter depends on containers, so it is enabled only at the end of this
-        // function, when the existing containers are known.
+        // The kernel filter depends on container state, so start unfiltered and enable it once the
+        // existing containers are known.
         let unfiltered = KernelOptions {
             syscalls: options.syscalls.clone().unfiltered(),
             ..options.clone()
         };
         // The hooks are attached before /proc is read, so that no new process is missed.
-        let loading_from_ns = boot_ns();
+        let load_start_ns = boot_ns();
         let mut source = KernelSource::open(&unfiltered)?;
         if let Some(thread) = dns_thread {
             source = thread.run(move || {
@@ -89,8 +89,8 @@ impl Input {
             .with_process_iter(source.take_process_iter());
         let snapshot = host
             .snapshot()
-            .context("failed to read the processes of this host")?;
-        let snapshot_period_ns = loading_from_ns..boot_ns();
+            .context("failed to read running processes")?;
+        let snapshot_period_ns = load_start_ns..boot_ns();
         info!(
             processes = snapshot.processes.len(),
             "read running processes"
@@ -100,7 +100,7 @@ impl Input {
         let enrich_options = tiercel_agent_enrich::Options {
             host_state,
             resolves_names_in_rules: config.dns.resolve_names_in_rules,
-            further_resolvers: config.dns.resolvers.clone(),
+            extra_resolvers: config.dns.resolvers.clone(),
             name_service: NameService::get(),
             supervisor_pid: Supervisor::get().map(|supervisor| supervisor.pid),
             responder_pid: tiercel_agent_response::responder_pid(),
@@ -108,8 +108,8 @@ impl Input {
             ..tiercel_agent_enrich::Options::for_scope(&options.scope)
         };
         let mut enricher = Enricher::new(&snapshot, Box::new(host), enrich_options);
-        // A process whose parent exited while /proc was read may be missing in both the snapshot
-        // and the events.
+        // A process whose parent exited during the /proc scan may be missing from both the snapshot
+        // and the event stream.
         enricher.start_resync();
         source.add_container_processes(&enricher.container_processes_in_host_namespaces())?;
 
@@ -125,22 +125,22 @@ impl Input {
         })
     }
 
-    /// Replays a capture file. Times are formatted in UTC, so that the output is the same on every
-    /// machine.
+    /// Replays a capture file. Timestamps are formatted in UTC to keep the output reproducible
+    /// across machines.
     ///
     /// # Errors
-    /// If the file cannot be read or is damaged.
+    /// If the file is unreadable or corrupt.
     pub fn recording(path: &Path) -> anyhow::Result<Self> {
         let Recording {
             snapshot,
-            answers,
+            lookups,
             source,
         } = Recording::open(path).with_context(|| format!("failed to open {}", path.display()))?;
         Ok(Self {
             source: Box::new(source),
             enricher: Enricher::new(
                 &snapshot,
-                Box::new(answers),
+                Box::new(lookups),
                 tiercel_agent_enrich::Options::default(),
             ),
             context: OutputContext::new(snapshot.hostname.as_str().into(), TimeZone::UTC),
@@ -151,7 +151,7 @@ impl Input {
     }
 
     /// Captures nothing, for an agent that only evaluates audit events.
-    pub fn nothing(node_name: &str) -> Self {
+    pub fn without_capture(node_name: &str) -> Self {
         Self {
             source: Box::<NoEvents>::default(),
             enricher: Enricher::new(
@@ -171,7 +171,7 @@ fn local_context(node_name: &str) -> OutputContext {
     OutputContext::new(node_name.into(), TimeZone::system())
 }
 
-/// Returns the options for capturing what the rules need.
+/// Returns the capture options required by `rules`.
 pub fn kernel_options(rules: &RuleSet) -> KernelOptions {
     KernelOptions {
         syscalls: RequiredSyscalls::for_rules(rules),
@@ -183,11 +183,11 @@ fn log_hooks(capabilities: &CapabilityMatrix) {
     for hook in &capabilities.hooks {
         let purpose = hook.purpose;
         match &hook.state {
-            HookState::Attached(back_end) => {
+            HookState::Attached(backend) => {
                 info!(
                     hook = hook.name,
                     purpose,
-                    back_end = back_end.name(),
+                    backend = backend.name(),
                     needed_for = &hook.needed_for,
                     "attached hook"
                 );
@@ -209,7 +209,7 @@ fn log_hooks(capabilities: &CapabilityMatrix) {
     for note in &capabilities.notes {
         info!("{note}");
     }
-    if let Some(obstacle) = &capabilities.obstacle {
-        error!("{obstacle}");
+    if let Some(hint) = &capabilities.failure_hint {
+        error!("{hint}");
     }
 }

@@ -1,9 +1,8 @@
-//! `tiercel-agent`: the daemon, and tools for rules and capture files.
+//! `tiercel-agent`: the daemon, plus tools for working with rules and capture files.
 //!
-//! This binary only parses the command line and prints results; the agent itself is the library
-//! `tiercel_agent`. Start reading at `cli/mod.rs`, which has one module for each subcommand.
-//! `cli/falco` accepts Falco's flags and `falco.yaml`, and translates them into the configuration
-//! of the agent.
+//! This binary only parses the command line and prints results. The agent itself lives in the
+//! `tiercel_agent` library. Start reading at `cli/mod.rs`, which has one module per subcommand.
+//! `cli/falco` translates Falco's flags and `falco.yaml` into an agent configuration.
 
 #![expect(
     clippy::print_stderr,

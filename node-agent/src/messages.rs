@@ -1,4 +1,4 @@
-//! Actor messages that several modules send to the detect actor.
+//! Actor messages that several modules send to the detection actor.
 
 use actix::Message;
 use tiercel_alert::Alert;

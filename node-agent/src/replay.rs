@@ -13,32 +13,31 @@ use crate::detect::Detector;
 use crate::input::Input;
 use crate::scap;
 
-/// The number of batches of a `.tcap` file that exist at the same time. The reader waits when all
-/// batches are filled.
-const BATCHES: usize = 8;
+/// Maximum number of `.tcap` batches in flight. The reader blocks when all of them are full.
+const BATCHES_MAX: usize = 8;
 
 /// The result of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Replayed {
+pub struct ReplayStats {
     /// Events that were read. In older `.scap` files, most enter events are merged into their exit
     /// events, and are not counted separately.
     pub events: u64,
-    /// Events that are missing in a `.tcap` file.
+    /// Events dropped while recording a `.tcap` file.
     pub dropped: u64,
 }
 
-/// Evaluates a `.tcap` or `.scap` file on at most this number of threads, and passes the alerts to
-/// `output` in the order of their events.
+/// Evaluates a `.tcap` or `.scap` file on up to `threads` threads, passing alerts to `output` in
+/// event order.
 ///
 /// # Errors
-/// If `output` fails, or the file is damaged. The alerts before the damage in a `.scap` file are
-/// passed first.
+/// If `output` fails or the file is corrupt. For a `.scap` file, alerts up to the point of
+/// corruption are still emitted.
 pub fn replay(
     path: &Path,
     rules: RuleSet,
     threads: NonZeroUsize,
     mut output: impl FnMut(Alert) -> anyhow::Result<()>,
-) -> anyhow::Result<Replayed> {
+) -> anyhow::Result<ReplayStats> {
     if scap::is_scap(path)? {
         replay_scap(path, rules, &mut output)
     } else {
@@ -48,14 +47,12 @@ pub fn replay(
 
 type Output<'a> = &'a mut dyn FnMut(Alert) -> anyhow::Result<()>;
 
-/// Evaluates the rules for the events of a recording of this agent, and passes the alerts to
-/// `output`.
 fn replay_tcap(
     path: &Path,
     rules: RuleSet,
     threads: NonZeroUsize,
     output: Output<'_>,
-) -> anyhow::Result<Replayed> {
+) -> anyhow::Result<ReplayStats> {
     let Input {
         mut source,
         enricher,
@@ -64,8 +61,6 @@ fn replay_tcap(
     } = Input::recording(path)?;
     let mut detector = Detector::new(enricher, rules, context);
 
-    // `read` fills the batch, and returns whether more events follow. With several threads,
-    // `read_ahead` calls it while the previous batch is evaluated.
     let read = |batch: &mut Vec<_>| {
         batch.clear();
         Ok(source.next_batch(batch)?.progress != Progress::Finished)
@@ -77,7 +72,7 @@ fn replay_tcap(
             .try_for_each(&mut *output)
     })?;
 
-    Ok(Replayed {
+    Ok(ReplayStats {
         events: detector.counters().received,
         dropped: source.drops().dropped(),
     })
@@ -85,7 +80,7 @@ fn replay_tcap(
 
 /// Replays a `.scap` file on one thread: passing an event to another core would cost as much as
 /// decoding or evaluating it.
-fn replay_scap(path: &Path, rules: RuleSet, output: Output<'_>) -> anyhow::Result<Replayed> {
+fn replay_scap(path: &Path, rules: RuleSet, output: Output<'_>) -> anyhow::Result<ReplayStats> {
     let (hostname, records) = scap::read(path, &rules)?;
     let context = OutputContext::new(hostname.into(), TimeZone::system());
     let mut engine = Engine::new(rules, context);
@@ -99,13 +94,13 @@ fn replay_scap(path: &Path, rules: RuleSet, output: Output<'_>) -> anyhow::Resul
             alerts.drain(..).try_for_each(&mut *output)?;
         }
     }
-    Ok(Replayed { events, dropped: 0 })
+    Ok(ReplayStats { events, dropped: 0 })
 }
 
 /// Calls `read` and then `evaluate` for each batch, until `read` returns false or either fails.
 ///
-/// With several threads, `read` runs on a thread of its own. That thread gets the used batches
-/// back, because memory is freed faster by the thread that has allocated it.
+/// With multiple threads, `read` runs on its own thread. Used batches are sent back to it, because
+/// memory is cheaper to free on the thread that allocated it.
 fn read_ahead<T: Send>(
     threads: NonZeroUsize,
     mut read: impl FnMut(&mut Vec<T>) -> anyhow::Result<bool> + Send,
@@ -124,25 +119,28 @@ fn read_ahead<T: Send>(
     }
 
     thread::scope(|scope| {
-        let (to_evaluation, filled) = crossbeam_channel::bounded(BATCHES);
-        let (to_reader, used) = crossbeam_channel::bounded(BATCHES);
+        let (filled_tx, filled_rx) = crossbeam_channel::bounded(BATCHES_MAX);
+        let (used_tx, used_rx) = crossbeam_channel::bounded(BATCHES_MAX);
         let reader = scope.spawn(move || {
-            // The reader fills `BATCHES` new batches, and after that the ones that come back.
-            for mut batch in std::iter::repeat_with(Vec::new).take(BATCHES).chain(used) {
+            // Start with `BATCHES_MAX` new batches, then recycle the used ones.
+            for mut batch in std::iter::repeat_with(Vec::new)
+                .take(BATCHES_MAX)
+                .chain(used_rx)
+            {
                 let has_more = read(&mut batch);
-                if to_evaluation.send(batch).is_err() || !has_more? {
+                if filled_tx.send(batch).is_err() || !has_more? {
                     break;
                 }
             }
             Ok(())
         });
 
-        for batch in filled {
+        for batch in filled_rx {
             evaluate(&batch)?;
             // This fails only if the reader has finished.
-            drop(to_reader.send(batch));
+            drop(used_tx.send(batch));
         }
-        reader.join().expect("a panic ends the process")
+        reader.join().expect("panics abort the process")
     })
 }
 
@@ -150,8 +148,8 @@ fn read_ahead<T: Send>(
 mod tests {
     use super::*;
 
-    /// Passes the batches `[1]`, `[2]`, ... through `read_ahead`. Reading fails at the batch
-    /// `last_read`, and evaluation at `last_evaluated`. `expected` is the resulting error.
+    /// Feeds `[1]`, `[2]`, ... through `read_ahead`, failing the read at batch `last_read` and the
+    /// evaluation at batch `last_evaluated`.
     #[track_caller]
     fn check(last_read: usize, last_evaluated: usize, expected: &str) {
         for threads in [1, 2] {
@@ -159,7 +157,7 @@ mod tests {
             let read = |batch: &mut Vec<usize>| {
                 number += 1;
                 *batch = vec![number];
-                anyhow::ensure!(number < last_read, "damaged");
+                anyhow::ensure!(number < last_read, "corrupt");
                 Ok(true)
             };
             let mut evaluated = Vec::new();
@@ -177,8 +175,8 @@ mod tests {
     }
 
     #[test]
-    fn events_before_damage_are_evaluated_in_order() {
-        check(100, usize::MAX, "damaged");
+    fn evaluates_events_before_read_error_in_order() {
+        check(100, usize::MAX, "corrupt");
     }
 
     #[test]

@@ -1,20 +1,20 @@
-//! Capture files of Falco and sysdig (`.scap`). Reading them needs the cargo feature `scap`.
+//! Falco and sysdig capture files (`.scap`). Reading them requires the `scap` Cargo feature.
 
 use std::path::Path;
 
 use tiercel_alert::Timestamp;
 use tiercel_detection::{Event, RuleSet};
 
-/// The time of a record, and its event if the rules can match it.
+/// A record's timestamp, and its event if any rule could match it.
 pub type Record = anyhow::Result<(Timestamp, Option<Event>)>;
 
-/// Returns whether the file starts like a `.scap` file.
+/// Returns whether the file has a `.scap` header.
 #[cfg(feature = "scap")]
 pub fn is_scap(path: &Path) -> anyhow::Result<bool> {
     Ok(tiercel_scap::file::Reader::is_capture(path)?)
 }
 
-/// Returns the name of the captured host, and the records. The caller must stop at the first error.
+/// Returns the captured hostname and the records. The caller must stop at the first error.
 #[cfg(feature = "scap")]
 pub fn read(
     path: &Path,
@@ -32,7 +32,7 @@ pub fn read(
     Ok((metadata.machine.hostname, records))
 }
 
-/// Returns whether the file is named like a `.scap` file.
+/// Returns whether the file extension suggests a `.scap` file.
 #[cfg(not(feature = "scap"))]
 pub fn is_scap(path: &Path) -> anyhow::Result<bool> {
     Ok(path
@@ -44,7 +44,7 @@ pub fn is_scap(path: &Path) -> anyhow::Result<bool> {
 #[cfg(not(feature = "scap"))]
 pub fn read(path: &Path, _: &RuleSet) -> anyhow::Result<(String, std::iter::Empty<Record>)> {
     anyhow::bail!(
-        "failed to read {}: this agent was built without the cargo feature `scap`",
+        "failed to read {}: this agent was built without the `scap` Cargo feature",
         path.display()
     )
 }

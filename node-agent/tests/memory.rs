@@ -1,66 +1,66 @@
-//! Memory usage of the process table.
+//! Process table memory usage.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tiercel_agent_capture::kernel_event::{
-    Class, Entry, Exec, Fork, KernelEvent, KernelEventData, Open, TaskIdentity,
+    Class, EntryPoint, Exec, Fork, KernelEvent, KernelEventData, Open, TaskIdentity,
 };
 use tiercel_agent_enrich::{Enricher, HostRecording, Options, ScannedProcess, Snapshot};
 
-/// Processes of a large node.
+/// The process count on a large node.
 const PROCESSES: u32 = 10_000;
 
 /// The whole agent should need at most 60 MiB with [`PROCESSES`] processes. This limit gives the
 /// process table a third of that.
 const BYTES_PER_PROCESS_MAX: usize = 2_000;
 
-static BYTES: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// The system's allocator with a counter of the bytes in use.
-struct Weighing;
+/// Wraps the system allocator to track the bytes in use.
+struct CountingAllocator;
 
-// SAFETY: every call is handed on to the system's allocator as it is; the counter does not
+// SAFETY: every call is forwarded unchanged to the system allocator, and the counter doesn't
 // allocate.
-unsafe impl GlobalAlloc for Weighing {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        BYTES.fetch_add(taken(layout), Ordering::Relaxed);
-        // SAFETY: the caller keeps the contract of `GlobalAlloc`, which is that of `System`.
+        ALLOCATED_BYTES.fetch_add(chunk_size(layout), Ordering::Relaxed);
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        BYTES.fetch_sub(taken(layout), Ordering::Relaxed);
-        // SAFETY: `pointer` comes from `alloc` above, that is from `System`, with this layout.
+        ALLOCATED_BYTES.fetch_sub(chunk_size(layout), Ordering::Relaxed);
+        // SAFETY: `pointer` was allocated by `System` with this layout, in `alloc` above.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
-/// Returns the bytes that glibc uses for an allocation: it adds an 8-byte header, and rounds up to
-/// a multiple of 16.
-fn taken(layout: Layout) -> usize {
+/// Returns an allocation's actual size in glibc, which adds an 8-byte header and rounds up to a
+/// multiple of 16.
+fn chunk_size(layout: Layout) -> usize {
     (layout.size() + 8).next_multiple_of(16).max(32)
 }
 
 #[global_allocator]
-static ALLOCATOR: Weighing = Weighing;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-fn started(pid: u32) -> u64 {
+fn start_time_ns(pid: u32) -> u64 {
     u64::from(pid) * 10_000_000
 }
 
 fn kernel_event(pid: u32, data: KernelEventData) -> KernelEvent {
     KernelEvent {
-        boot_ns: started(pid) + 1,
+        boot_ns: start_time_ns(pid) + 1,
         cpu: 0,
         class: Class::Critical,
         sequence: 1,
         pid,
         tid: pid,
-        started_boot_ns: started(pid),
+        started_boot_ns: start_time_ns(pid),
         uid: 0,
         gid: 0,
-        entry: Entry::Syscall,
+        entry: EntryPoint::Syscall,
         data,
     }
 }
@@ -82,12 +82,12 @@ fn worker(pid: u32) -> TaskIdentity {
 }
 
 fn arguments(pid: u32) -> Vec<std::sync::Arc<str>> {
-    let own = format!("--name=worker-{pid}");
+    let name_flag = format!("--name=worker-{pid}");
     [
         "/usr/local/bin/worker",
         "--listen=0.0.0.0:8080",
         "--config=/etc/service/config.yaml",
-        &own,
+        &name_flag,
     ]
     .map(Into::into)
     .into()
@@ -107,19 +107,17 @@ fn snapshot(processes: Vec<ScannedProcess>) -> Snapshot {
     }
 }
 
-/// Returns the bytes that the enricher needs for each process whose fork, exec and first open it
-/// sees.
-fn weigh_observed() -> usize {
+/// Measures the enricher's memory per process when it observes each fork, exec and first open.
+fn bytes_per_observed_process() -> usize {
     let mut enricher = Enricher::new(
         &snapshot(Vec::new()),
         Box::new(HostRecording::default()),
         Options::default(),
     );
 
-    // The allocator of this test counts the bytes in use in `BYTES`.
-    let before = BYTES.load(Ordering::Relaxed);
+    let before = ALLOCATED_BYTES.load(Ordering::Relaxed);
 
-    // PID 1 is the parent. The numbers of the system calls are `clone`, `execve` and `openat`.
+    // PID 1 is the parent. Syscalls 56, 59 and 257 are `clone`, `execve` and `openat`.
     for pid in 2..PROCESSES + 2 {
         let child = worker(pid);
         let fork = Fork {
@@ -127,10 +125,10 @@ fn weigh_observed() -> usize {
             child,
             child_pid: pid,
             child_tid: pid,
-            child_started_boot_ns: started(pid),
+            child_started_boot_ns: start_time_ns(pid),
         };
         enricher.handle(&KernelEvent {
-            boot_ns: started(pid),
+            boot_ns: start_time_ns(pid),
             ..kernel_event(1, KernelEventData::Fork(fork))
         });
         let exec = Exec {
@@ -153,11 +151,11 @@ fn weigh_observed() -> usize {
     }
 
     assert_eq!(enricher.counters().processes, u64::from(PROCESSES) + 1);
-    (BYTES.load(Ordering::Relaxed) - before) / PROCESSES as usize
+    (ALLOCATED_BYTES.load(Ordering::Relaxed) - before) / PROCESSES as usize
 }
 
-/// Returns the bytes that the enricher needs for each process that it knows from a scan of `/proc`.
-fn weigh_scanned() -> usize {
+/// Measures the enricher's memory per process when it is populated from a `/proc` scan.
+fn bytes_per_scanned_process() -> usize {
     let scanned = |pid: u32| {
         let TaskIdentity {
             namespaces,
@@ -180,9 +178,8 @@ fn weigh_scanned() -> usize {
         }
     };
 
-    // The allocator of this test counts the bytes in use in `BYTES`. The PIDs start at 2, because
-    // the snapshot adds PID 1.
-    let before = BYTES.load(Ordering::Relaxed);
+    // PIDs start at 2 because the snapshot adds PID 1.
+    let before = ALLOCATED_BYTES.load(Ordering::Relaxed);
     let snapshot = snapshot((2..PROCESSES + 2).map(scanned).collect());
     let enricher = Enricher::new(
         &snapshot,
@@ -191,13 +188,13 @@ fn weigh_scanned() -> usize {
     );
     drop(snapshot);
     assert_eq!(enricher.counters().processes, u64::from(PROCESSES) + 1);
-    (BYTES.load(Ordering::Relaxed) - before) / PROCESSES as usize
+    (ALLOCATED_BYTES.load(Ordering::Relaxed) - before) / PROCESSES as usize
 }
 
 /// All measurements are in one test, because the allocator would also count concurrent tests.
 #[test]
-fn ten_thousand_processes_leave_most_of_the_memory_to_others() {
-    let (observed, scanned) = (weigh_observed(), weigh_scanned());
+fn ten_thousand_processes_fit_memory_budget() {
+    let (observed, scanned) = (bytes_per_observed_process(), bytes_per_scanned_process());
     let text =
         format!("bytes per process: {observed} when observed, {scanned} when read from /proc");
     assert!(observed.max(scanned) <= BYTES_PER_PROCESS_MAX, "{text}");

@@ -1,4 +1,4 @@
-//! No event is dropped between the source and a slow detection, nor when capture stops.
+//! No events are dropped between the source and a slow detector, even when capture stops.
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail the test")]
 
@@ -11,17 +11,17 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use tiercel_agent_capture::actor::{CaptureActor, DropCounts, KernelEventBatch, StopCapture};
-use tiercel_agent_capture::kernel_event::{Entry, Exit, KernelEventData};
+use tiercel_agent_capture::kernel_event::{EntryPoint, Exit, KernelEventData};
 use tiercel_agent_capture::{
     CapabilityMatrix, Class, ClassDrops, DropReport, KernelEvent, Progress, ReadResult, Source,
     SourceError,
 };
-use tiercel_agent_host::shutdown::{ShutdownSignal, Stop};
+use tiercel_agent_host::shutdown::{ShutdownSignal, StopReason};
 
 /// Long enough for a machine under load.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns numbered events in batches. After the last one it fails or has no more events.
+/// Yields numbered events in batches, then either fails or goes idle.
 struct NumberedEvents {
     next: u64,
     last: u64,
@@ -68,7 +68,7 @@ impl Source for NumberedEvents {
     }
 
     fn drops(&mut self) -> DropReport {
-        let row = ClassDrops {
+        let class_drops = ClassDrops {
             class: Class::Bulk,
             cpu: 0,
             captured: self.last + 3,
@@ -76,7 +76,7 @@ impl Source for NumberedEvents {
             rate_limited: 0,
         };
         DropReport {
-            classes: vec![row],
+            classes: vec![class_drops],
             ..DropReport::default()
         }
     }
@@ -86,7 +86,8 @@ impl Source for NumberedEvents {
     }
 }
 
-/// Returns events only after its file descriptor has become readable: its poll interval is an hour.
+/// A source that is only read when its file descriptor becomes readable, because its poll interval
+/// is an hour.
 struct WakingSource {
     produced: Arc<AtomicU64>,
     read: u64,
@@ -134,22 +135,22 @@ fn kernel_event(sequence: u64) -> KernelEvent {
         started_boot_ns: 0,
         uid: 0,
         gid: 0,
-        entry: Entry::Syscall,
+        entry: EntryPoint::Syscall,
         data: KernelEventData::Exit(Exit::default()),
     }
 }
 
-/// The events and the drop counts that detection has received.
+/// The events and drop counts that the detector received.
 #[derive(Debug, Default, Clone)]
 struct Received(Arc<Mutex<(Vec<u64>, Option<DropReport>)>>);
 
-/// Processes one batch at a time, with a pause; its mailbox has space for another one.
-struct SlowDetect {
+/// Processes one batch at a time, sleeping after each. Its mailbox holds one more batch.
+struct SlowDetector {
     received: Received,
-    pause: Duration,
+    delay: Duration,
 }
 
-impl Actor for SlowDetect {
+impl Actor for SlowDetector {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
@@ -157,7 +158,7 @@ impl Actor for SlowDetect {
     }
 }
 
-impl Handler<KernelEventBatch> for SlowDetect {
+impl Handler<KernelEventBatch> for SlowDetector {
     type Result = ();
 
     fn handle(&mut self, KernelEventBatch(batch): KernelEventBatch, ctx: &mut Self::Context) {
@@ -167,11 +168,11 @@ impl Handler<KernelEventBatch> for SlowDetect {
             .unwrap()
             .0
             .extend(batch.iter().map(|kernel_event| kernel_event.sequence));
-        ctx.wait(actix::clock::sleep(self.pause).into_actor(self));
+        ctx.wait(actix::clock::sleep(self.delay).into_actor(self));
     }
 }
 
-impl Handler<DropCounts> for SlowDetect {
+impl Handler<DropCounts> for SlowDetector {
     type Result = ();
 
     fn handle(&mut self, DropCounts(report): DropCounts, _: &mut Self::Context) {
@@ -179,7 +180,7 @@ impl Handler<DropCounts> for SlowDetect {
     }
 }
 
-/// Connects a source to a slow detection and runs `work`.
+/// Connects a source to a slow detector and runs `work`.
 fn with_stages<W, F>(source: impl Source + 'static, work: W)
 where
     W: FnOnce(Addr<CaptureActor>, Received, ShutdownSignal) -> F,
@@ -188,28 +189,28 @@ where
     System::new().block_on(async {
         let (shutdown_signal, failure) = ShutdownSignal::new().unwrap();
         let received = Received::default();
-        let detect = SlowDetect {
+        let detector = SlowDetector {
             received: received.clone(),
-            pause: Duration::from_millis(2),
+            delay: Duration::from_millis(2),
         }
         .start();
-        let (batches, drops) = (detect.clone().recipient(), detect.clone().recipient());
+        let (batches, drops) = (detector.clone().recipient(), detector.clone().recipient());
         let capture = CaptureActor::new(Box::new(source), batches, drops, failure).start();
         work(capture, received, shutdown_signal).await;
     });
 }
 
 async fn wait_until(condition: impl Fn() -> bool) {
-    let waited = tokio::time::timeout(TIMEOUT, async {
+    let polling = tokio::time::timeout(TIMEOUT, async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     });
-    waited.await.expect("timed out waiting for the condition");
+    polling.await.expect("timed out waiting for the condition");
 }
 
 #[test]
-fn slow_detection_receives_every_event_in_order() {
+fn slow_detector_receives_every_event_in_order() {
     with_stages(
         NumberedEvents::up_to(500, 10),
         |_capture, received, _shutdown_signal| async move {
@@ -239,7 +240,7 @@ fn stopping_capture_forwards_the_remaining_events_and_the_drop_counts() {
 }
 
 #[test]
-fn failure_of_the_source_stops_the_agent() {
+fn source_failure_stops_agent() {
     let source = NumberedEvents {
         fails: true,
         ..NumberedEvents::up_to(20, 10)
@@ -252,7 +253,7 @@ fn failure_of_the_source_stops_the_agent() {
                 .expect("the failure was not reported");
             assert_eq!(
                 stop,
-                Stop::Failure("the event source has failed".to_owned())
+                StopReason::Failure("the event source failed".to_owned())
             );
             wait_until(|| received.0.lock().unwrap().0.len() == 20).await;
         },
@@ -260,7 +261,7 @@ fn failure_of_the_source_stops_the_agent() {
 }
 
 #[test]
-fn readable_descriptor_is_read_before_the_timer() {
+fn readable_descriptor_wakes_capture_before_the_poll_interval() {
     let (mut trigger, wake) = UnixStream::pair().unwrap();
     let produced = Arc::new(AtomicU64::new(0));
     let source = WakingSource {

@@ -13,8 +13,7 @@ use tiercel_scap::CaptureState;
 use tiercel_scap::file::{Reader, ScapError};
 
 thread_local! {
-    /// The engine is created once, because the rules do not change and it keeps no state between
-    /// events.
+    /// Reused across runs because the rules are fixed and the engine keeps no state between events.
     static ENGINE: RefCell<Engine> = RefCell::new(engine());
 }
 
@@ -22,12 +21,12 @@ fuzz_target!(|bytes: &[u8]| {
     if let Err(error) = replay(bytes.to_owned()) {
         assert!(
             error.to_string().contains("offset"),
-            "an error without a place: {error}"
+            "error is missing an offset: {error}"
         );
     }
 });
 
-/// Evaluates the events of a capture.
+/// Evaluates the rules against every event in a capture.
 fn replay(bytes: Vec<u8>) -> Result<(), ScapError> {
     let (mut reader, metadata) = Reader::from_input(Cursor::new(bytes))?;
     let mut state = CaptureState::new(&metadata);

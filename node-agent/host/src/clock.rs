@@ -1,4 +1,4 @@
-//! The system clocks, for alerts and metrics of the agent itself. Events carry their own time.
+//! System clocks for the agent's internal alerts and metrics. Events carry their own timestamps.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,14 +7,14 @@ use tiercel_alert::Timestamp;
 
 /// Returns the current time.
 pub fn now() -> Timestamp {
-    let since = SystemTime::now()
+    let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
-    Timestamp(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
+    Timestamp(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Returns the nanoseconds since boot, the clock of kernel events. If the clock cannot be read,
-/// returns the largest value, so that capture does not hold events back for sorting.
+/// Returns nanoseconds since boot, on the same clock as kernel events. Returns `u64::MAX` if the
+/// clock can't be read, so that capture doesn't hold events back for sorting.
 pub fn boot_ns() -> u64 {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(u64::MAX, |now| {
         let seconds = u64::try_from(now.tv_sec()).unwrap_or_default();

@@ -1,23 +1,23 @@
-//! The components of the agent and their states.
+//! Agent component health.
 //!
-//! A component has *failed* if it makes the agent miss events or lose alerts; the agent is then
-//! not ready. A component is *degraded* if the alerts only lack some information.
+//! A *failed* component causes missed events or lost alerts and marks the agent as not ready. A
+//! *degraded* component only causes alerts to be missing some information.
 
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use tiercel_health::{Components, State};
 
-/// How often each actor must report progress.
+/// How often each stage must report progress.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Time without progress after which an actor counts as stalled: several missed heartbeats, to
-/// tolerate a loaded machine.
+/// How long a stage can go without progress before it's considered stalled. Allows several missed
+/// heartbeats to tolerate heavy load.
 pub const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 static COMPONENTS: LazyLock<Components> = LazyLock::new(Components::default);
 
-/// An actor with a thread of its own.
+/// An agent stage that runs on its own thread.
 #[derive(Debug, Clone, Copy)]
 pub enum Stage {
     Capture,
@@ -28,7 +28,7 @@ pub enum Stage {
 impl Stage {
     pub const ALL: [Self; 3] = [Self::Capture, Self::Detect, Self::SelfProtection];
 
-    /// Returns the name of the health component of the stage.
+    /// Returns the name of the stage's health component.
     pub fn name(self) -> &'static str {
         match self {
             Self::Capture => "capture_loop",
@@ -44,12 +44,12 @@ impl Stage {
     }
 }
 
-/// Returns the health of all components. Like the metrics, it is global to the process.
+/// Returns the process-wide component health registry.
 pub fn components() -> &'static Components {
     &COMPONENTS
 }
 
-/// Makes a component degraded, or ok if there is no problem.
+/// Marks a component as degraded, or as OK if `problem` is `None`.
 pub fn report_problem(name: &str, problem: Option<String>) {
     let state = if problem.is_some() {
         State::Degraded

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 
-/// Returns an alert with the source `internal`. The fields are sorted by name. Its text is
-/// `TIME: PRIORITY MESSAGE (NAME=VALUE ...)`.
+/// Builds an alert with the `internal` source. The output is
+/// `TIME: PRIORITY MESSAGE (NAME=VALUE ...)`, with fields sorted by name.
 pub fn alert(
     context: &OutputContext,
     rule: &str,
@@ -16,11 +16,15 @@ pub fn alert(
     time: Timestamp,
 ) -> Alert {
     fields.sort_by(|(a, _), (b, _)| a.cmp(b));
-    let mut output = format!("{}: {} {message}", context.stamp(time), priority.name());
+    let mut output = format!(
+        "{}: {} {message}",
+        context.format_timestamp(time),
+        priority.name()
+    );
     for (index, (key, value)) in fields.iter().enumerate() {
-        let opening = if index == 0 { " (" } else { " " };
-        write!(output, "{opening}{key}={}", quoted(value))
-            .expect("writing to a string does not fail");
+        let separator = if index == 0 { " (" } else { " " };
+        write!(output, "{separator}{key}={}", quoted(value))
+            .expect("writing to a String cannot fail");
     }
     if !fields.is_empty() {
         output.push(')');
@@ -39,7 +43,7 @@ pub fn alert(
     }
 }
 
-/// Returns a text field. The alert fields of the agent are built with this and [`number`].
+/// Returns a string field.
 pub fn text(name: &str, value: &str) -> (Text, FieldValue) {
     (name.into(), FieldValue::Text(value.into()))
 }
@@ -49,7 +53,7 @@ pub fn number(name: &str, value: impl Into<u64>) -> (Text, FieldValue) {
     (name.into(), FieldValue::Unsigned(value.into()))
 }
 
-/// Formats a value for the text of an alert. Texts are quoted, as in Falco's internal alerts.
+/// Formats a value for the alert output. Strings are quoted, as in Falco's internal alerts.
 fn quoted(value: &FieldValue) -> String {
     match value {
         FieldValue::Text(text) => serde_json::Value::from(&**text).to_string(),

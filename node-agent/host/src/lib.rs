@@ -1,9 +1,9 @@
-//! The operating system services and process-wide state that all agent crates share.
+//! Operating system services and process-wide state shared by all agent crates.
 //!
 //! - [`host_files`] finds the host's files and namespaces, even from inside a container.
-//! - [`helper`] runs lookups that can block in separate processes, with a deadline.
-//! - [`clock`] reads the system clocks, and [`time_debt`] limits the time spent on optional work.
-//! - [`seccomp`], [`memory`] and [`shutdown`] confine, tune and stop the agent process.
+//! - [`helper`] runs blocking lookups in separate processes, with a timeout.
+//! - [`clock`] reads the system clocks, and [`time_budget`] limits the time spent on optional work.
+//! - [`seccomp`], [`memory`] and [`shutdown`] sandbox, tune and stop the agent process.
 //! - [`health`], [`metrics`](mod@metrics) and [`internal_alert`] report on the agent itself.
 //!
 //! This is the lowest layer of the agent. It knows nothing about BPF or the cluster.
@@ -17,4 +17,4 @@ pub mod memory;
 pub mod metrics;
 pub mod seccomp;
 pub mod shutdown;
-pub mod time_debt;
+pub mod time_budget;

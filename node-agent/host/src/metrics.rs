@@ -1,7 +1,7 @@
-//! Functions that register a metric together with its description.
+//! Helpers that register a metric along with its description.
 //!
-//! Each module declares its own metrics. Their names begin with `tiercel_agent_`. Metrics that
-//! Falco has as well keep Falco's names, so that its dashboards work with this agent.
+//! Each module declares its own metrics, prefixed with `tiercel_agent_`. Metrics that also exist in
+//! Falco keep Falco's names so that its dashboards work with this agent.
 
 use metrics::{Counter, Gauge, IntoLabels, describe_counter, describe_gauge};
 

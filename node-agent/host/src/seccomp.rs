@@ -1,7 +1,7 @@
-//! Restricts the running agent to the system calls that it needs.
+//! Restricts the running agent to the syscalls that it needs.
 //!
-//! The capabilities of the agent would otherwise let an exploit start programs, take over other
-//! processes (`ptrace`, `process_vm_writev`, `pidfd_getfd`) and leave its mounts
+//! Without this filter, an exploit could use the agent's capabilities to execute programs, take
+//! over other processes (`ptrace`, `process_vm_writev`, `pidfd_getfd`) and escape its mounts
 //! (`open_by_handle_at`).
 
 use anyhow::Context as _;
@@ -39,15 +39,15 @@ const ALLOWED: &[i64] = &[
     libc::SYS_clone, libc::SYS_clone3, libc::SYS_set_robust_list, libc::SYS_rseq, libc::SYS_prctl,
     libc::SYS_sched_yield, libc::SYS_sched_getaffinity, libc::SYS_exit, libc::SYS_exit_group, libc::SYS_kill,
     libc::SYS_tgkill, libc::SYS_rt_sigaction, libc::SYS_rt_sigprocmask, libc::SYS_rt_sigreturn, libc::SYS_sigaltstack,
-    // Data about the agent and the host.
+    // Process and host information.
     libc::SYS_getpid, libc::SYS_getppid, libc::SYS_gettid, libc::SYS_getuid, libc::SYS_geteuid, libc::SYS_getgid,
     libc::SYS_getegid, libc::SYS_getrandom, libc::SYS_getrusage, libc::SYS_prlimit64, libc::SYS_sysinfo,
     libc::SYS_uname,
-    // Changed rules can need other BPF programs.
+    // A rule change may require different BPF programs.
     libc::SYS_bpf,
 ];
 
-/// Older forms of the calls in [`ALLOWED`], which arm64 does not have.
+/// Legacy variants of the syscalls in [`ALLOWED`]. These don't exist on arm64.
 #[cfg(target_arch = "x86_64")]
 #[rustfmt::skip]
 const LEGACY: &[i64] = &[
@@ -58,38 +58,40 @@ const LEGACY: &[i64] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const LEGACY: &[i64] = &[];
 
-/// The responder has no network, and signals only processes of which it holds a descriptor.
+/// The responder has no network access and only signals processes through pidfds.
 #[rustfmt::skip]
-const NOT_FOR_RESPONDER: &[i64] = &[
+const RESPONDER_DENIED: &[i64] = &[
     libc::SYS_socket, libc::SYS_connect, libc::SYS_bind, libc::SYS_listen, libc::SYS_kill,
 ];
 
-/// Besides signals, the responder needs what its collectors use to restrict themselves.
+/// Syscalls for sending signals, and for the responder's collectors to sandbox themselves.
 #[rustfmt::skip]
-const ONLY_FOR_RESPONDER: &[i64] = &[
+const RESPONDER_ONLY: &[i64] = &[
     libc::SYS_pidfd_open, libc::SYS_pidfd_send_signal, libc::SYS_capget, libc::SYS_capset, libc::SYS_setitimer,
 ];
 
-/// Installs the filter of the responder.
+/// Installs the responder's filter.
 pub fn restrict_responder() -> anyhow::Result<()> {
     let shared = ALLOWED
         .iter()
-        .filter(|call| !NOT_FOR_RESPONDER.contains(call));
-    let filter = filter(shared.chain(ONLY_FOR_RESPONDER))?;
+        .filter(|call| !RESPONDER_DENIED.contains(call));
+    let filter = filter(shared.chain(RESPONDER_ONLY))?;
     seccompiler::apply_filter_all_threads(&filter).context("failed to install the seccomp filter")
 }
 
-/// Installs the filter for all threads, unless the agent starts programs: they would inherit it. A
-/// failure does not stop the agent.
-pub fn restrict(starts_programs: bool) {
+/// Installs the filter on all threads, unless the agent needs to execute programs, which would
+/// inherit it. Failure isn't fatal.
+pub fn restrict(allow_exec: bool) {
     let active = gauge(
         "tiercel_agent_seccomp_active",
-        "1 if the agent has restricted its own system calls.",
+        "Whether the agent's seccomp filter is installed (1) or not (0).",
     );
     active.set(0.0);
 
-    if starts_programs {
-        return info!("no seccomp filter is installed, because an output starts a program");
+    if allow_exec {
+        return info!(
+            "not installing the seccomp filter because an output runs an external program"
+        );
     }
 
     match filter(ALLOWED.iter())
@@ -103,17 +105,17 @@ pub fn restrict(starts_programs: bool) {
     }
 }
 
-/// Builds the filter. Calls that are not allowed fail with `ENOSYS`, so that a newer C library
-/// falls back to the calls that it used before.
+/// Builds the filter. Denied syscalls fail with `ENOSYS`, so that a newer libc falls back to older
+/// syscalls.
 fn filter(calls: impl Iterator<Item = &'static i64>) -> anyhow::Result<BpfProgram> {
     let allowed = calls
         .chain(LEGACY)
         .map(|call| (*call, Vec::new()))
         .collect();
-    let otherwise = SeccompAction::Errno(libc::ENOSYS.unsigned_abs());
+    let default_action = SeccompAction::Errno(libc::ENOSYS.unsigned_abs());
     let filter = SeccompFilter::new(
         allowed,
-        otherwise,
+        default_action,
         SeccompAction::Allow,
         std::env::consts::ARCH.try_into()?,
     )?;
@@ -131,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filter_denies_only_what_the_agent_does_not_need() {
+    fn filter_denies_only_unneeded_syscalls() {
         let filtered = std::thread::spawn(|| {
             seccompiler::apply_filter(&filter(ALLOWED.iter()).unwrap()).unwrap();
             assert_eq!(execv(c"/no/such/program", &[c"x"]), Err(Errno::ENOSYS));

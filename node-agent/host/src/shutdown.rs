@@ -1,5 +1,5 @@
-//! How the agent stops: on a signal, on a failure that a restart may fix, or immediately on a
-//! panic.
+//! Shutdown handling. The agent stops gracefully on a signal or on a failure that a restart may
+//! fix, and aborts immediately on a panic.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,29 +8,28 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tracing::{error, info};
 
-/// Time for all stages together to process what they hold. Alerts in the spool are durable, so a
-/// timeout loses only what has not reached it.
+/// The total time that the stages have to drain. Spooled alerts are durable, so a timeout only
+/// loses data that hasn't reached the spool.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Why the agent stops.
+/// The reason for a shutdown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Stop {
+pub enum StopReason {
     /// A signal, by name.
     Signal(&'static str),
-    /// The configured time is over.
+    /// The configured run time elapsed.
     TimeLimit,
-    /// A stage failed, with the reason.
+    /// A stage failed with this error.
     Failure(String),
 }
 
-/// Reports that a stage failed and that the agent detects nothing any more. The process then exits,
-/// and systemd or Kubernetes restarts it: an agent that looks healthy but sees nothing is the worst
-/// failure.
+/// Reports a stage failure that stops detection. The process exits so that systemd or Kubernetes
+/// can restart it, because the worst failure mode is an agent that looks healthy but sees nothing.
 #[derive(Debug, Clone)]
-pub struct Failure(mpsc::Sender<String>);
+pub struct FailureReporter(mpsc::Sender<String>);
 
-impl Failure {
-    /// Stops the agent. The first reported reason is the one that it exits with.
+impl FailureReporter {
+    /// Stops the agent. If several stages fail, the first reason wins.
     pub fn report(&self, reason: &str) {
         if self.0.try_send(reason.to_owned()).is_err() {
             error!(reason, "another stage failed during shutdown");
@@ -47,17 +46,18 @@ pub struct ShutdownSignal {
 }
 
 impl ShutdownSignal {
-    /// Registers the signal handlers. The stages report failures through the second value.
+    /// Registers the signal handlers. Also returns a handle for stages to report failures.
     ///
     /// # Errors
-    /// If a signal handler cannot be registered.
-    pub fn new() -> std::io::Result<(Self, Failure)> {
+    /// Fails if a signal handler can't be registered.
+    pub fn new() -> std::io::Result<(Self, FailureReporter)> {
         let (sender, failures) = mpsc::channel(1);
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
 
-        // Log rotation may send SIGUSR1, which must not kill the agent. Nothing needs to be done:
-        // the file output finds a new file by itself. The handler stays when the stream is dropped.
+        // Log rotation may send SIGUSR1, which must not kill the agent. We can ignore it because
+        // the file output detects rotation automatically. The handler remains installed after the
+        // stream is dropped.
         drop(signal(SignalKind::user_defined1())?);
 
         Ok((
@@ -66,23 +66,23 @@ impl ShutdownSignal {
                 terminate,
                 interrupt,
             },
-            Failure(sender),
+            FailureReporter(sender),
         ))
     }
 
-    /// Returns when the agent must stop.
-    pub async fn wait(&mut self, time_limit: Option<Duration>) -> Stop {
+    /// Waits until the agent should stop.
+    pub async fn wait(&mut self, time_limit: Option<Duration>) -> StopReason {
         tokio::select! {
-            () = tokio::time::sleep(time_limit.unwrap_or_default()), if time_limit.is_some() => Stop::TimeLimit,
-            _ = self.terminate.recv() => Stop::Signal("SIGTERM"),
-            _ = self.interrupt.recv() => Stop::Signal("SIGINT"),
-            reason = self.failures.recv() => Stop::Failure(reason.unwrap_or_else(|| "all stages have stopped".to_owned())),
+            () = tokio::time::sleep(time_limit.unwrap_or_default()), if time_limit.is_some() => StopReason::TimeLimit,
+            _ = self.terminate.recv() => StopReason::Signal("SIGTERM"),
+            _ = self.interrupt.recv() => StopReason::Signal("SIGINT"),
+            reason = self.failures.recv() => StopReason::Failure(reason.unwrap_or_else(|| "all stages have stopped".to_owned())),
         }
     }
 }
 
-/// Counts what the stages passed on. It is shared, so that the log can show what was lost even if a
-/// stage hangs.
+/// Counts the items that each stage has processed. The counters are shared so that losses can be
+/// logged even if a stage hangs.
 #[derive(Debug, Default)]
 pub struct ShutdownReport {
     received: AtomicU64,
@@ -96,7 +96,7 @@ impl ShutdownReport {
         self.received.fetch_add(events as u64, Ordering::Relaxed);
     }
 
-    /// Counts events that detection has finished.
+    /// Counts events that detection has evaluated.
     pub fn count_evaluated(&self, events: usize) {
         self.evaluated.fetch_add(events as u64, Ordering::Relaxed);
     }
@@ -116,22 +116,21 @@ impl ShutdownReport {
         self.alerts.load(Ordering::Relaxed).saturating_sub(spooled)
     }
 
-    /// Logs what is lost when the process exits now. `spooled` is the number of alerts in the
-    /// spool, or `None` without an uplink.
+    /// Logs what would be lost if the process exited now. `spooled` is the number of spooled
+    /// alerts, or `None` if there's no uplink.
     pub fn log(&self, spooled: Option<u64>) {
         let events = self.unevaluated();
         let alerts = spooled.map_or(0, |spooled| self.unspooled(spooled));
         if events > 0 || alerts > 0 {
             error!(
                 events,
-                alerts,
-                "shutdown lost events that were not evaluated or alerts that were not spooled"
+                alerts, "lost unevaluated events or unspooled alerts during shutdown"
             );
         }
     }
 }
 
-/// Runs one step of the shutdown until the deadline.
+/// Runs one shutdown step with a deadline.
 pub async fn step<T>(
     name: &'static str,
     deadline: tokio::time::Instant,
@@ -149,8 +148,8 @@ pub async fn step<T>(
     }
 }
 
-/// Makes every panic end the process, also in builds that unwind: without this, an actor that
-/// panicked would be gone while the process looks healthy.
+/// Aborts the process on any panic, even in unwinding builds. Otherwise a stage could die while the
+/// process still looks healthy.
 pub fn abort_on_panic() {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

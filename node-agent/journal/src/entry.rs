@@ -1,4 +1,4 @@
-//! Builds the entries of the journal. No text reaches an entry without being masked here.
+//! Builds journal entries. Every string is masked here before it reaches an entry.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -9,13 +9,13 @@ use serde_json::json;
 use tiercel_alert::{FieldValue, Redactor, Timestamp};
 use tiercel_detection::event::{Endpoint, Process};
 use tiercel_detection::field::{FieldId, origin_value};
-use tiercel_proto::journal::{TEXT_BYTES_MAX, shorten};
+use tiercel_proto::journal::{TEXT_BYTES_MAX, truncate_with_ellipsis};
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{JournalEntry, OriginFields};
 
 use super::recorder::{Action, Observation};
 
-/// Stands in place of the origin in the entries that are about the journal itself.
+/// The placeholder origin for entries about the journal itself.
 pub(super) static JOURNAL_ORIGIN: LazyLock<Bytes> = LazyLock::new(|| {
     let fields = [("journal".to_owned(), "all origins".to_owned())].into();
     OriginFields { fields }.encode_to_vec().into()
@@ -25,7 +25,8 @@ pub(super) static JOURNAL_ORIGIN: LazyLock<Bytes> = LazyLock::new(|| {
 #[derive(Debug, Default)]
 pub(super) struct EntryBuilder {
     redactor: Option<Redactor>,
-    /// The process of the previous observation with its encoded origin. The next one usually has the same origin.
+    /// Caches the last process and its encoded origin, since consecutive observations usually share
+    /// an origin.
     previous: Option<(Arc<Process>, Bytes)>,
 }
 
@@ -37,7 +38,7 @@ impl EntryBuilder {
         }
     }
 
-    /// Returns the entry, without the hashes of an exec.
+    /// Builds an entry. Exec hashes aren't filled in yet.
     pub(super) fn build(&mut self, observation: &Observation) -> JournalEntry {
         let process = &*observation.process;
         let mut entry = JournalEntry {
@@ -91,36 +92,37 @@ impl EntryBuilder {
         entry.user = user_name(process);
         entry.command_line = mask(&process.command_line);
 
-        // Texts are cut after they are masked, so that a cut cannot make a secret unrecognisable.
-        entry.shorten(TEXT_BYTES_MAX);
+        // Truncate after masking, because a truncated secret might not be recognized.
+        entry.truncate(TEXT_BYTES_MAX);
         entry
     }
 
     fn origin(&mut self, process: &Arc<Process>) -> Bytes {
-        if let Some((known, encoded)) = &self.previous
-            && have_same_origin(known, process)
+        if let Some((previous, encoded)) = &self.previous
+            && have_same_origin(previous, process)
         {
             return encoded.clone();
         }
 
-        let fields = origin_of(process, self.redactor.as_ref());
+        let fields = process_origin(process, self.redactor.as_ref());
         let encoded = encode_origin(&fields);
         self.previous = Some((Arc::clone(process), encoded.clone()));
         encoded
     }
 }
 
-/// Returns whether two processes agree in every attribute that [`origin_of`] reads.
-pub fn have_same_origin(one: &Process, other: &Process) -> bool {
-    one.origin.as_ref().map(Arc::as_ptr) == other.origin.as_ref().map(Arc::as_ptr)
-        && one.container.as_ref().map(Arc::as_ptr) == other.container.as_ref().map(Arc::as_ptr)
-        && one.cgroup == other.cgroup
-        && one.login_user == other.login_user
-        && one.user == other.user
+/// Returns whether two processes match in every attribute that [`process_origin`] reads.
+pub fn have_same_origin(a: &Process, b: &Process) -> bool {
+    a.origin.as_ref().map(Arc::as_ptr) == b.origin.as_ref().map(Arc::as_ptr)
+        && a.container.as_ref().map(Arc::as_ptr) == b.container.as_ref().map(Arc::as_ptr)
+        && a.cgroup == b.cgroup
+        && a.login_user == b.login_user
+        && a.user == b.user
 }
 
-/// Returns the origin of a process: the [`lasting_part`] of the origin of its alerts.
-pub fn origin_of(process: &Process, redactor: Option<&Redactor>) -> OriginFields {
+/// Returns a process's origin. The result equals what [`stable_origin`] returns for the process's
+/// alerts.
+pub fn process_origin(process: &Process, redactor: Option<&Redactor>) -> OriginFields {
     let open_logins = None;
     let mut alert = OriginFields::default().to_alert("");
     for id in [
@@ -155,13 +157,14 @@ pub fn origin_of(process: &Process, redactor: Option<&Redactor>) -> OriginFields
     if let Some(redactor) = redactor {
         redactor.redact(&mut alert);
     }
-    OriginFields::of(&alert)
+    OriginFields::from_alert(&alert)
 }
 
-/// Returns the fields of an origin that stay the same during the life of a process. In a shared
-/// session such as tmux, `origin.address` lists the logins that are open at the moment, so that
-/// field is removed. Such an origin is recognised by having `origin.name` as well.
-pub fn lasting_part(origin: &OriginFields) -> OriginFields {
+/// Returns the origin fields that don't change over a process's lifetime.
+///
+/// In a shared session such as tmux, `origin.address` lists the currently active logins, so it's
+/// removed. Shared sessions are identified by also having `origin.name`.
+pub fn stable_origin(origin: &OriginFields) -> OriginFields {
     let mut origin = origin.clone();
     if origin.fields.contains_key("origin.name") {
         origin.fields.remove("origin.address");
@@ -169,12 +172,12 @@ pub fn lasting_part(origin: &OriginFields) -> OriginFields {
     origin
 }
 
-/// Encodes an origin for the field `origin` of an entry. The result is never empty, so a block of
-/// entries can be searched for these bytes.
+/// Encodes an origin for an entry's `origin` field. The result is never empty, so it can be used in
+/// a substring search of a block.
 pub(super) fn encode_origin(origin: &OriginFields) -> Bytes {
-    let mut origin = lasting_part(origin);
+    let mut origin = stable_origin(origin);
     for value in origin.fields.values_mut() {
-        shorten(value, TEXT_BYTES_MAX);
+        truncate_with_ellipsis(value, TEXT_BYTES_MAX);
     }
     if origin.fields.is_empty() {
         origin.fields.insert("origin.kind".into(), "host".into());
@@ -187,7 +190,7 @@ pub(super) fn decode_origin(entry: &JournalEntry) -> OriginFields {
     OriginFields::decode(&*entry.origin).unwrap_or_default()
 }
 
-/// Returns a text with its secrets masked.
+/// Returns `text` with its secrets masked.
 pub fn masked(text: &str, redactor: Option<&Redactor>) -> String {
     let masked = redactor.and_then(|redactor| redactor.mask(text));
     masked.unwrap_or_else(|| text.to_owned())
@@ -208,7 +211,7 @@ pub(super) fn micros(time: Timestamp) -> u64 {
     time.0 / 1_000
 }
 
-/// Returns an entry which says that entries of any origin may be missing before this time.
+/// Returns a gap entry, which indicates that earlier entries from any origin may be missing.
 pub(super) fn gap(time_unix_micros: u64, reason: impl Into<String>) -> JournalEntry {
     JournalEntry {
         time_unix_micros,
@@ -219,8 +222,8 @@ pub(super) fn gap(time_unix_micros: u64, reason: impl Into<String>) -> JournalEn
     }
 }
 
-/// Returns an entry as a line for `journal.json_file`. Its keys are the names of the same fields in
-/// rules, and keys without a value are left out.
+/// Formats an entry as a line for `journal.json_file`. Keys match the field names used in rules,
+/// and empty values are omitted.
 pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
     let micros = i64::try_from(entry.time_unix_micros).unwrap_or_default();
     let time = jiff::Timestamp::from_microsecond(micros).unwrap_or_default();

@@ -1,8 +1,8 @@
-//! Decides which entries are sent to the cluster. This module does no IO and reads no clock.
+//! Decides which entries to send to the cluster. This module doesn't do I/O or read the clock.
 //!
-//! An origin is *followed* from its first warning until it has had no alert for an hour, or until the
-//! cluster says that it has no running incident. Entries wait in memory, so they are sent even if root
-//! deletes the files or the disk is full.
+//! An origin is *followed* from its first warning until it goes an hour without an alert or the
+//! cluster reports that it has no active incident. Entries are buffered in memory, so they're sent
+//! even if root deletes the files or the disk is full.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher as _;
@@ -17,61 +17,62 @@ use tiercel_proto::v1::activity_ack::Outcome;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{Activity, JournalEntry, OriginFields};
 
-use super::backlog::Wanted;
+use super::backlog::BacklogQuery;
 use super::entry::{encode_origin, gap, micros};
 use super::lost_entries;
 use super::recorder::Trigger;
 
 const SECOND_MICROS: u64 = 1_000_000;
 
-/// An origin is followed for this long after its last alert, which is when its incident ends.
-const QUIET_MICROS: u64 = 3_600 * SECOND_MICROS;
+/// How long to follow an origin after its last alert. This matches the idle timeout for incidents.
+const IDLE_TIMEOUT_MICROS: u64 = 3_600 * SECOND_MICROS;
 
-/// Limit for the followed origins. Beyond it, the one with the oldest alert is given up.
+/// The maximum number of followed origins. Beyond this, the origin that alerted least recently is
+/// evicted.
 const ORIGINS_MAX: usize = 100;
 
-/// Limit for the encoded size of all entries that wait to be sent. An origin may queue another
-/// entry only while its own waiting entries take fewer bytes than are still free.
-const WAITING_BYTES_MAX: usize = 1 << 20;
+/// The maximum encoded size of all pending entries. An origin can queue an entry only while it's
+/// using less space than remains free.
+const PENDING_BYTES_MAX: usize = 1 << 20;
 
-/// Limit for the process trees and for the rules that are remembered for an origin.
-const REMEMBERED_MAX: usize = 32;
+/// The maximum number of process trees, and of rules, tracked per origin.
+const TRACKED_MAX: usize = 32;
 
-/// The rate and the burst of each of the three budgets of an origin. The first budget is for any
-/// entry. When it is used up, the second admits entries that repeat no earlier entry. The third
-/// admits such new entries only from the process trees that have alerted. So a loop hides no
-/// command, and a busy service hides no intruder.
+/// The rate and burst for each of an origin's three token buckets. The first admits any entry. Once
+/// it's empty, the second admits entries that aren't duplicates. The third admits only
+/// non-duplicates from process trees that raised an alert. This keeps a loop from drowning out
+/// other commands, and a busy service from drowning out an attacker.
 const ENTRIES_PER_SECOND: f64 = 0.5;
 const ENTRIES_BURST: f64 = 1_000.0;
 
-/// Limit for the different entries of an origin that are remembered, to recognise repetitions.
-const KNOWN_MAX: usize = 1_024;
+/// The maximum number of entry hashes kept per origin for duplicate detection.
+const SEEN_MAX: usize = 1_024;
 
-/// The time between two messages about the same origin, unless more entries wait than fit into one.
-const SEND_PAUSE_MICROS: u64 = SECOND_MICROS / 2;
-/// The time after which deferred entries are sent again.
-const RETRY_PAUSE_MICROS: u64 = 2 * SECOND_MICROS;
-/// Entries that were left out are reported at most this often.
-const GAP_PAUSE_MICROS: u64 = 10 * SECOND_MICROS;
+/// The interval between an origin's messages, unless more than a full message is pending.
+const SEND_INTERVAL_MICROS: u64 = SECOND_MICROS / 2;
+/// The delay before resending deferred entries.
+const RETRY_DELAY_MICROS: u64 = 2 * SECOND_MICROS;
+/// The minimum interval between reports of skipped entries.
+const GAP_INTERVAL_MICROS: u64 = 10 * SECOND_MICROS;
 
-/// After the cluster has refused the activity of an origin, the next attempt waits this long,
-/// unless a rule that is new for the origin raises a warning. The pause doubles with each further
-/// refusal. Refusals keep coming if the rule is silenced, for example.
-const REFUSAL_PAUSE_MICROS_MIN: u64 = 2 * SECOND_MICROS;
-const REFUSAL_PAUSE_MICROS_MAX: u64 = 300 * SECOND_MICROS;
+/// The backoff after the cluster rejects an origin's activity. It doubles with each rejection,
+/// since rejections can persist, for example if the rule is silenced. A warning from a rule that is
+/// new for the origin bypasses the backoff.
+const BACKOFF_MICROS_MIN: u64 = 2 * SECOND_MICROS;
+const BACKOFF_MICROS_MAX: u64 = 300 * SECOND_MICROS;
 
-/// Entries are not quite in the order of their times, because events wait for metadata. After a
-/// restart, the entries of this period are sent again.
-const DISORDER_MICROS: u64 = 15 * SECOND_MICROS;
+/// Entries can be slightly out of order because events wait for metadata. Entries within this
+/// window are resent after a restart.
+const REORDER_WINDOW_MICROS: u64 = 15 * SECOND_MICROS;
 
-/// What is kept of a followed origin when the agent restarts.
+/// The per-origin state that persists across agent restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     fields: BTreeMap<String, String>,
     tree_pids: Vec<u32>,
     began_micros: u64,
     last_alert_micros: u64,
-    /// The time of the latest entry that the cluster has stored.
+    /// The timestamp of the latest entry that the cluster has stored.
     stored_micros: u64,
 }
 
@@ -80,53 +81,53 @@ enum Phase {
     /// The backlog must be read before anything is sent.
     Starting,
     Sending,
-    /// The cluster has refused the origin's activity. If another warning has come since
-    /// (`has_warning`), there is a new attempt at `until_micros`.
-    Refused {
+    /// The cluster rejected the origin's activity. We retry at `until_micros` if another warning
+    /// has arrived since the rejection.
+    Rejected {
         until_micros: u64,
         has_warning: bool,
     },
 }
 
-/// One followed origin.
 #[derive(Debug)]
-struct Followed {
+struct FollowedOrigin {
     progress: Progress,
     phase: Phase,
     rules: Vec<Text>,
-    refusal_pause_micros: u64,
-    /// Whether a warning has come since the last message was made. It may have begun a new incident.
+    backoff_micros: u64,
+    /// Whether a warning, which may have opened a new incident, arrived after the last message was
+    /// built.
     has_new_warning: bool,
 
     /// The entries that the cluster has not stored yet, and their encoded size.
-    waiting: VecDeque<JournalEntry>,
-    waiting_bytes: usize,
+    pending: VecDeque<JournalEntry>,
+    pending_bytes: usize,
     send_at_micros: u64,
 
-    /// The three budgets of [`ENTRIES_PER_SECOND`].
-    budgets: [TokenBucket; 3],
-    known: FxHashSet<u64>,
-    /// Entries that were left out since the last gap, and the time of that gap.
+    /// See [`ENTRIES_PER_SECOND`].
+    buckets: [TokenBucket; 3],
+    seen: FxHashSet<u64>,
+    /// The number of entries skipped since the last gap, and that gap's timestamp.
     skipped: u64,
     gap_at_micros: u64,
 }
 
-/// The followed origins, by their encoded fields.
+/// The followed origins, keyed by their encoded fields.
 #[derive(Debug, Default)]
 pub(super) struct Follower {
-    origins: BTreeMap<Bytes, Followed>,
-    /// The origin whose message awaits its answer, and the number of entries in that message.
+    origins: BTreeMap<Bytes, FollowedOrigin>,
+    /// The origin and entry count of the message in flight.
     in_flight: Option<(Bytes, usize)>,
 }
 
 impl Follower {
-    /// Continues with the origins of an earlier run.
+    /// Resumes following the origins from a previous run.
     pub(super) fn resume(saved: Vec<Progress>) -> Self {
         let origins = saved.into_iter().take(ORIGINS_MAX).map(|progress| {
             let fields = progress.fields.clone();
             (
                 encode_origin(&OriginFields { fields }),
-                Followed::new(progress),
+                FollowedOrigin::new(progress),
             )
         });
         Self {
@@ -135,14 +136,14 @@ impl Follower {
         }
     }
 
-    /// Returns what [`Self::resume`] needs.
+    /// Returns the state to save for [`Self::resume`].
     pub(super) fn progress(&self) -> Vec<Progress> {
-        let active = self.origins.values().filter(|it| !it.is_refused());
-        active.map(|it| it.progress.clone()).collect()
+        let active = self.origins.values().filter(|state| !state.is_rejected());
+        active.map(|state| state.progress.clone()).collect()
     }
 
-    /// Begins to follow the origin of a warning, or prolongs that for any alert.
-    pub(super) fn note_alert(&mut self, trigger: Trigger, now_micros: u64) {
+    /// Starts following an origin on a warning. Any alert resets a followed origin's idle timeout.
+    pub(super) fn handle_alert(&mut self, trigger: Trigger, now_micros: u64) {
         let origin = encode_origin(&trigger.origin);
         if trigger.is_warning && !self.origins.contains_key(&origin) {
             self.make_room(now_micros);
@@ -150,83 +151,89 @@ impl Follower {
                 began_micros: micros(trigger.tree_started_at),
                 ..Progress::default()
             };
-            self.origins.insert(origin.clone(), Followed::new(progress));
+            self.origins
+                .insert(origin.clone(), FollowedOrigin::new(progress));
         }
 
         if let Some(followed) = self.origins.get_mut(&origin) {
-            followed.note_alert(trigger, now_micros);
+            followed.handle_alert(trigger, now_micros);
         }
     }
 
-    /// Gives up an origin if too many are followed. Its entries that wait are still sent, and then a gap.
+    /// Evicts an origin if too many are being followed. Its pending entries are still sent,
+    /// followed by a gap.
     fn make_room(&mut self, now_micros: u64) {
-        let running = self
+        let active = self
             .origins
             .values_mut()
-            .filter(|it| it.is_running(now_micros));
-        let running = Vec::from_iter(running);
-        if running.len() >= ORIGINS_MAX
-            && let Some(idlest) = running.into_iter().min_by_key(|it| it.importance())
+            .filter(|state| state.is_active(now_micros));
+        let active = Vec::from_iter(active);
+        if active.len() >= ORIGINS_MAX
+            && let Some(victim) = active.into_iter().min_by_key(|state| state.importance())
         {
-            idlest.progress.last_alert_micros = 0;
-            if idlest.phase == Phase::Sending {
-                let reason = "the node has too many incidents, and sends no later activity either";
-                idlest.push(gap(now_micros, reason));
+            victim.progress.last_alert_micros = 0;
+            if victim.phase == Phase::Sending {
+                let reason =
+                    "the node has too many incidents and stopped sending activity for this one";
+                victim.push(gap(now_micros, reason));
             }
         }
 
-        // During an outage of the cluster, the origins that were given up cannot send their gaps.
-        let idlest = self.origins.iter().min_by_key(|(_, it)| it.importance());
-        if let Some((origin, followed)) = idlest.filter(|_| self.origins.len() >= 2 * ORIGINS_MAX) {
-            lost_entries("too_many_incidents").increment(followed.waiting.len() as u64);
+        // During a cluster outage, evicted origins can't send their gaps and would pile up.
+        let victim = self
+            .origins
+            .iter()
+            .min_by_key(|(_, state)| state.importance());
+        if let Some((origin, followed)) = victim.filter(|_| self.origins.len() >= 2 * ORIGINS_MAX) {
+            lost_entries("too_many_incidents").increment(followed.pending.len() as u64);
             let origin = origin.clone();
             self.origins.remove(&origin);
             self.in_flight.take_if(|(sent, _)| *sent == origin);
         }
     }
 
-    /// Removes the origins that are no longer followed, and returns an origin whose backlog is
-    /// needed. The caller passes that backlog to [`Self::start`] before it offers further entries.
-    pub(super) fn advance(&mut self, now_micros: u64) -> Option<Wanted> {
-        // An origin stays beyond its quiet hour while it has entries to send. After an outage, the
-        // cluster receives the alerts late, and still needs these entries.
+    /// Removes expired origins and returns a query if an origin needs its backlog. The caller must
+    /// pass the backlog to [`Self::start`] before offering more entries.
+    pub(super) fn advance(&mut self, now_micros: u64) -> Option<BacklogQuery> {
+        // Keep idle origins that still have entries to send. After an outage, the cluster receives
+        // the alerts late and still needs these entries.
         self.origins.retain(|_, followed| {
-            let has_work = followed.phase == Phase::Starting || !followed.waiting.is_empty();
-            has_work || followed.is_running(now_micros)
+            let has_work = followed.phase == Phase::Starting || !followed.pending.is_empty();
+            has_work || followed.is_active(now_micros)
         });
         for followed in self.origins.values_mut() {
             followed.advance(now_micros);
         }
 
         let mut origins = self.origins.iter();
-        let (origin, followed) = origins.find(|(_, it)| it.phase == Phase::Starting)?;
-        Some(Wanted {
+        let (origin, followed) = origins.find(|(_, state)| state.phase == Phase::Starting)?;
+        Some(BacklogQuery {
             origin: origin.clone(),
             tree_pids: followed.progress.tree_pids.clone(),
             began_micros: followed.progress.began_micros,
             after_micros: followed
                 .progress
                 .stored_micros
-                .saturating_sub(DISORDER_MICROS),
+                .saturating_sub(REORDER_WINDOW_MICROS),
         })
     }
 
-    /// Begins to send an origin with its backlog.
+    /// Starts sending an origin's activity, beginning with its backlog.
     pub(super) fn start(&mut self, origin: &Bytes, backlog: Vec<JournalEntry>) {
         let mut free_bytes = self.free_bytes();
         let Some(followed) = self.origins.get_mut(origin) else {
             return;
         };
 
-        // If not all entries have room, the newest ones get it.
+        // If the backlog doesn't fit, keep the newest entries.
         followed.phase = Phase::Sending;
         for entry in backlog.into_iter().rev() {
             followed.enqueue(entry, &mut free_bytes);
         }
-        followed.waiting.make_contiguous().reverse();
+        followed.pending.make_contiguous().reverse();
     }
 
-    /// Queues the new entries of the followed origins. A gap concerns all of them.
+    /// Queues new entries for the followed origins. A gap applies to all of them.
     pub(super) fn offer(&mut self, entries: &[JournalEntry]) {
         let mut free_bytes = self.free_bytes();
         for entry in entries {
@@ -241,31 +248,31 @@ impl Follower {
     }
 
     fn free_bytes(&self) -> usize {
-        let used = self.origins.values().map(|it| it.waiting_bytes).sum();
-        WAITING_BYTES_MAX.saturating_sub(used)
+        let used = self.origins.values().map(|state| state.pending_bytes).sum();
+        PENDING_BYTES_MAX.saturating_sub(used)
     }
 
-    /// Returns the next message, from the origin that has waited longest. The caller reports its
-    /// outcome to [`Self::complete`] before it asks for another one.
+    /// Returns the next message, from the origin that has waited longest. The caller must report
+    /// the outcome to [`Self::complete`] before calling this again.
     pub(super) fn next_activity(&mut self, hostname: &str, now_micros: u64) -> Option<Activity> {
-        // The second test is true after the clock was set back.
-        let is_due = |at: u64| at <= now_micros || at > now_micros + RETRY_PAUSE_MICROS;
+        // The second condition handles the clock being set back.
+        let is_due = |at: u64| at <= now_micros || at > now_micros + RETRY_DELAY_MICROS;
         let (origin, followed) = self
             .origins
             .iter_mut()
-            .filter(|(_, it)| !it.waiting.is_empty() && is_due(it.send_at_micros))
-            .min_by_key(|(_, it)| it.send_at_micros)?;
+            .filter(|(_, state)| !state.pending.is_empty() && is_due(state.send_at_micros))
+            .min_by_key(|(_, state)| state.send_at_micros)?;
 
         let mut bytes = 0;
-        let fitting = followed
-            .waiting
+        let batch = followed
+            .pending
             .iter()
             .take(ACTIVITY_ENTRIES_MAX)
             .take_while(|entry| {
                 bytes += entry.encoded_len();
                 bytes <= ACTIVITY_BYTES_MAX
             });
-        let entries: Vec<JournalEntry> = fitting.cloned().collect();
+        let entries: Vec<JournalEntry> = batch.cloned().collect();
 
         followed.has_new_warning = false;
         self.in_flight = Some((origin.clone(), entries.len()));
@@ -278,7 +285,8 @@ impl Follower {
         })
     }
 
-    /// Applies the answer to the last message. Returns the number of entries that the cluster has stored.
+    /// Handles the response to the last message. Returns the number of entries that the cluster
+    /// stored.
     pub(super) fn complete(&mut self, outcome: Outcome, now_micros: u64) -> usize {
         let Some((origin, count)) = self.in_flight.take() else {
             return 0;
@@ -289,65 +297,67 @@ impl Follower {
 
         match outcome {
             Outcome::Stored => {
-                followed.note_stored(count, now_micros);
+                followed.handle_stored(count, now_micros);
                 return count;
             }
-            Outcome::NoIncident if !followed.has_new_warning => followed.refuse(now_micros),
+            Outcome::NoIncident if !followed.has_new_warning => {
+                followed.handle_rejection(now_micros)
+            }
             Outcome::NoIncident | Outcome::Deferred => {
-                followed.send_at_micros = now_micros + RETRY_PAUSE_MICROS;
+                followed.send_at_micros = now_micros + RETRY_DELAY_MICROS;
             }
         }
         0
     }
 }
 
-impl Followed {
+impl FollowedOrigin {
     fn new(progress: Progress) -> Self {
         Self {
             progress,
             phase: Phase::Starting,
             rules: Vec::new(),
-            refusal_pause_micros: REFUSAL_PAUSE_MICROS_MIN,
+            backoff_micros: BACKOFF_MICROS_MIN,
             has_new_warning: false,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
+            pending: VecDeque::new(),
+            pending_bytes: 0,
             send_at_micros: 0,
-            budgets: [(); 3].map(|()| TokenBucket::new(ENTRIES_PER_SECOND, ENTRIES_BURST)),
-            known: FxHashSet::default(),
+            buckets: [(); 3].map(|()| TokenBucket::new(ENTRIES_PER_SECOND, ENTRIES_BURST)),
+            seen: FxHashSet::default(),
             skipped: 0,
             gap_at_micros: 0,
         }
     }
 
-    fn is_refused(&self) -> bool {
-        matches!(self.phase, Phase::Refused { .. })
+    fn is_rejected(&self) -> bool {
+        matches!(self.phase, Phase::Rejected { .. })
     }
 
-    /// Sorts origins by how much it matters to go on following them.
+    /// The eviction sort key. The least important origin is evicted first.
     fn importance(&self) -> (bool, u64) {
-        (!self.is_refused(), self.progress.last_alert_micros)
+        (!self.is_rejected(), self.progress.last_alert_micros)
     }
 
-    fn is_running(&self, time_micros: u64) -> bool {
-        time_micros < self.progress.last_alert_micros + QUIET_MICROS
+    fn is_active(&self, time_micros: u64) -> bool {
+        time_micros < self.progress.last_alert_micros + IDLE_TIMEOUT_MICROS
     }
 
-    fn note_alert(&mut self, trigger: Trigger, now_micros: u64) {
+    fn handle_alert(&mut self, trigger: Trigger, now_micros: u64) {
         self.progress.last_alert_micros = now_micros;
         if !trigger.is_warning {
             return;
         }
 
-        // Below tmux, the latest warning decides which incident gets the activity.
+        // Under tmux, the latest warning determines which incident gets the activity.
         self.progress.fields = trigger.origin.fields;
-        remember(&mut self.progress.tree_pids, trigger.tree_pid);
-        let is_new_rule = remember(&mut self.rules, trigger.rule);
+        insert_bounded(&mut self.progress.tree_pids, trigger.tree_pid);
+        let is_new_rule = insert_bounded(&mut self.rules, trigger.rule);
         match &mut self.phase {
-            Phase::Refused { .. } if is_new_rule => self.phase = Phase::Starting,
-            Phase::Refused { has_warning, .. } => *has_warning = true,
-            // If `has_new_warning` is set, a refusal of the message in flight causes a retry,
-            // because this warning may have begun an incident. A rule that has warned before sets
-            // the flag only if the cluster has stored entries since its last refusal.
+            Phase::Rejected { .. } if is_new_rule => self.phase = Phase::Starting,
+            Phase::Rejected { has_warning, .. } => *has_warning = true,
+            // This warning may have opened an incident, so retry if the message in flight is
+            // rejected. For a rule that has fired before, retry only if the cluster has stored
+            // entries since its last rejection.
             Phase::Starting | Phase::Sending => {
                 self.has_new_warning |= is_new_rule || self.progress.stored_micros > 0;
             }
@@ -355,7 +365,7 @@ impl Followed {
     }
 
     fn advance(&mut self, now_micros: u64) {
-        if let Phase::Refused {
+        if let Phase::Rejected {
             until_micros,
             has_warning: true,
         } = self.phase
@@ -364,36 +374,37 @@ impl Followed {
             self.phase = Phase::Starting;
         }
 
-        // The gap follows the entries that wait, so that gaps cannot fill the queue during an outage.
-        let is_gap_due = now_micros.abs_diff(self.gap_at_micros) >= GAP_PAUSE_MICROS;
-        if self.skipped > 0 && is_gap_due && self.waiting.is_empty() {
+        // Add the gap only once the queue has drained, so that gaps can't fill it during an outage.
+        let is_gap_due = now_micros.abs_diff(self.gap_at_micros) >= GAP_INTERVAL_MICROS;
+        if self.skipped > 0 && is_gap_due && self.pending.is_empty() {
             let skipped = std::mem::take(&mut self.skipped);
             lost_entries("too_much_activity").increment(skipped);
             self.gap_at_micros = now_micros;
 
-            let reason = format!("the origin did too much, so {skipped} entries were not sent");
+            let reason =
+                format!("too much activity from this origin; {skipped} entries were not sent");
             self.push(gap(now_micros, reason));
         }
     }
 
     fn offer(&mut self, entry: &JournalEntry, free_bytes: &mut usize) {
-        if self.phase != Phase::Sending || !self.is_running(entry.time_unix_micros) {
+        if self.phase != Phase::Sending || !self.is_active(entry.time_unix_micros) {
             return;
         }
 
-        if self.known.len() >= KNOWN_MAX {
-            self.known.clear();
+        if self.seen.len() >= SEEN_MAX {
+            self.seen.clear();
         }
         let content = (entry.kind, &entry.command_line, &entry.target);
-        let is_new = self.known.insert(FxBuildHasher.hash_one(content));
-        let is_relative = self.progress.tree_pids.contains(&entry.tree_pid);
+        let is_new = self.seen.insert(FxBuildHasher.hash_one(content));
+        let is_related = self.progress.tree_pids.contains(&entry.tree_pid);
 
         let time = Timestamp(entry.time_unix_micros.saturating_mul(1_000));
-        let [for_any, for_new, for_relatives] = &mut self.budgets;
-        let is_within_budget = for_any.take(time)
-            || (is_new && for_new.take(time))
-            || (is_new && is_relative && for_relatives.take(time));
-        if is_within_budget {
+        let [any_bucket, new_bucket, related_bucket] = &mut self.buckets;
+        let is_admitted = any_bucket.take(time)
+            || (is_new && new_bucket.take(time))
+            || (is_new && is_related && related_bucket.take(time));
+        if is_admitted {
             self.enqueue(entry.clone(), free_bytes);
         } else {
             self.skipped += 1;
@@ -401,46 +412,46 @@ impl Followed {
     }
 
     fn enqueue(&mut self, entry: JournalEntry, free_bytes: &mut usize) {
-        let before = self.waiting_bytes;
+        let before = self.pending_bytes;
         if before < *free_bytes {
             self.push(entry);
-            *free_bytes = free_bytes.saturating_sub(self.waiting_bytes - before);
+            *free_bytes = free_bytes.saturating_sub(self.pending_bytes - before);
         } else {
             self.skipped += 1;
         }
     }
 
     fn push(&mut self, mut entry: JournalEntry) {
-        // The `Activity` message has the origin, so its entries need not repeat it.
+        // The `Activity` message already carries the origin.
         entry.origin = Bytes::new();
-        self.waiting_bytes += entry.encoded_len();
-        self.waiting.push_back(entry);
+        self.pending_bytes += entry.encoded_len();
+        self.pending.push_back(entry);
     }
 
-    fn note_stored(&mut self, count: usize, now_micros: u64) {
-        for entry in self.waiting.drain(..count) {
-            self.waiting_bytes -= entry.encoded_len();
+    fn handle_stored(&mut self, count: usize, now_micros: u64) {
+        for entry in self.pending.drain(..count) {
+            self.pending_bytes -= entry.encoded_len();
             self.progress.stored_micros = self.progress.stored_micros.max(entry.time_unix_micros);
         }
-        self.refusal_pause_micros = REFUSAL_PAUSE_MICROS_MIN;
+        self.backoff_micros = BACKOFF_MICROS_MIN;
 
-        let is_behind = self.waiting_bytes >= ACTIVITY_BYTES_MAX || count >= ACTIVITY_ENTRIES_MAX;
-        self.send_at_micros = now_micros + if is_behind { 0 } else { SEND_PAUSE_MICROS };
-        if self.waiting.is_empty() {
-            self.waiting = VecDeque::new();
+        let is_behind = self.pending_bytes >= ACTIVITY_BYTES_MAX || count >= ACTIVITY_ENTRIES_MAX;
+        self.send_at_micros = now_micros + if is_behind { 0 } else { SEND_INTERVAL_MICROS };
+        if self.pending.is_empty() {
+            self.pending = VecDeque::new();
         }
     }
 
-    fn refuse(&mut self, now_micros: u64) {
-        let pause = self.refusal_pause_micros;
+    fn handle_rejection(&mut self, now_micros: u64) {
+        let backoff = self.backoff_micros;
         *self = Self {
-            phase: Phase::Refused {
-                until_micros: now_micros + pause,
+            phase: Phase::Rejected {
+                until_micros: now_micros + backoff,
                 has_warning: false,
             },
             rules: std::mem::take(&mut self.rules),
-            refusal_pause_micros: REFUSAL_PAUSE_MICROS_MAX.min(2 * pause),
-            // A later incident gets a backlog of its own.
+            backoff_micros: BACKOFF_MICROS_MAX.min(2 * backoff),
+            // A later incident gets its own backlog.
             ..Self::new(Progress {
                 stored_micros: 0,
                 ..self.progress.clone()
@@ -449,12 +460,13 @@ impl Followed {
     }
 }
 
-/// Adds an item to a short list, in place of the oldest if necessary. Returns whether the item is new.
-fn remember<T: PartialEq>(list: &mut Vec<T>, item: T) -> bool {
+/// Adds an item to a bounded list, evicting the oldest if necessary. Returns whether the item is
+/// new.
+fn insert_bounded<T: PartialEq>(list: &mut Vec<T>, item: T) -> bool {
     if list.contains(&item) {
         return false;
     }
-    if list.len() >= REMEMBERED_MAX {
+    if list.len() >= TRACKED_MAX {
         list.remove(0);
     }
     list.push(item);

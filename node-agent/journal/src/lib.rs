@@ -1,30 +1,32 @@
-//! The journal: the agent's record of what processes did, whether a rule has matched or not.
+//! The journal is the agent's record of process activity, whether or not a rule matched.
 //!
-//! The journal stays on the node. Only the entries of an origin that has raised a warning are sent to
-//! the cluster, where they become the *activity* of its incident.
+//! The journal is stored on the node, in the spool's record format. Entries are sent to the cluster
+//! only if their origin has raised a warning, and become the *activity* of that origin's incident.
+//! Activity is queued behind pending alerts, so it never arrives before the incident is opened.
 //!
 //! ```text
-//! detection ─► Recorder ─► queue ─► thread "journal" ─► Store (files) ◄─ search, for `requests`
+//! detection ─► Recorder ─► queue ─► "journal" thread ─► Store (files) ◄─ search, for `requests`
 //!                                           └─► Follower ─► uplink
 //! ```
 //!
-//! [`Journal::start`] takes a [`JournalConfig`]. Write through a [`Recorder`], and read with [`search()`].
+//! [`Journal::start`] takes a [`JournalConfig`]. Write through a [`Recorder`], and read with
+//! [`search()`].
 //!
-//! `recorder.rs` picks events on the thread of detection, and does little else. `writer.rs` is the
-//! thread that turns them into entries (`entry.rs`). `store.rs` has the files, `shares.rs` divides
-//! them among the origins, `follower.rs` decides what is sent, and `backlog.rs` finds what an origin did before its
-//! first warning.
+//! `recorder.rs` selects events on the detection thread and does little else. `writer.rs` runs the
+//! thread that turns them into entries (`entry.rs`). `store.rs` manages the files, `quotas.rs`
+//! divides the space among origins, `follower.rs` decides what to send, and `backlog.rs` finds an
+//! origin's activity from before its first warning.
 //!
-//! Overflow policy: detection never waits for the journal. What cannot be recorded or sent is counted,
-//! and leaves an entry of the kind `GAP`.
+//! Overflow policy: detection never blocks on the journal. Entries that can't be recorded or sent
+//! are counted and replaced by a `GAP` entry.
 
 mod backlog;
 mod config;
 mod entry;
 mod follower;
+mod quotas;
 mod recorder;
 mod search;
-mod shares;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -42,7 +44,7 @@ use tiercel_agent_uplink::UplinkHandle;
 use tiercel_alert::Redactor;
 
 pub use config::JournalConfig;
-pub use entry::{have_same_origin, lasting_part, masked, origin_of};
+pub use entry::{have_same_origin, masked, process_origin, stable_origin};
 pub use recorder::{Recorder, Trigger};
 pub use search::search;
 pub use store::Reader;
@@ -50,16 +52,16 @@ pub use store::Reader;
 /// The name of the health component.
 const COMPONENT: &str = "journal";
 
-/// A thread without progress for this long waits for a disk that hangs.
-const STALL_MAX: Duration = Duration::from_secs(10);
+/// If the journal thread makes no progress for this long, we assume that the disk is hung.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the journal needs of the rest of the agent.
+/// The agent components that the journal depends on.
 #[derive(Debug, Default)]
 pub struct Dependencies {
     /// Masks secrets, unless redaction is disabled.
     pub redactor: Option<Redactor>,
 
-    /// Sends activity; `None` without aggregators.
+    /// Sends activity to the cluster. `None` if no aggregators are configured.
     pub uplink: Option<UplinkHandle>,
 }
 
@@ -72,11 +74,11 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Starts the thread of the journal. Only that thread opens files, so a disk that fails or hangs
-    /// does not prevent the start.
+    /// Starts the journal thread. Only that thread opens files, so a failed or hung disk doesn't
+    /// block startup.
     ///
     /// # Errors
-    /// If the thread cannot be started.
+    /// Fails if the thread can't be spawned.
     pub fn start(config: &JournalConfig, dependencies: Dependencies) -> io::Result<Self> {
         let journal = Self {
             queue: Arc::default(),
@@ -96,34 +98,35 @@ impl Journal {
         Ok(journal)
     }
 
-    /// Returns the part that runs on the thread of detection.
+    /// Returns a recorder for use on the detection thread.
     pub fn recorder(&self) -> Recorder {
         Recorder::new(Arc::clone(&self.queue), Arc::clone(&self.hashes))
     }
 
-    /// Updates the health component. The journal only degrades the agent, because no alert depends on it.
+    /// Updates the health component. Journal problems only degrade the agent, because alerts don't
+    /// depend on the journal.
     pub fn report_health(&self) {
-        let problem = if self.status.progress_age() > STALL_MAX {
-            Some("the journal makes no progress and records nothing; check its disk".to_owned())
+        let problem = if self.status.progress_age() > STALL_TIMEOUT {
+            Some("the journal is stalled and is not recording; check its disk".to_owned())
         } else {
             self.status.problem()
         };
         report_problem(COMPONENT, problem);
     }
 
-    /// Writes the remaining entries and ends the thread. Returns when that is done, which never
-    /// happens on a disk that hangs.
+    /// Flushes the remaining entries and waits for the thread to stop. Never returns if the disk is
+    /// hung.
     pub async fn stop(&self) {
         self.queue.close();
         self.status.stopped().await;
     }
 }
 
-/// Returns the counter of the entries that are missing for a reason.
+/// Returns the lost entry counter for `reason`.
 fn lost_entries(reason: &'static str) -> Counter {
     counter_with(
         "tiercel_agent_journal_entries_lost_total",
-        "Entries of the journal that were not recorded or not sent, by reason.",
+        "Journal entries that were not recorded or not sent, by reason.",
         &[("reason", reason)],
     )
 }

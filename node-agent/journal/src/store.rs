@@ -1,13 +1,15 @@
-//! The files of the journal: segments with the records of the spool.
+//! On-disk journal storage: segment files that use the spool's record format.
 //!
-//! The payload of a record is a *block* of length-delimited entries, and its sequence is the time of
-//! the first of them in microseconds. Blocks are appended to an open segment as they come. A full
-//! segment is *sealed*: rewritten with fewer blocks, each compressed with zstd.
+//! Each record's payload is a *block* of length-delimited entries, and its sequence number is the
+//! first entry's timestamp in microseconds. Blocks are appended to an open segment as they arrive.
+//! A full segment is *sealed*: rewritten as fewer, zstd-compressed blocks.
 //!
-//! Each origin has a share. Its entries go to the stream [`Stream::Share`] while they are within that
-//! share, and otherwise to [`Stream::Excess`], which is deleted first. So a build erases no login.
+//! Each origin has a quota. Entries within quota go to [`Stream::Quota`], and the rest go to
+//! [`Stream::Excess`], which is evicted first. This keeps a noisy build from evicting a login's
+//! history.
 //!
-//! Nothing is kept open or indexed. If somebody deletes the files, the journal notices and goes on.
+//! Files aren't indexed or held open. If they're deleted, the journal detects the loss and keeps
+//! running.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -19,64 +21,63 @@ use std::time::{Duration, Instant, SystemTime};
 use prost::Message as _;
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::components;
-use tiercel_disk::record::{self, Parsed};
+use tiercel_disk::record::{self, ParseResult};
 use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
 
-use tiercel_health::LOSS_SHOWN;
+use tiercel_health::LOSS_WARNING_DURATION;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 
 use super::COMPONENT;
 use super::config::JournalConfig;
 use super::entry::{gap, micros};
-use super::shares::Shares;
+use super::quotas::Quotas;
 
-/// A block ends with the first entry that reaches this size.
+/// A block is closed once it reaches this size.
 const BLOCK_BYTES: usize = 96 << 10;
 
-/// An open segment is sealed at this size, or at this fraction of the size limit if that is less.
+/// An open segment is sealed at this size or at `max_size / SEGMENTS_MIN`, whichever is smaller.
 const SEGMENT_BYTES_MAX: u64 = 1 << 20;
 const SEGMENTS_MIN: u64 = 8;
 
-/// An open segment is also sealed when its age reaches the age limit divided by this number. The
-/// age limit counts from the sealing, so an entry can outlive the limit by that time.
-const AGE_PARTS: u32 = 7;
+/// An open segment is also sealed once its age reaches `max_age` divided by this number. Retention
+/// is measured from the time of sealing, so entries can outlive `max_age` by that much.
+const SEAL_AGE_DIVISOR: u32 = 7;
 
-/// Larger files are not ours, and are not read completely.
+/// We never write files this large, so reads stop at this size.
 const FILE_BYTES_MAX: u64 = 4 * SEGMENT_BYTES_MAX;
 
-/// The level of zstd. Higher levels need several times the memory, and save only a tenth of the
-/// size.
+/// The zstd level. Higher levels use several times more memory for only 10% smaller output.
 const COMPRESSION_LEVEL: i32 = 1;
 
-/// Each file counts with a multiple of this size, as it does for most file systems.
+/// File sizes are rounded up to a multiple of this, as on most filesystems.
 const DISK_BLOCK_BYTES: u64 = 4_096;
 
-/// The sequences that a record can have: any time until the year 2112.
-const TIMES: Range<u64> = 0..1 << 52;
+/// Valid record sequence numbers: any timestamp up to the year 2112.
+const VALID_SEQUENCES: Range<u64> = 0..1 << 52;
 
-/// How often the age of the segments is checked.
+/// How often to check for expired segments.
 const EXPIRY_INTERVAL: Duration = Duration::from_mins(1);
 
-/// All segments are verified after the start and then daily, one after the other.
+/// Segments are verified one at a time, at startup and then daily.
 const VERIFICATION_INTERVAL: Duration = Duration::from_hours(24);
-const VERIFICATION_PAUSE: Duration = Duration::from_secs(2);
+const VERIFICATION_DELAY: Duration = Duration::from_secs(2);
 
 const SEALED_EXTENSION: &str = "segment";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stream {
-    /// Entries within the share of their origin, and those about the journal itself.
-    Share,
+    /// Entries within their origin's quota, and entries about the journal itself.
+    Quota,
     Excess,
 }
 
 impl Stream {
-    pub(super) const ALL: [Self; 2] = [Self::Share, Self::Excess];
+    pub(super) const ALL: [Self; 2] = [Self::Quota, Self::Excess];
 
     fn name(self) -> &'static str {
         match self {
-            Self::Share => "share",
+            Self::Quota => "quota",
             Self::Excess => "excess",
         }
     }
@@ -85,7 +86,7 @@ impl Stream {
 /// Entries in the order in which they were recorded.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Block<'a> {
-    /// The time of the first entry.
+    /// The first entry's timestamp.
     pub(super) first_unix_micros: u64,
     pub(super) bytes: &'a [u8],
 }
@@ -99,7 +100,7 @@ impl Block<'_> {
 
 /// A sealed segment, whose file is named `NUMBER-STREAM.segment`.
 #[derive(Debug)]
-struct Sealed {
+struct SealedSegment {
     number: u64,
     stream: Stream,
     path: PathBuf,
@@ -120,32 +121,33 @@ impl Reader {
         }
     }
 
-    /// Calls `visit` with the blocks of a stream, the newest first. Returns whether everything up to
-    /// the last visited block was readable.
+    /// Calls `visit` on each block in a stream, newest first. Returns whether everything scanned
+    /// was intact.
     pub(super) fn scan(
         &self,
         stream: Stream,
         mut visit: impl FnMut(Block<'_>) -> ControlFlow<()>,
     ) -> io::Result<bool> {
-        // The sealed segments are listed before the open segment is read. So no entry is visited
-        // twice if the open segment is sealed in between.
-        let mut sealed = self.sealed()?;
+        // List the sealed segments before reading the open one, so that a concurrent seal can't
+        // cause entries to be visited twice.
+        let mut sealed = self.sealed_segments()?;
         sealed.retain(|segment| segment.stream == stream);
         let older = sealed.into_iter().rev().map(|segment| segment.path);
 
         let mut is_intact = true;
-        let mut unpacked = Vec::new();
+        let mut decompressed = Vec::new();
         for path in std::iter::once(self.open_path(stream)).chain(older) {
             let file = SegmentFile::read(&path)?;
-            let (blocks, has_damage) = file.blocks();
-            is_intact &= !has_damage;
+            let (blocks, is_corrupt) = file.blocks();
+            is_intact &= !is_corrupt;
 
             for mut block in blocks.into_iter().rev() {
                 if file.is_sealed {
-                    unpacked.clear();
-                    unpacked.reserve(record::PAYLOAD_BYTES_MAX);
-                    is_intact &= zstd::zstd_safe::decompress(&mut unpacked, block.bytes).is_ok();
-                    block.bytes = &unpacked;
+                    decompressed.clear();
+                    decompressed.reserve(record::PAYLOAD_BYTES_MAX);
+                    is_intact &=
+                        zstd::zstd_safe::decompress(&mut decompressed, block.bytes).is_ok();
+                    block.bytes = &decompressed;
                 }
                 if visit(block).is_break() {
                     return Ok(is_intact);
@@ -159,22 +161,23 @@ impl Reader {
         self.directory.join(format!("{}.open", stream.name()))
     }
 
-    /// Returns the sealed segments, the oldest first.
-    fn sealed(&self) -> io::Result<Vec<Sealed>> {
+    /// Returns the sealed segments, oldest first.
+    fn sealed_segments(&self) -> io::Result<Vec<SealedSegment>> {
         let files = match fs::read_dir(&self.directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             files => files?,
         };
 
-        let mut sealed = Vec::from_iter(files.filter_map(|file| Sealed::at(file.ok()?.path())));
+        let mut sealed =
+            Vec::from_iter(files.filter_map(|file| SealedSegment::from_path(file.ok()?.path())));
         sealed.sort_unstable_by_key(|segment| segment.number);
         Ok(sealed)
     }
 }
 
-impl Sealed {
-    /// Returns `None` for any other file, and for one that has just been deleted.
-    fn at(path: PathBuf) -> Option<Self> {
+impl SealedSegment {
+    /// Returns `None` if the file isn't a sealed segment or was just deleted.
+    fn from_path(path: PathBuf) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         let stem = name.strip_suffix(SEALED_EXTENSION)?.strip_suffix('.')?;
         let (number, stream) = stem.split_once('-')?;
@@ -182,7 +185,9 @@ impl Sealed {
 
         Some(Self {
             number: number.parse().ok()?,
-            stream: Stream::ALL.into_iter().find(|it| it.name() == stream)?,
+            stream: Stream::ALL
+                .into_iter()
+                .find(|candidate| candidate.name() == stream)?,
             disk_bytes: metadata.len().next_multiple_of(DISK_BLOCK_BYTES),
             sealed_at: metadata.modified().ok()?,
             path,
@@ -190,7 +195,7 @@ impl Sealed {
     }
 }
 
-/// The content of a segment.
+/// A segment's contents.
 struct SegmentFile<'a> {
     path: &'a Path,
     bytes: Vec<u8>,
@@ -198,15 +203,15 @@ struct SegmentFile<'a> {
 }
 
 impl<'a> SegmentFile<'a> {
-    /// A file that does not exist is empty: it was sealed or evicted, or nothing was written yet.
+    /// Treats a missing file as empty, since it may have been sealed, evicted or not yet created.
     fn read(path: &'a Path) -> io::Result<Self> {
         let mut bytes = Vec::new();
         match File::open(path) {
             Ok(file) => {
                 let length = file.metadata()?.len().min(FILE_BYTES_MAX);
 
-                // The allocator maps a block of this size on its own, and returns it when it is freed.
-                // A smaller block would stay resident.
+                // An allocation this large gets its own mapping, which is returned to the OS when
+                // freed. A smaller one would stay resident.
                 bytes.reserve_exact(usize::try_from(FILE_BYTES_MAX).unwrap_or_default());
                 file.take(length).read_to_end(&mut bytes)?;
             }
@@ -214,7 +219,9 @@ impl<'a> SegmentFile<'a> {
             Err(error) => return Err(error),
         }
 
-        let is_sealed = path.extension().is_some_and(|it| it == SEALED_EXTENSION);
+        let is_sealed = path
+            .extension()
+            .is_some_and(|extension| extension == SEALED_EXTENSION);
         Ok(Self {
             path,
             bytes,
@@ -222,15 +229,15 @@ impl<'a> SegmentFile<'a> {
         })
     }
 
-    /// Returns the intact blocks as they are stored, and whether others are damaged. Damage also
-    /// degrades the health component.
+    /// Returns the intact blocks, without decompressing them, and whether any others are corrupt.
+    /// Corruption also degrades the health component.
     fn blocks(&self) -> (Vec<Block<'_>>, bool) {
         let mut blocks = Vec::new();
-        let mut has_damage = false;
+        let mut is_corrupt = false;
         let mut offset = 0;
         while offset < self.bytes.len() {
             let parsed = record::parse(&self.bytes[offset..]);
-            if let Parsed::Record(record) = parsed {
+            if let ParseResult::Record(record) = parsed {
                 offset += record.length();
                 blocks.push(Block {
                     first_unix_micros: record.sequence,
@@ -240,23 +247,24 @@ impl<'a> SegmentFile<'a> {
             }
 
             // The last record of an open segment is incomplete while it is being written.
-            let next = record::find(&self.bytes, offset + 1, TIMES);
-            let is_being_written =
-                !self.is_sealed && next.is_none() && matches!(parsed, Parsed::Short { .. });
-            has_damage |= !is_being_written;
+            let next = record::find(&self.bytes, offset + 1, VALID_SEQUENCES);
+            let is_being_written = !self.is_sealed
+                && next.is_none()
+                && matches!(parsed, ParseResult::Incomplete { .. });
+            is_corrupt |= !is_being_written;
             offset = next.map_or(self.bytes.len(), |(start, _)| start);
         }
 
-        if has_damage {
+        if is_corrupt {
             let path = self.path.display();
-            let reason = format!("{path} is damaged, so some entries are lost; check its disk");
-            components().warn(COMPONENT, &reason, LOSS_SHOWN);
+            let reason = format!("{path} is corrupt and some entries were lost; check the disk");
+            components().warn(COMPONENT, &reason, LOSS_WARNING_DURATION);
         }
-        (blocks, has_damage)
+        (blocks, is_corrupt)
     }
 }
 
-/// Entries that are collected into blocks, and the records of the complete blocks.
+/// Batches entries into blocks and encodes each completed block as a record.
 #[derive(Debug, Default)]
 struct BlockWriter {
     block: Vec<u8>,
@@ -266,7 +274,7 @@ struct BlockWriter {
 }
 
 impl BlockWriter {
-    /// Adds encoded entries, of which the first has this time.
+    /// Appends encoded entries. `time_unix_micros` is the first entry's timestamp.
     fn push(&mut self, time_unix_micros: u64, entries: &[u8]) -> io::Result<()> {
         if self.block.is_empty() {
             self.first_unix_micros = time_unix_micros;
@@ -306,16 +314,16 @@ pub(super) struct Store {
     reader: Reader,
     bytes_max: u64,
     age_max: Duration,
-    shares: Shares,
+    quotas: Quotas,
     /// The number of sealed segments that should exist.
     sealed_count: usize,
-    /// The size of the open segment of each stream after the last write.
+    /// The size of each stream's open segment after the last write.
     open_bytes: [u64; 2],
-    expired_at: Option<Instant>,
+    expiry_checked_at: Option<Instant>,
     /// The segments that the current verification has yet to read.
-    unverified: Vec<Sealed>,
+    unverified: Vec<SealedSegment>,
     verify_at: Instant,
-    /// The size of all files when the limits were last applied.
+    /// The total file size as of the last retention pass.
     pub(super) disk_bytes: u64,
 }
 
@@ -325,10 +333,10 @@ impl Store {
             reader: Reader::new(config),
             bytes_max: config.max_size,
             age_max: config.max_age,
-            shares: Shares::default(),
+            quotas: Quotas::default(),
             sealed_count: 0,
             open_bytes: [0; 2],
-            expired_at: None,
+            expiry_checked_at: None,
             unverified: Vec::new(),
             verify_at: Instant::now(),
             disk_bytes: 0,
@@ -339,14 +347,14 @@ impl Store {
         &self.reader
     }
 
-    /// Appends entries. They survive the end of the agent, but not a power failure.
+    /// Appends entries. They survive an agent crash, but not a power failure.
     pub(super) fn append(&mut self, entries: &[JournalEntry]) -> io::Result<()> {
         let mut writers = [BlockWriter::default(), BlockWriter::default()];
         let mut encoded = Vec::new();
         for entry in entries {
             encoded.clear();
             entry.encode_length_delimited(&mut encoded)?;
-            writers[self.stream_of(entry) as usize].push(entry.time_unix_micros, &encoded)?;
+            writers[self.choose_stream(entry) as usize].push(entry.time_unix_micros, &encoded)?;
         }
 
         for (stream, writer) in Stream::ALL.into_iter().zip(writers) {
@@ -358,25 +366,27 @@ impl Store {
         Ok(())
     }
 
-    /// Seals, deletes and verifies segments as far as that is due.
+    /// Seals, deletes and verifies any segments that are due.
     pub(super) fn maintain(&mut self, now: Instant) -> io::Result<()> {
-        let is_expiry_due = self.expired_at.is_none_or(|at| now >= at + EXPIRY_INTERVAL);
+        let is_expiry_due = self
+            .expiry_checked_at
+            .is_none_or(|at| now >= at + EXPIRY_INTERVAL);
         let is_full = |bytes: &u64| *bytes >= self.segment_bytes();
         if is_expiry_due || self.open_bytes.iter().any(is_full) {
-            self.expired_at = Some(now);
+            self.expiry_checked_at = Some(now);
 
             // Segments are deleted even if sealing fails, because the disk may be full.
-            let sealed = Stream::ALL
+            let seal_result = Stream::ALL
                 .into_iter()
-                .try_for_each(|it| self.seal_if_due(it));
+                .try_for_each(|stream| self.seal_if_due(stream));
             self.apply_limits()?;
-            sealed?;
+            seal_result?;
         }
 
         if now >= self.verify_at {
-            self.verify_at = now + VERIFICATION_PAUSE;
+            self.verify_at = now + VERIFICATION_DELAY;
             if self.unverified.is_empty() {
-                self.unverified = self.reader.sealed()?;
+                self.unverified = self.reader.sealed_segments()?;
             }
             if let Some(segment) = self.unverified.pop() {
                 SegmentFile::read(&segment.path)?.blocks();
@@ -392,9 +402,9 @@ impl Store {
         SEGMENT_BYTES_MAX.min(self.bytes_max / SEGMENTS_MIN)
     }
 
-    fn stream_of(&mut self, entry: &JournalEntry) -> Stream {
-        if self.shares.take(entry) {
-            Stream::Share
+    fn choose_stream(&mut self, entry: &JournalEntry) -> Stream {
+        if self.quotas.take(entry) {
+            Stream::Quota
         } else {
             Stream::Excess
         }
@@ -433,23 +443,23 @@ impl Store {
     }
 
     fn report_deletion(&mut self) -> io::Result<()> {
-        let reason = "files of the journal were deleted by somebody else";
-        components().warn(COMPONENT, reason, LOSS_SHOWN);
+        let reason = "journal files were deleted by another process";
+        components().warn(COMPONENT, reason, LOSS_WARNING_DURATION);
         self.append(&[gap(micros(now()), reason)])
     }
 
     fn seal_if_due(&mut self, stream: Stream) -> io::Result<()> {
         let path = self.reader.open_path(stream);
-        let Some((length, first_unix_micros)) = length_and_beginning(&path)? else {
+        let Some((length, first_unix_micros)) = length_and_start_time(&path)? else {
             return Ok(());
         };
         let age = Duration::from_micros(micros(now()).abs_diff(first_unix_micros));
-        if length < self.segment_bytes() && age < self.age_max / AGE_PARTS {
+        if length < self.segment_bytes() && age < self.age_max / SEAL_AGE_DIVISOR {
             return Ok(());
         }
 
         let file = SegmentFile::read(&path)?;
-        let (blocks, has_damage) = file.blocks();
+        let (blocks, is_corrupt) = file.blocks();
         let mut writer = BlockWriter {
             is_compressed: true,
             ..BlockWriter::default()
@@ -458,7 +468,11 @@ impl Store {
             writer.push(block.first_unix_micros, block.bytes)?;
         }
 
-        let number = self.reader.sealed()?.last().map_or(0, |last| last.number);
+        let number = self
+            .reader
+            .sealed_segments()?
+            .last()
+            .map_or(0, |last| last.number);
         let name = format!("{:010}-{}.{SEALED_EXTENSION}", number + 1, stream.name());
         let sealed = self.reader.directory.join(name);
         write_atomically(&sealed, &writer.finish()?, Durability::Synced)?;
@@ -466,21 +480,22 @@ impl Store {
         fs::remove_file(&path)?;
         self.open_bytes[stream as usize] = 0;
 
-        // Compression and the bursts of a busy node leave several megabytes of free memory behind.
-        tiercel_agent_host::memory::release_free();
+        // Compression and bursts of activity leave several megabytes of freed memory on the heap.
+        tiercel_agent_host::memory::trim_heap();
 
-        if has_damage || length > FILE_BYTES_MAX {
-            self.append(&[gap(micros(now()), "a file of the journal was damaged")])?;
+        if is_corrupt || length > FILE_BYTES_MAX {
+            self.append(&[gap(micros(now()), "a journal file was corrupt")])?;
         }
         Ok(())
     }
 
-    /// Deletes the segments that are too old, and then the oldest ones until the journal fits its
-    /// size limit. Segments of `Stream::Excess` are deleted first, but only while that stream takes
-    /// more than a quarter of the room, because it has the latest entries of the busy origins.
+    /// Deletes expired segments, then evicts the oldest until the journal fits its size limit.
+    ///
+    /// `Stream::Excess` is evicted first, but only down to a quarter of the capacity, because it
+    /// holds the latest entries from busy origins.
     fn apply_limits(&mut self) -> io::Result<()> {
-        let sealed = self.reader.sealed()?;
-        let lacks_segments = sealed.len() < std::mem::take(&mut self.sealed_count);
+        let sealed = self.reader.sealed_segments()?;
+        let has_missing_segments = sealed.len() < std::mem::take(&mut self.sealed_count);
 
         let mut kept = Vec::new();
         for segment in sealed {
@@ -495,23 +510,23 @@ impl Store {
             }
         }
 
-        let bytes_of = |segments: &[Sealed], stream| -> u64 {
-            let of_stream = segments.iter().filter(|it| it.stream == stream);
-            of_stream.map(|it| it.disk_bytes).sum()
+        let stream_bytes = |segments: &[SealedSegment], stream| -> u64 {
+            let matching = segments.iter().filter(|segment| segment.stream == stream);
+            matching.map(|segment| segment.disk_bytes).sum()
         };
-        let room = self.bytes_max - 2 * self.segment_bytes();
+        let capacity = self.bytes_max - 2 * self.segment_bytes();
         let mut has_evicted_excess = false;
         loop {
-            let [share, excess] = Stream::ALL.map(|stream| bytes_of(&kept, stream));
-            self.disk_bytes = share + excess + self.open_bytes.iter().sum::<u64>();
+            let [quota, excess] = Stream::ALL.map(|stream| stream_bytes(&kept, stream));
+            self.disk_bytes = quota + excess + self.open_bytes.iter().sum::<u64>();
 
-            let victim = if excess > room / 4 {
+            let victim = if excess > capacity / 4 {
                 Stream::Excess
             } else {
-                Stream::Share
+                Stream::Quota
             };
-            let oldest = kept.iter().position(|it| it.stream == victim);
-            let Some(oldest) = oldest.filter(|_| share + excess > room) else {
+            let oldest = kept.iter().position(|segment| segment.stream == victim);
+            let Some(oldest) = oldest.filter(|_| quota + excess > capacity) else {
                 break;
             };
             fs::remove_file(kept.remove(oldest).path)?;
@@ -519,11 +534,11 @@ impl Store {
         }
 
         self.sealed_count = kept.len();
-        if lacks_segments {
+        if has_missing_segments {
             self.report_deletion()?;
         }
         if has_evicted_excess {
-            let mut eviction = gap(micros(now()), "old entries of busy origins were deleted");
+            let mut eviction = gap(micros(now()), "old entries from busy origins were deleted");
             eviction.set_kind(Kind::Eviction);
             self.append(&[eviction])?;
         }
@@ -531,15 +546,15 @@ impl Store {
     }
 }
 
-/// Returns the size of an open segment and the time of its first entry, unless it is empty.
-fn length_and_beginning(path: &Path) -> io::Result<Option<(u64, u64)>> {
+/// Returns an open segment's size and first timestamp, or `None` if it's empty.
+fn length_and_start_time(path: &Path) -> io::Result<Option<(u64, u64)>> {
     let mut header = [0; record::HEADER_BYTES];
-    let read = File::open(path).and_then(|mut file| {
+    let result = File::open(path).and_then(|mut file| {
         file.read_exact(&mut header)?;
         Ok(file.metadata()?.len())
     });
 
-    match read {
+    match result {
         Ok(length) => Ok(Some((length, record::claimed_sequence(&header)))),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {
             Ok(None)

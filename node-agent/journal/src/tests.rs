@@ -1,5 +1,5 @@
-//! Tests of the files, the search and the choice of what is sent. `tests/capture/journal.rs` has the
-//! tests with real programs.
+//! Tests for storage, search and the follower. See `tests/capture/journal.rs` for tests with real
+//! programs.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use tiercel_proto::v1::activity_ack::Outcome;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{JournalEntry, JournalMatches, OriginFields};
 
-use super::backlog::{self, Wanted};
+use super::backlog::{self, BacklogQuery};
 use super::config::JournalConfig;
 use super::entry::{encode_origin, gap, micros};
 use super::follower::Follower;
@@ -33,7 +33,7 @@ fn origin(user: &str) -> OriginFields {
     }
 }
 
-/// An exec in the process tree 1 of a login.
+/// An exec from a login, in process tree 1.
 fn exec(user: &str, time_unix_micros: u64, command: &str) -> JournalEntry {
     JournalEntry {
         time_unix_micros,
@@ -45,20 +45,23 @@ fn exec(user: &str, time_unix_micros: u64, command: &str) -> JournalEntry {
     }
 }
 
-/// Returns the command of each entry, or the reason of a gap.
-fn texts(entries: &[JournalEntry]) -> Vec<String> {
-    entries.iter().map(|it| it.texts().concat()).collect()
+/// Returns each entry's command line or gap reason.
+fn summaries(entries: &[JournalEntry]) -> Vec<String> {
+    entries
+        .iter()
+        .map(|entry| entry.searchable_fields().concat())
+        .collect()
 }
 
-/// A journal, normally of the smallest size.
-struct Files {
+/// A temporary journal, with the minimum size by default.
+struct TestJournal {
     store: Store,
     directory: TempDir,
-    /// A day ago, so that the entries of a test are in the past.
+    /// One day ago, so that test entries are in the past.
     start: u64,
 }
 
-impl Files {
+impl TestJournal {
     fn new() -> Self {
         Self::with_size(SIZE)
     }
@@ -86,8 +89,8 @@ impl Files {
         }
     }
 
-    /// Adds execs of a build, a thousand each second. Their random names compress badly.
-    fn build(&mut self, from: u64, count: u64) {
+    /// Adds 1,000 execs per second, with random arguments that compress poorly.
+    fn simulate_build(&mut self, from: u64, count: u64) {
         let name = |number| format!("cc {number}.c {:x}", rand::random::<u128>());
         let execs = (0..count).map(|number| exec("builder", from + number * 1_000, &name(number)));
         self.add(&Vec::from_iter(execs));
@@ -99,13 +102,13 @@ impl Files {
     }
 
     fn backlog(&self, user: &str, now: u64) -> Vec<JournalEntry> {
-        let wanted = Wanted {
+        let query = BacklogQuery {
             origin: encode_origin(&origin(user)),
             tree_pids: vec![1],
             began_micros: now,
             after_micros: 0,
         };
-        backlog::read(self.store.reader(), &wanted, now)
+        backlog::read(self.store.reader(), &query, now)
     }
 
     fn paths(&self) -> Vec<PathBuf> {
@@ -117,38 +120,39 @@ impl Files {
 }
 
 #[test]
-fn build_of_100_000_execs_erases_no_entry_of_another_origin() {
-    let mut files = Files::new();
-    files.add(&[exec("ann", files.start, "cat notes")]);
-    files.build(files.start + SECOND, 100_000);
+fn large_build_does_not_evict_other_origins() {
+    let mut journal = TestJournal::new();
+    journal.add(&[exec("ann", journal.start, "cat notes")]);
+    journal.simulate_build(journal.start + SECOND, 100_000);
 
-    let bytes: u64 = files
+    let bytes: u64 = journal
         .paths()
         .iter()
-        .map(|it| it.metadata().unwrap().len())
+        .map(|path| path.metadata().unwrap().len())
         .sum();
     assert!(bytes <= SIZE, "{bytes}");
-    assert_eq!(files.search("cat notes").origins.len(), 1);
+    assert_eq!(journal.search("cat notes").origins.len(), 1);
 
-    // The build has its share and its latest entries, and the search admits that it lacks the others.
-    let count = |text| files.search(text).origins.len();
+    // The build keeps its in-quota entries and its latest ones. The search reports the rest as a
+    // gap.
+    let count = |text| journal.search(text).origins.len();
     assert_eq!(["cc 7.c", "cc 20000.c", "cc 99999.c"].map(count), [1, 0, 1]);
-    assert!(files.search("cc 20000.c").has_gaps);
+    assert!(journal.search("cc 20000.c").has_gaps);
 }
 
 #[test]
-fn damaged_block_loses_only_itself_and_is_admitted() {
-    let mut files = Files::new();
-    files.build(files.start, 2_900);
-    let before = files.search("cc ");
+fn corrupt_block_is_skipped_and_reported() {
+    let mut journal = TestJournal::new();
+    journal.simulate_build(journal.start, 2_900);
+    let before = journal.search("cc ");
     assert_eq!((before.origins[0].entries, before.has_gaps), (2_900, false));
 
-    let oldest = &files.paths()[0];
+    let oldest = &journal.paths()[0];
     let mut bytes = fs::read(oldest).unwrap();
     bytes[100] ^= 1;
     fs::write(oldest, bytes).unwrap();
 
-    let after = files.search("cc ");
+    let after = journal.search("cc ");
     assert!(
         (1_500..2_900).contains(&after.origins[0].entries),
         "{after:?}"
@@ -158,42 +162,39 @@ fn damaged_block_loses_only_itself_and_is_admitted() {
 
 #[test]
 fn deleted_files_leave_a_gap() {
-    let mut files = Files::new();
+    let mut journal = TestJournal::new();
     let now = micros(now());
-    files.add(&[exec("ann", now - 2 * SECOND, "id")]);
-    fs::remove_dir_all(files.directory.path()).unwrap();
-    files.add(&[exec("ann", now - SECOND, "uname")]);
+    journal.add(&[exec("ann", now - 2 * SECOND, "id")]);
+    fs::remove_dir_all(journal.directory.path()).unwrap();
+    journal.add(&[exec("ann", now - SECOND, "uname")]);
 
     assert_eq!(
-        texts(&files.backlog("ann", now + SECOND)),
-        [
-            "uname",
-            "files of the journal were deleted by somebody else"
-        ]
+        summaries(&journal.backlog("ann", now + SECOND)),
+        ["uname", "journal files were deleted by another process"]
     );
 }
 
 #[test]
 fn deleted_segment_leaves_a_gap() {
-    let mut files = Files::new();
-    files.build(files.start, 2_900);
-    assert!(!files.search("cc ").has_gaps);
+    let mut journal = TestJournal::new();
+    journal.simulate_build(journal.start, 2_900);
+    assert!(!journal.search("cc ").has_gaps);
 
-    fs::remove_file(&files.paths()[0]).unwrap();
-    files
+    fs::remove_file(&journal.paths()[0]).unwrap();
+    journal
         .store
         .maintain(Instant::now() + Duration::from_hours(1))
         .unwrap();
-    assert!(files.search("cc ").has_gaps);
+    assert!(journal.search("cc ").has_gaps);
 }
 
 #[test]
-fn user_with_many_origins_and_long_commands_erases_no_entry_of_another_user() {
-    let mut files = Files::with_size(16 << 20);
-    let start = files.start;
-    files.add(&[exec("ann", start, "cat notes")]);
+fn user_with_many_origins_does_not_evict_other_users() {
+    let mut journal = TestJournal::with_size(16 << 20);
+    let start = journal.start;
+    journal.add(&[exec("ann", start, "cat notes")]);
 
-    // These entries take more than the size of the journal, even when they are compressed.
+    // These entries exceed the journal's size limit even when compressed.
     for job in 0..100 {
         let mut origin = origin("mallory");
         origin
@@ -206,34 +207,34 @@ fn user_with_many_origins_and_long_commands_erases_no_entry_of_another_user() {
                 ..exec("", start + SECOND + number, &String::from_iter(arguments))
             }
         });
-        files.add(&Vec::from_iter(noise));
+        journal.add(&Vec::from_iter(noise));
     }
 
-    let found = files.search("cat notes");
+    let found = journal.search("cat notes");
     assert_eq!((found.origins.len(), found.has_gaps), (1, true));
 }
 
 #[test]
-fn search_without_time_says_that_it_has_covered_nothing() {
-    let mut files = Files::new();
-    files.add(&[
-        gap(files.start, "first start"),
-        exec("ann", files.start + SECOND, "uname"),
+fn timed_out_search_reports_no_coverage() {
+    let mut journal = TestJournal::new();
+    journal.add(&[
+        gap(journal.start, "first start"),
+        exec("ann", journal.start + SECOND, "uname"),
     ]);
 
-    let complete = files.search("uname");
-    assert_eq!(complete.searched_since_unix_micros, files.start);
+    let complete = journal.search("uname");
+    assert_eq!(complete.searched_since_unix_micros, journal.start);
     assert!(!complete.has_gaps && !complete.truncated);
 
-    let late = search(files.store.reader(), "uname", Instant::now()).unwrap();
-    assert!(late.truncated && late.origins.is_empty());
-    assert!(late.searched_since_unix_micros > files.start + SECOND);
+    let timed_out = search(journal.store.reader(), "uname", Instant::now()).unwrap();
+    assert!(timed_out.truncated && timed_out.origins.is_empty());
+    assert!(timed_out.searched_since_unix_micros > journal.start + SECOND);
 }
 
 #[test]
-fn search_for_an_address_finds_the_logins_from_it() {
-    let mut files = Files::new();
-    let start = files.start;
+fn address_search_finds_logins() {
+    let mut journal = TestJournal::new();
+    let start = journal.start;
     let login = |address: &str, command| {
         let mut origin = origin("ann");
         origin
@@ -244,16 +245,16 @@ fn search_for_an_address_finds_the_logins_from_it() {
             ..exec("ann", start, command)
         }
     };
-    files.add(&[login("192.0.2.1", "id"), login("192.0.2.17", "uname")]);
+    journal.add(&[login("192.0.2.1", "id"), login("192.0.2.17", "uname")]);
 
-    let found = files.search("192.0.2.1").origins.into_iter();
+    let found = journal.search("192.0.2.1").origins.into_iter();
     let latest = Vec::from_iter(found.filter_map(|matches| matches.latest));
-    assert_eq!(texts(&latest), ["id"]);
+    assert_eq!(summaries(&latest), ["id"]);
 }
 
 #[test]
-fn addresses_and_domains_match_only_as_a_whole() {
-    for (needle, text, is_found) in [
+fn addresses_and_domains_match_whole_words() {
+    for (needle, text, should_match) in [
         ("192.0.2.1", "192.0.2.1:80", true),
         ("192.0.2.1", "192.0.2.17:80", false),
         ("192.0.2.1", "curl http://192.0.2.1/x", true),
@@ -266,19 +267,19 @@ fn addresses_and_domains_match_only_as_a_whole() {
         ("shado", "cat /etc/shadow", true),
     ] {
         assert_eq!(
-            Needle::new(needle).is_in(text),
-            is_found,
+            Needle::new(needle).matches(text),
+            should_match,
             "{needle} in {text}"
         );
     }
 }
 
 #[test]
-fn backlog_reaches_back_until_an_hour_of_quiet() {
-    let mut files = Files::new();
-    let start = files.start;
+fn backlog_stops_at_an_idle_hour() {
+    let mut journal = TestJournal::new();
+    let start = journal.start;
     let at = |minutes| start + minutes * MINUTE;
-    files.add(&[
+    journal.add(&[
         exec("ann", at(0), "yesterday's work"),
         gap(at(10), "a gap before the intrusion"),
         exec("ann", at(100), "id"),
@@ -289,7 +290,7 @@ fn backlog_reaches_back_until_an_hour_of_quiet() {
     ]);
 
     assert_eq!(
-        texts(&files.backlog("ann", at(200))),
+        summaries(&journal.backlog("ann", at(200))),
         [
             "id",
             "a gap during the intrusion",
@@ -300,25 +301,25 @@ fn backlog_reaches_back_until_an_hour_of_quiet() {
 }
 
 #[test]
-fn backlog_of_a_busy_origin_prefers_the_tree_that_has_alerted() {
-    let mut files = Files::new();
-    let start = files.start;
+fn full_backlog_prefers_the_alerting_tree() {
+    let mut journal = TestJournal::new();
+    let start = journal.start;
     let request = |number| JournalEntry {
         tree_pid: 2,
         ..exec("www", start + SECOND + number, "php")
     };
-    files.add(&[exec("www", start, "id")]);
-    files.add(&Vec::from_iter((0..1_500).map(request)));
+    journal.add(&[exec("www", start, "id")]);
+    journal.add(&Vec::from_iter((0..1_500).map(request)));
 
-    let backlog = texts(&files.backlog("www", start + MINUTE));
+    let backlog = summaries(&journal.backlog("www", start + MINUTE));
     assert_eq!(
         backlog[..3],
-        ["id", "earlier activity was too much to send", "php"]
+        ["id", "too much earlier activity to send", "php"]
     );
     assert_eq!(backlog.len(), backlog::ENTRIES_MAX + 1);
 }
 
-fn alert_of(user: &str, rule: &str, is_warning: bool) -> Trigger {
+fn trigger(user: &str, rule: &str, is_warning: bool) -> Trigger {
     Trigger {
         origin: origin(user),
         rule: rule.into(),
@@ -328,16 +329,16 @@ fn alert_of(user: &str, rule: &str, is_warning: bool) -> Trigger {
     }
 }
 
-/// Starts the origins that are due with the backlog `earlier`, and answers all messages with this
-/// outcome. Returns the texts of their entries.
+/// Starts any due origins with a one-entry backlog (`earlier`), and completes every message with
+/// `outcome`. Returns summaries of the entries sent.
 fn send(follower: &mut Follower, now: u64, outcome: Outcome) -> Vec<String> {
-    while let Some(wanted) = follower.advance(now) {
-        follower.start(&wanted.origin, vec![exec("", 1, "earlier")]);
+    while let Some(query) = follower.advance(now) {
+        follower.start(&query.origin, vec![exec("", 1, "earlier")]);
     }
 
     let mut sent = Vec::new();
     while let Some(activity) = follower.next_activity("web-1", now) {
-        sent.extend(texts(&activity.entries));
+        sent.extend(summaries(&activity.entries));
         follower.complete(outcome, now);
     }
     sent
@@ -346,23 +347,23 @@ fn send(follower: &mut Follower, now: u64, outcome: Outcome) -> Vec<String> {
 const NOTHING: [&str; 0] = [];
 
 #[test]
-fn origin_is_sent_from_its_first_warning_until_an_hour_after_its_last_alert() {
+fn follows_origin_from_first_warning_until_idle_timeout() {
     let mut follower = Follower::default();
-    follower.note_alert(alert_of("ann", "Notice", false), 0);
+    follower.handle_alert(trigger("ann", "Notice", false), 0);
     follower.offer(&[exec("ann", 0, "before the warning")]);
     assert_eq!(send(&mut follower, 0, Outcome::Stored), NOTHING);
 
-    follower.note_alert(alert_of("ann", "Shell", true), MINUTE);
+    follower.handle_alert(trigger("ann", "Shell", true), MINUTE);
     assert_eq!(send(&mut follower, MINUTE, Outcome::Stored), ["earlier"]);
 
-    follower.note_alert(alert_of("ann", "Notice", false), 50 * MINUTE);
+    follower.handle_alert(trigger("ann", "Notice", false), 50 * MINUTE);
     follower.offer(&[
         exec("ann", 100 * MINUTE, "id"),
         exec("bob", 100 * MINUTE, "other"),
     ]);
     assert_eq!(send(&mut follower, 100 * MINUTE, Outcome::Deferred), ["id"]);
 
-    // What was deferred is still sent after the end, but nothing new.
+    // After the idle timeout, deferred entries are still sent, but new ones aren't.
     follower.offer(&[exec("ann", 111 * MINUTE, "too late")]);
     assert_eq!(send(&mut follower, 111 * MINUTE, Outcome::Stored), ["id"]);
     assert_eq!(follower.advance(112 * MINUTE), None);
@@ -370,16 +371,16 @@ fn origin_is_sent_from_its_first_warning_until_an_hour_after_its_last_alert() {
 }
 
 #[test]
-fn silenced_rule_causes_few_attempts_and_hides_no_other_rule() {
+fn silenced_rule_backs_off_without_blocking_other_rules() {
     let mut follower = Follower::default();
     let mut attempts = 0;
     for second in 0..3_000 {
-        follower.note_alert(alert_of("ann", "Silenced", true), second * SECOND);
+        follower.handle_alert(trigger("ann", "Silenced", true), second * SECOND);
         attempts += send(&mut follower, second * SECOND, Outcome::NoIncident).len();
     }
     assert!((10..20).contains(&attempts), "{attempts}");
 
-    follower.note_alert(alert_of("ann", "Shell", true), 3_000 * SECOND);
+    follower.handle_alert(trigger("ann", "Shell", true), 3_000 * SECOND);
     assert_eq!(
         send(&mut follower, 3_000 * SECOND, Outcome::Stored),
         ["earlier"]
@@ -387,22 +388,22 @@ fn silenced_rule_causes_few_attempts_and_hides_no_other_rule() {
 }
 
 #[test]
-fn refusal_for_a_resolved_incident_does_not_end_the_next_one() {
+fn stale_rejection_does_not_affect_next_incident() {
     let mut follower = Follower::default();
-    follower.note_alert(alert_of("ann", "Shell", true), 0);
+    follower.handle_alert(trigger("ann", "Shell", true), 0);
     send(&mut follower, 0, Outcome::Stored);
 
     follower.offer(&[exec("ann", MINUTE, "id")]);
     follower.next_activity("web-1", MINUTE).unwrap();
-    follower.note_alert(alert_of("ann", "Shell", true), MINUTE);
+    follower.handle_alert(trigger("ann", "Shell", true), MINUTE);
     follower.complete(Outcome::NoIncident, MINUTE);
     assert_eq!(send(&mut follower, 2 * MINUTE, Outcome::Stored), ["id"]);
 }
 
 #[test]
-fn loop_hides_no_new_command_and_leaves_a_gap() {
+fn loop_is_rate_limited_without_hiding_new_commands() {
     let mut follower = Follower::default();
-    follower.note_alert(alert_of("ann", "Shell", true), MINUTE);
+    follower.handle_alert(trigger("ann", "Shell", true), MINUTE);
     send(&mut follower, MINUTE, Outcome::Stored);
 
     follower.offer(&vec![exec("ann", MINUTE, "true"); 5_000]);
@@ -411,15 +412,15 @@ fn loop_hides_no_new_command_and_leaves_a_gap() {
     assert_eq!((sent.len(), &*sent[1_000]), (1_001, "scp secrets away"));
     assert_eq!(
         send(&mut follower, 3 * MINUTE, Outcome::Stored),
-        ["the origin did too much, so 4000 entries were not sent"]
+        ["too much activity from this origin; 4000 entries were not sent"]
     );
 }
 
 #[test]
-fn origin_that_fills_the_queue_leaves_room_for_another() {
+fn one_origin_cannot_fill_the_queue() {
     let mut follower = Follower::default();
     for user in ["ann", "bob"] {
-        follower.note_alert(alert_of(user, "Shell", true), 0);
+        follower.handle_alert(trigger(user, "Shell", true), 0);
     }
     send(&mut follower, 0, Outcome::Stored);
 
@@ -430,26 +431,26 @@ fn origin_that_fills_the_queue_leaves_room_for_another() {
 }
 
 #[test]
-fn origin_that_is_given_up_for_others_says_so() {
+fn evicted_origin_sends_a_gap() {
     let mut follower = Follower::default();
     let start = 600 * MINUTE;
-    follower.note_alert(alert_of("ann", "Shell", true), start);
+    follower.handle_alert(trigger("ann", "Shell", true), start);
     send(&mut follower, start, Outcome::Stored);
 
     for user in 0..100 {
-        follower.note_alert(alert_of(&user.to_string(), "Shell", true), start + SECOND);
+        follower.handle_alert(trigger(&user.to_string(), "Shell", true), start + SECOND);
     }
     let sent = send(&mut follower, start + MINUTE, Outcome::Stored);
     assert_eq!(
         sent.iter()
-            .filter(|it| it.contains("too many incidents"))
+            .filter(|summary| summary.contains("too many incidents"))
             .count(),
         1
     );
 }
 
 #[test]
-fn commands_below_tmux_are_sent_whoever_is_logged_in() {
+fn tmux_commands_are_sent_regardless_of_active_logins() {
     let mut tmux = origin("ann");
     tmux.fields.insert("origin.name".into(), "tmux".into());
     let entry = JournalEntry {
@@ -462,9 +463,9 @@ fn commands_below_tmux_are_sent_whoever_is_logged_in() {
         .insert("origin.address".into(), "192.0.2.7".into());
     let warning = Trigger {
         origin: tmux.clone(),
-        ..alert_of("", "Shell", true)
+        ..trigger("", "Shell", true)
     };
-    follower.note_alert(warning, 0);
+    follower.handle_alert(warning, 0);
     send(&mut follower, 0, Outcome::Stored);
 
     follower.offer(&[entry]);
@@ -475,16 +476,16 @@ fn commands_below_tmux_are_sent_whoever_is_logged_in() {
 }
 
 #[test]
-fn restarted_agent_goes_on_where_the_cluster_has_stopped() {
+fn resumes_from_last_stored_entry_after_restart() {
     let mut follower = Follower::default();
-    follower.note_alert(alert_of("ann", "Shell", true), MINUTE);
+    follower.handle_alert(trigger("ann", "Shell", true), MINUTE);
     send(&mut follower, MINUTE, Outcome::Stored);
     follower.offer(&[exec("ann", 5 * MINUTE, "id")]);
     send(&mut follower, 5 * MINUTE, Outcome::Stored);
 
-    let wanted = Follower::resume(follower.progress())
+    let query = Follower::resume(follower.progress())
         .advance(9 * MINUTE)
         .unwrap();
-    assert_eq!(wanted.origin, encode_origin(&origin("ann")));
-    assert!((4 * MINUTE..5 * MINUTE).contains(&wanted.after_micros));
+    assert_eq!(query.origin, encode_origin(&origin("ann")));
+    assert!((4 * MINUTE..5 * MINUTE).contains(&query.after_micros));
 }

@@ -1,4 +1,4 @@
-//! The thread of the journal: builds entries, writes them, and passes activity to the uplink.
+//! The journal thread, which builds entries, writes them and passes activity to the uplink.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, OpenOptions};
@@ -17,7 +17,7 @@ use tiercel_agent_host::metrics::{counter, gauge};
 use tiercel_agent_uplink::UplinkHandle;
 use tiercel_detection::event::HashedFile;
 use tiercel_disk::{Durability, PRIVATE_FILE_MODE, write_atomically};
-use tiercel_health::LOSS_SHOWN;
+use tiercel_health::LOSS_WARNING_DURATION;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::activity_ack::Outcome;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -26,36 +26,36 @@ use tokio_util::sync::CancellationToken;
 use super::config::JournalConfig;
 use super::entry::{EntryBuilder, gap, json_line, micros};
 use super::follower::{Follower, Progress};
-use super::recorder::{Action, Observation, Queue, Waiting};
+use super::recorder::{Action, Batch, Observation, Queue};
 use super::store::Store;
 use super::{COMPONENT, Dependencies, backlog, lost_entries};
 
-/// The pause between two rounds of writing. If an intruder kills the agent, the events of about
-/// this period never reach the files.
-const ROUND_PAUSE: Duration = Duration::from_millis(100);
+/// The interval between write rounds. If an attacker kills the agent, roughly this much activity is
+/// lost.
+const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long an exec waits for its hashes, which can take seconds on an overloaded node. Later entries
-/// wait behind it, up to this many.
-const HASH_WAIT: Duration = Duration::from_secs(5);
+/// How long an exec waits for its hashes, which can take seconds on an overloaded node. Up to
+/// `HELD_MAX` later entries queue behind it.
+const HASH_TIMEOUT: Duration = Duration::from_secs(5);
 const HELD_MAX: usize = 512;
 
-/// Entries are built and written in steps of this many, which bounds their memory and the size of a
-/// segment.
-const STEP_ENTRIES_MAX: usize = 64;
+/// Entries are built and written in chunks of this size, which bounds memory usage and segment
+/// size.
+const CHUNK_ENTRIES_MAX: usize = 64;
 
-/// While events keep being lost, a gap entry is written at most this often for each reason.
-const GAP_PAUSE: Duration = Duration::from_secs(10);
+/// The minimum interval between gap entries with the same reason.
+const GAP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How often the progress of the followed origins is saved at most.
-const SAVE_PAUSE: Duration = Duration::from_secs(1);
+/// The minimum interval between saves of the follower's progress.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The file with that progress, in the directory of the journal.
-const FOLLOWED_FILE: &str = "followed.json";
+/// The follower's progress file, in the journal directory.
+const PROGRESS_FILE: &str = "followed.json";
 
-/// How the thread is, for the health component.
+/// The thread's status, for health reporting.
 #[derive(Debug)]
 pub(super) struct Status {
-    /// The end of the last round, and why the journal could not be written then.
+    /// When the last round finished, and its write error, if any.
     last_round: Mutex<(Instant, Option<String>)>,
     stopped: CancellationToken,
 }
@@ -103,19 +103,20 @@ pub(super) struct Writer {
     uplink: Option<UplinkHandle>,
     metrics: Metrics,
 
-    /// Observations that wait for a hash or behind one that does, each with the end of its wait.
+    /// Observations held until their own or an earlier observation's hashes are ready, with their
+    /// deadlines.
     held: VecDeque<(Observation, Instant)>,
     builder: EntryBuilder,
     store: Store,
-    /// Why the last write has failed.
+    /// The error from the last write, if it failed.
     write_error: Option<io::Error>,
-    /// The reasons of the losses since the last gaps, and when the next gaps may be written.
+    /// The loss reasons not yet recorded as gaps, and the earliest time to record them.
     losses: BTreeSet<&'static str>,
-    gaps_at: Instant,
+    next_gap_at: Instant,
 
     follower: Follower,
-    /// Receives the cluster's answer to the activity that was last passed to the uplink.
-    answer: Option<oneshot::Receiver<Outcome>>,
+    /// Receives the cluster's response to the message in flight.
+    response: Option<oneshot::Receiver<Outcome>>,
     saved: Vec<Progress>,
     saved_at: Instant,
 }
@@ -135,11 +136,11 @@ impl Writer {
             ),
             sent: counter(
                 "tiercel_agent_journal_entries_sent_total",
-                "Entries of the journal that the cluster has stored as the activity of an incident.",
+                "Journal entries that the cluster stored as incident activity.",
             ),
             disk_bytes: gauge(
                 "tiercel_agent_journal_disk_bytes",
-                "Size of the journal on disk, up to a minute ago.",
+                "Size of the journal on disk, updated at least once a minute.",
             ),
         };
 
@@ -155,9 +156,9 @@ impl Writer {
             store: Store::new(config),
             write_error: None,
             losses: BTreeSet::new(),
-            gaps_at: Instant::now(),
+            next_gap_at: Instant::now(),
             follower: Follower::default(),
-            answer: None,
+            response: None,
             saved: Vec::new(),
             saved_at: Instant::now(),
         }
@@ -167,16 +168,16 @@ impl Writer {
     pub(super) fn run(mut self) {
         self.write(&[gap(micros(now()), "the agent was not running")]);
 
-        // Without a readable file, an origin is followed again from its next warning.
-        let saved = fs::read(self.followed_path()).unwrap_or_default();
+        // If the file is unreadable, origins are picked up again on their next warning.
+        let saved = fs::read(self.progress_path()).unwrap_or_default();
         self.saved = serde_json::from_slice(&saved).unwrap_or_default();
         self.follower = Follower::resume(self.saved.clone());
 
         loop {
-            std::thread::sleep(ROUND_PAUSE);
-            let waiting = self.queue.take();
-            let is_last = waiting.is_closed;
-            self.run_round(waiting);
+            std::thread::sleep(ROUND_INTERVAL);
+            let batch = self.queue.take();
+            let is_last = batch.is_closed;
+            self.run_round(batch);
             if is_last {
                 break;
             }
@@ -184,47 +185,59 @@ impl Writer {
         self.status.stopped.cancel();
     }
 
-    fn run_round(&mut self, waiting: Waiting) {
+    fn run_round(&mut self, batch: Batch) {
         let round_at = Instant::now();
-        let deadline = round_at + HASH_WAIT;
-        self.held
-            .extend(waiting.observations.into_iter().map(|it| (it, deadline)));
-        self.write_held(round_at, waiting.is_closed);
-        self.write_gaps(waiting.overflowed, waiting.has_drops, round_at);
+        let deadline = round_at + HASH_TIMEOUT;
+        self.held.extend(
+            batch
+                .observations
+                .into_iter()
+                .map(|observation| (observation, deadline)),
+        );
+        self.write_held(round_at, batch.is_closed);
+        self.write_gaps(batch.overflowed, batch.has_drops, round_at);
 
         if self.uplink.is_some() {
-            for trigger in waiting.triggers {
-                self.follower.note_alert(trigger, micros(now()));
+            for trigger in batch.triggers {
+                self.follower.handle_alert(trigger, micros(now()));
             }
             self.send_activity();
-            if waiting.is_closed || round_at >= self.saved_at + SAVE_PAUSE {
+            if batch.is_closed || round_at >= self.saved_at + SAVE_INTERVAL {
                 self.save_progress(round_at);
             }
         }
 
         self.maintain_store(round_at);
 
-        let problem = self.write_error.as_ref().map(|error| self.describe(error));
+        let problem = self
+            .write_error
+            .as_ref()
+            .map(|error| self.describe_error(error));
         *self.status.last_round() = (Instant::now(), problem);
     }
 
     fn maintain_store(&mut self, round_at: Instant) {
         if let Err(error) = self.store.maintain(round_at) {
-            components().warn(COMPONENT, &self.describe(&error), LOSS_SHOWN);
+            components().warn(
+                COMPONENT,
+                &self.describe_error(&error),
+                LOSS_WARNING_DURATION,
+            );
         }
         self.metrics.disk_bytes.set(self.store.disk_bytes as f64);
     }
 
-    fn describe(&self, error: &io::Error) -> String {
+    fn describe_error(&self, error: &io::Error) -> String {
         let directory = self.config.directory.display();
-        format!("failed to write the journal in {directory}: {error}; check its disk")
+        format!("failed to write the journal in {directory}: {error}; check the disk")
     }
 
-    /// Writes the held observations in their order, up to the first one that still waits for a hash.
+    /// Writes held observations in order, stopping at the first one that is still waiting for a
+    /// hash.
     fn write_held(&mut self, round_at: Instant, is_last: bool) {
         let mut entries = Vec::new();
         while let Some((observation, deadline)) = self.held.front() {
-            let hashes = self.hashes_of(observation);
+            let hashes = self.cached_hashes(observation);
             let can_wait = round_at < *deadline && self.held.len() <= HELD_MAX && !is_last;
             if can_wait && hashes.contains(&Sha256::Pending) {
                 break;
@@ -238,16 +251,16 @@ impl Writer {
             entries.push(entry);
             self.held.pop_front();
 
-            if entries.len() >= STEP_ENTRIES_MAX {
+            if entries.len() >= CHUNK_ENTRIES_MAX {
                 self.write(&std::mem::take(&mut entries));
                 self.maintain_store(round_at);
             }
         }
         self.write(&entries);
-        self.held.shrink_to(STEP_ENTRIES_MAX);
+        self.held.shrink_to(CHUNK_ENTRIES_MAX);
     }
 
-    fn hashes_of(&self, observation: &Observation) -> [Sha256; 2] {
+    fn cached_hashes(&self, observation: &Observation) -> [Sha256; 2] {
         let is_exec = matches!(observation.action, Action::Exec);
         HashedFile::ALL.map(|file| {
             let cached = is_exec.then(|| self.hashes.cached(&observation.process, file));
@@ -257,34 +270,36 @@ impl Writer {
 
     fn write_gaps(&mut self, overflowed: u64, has_drops: bool, round_at: Instant) {
         if overflowed > 0 {
-            let reason = "the journal could not keep up with the events";
+            let reason = "the journal could not keep up with the event rate";
             lost_entries("overflow").increment(overflowed);
-            components().warn(COMPONENT, reason, LOSS_SHOWN);
+            components().warn(COMPONENT, reason, LOSS_WARNING_DURATION);
             self.losses.insert(reason);
         }
         if has_drops {
-            self.losses.insert("the kernel has dropped events");
+            self.losses.insert("the kernel dropped events");
         }
 
-        if !self.losses.is_empty() && round_at >= self.gaps_at {
-            self.gaps_at = round_at + GAP_PAUSE;
+        if !self.losses.is_empty() && round_at >= self.next_gap_at {
+            self.next_gap_at = round_at + GAP_INTERVAL;
             let reasons = std::mem::take(&mut self.losses).into_iter();
-            self.write(&Vec::from_iter(reasons.map(|it| gap(micros(now()), it))));
+            self.write(&Vec::from_iter(
+                reasons.map(|reason| gap(micros(now()), reason)),
+            ));
         }
     }
 
-    /// Passes entries to the files and to the followed origins.
+    /// Writes entries to disk and offers them to the follower.
     fn write(&mut self, entries: &[JournalEntry]) {
         if entries.is_empty() {
             return;
         }
         self.follower.offer(entries);
 
-        // If the previous write has failed, the files get a gap entry. The follower does not,
-        // because it has received all entries in memory.
-        let gap_of_disk = self.gap_of_disk();
-        let written = self.store.append(gap_of_disk.as_slice());
-        self.write_error = written.and_then(|()| self.store.append(entries)).err();
+        // If the previous write failed, record a gap on disk. The follower doesn't need one,
+        // because it received every entry in memory.
+        let write_error_gap = self.write_error_gap();
+        let result = self.store.append(write_error_gap.as_slice());
+        self.write_error = result.and_then(|()| self.store.append(entries)).err();
         if self.write_error.is_some() {
             lost_entries("disk_failed").increment(entries.len() as u64);
         } else {
@@ -294,11 +309,11 @@ impl Writer {
         if let Err(error) = self.write_json(entries) {
             lost_entries("json_file_failed").increment(entries.len() as u64);
             let reason = format!("failed to write journal.json_file: {error}");
-            components().warn(COMPONENT, &reason, LOSS_SHOWN);
+            components().warn(COMPONENT, &reason, LOSS_WARNING_DURATION);
         }
     }
 
-    fn gap_of_disk(&self) -> Option<JournalEntry> {
+    fn write_error_gap(&self) -> Option<JournalEntry> {
         let error = self.write_error.as_ref()?;
         let reason = format!("the journal could not be written: {error}");
         Some(gap(micros(now()), reason))
@@ -311,7 +326,7 @@ impl Writer {
         };
         let lines = entries
             .iter()
-            .map(|it| json_line(it, &self.config.hostname));
+            .map(|entry| json_line(entry, &self.config.hostname));
 
         let mut options = OpenOptions::new();
         let mut file = options
@@ -322,17 +337,17 @@ impl Writer {
         file.write_all(String::from_iter(lines).as_bytes())
     }
 
-    /// Reads one backlog if an origin needs it, and keeps one message on its way to the cluster.
+    /// Reads at most one backlog, and keeps one message in flight to the cluster.
     fn send_activity(&mut self) {
         let now_micros = micros(now());
-        if let Some(wanted) = self.follower.advance(now_micros) {
-            let mut entries = backlog::read(self.store.reader(), &wanted, now_micros);
-            entries.extend(self.gap_of_disk());
-            self.follower.start(&wanted.origin, entries);
+        if let Some(query) = self.follower.advance(now_micros) {
+            let mut entries = backlog::read(self.store.reader(), &query, now_micros);
+            entries.extend(self.write_error_gap());
+            self.follower.start(&query.origin, entries);
         }
 
-        if let Some(answer) = &mut self.answer {
-            let outcome = match answer.try_recv() {
+        if let Some(response) = &mut self.response {
+            let outcome = match response.try_recv() {
                 Ok(outcome) => outcome,
                 Err(TryRecvError::Closed) => Outcome::Deferred,
                 Err(TryRecvError::Empty) => return,
@@ -345,7 +360,7 @@ impl Writer {
             .follower
             .next_activity(&self.config.hostname, now_micros)
             .zip(self.uplink.as_ref());
-        self.answer = next.map(|(activity, uplink)| uplink.send_activity(activity));
+        self.response = next.map(|(activity, uplink)| uplink.send_activity(activity));
     }
 
     fn save_progress(&mut self, round_at: Instant) {
@@ -355,15 +370,19 @@ impl Writer {
             return;
         }
 
-        // After a failure, the file is written again in a second.
-        let json = serde_json::to_vec(&progress).expect("numbers and texts are valid JSON");
-        match write_atomically(&self.followed_path(), &json, Durability::Cached) {
+        // A failed save is retried a second later.
+        let json = serde_json::to_vec(&progress).expect("progress should serialize to JSON");
+        match write_atomically(&self.progress_path(), &json, Durability::Cached) {
             Ok(()) => self.saved = progress,
-            Err(error) => components().warn(COMPONENT, &self.describe(&error), LOSS_SHOWN),
+            Err(error) => components().warn(
+                COMPONENT,
+                &self.describe_error(&error),
+                LOSS_WARNING_DURATION,
+            ),
         }
     }
 
-    fn followed_path(&self) -> PathBuf {
-        self.config.directory.join(FOLLOWED_FILE)
+    fn progress_path(&self) -> PathBuf {
+        self.config.directory.join(PROGRESS_FILE)
     }
 }

@@ -8,31 +8,32 @@ use serde::{Deserialize, Serialize};
 use tiercel_detection::Rule;
 use tiercel_proto::response::{Action, Target};
 
-/// What this node permits, and what it does automatically.
+/// The node's allowed actions and automatic response policies.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ResponseConfig {
     pub settings: ResponderSettings,
     pub policies: Vec<Policy>,
 }
 
-/// What the responder may do. It gets these settings once, before the agent reads any input of others.
+/// Limits on what the responder can do. These are sent once, before the agent reads any untrusted
+/// input.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ResponderSettings {
     pub is_enforced: bool,
     pub actions: Vec<Action>,
-    /// Whether processes outside of containers can be targets.
-    pub permits_host: bool,
+    /// Whether processes outside containers can be targeted.
+    pub allows_host: bool,
     pub manual: Vec<Action>,
     pub protect: Protect,
     pub per_hour_max: usize,
     pub active_max: usize,
     pub duration: Duration,
-    /// The networks that stay reachable, each as an address and the length of its prefix.
+    /// Networks that remain reachable during isolation, as `(address, prefix_length)`.
     pub allowed_networks: Vec<(IpAddr, u8)>,
     pub directory: PathBuf,
 }
 
-/// What the operator has protected.
+/// Targets that the operator has exempted from response actions.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Protect {
     pub namespaces: Vec<String>,
@@ -44,16 +45,16 @@ pub struct Protect {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
     pub selector: RuleSelector,
-    /// The text of a valid condition.
+    /// The source of a validated condition.
     pub when: Option<String>,
-    /// In the order in which they are taken; never empty.
+    /// In execution order. Never empty.
     pub actions: Vec<Action>,
     pub target: Target,
     pub is_dry_run: bool,
 }
 
-/// Selects the rules to which a policy applies. There are no wildcards, so that a new rule cannot
-/// trigger an action merely because its name matches a pattern.
+/// Selects the rules that a policy applies to. Wildcards aren't supported, so a new rule can't
+/// trigger an action just because its name matches a pattern.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RuleSelector {
     Name(String),
@@ -64,14 +65,14 @@ impl RuleSelector {
     pub fn selects(&self, rule: &str, tags: &[tiercel_alert::Text]) -> bool {
         match self {
             Self::Name(name) => name == rule,
-            Self::Tag(wanted) => tags.iter().any(|tag| **tag == **wanted),
+            Self::Tag(tag_name) => tags.iter().any(|tag| **tag == **tag_name),
         }
     }
 }
 
 impl ResponseConfig {
-    /// Returns a warning for each policy that no alert of these rules can trigger.
-    pub fn idle_policies(&self, rules: &[Rule]) -> Vec<String> {
+    /// Returns a warning for each policy that none of these rules can trigger.
+    pub fn unused_policy_warnings(&self, rules: &[Rule]) -> Vec<String> {
         let active = || {
             rules
                 .iter()
@@ -82,9 +83,7 @@ impl ResponseConfig {
             .filter(|selector| !active().any(|rule| selector.selects(&rule.name, &rule.tags)))
             .map(|selector| {
                 let (RuleSelector::Name(name) | RuleSelector::Tag(name)) = selector;
-                format!(
-                    "the response policy for `{name}` matches no active rule about system calls"
-                )
+                format!("the response policy for `{name}` does not match any enabled syscall rule")
             })
             .collect()
     }

@@ -16,55 +16,55 @@ use tracing::{error, info};
 
 use super::config::ResponseConfig;
 use super::messages::{
-    self, Command, Decision, Entry, Greeting, ReplyNumber, Report, Request, Status, Verdict,
+    self, Command, Decision, Greeting, ReplyId, Report, Request, ResponseEntry, Status, Verdict,
 };
 use super::records::Records;
 use super::responder::{self, PROCESS_NAME};
 use super::{COMMAND, COMPONENT};
 
-/// How long the agent waits for the responder, which loads BPF programs first.
+/// How long to wait for the responder to start, which includes loading BPF programs.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Limit for the commands that wait for the responder.
+/// The command queue's capacity.
 const COMMANDS_MAX: usize = 256;
 
 static RESPONDER_PID: OnceLock<u32> = OnceLock::new();
 
-/// Returns the PID of the responder on the host, if it was started.
+/// Returns the responder's host PID, if it was started.
 pub fn responder_pid() -> Option<u32> {
     RESPONDER_PID.get().copied()
 }
 
-/// Reports that response is configured, but disabled.
+/// Reports that response is configured but had to be disabled.
 pub fn report_problem(problem: &str) {
-    error!(problem, "response is disabled, detection goes on");
+    error!(problem, "response is disabled; detection is unaffected");
     tiercel_agent_host::health::report_problem(
         COMPONENT,
         Some(format!("response is disabled: {problem}")),
     );
 }
 
-/// Why the responder made no decision. Users see the message after the name of the node.
+/// The reason that a request got no decision. Shown to users after the node name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ResponseError {
-    #[error("its version does not know this action")]
+    #[error("the agent's version does not support this action")]
     UnknownAction,
-    #[error("its version does not know this target")]
+    #[error("the agent's version does not support this target")]
     UnknownTarget,
-    #[error("that action is no longer active")]
+    #[error("the action is no longer active")]
     NotActive,
-    #[error("the responder has ended, and its actions were undone; restart the agent")]
+    #[error("the responder exited and its actions were undone; restart the agent")]
     Exited,
-    #[error("its responder is too busy")]
+    #[error("the responder is too busy")]
     Busy,
-    #[error("its responder does not answer")]
+    #[error("the responder is unresponsive")]
     Unresponsive,
     /// The deadline has passed, but the action may still take effect.
-    #[error("it has not finished yet; the log of the incident will have the result")]
+    #[error("the action has not finished yet; check the incident log for the result")]
     Pending,
 }
 
-/// A responder that is ready, before the agent has threads.
+/// A started responder whose connection threads haven't been spawned yet.
 #[derive(Debug)]
 pub struct ResponderProcess {
     config: ResponseConfig,
@@ -77,14 +77,14 @@ impl ResponderProcess {
     pub fn start(config: &ResponseConfig) -> anyhow::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
 
-        // The child is never reaped, so that no other process can get the PID whose events are ignored.
+        // Never reap the child. Events from its PID are ignored, so the PID must not be reused.
         let child = child_command(PROCESS_NAME, &COMMAND, OwnedFd::from(theirs)).spawn();
         drop(child.context("failed to start the responder")?);
 
         socket.set_read_timeout(Some(START_TIMEOUT))?;
         messages::send(&socket, &config.settings)?;
         let greeting: Greeting =
-            messages::receive(&socket).context("the responder does not answer")?;
+            messages::receive(&socket).context("no reply from the responder")?;
         let (pid, status) = match greeting {
             Greeting::Ready { pid, status } => (pid, status),
             Greeting::Failed { reason } => bail!(reason),
@@ -104,9 +104,9 @@ impl ResponderProcess {
         })
     }
 
-    /// Starts the threads of the connection.
+    /// Spawns the reader and writer threads.
     pub fn connect(self) -> std::io::Result<ResponderHandle> {
-        let (commands, queued) = bounded::<Command>(COMMANDS_MAX);
+        let (commands, receiver) = bounded::<Command>(COMMANDS_MAX);
         let handle = ResponderHandle {
             config: Arc::new(self.config),
             commands,
@@ -114,13 +114,13 @@ impl ResponderProcess {
                 status: Some(self.status),
                 ..Shared::default()
             })),
-            ended: CancellationToken::new(),
+            exited: CancellationToken::new(),
         };
 
         let socket = self.socket.try_clone()?;
         let writer = handle.clone();
         let thread = std::thread::Builder::new().name("response-out".to_owned());
-        thread.spawn(move || writer.write_commands(&socket, &queued))?;
+        thread.spawn(move || writer.write_commands(&socket, &receiver))?;
 
         let reader = handle.clone();
         let thread = std::thread::Builder::new().name("response-in".to_owned());
@@ -129,26 +129,26 @@ impl ResponderProcess {
     }
 }
 
-/// The connection to the responder. Clones share it.
+/// A cloneable handle to the responder connection.
 #[derive(Debug, Clone)]
 pub struct ResponderHandle {
     pub(super) config: Arc<ResponseConfig>,
     commands: Sender<Command>,
     shared: Arc<Mutex<Shared>>,
-    ended: CancellationToken,
+    exited: CancellationToken,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    /// `None` once the responder has ended.
+    /// `None` once the responder has exited.
     status: Option<Status>,
     is_stopping: bool,
     pub(super) records: Records,
-    /// A warning for each policy without a rule.
-    pub(super) idle_policies: Vec<String>,
-    /// The people who wait for an answer.
-    replies: HashMap<ReplyNumber, Sender<Record>>,
-    last_reply: ReplyNumber,
+    /// A warning for each policy that matches no rule.
+    pub(super) policy_warnings: Vec<String>,
+    /// Reply channels for in-flight user requests.
+    replies: HashMap<ReplyId, Sender<Record>>,
+    last_reply_id: ReplyId,
 }
 
 impl ResponderHandle {
@@ -156,13 +156,13 @@ impl ResponderHandle {
         self.shared.lock()
     }
 
-    /// Returns the latest status of the responder, or why there is none.
+    /// Returns the responder's latest status, or an error if it has exited.
     pub(super) fn status(&self) -> Result<Status, ResponseError> {
         self.shared().status.clone().ok_or(ResponseError::Exited)
     }
 
-    /// Records a decision that the agent has made itself.
-    pub(super) fn record(&self, entry: Entry) {
+    /// Records a decision that the agent made without the responder.
+    pub(super) fn record(&self, entry: ResponseEntry) {
         self.shared().records.add(entry, None, Instant::now());
     }
 
@@ -171,62 +171,66 @@ impl ResponderHandle {
         self.commands.try_send(command).is_ok()
     }
 
-    /// Queues a request of a policy, or records why that is not possible.
+    /// Queues a policy's request, or records a rejection if the queue is full.
     pub(super) fn submit(&self, request: Request) {
         let entry = request.entry.clone();
         if !self.try_send(Command::Act(Box::new(request))) {
-            self.record(entry.ending(Verdict::rejected("the responder is too busy")));
+            self.record(entry.with_verdict(Verdict::rejected("the responder is too busy")));
         }
     }
 
-    /// Sends a command, and waits for its record.
-    pub(super) fn ask(
+    /// Sends a command and waits for the resulting record.
+    pub(super) fn call(
         &self,
-        command: impl FnOnce(ReplyNumber) -> Command,
+        command: impl FnOnce(ReplyId) -> Command,
         deadline: Instant,
     ) -> Result<Record, ResponseError> {
         self.status()?;
-        let (reply, replied) = bounded(1);
-        let number = {
+        let (reply, receiver) = bounded(1);
+        let reply_id = {
             let mut shared = self.shared();
-            shared.last_reply += 1;
-            let number = shared.last_reply;
-            shared.replies.insert(number, reply);
-            number
+            shared.last_reply_id += 1;
+            let id = shared.last_reply_id;
+            shared.replies.insert(id, reply);
+            id
         };
 
-        let sent = self.commands.send_deadline(command(number), deadline);
-        let answer = sent.map_err(|_| ResponseError::Busy).and_then(|()| {
-            replied
+        let sent = self.commands.send_deadline(command(reply_id), deadline);
+        let result = sent.map_err(|_| ResponseError::Busy).and_then(|()| {
+            receiver
                 .recv_deadline(deadline)
                 .map_err(|_| ResponseError::Pending)
         });
-        self.shared().replies.remove(&number);
-        answer
+        self.shared().replies.remove(&reply_id);
+        result
     }
 
     /// Updates the health component.
     pub fn report_health(&self) {
         let mut problems = self
             .status()
-            .map_or_else(|error| vec![error.to_string()], |it| it.problems);
-        problems.extend_from_slice(&self.shared().idle_policies);
+            .map_or_else(|error| vec![error.to_string()], |status| status.problems);
+        problems.extend_from_slice(&self.shared().policy_warnings);
         let problem = (!problems.is_empty()).then(|| problems.join("; "));
         tiercel_agent_host::health::report_problem(COMPONENT, problem);
     }
 
-    /// Makes the responder undo its actions, and waits until it has reported that and exited.
+    /// Stops the responder and waits for it to undo its actions, report them and exit.
     pub async fn stop(&self) {
         self.shared().is_stopping = true;
         if self.try_send(Command::Stop) {
-            self.ended.cancelled().await;
+            self.exited.cancelled().await;
         }
     }
 
-    fn write_commands(&self, socket: &UnixStream, queued: &Receiver<Command>) {
-        for command in queued {
+    fn write_commands(&self, socket: &UnixStream, receiver: &Receiver<Command>) {
+        for command in receiver {
             if let (Err(_), Command::Act(request)) = (messages::send(socket, &command), command) {
-                self.record(request.entry.ending(Verdict::failed(ResponseError::Exited)));
+                self.record(
+                    request
+                        .entry
+                        .with_verdict(Verdict::failed(ResponseError::Exited)),
+                );
             }
         }
     }
@@ -234,9 +238,11 @@ impl ResponderHandle {
     fn read_reports(&self, socket: &UnixStream) {
         while let Ok(report) = messages::receive(socket) {
             match report {
-                Report::Decided(decision) => self.take_decision(*decision),
+                Report::Decision(decision) => self.handle_decision(*decision),
                 Report::Status(status) => self.shared().status = Some(status),
-                Report::BudgetUsedUp(reason) => self.shared().records.add_used_up_budget(reason),
+                Report::BudgetExhausted(reason) => {
+                    self.shared().records.set_budget_exhausted(reason)
+                }
             }
         }
 
@@ -246,14 +252,14 @@ impl ResponderHandle {
             shared.is_stopping
         };
         if !is_expected {
-            self.undo_actions_of_dead_responder();
+            self.undo_abandoned_actions();
         }
-        self.ended.cancel();
+        self.exited.cancel();
     }
 
-    fn take_decision(&self, decision: Decision) {
+    fn handle_decision(&self, decision: Decision) {
         let mut shared = self.shared();
-        if let Some(reply) = decision.reply.and_then(|it| shared.replies.remove(&it)) {
+        if let Some(reply) = decision.reply.and_then(|id| shared.replies.remove(&id)) {
             drop(reply.try_send(decision.entry.record.clone()));
         }
         if !decision.is_preview {
@@ -263,15 +269,15 @@ impl ResponderHandle {
         }
     }
 
-    /// Ends the pauses that a dead responder has left behind, and records that. Isolations end by
-    /// themselves when the responder exits, but a paused cgroup would stay frozen.
-    fn undo_actions_of_dead_responder(&self) {
+    /// Undoes and records any pauses that a dead responder left behind. Isolations are lifted
+    /// automatically when the responder exits, but a paused cgroup would remain frozen.
+    fn undo_abandoned_actions(&self) {
         error!("{}", ResponseError::Exited);
         match responder::undo_abandoned(&self.config.settings.directory) {
             Ok(entries) => entries.into_iter().for_each(|entry| self.record(entry)),
             Err(error) => error!(
                 error = format!("{error:#}"),
-                "failed to undo the actions of the responder"
+                "failed to undo the responder's actions"
             ),
         }
     }

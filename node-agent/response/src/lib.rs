@@ -1,21 +1,26 @@
-//! Response: kills, pauses or isolates what has caused an alert, and collects evidence about it.
+//! Response actions: kill, pause or isolate the source of an alert, or collect evidence from it.
 //!
-//! Response follows the event, and prevents nothing. It is off unless `agent.yaml` has the section
-//! `response`, and no message of the cluster can change that section.
+//! Actions run after the event, so they can't prevent it. Response is disabled unless `agent.yaml`
+//! has a `response` section, which the cluster can't change.
 //!
 //! ```text
-//! detection ─► Policies ─┐                    process "tiercel-respond": checks, acts, keeps the ledger
+//! detection ─► Policies ─┐              "tiercel-respond" process: checks, acts, keeps the ledger
 //!                        ├─► ResponderHandle ─────────────────────────►│
 //! cluster ───► manual ───┘         ▲◄──────────────────────────────────┘
 //!                                  └─► Records ─► detection, which sends them as alerts
 //! ```
 //!
-//! The agent knows who belongs to a target (`targets.rs`), but has no privilege to act. The
-//! *responder* (`responder/`) has that privilege, and no network. `messages.rs` is what the two
-//! exchange. Start reading at [`Policies::consider`], and then at `responder/mod.rs`.
+//! The agent knows which processes belong to a target (`targets.rs`) but doesn't have the
+//! privileges to act on them. The *responder* (`responder/`) has those privileges but no network
+//! access. `messages.rs` defines the protocol between them. Start with [`Policies::evaluate`], then
+//! read `responder/mod.rs`.
 //!
-//! Overflow policy: detection never waits for response. A request that finds no room is rejected, and
-//! each rejection is counted in a record.
+//! The responder checks each request and writes it to the ledger before acting. The resulting
+//! record reaches the cluster as a typed attachment to an alert, and is added to the incident's
+//! log.
+//!
+//! Overflow policy: detection never blocks on response. Requests are rejected when the queue is
+//! full, and every rejection is counted in a record.
 
 mod config;
 mod handle;
@@ -28,10 +33,10 @@ mod targets;
 
 pub use config::{Policy, Protect, ResponderSettings, ResponseConfig, RuleSelector};
 pub use handle::{ResponderHandle, ResponderProcess, ResponseError, report_problem, responder_pid};
-pub use policies::{Alerted, Policies};
-pub use responder::{list, obstacles, serve, undo_all, undo_leftovers};
+pub use policies::{AlertInfo, Policies};
+pub use responder::{list, preflight_errors, serve, undo_all, undo_leftovers};
 
-/// The command of the agent for response, and its hidden subcommand that calls [`serve`].
+/// The agent's response command and the hidden subcommand that calls [`serve`].
 pub const COMMAND: [&str; 2] = ["response", "serve"];
 
 /// The name of the health component.

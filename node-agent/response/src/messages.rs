@@ -1,5 +1,5 @@
-//! What the agent and the responder tell each other. The first message of the agent is the
-//! [`ResponderSettings`](crate::ResponderSettings), which the responder answers with a [`Greeting`].
+//! The protocol between the agent and the responder. The agent first sends
+//! [`ResponderSettings`](crate::ResponderSettings), and the responder replies with a [`Greeting`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,61 +37,61 @@ pub(super) enum Greeting {
 /// The fields of an origin, as in [`OriginFields`](tiercel_proto::v1::OriginFields).
 pub(super) type Origin = BTreeMap<String, String>;
 
-/// Matches an answer to the person who waits for it.
-pub(super) type ReplyNumber = u64;
+/// Correlates a reply with a user's request.
+pub(super) type ReplyId = u64;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Command {
     Act(Box<Request>),
     Undo {
-        /// Has the ID of the action, and names who asks.
+        /// Identifies the action and the requester.
         request: Box<Record>,
-        reply: ReplyNumber,
+        reply: ReplyId,
     },
-    /// This origin has raised an alert.
-    NoteOffender(Origin),
+    /// This origin raised an alert.
+    RecordOffender(Origin),
     Suspend(bool),
-    /// The agent has passed on the record with this receipt.
+    /// The agent has forwarded the record with this receipt.
     Confirm(u64),
-    /// Undoes the active actions, and exits.
+    /// Undoes all active actions and exits.
     Stop,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Report {
-    Decided(Box<Decision>),
+    Decision(Box<Decision>),
     Status(Status),
-    /// Says which limit was reached.
-    BudgetUsedUp(String),
+    /// Describes the limit that was reached.
+    BudgetExhausted(String),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Decision {
-    pub(super) entry: Entry,
-    pub(super) reply: Option<ReplyNumber>,
-    /// A preview is only an answer, and no record.
+    pub(super) entry: ResponseEntry,
+    pub(super) reply: Option<ReplyId>,
+    /// Previews are returned to the user but not recorded.
     pub(super) is_preview: bool,
-    /// The ledger keeps the record until the agent confirms this number.
+    /// The ledger keeps the record until the agent confirms this receipt.
     pub(super) receipt: Option<u64>,
 }
 
-/// A record, with the origin that decides its incident.
+/// A record and the origin that determines its incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(super) struct ResponseEntry {
     pub(super) record: Record,
     pub(super) origin: Origin,
 }
 
-impl Entry {
-    pub(super) fn ending(mut self, verdict: Verdict) -> Self {
+impl ResponseEntry {
+    pub(super) fn with_verdict(mut self, verdict: Verdict) -> Self {
         self.record.outcome = verdict.outcome;
         self.record.detail = verdict.detail;
-        self.record.shorten();
+        self.record.truncate();
         self
     }
 }
 
-/// How a request ends, and why.
+/// A request's outcome and the reason for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Verdict {
     pub(super) outcome: Outcome,
@@ -119,12 +119,12 @@ impl Verdict {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Request {
-    /// The record so far, with the action.
-    pub(super) entry: Entry,
+    /// The partially filled record, including the action.
+    pub(super) entry: ResponseEntry,
     pub(super) cause: Cause,
-    /// The process that has alerted, or that a person has chosen.
+    /// The process that raised the alert or that the user selected.
     pub(super) subject: Subject,
-    pub(super) reach: Reach,
+    pub(super) scope: ActionScope,
 }
 
 impl Request {
@@ -136,51 +136,52 @@ impl Request {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Cause {
     Policy {
-        /// The time of the event, in nanoseconds since boot.
+        /// The event's timestamp, in nanoseconds since boot.
         event_boot_ns: u64,
-        /// Why the request is only a dry run, if it is.
+        /// If set, the reason that the request is a dry run.
         dry_run: Option<String>,
     },
     User {
-        /// `run` and `issued_boot_ns` are the ticket, which the agent has issued with its offer and
-        /// the request has sent back. The responder refuses an old ticket, or one of another run.
+        /// `run` and `issued_boot_ns` form the ticket, which the agent issues with its capabilities
+        /// and the request echoes back. The responder rejects expired tickets and tickets from
+        /// another run.
         run: u64,
         issued_boot_ns: u64,
         is_preview: bool,
-        reply: ReplyNumber,
+        reply: ReplyId,
     },
 }
 
-/// What a request hits.
+/// The processes and cgroups that a request affects.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Reach {
-    /// The subject, for `collect`. The texts are masked.
+pub(super) enum ActionScope {
+    /// Only the subject, for `collect`. The strings are masked.
     Evidence {
-        /// A line for the subject and for each of its ancestors.
+        /// One line each for the subject and its ancestors.
         ancestors: String,
         script: Option<String>,
-        /// The effective user of the subject.
+        /// The subject's effective UID.
         user: u32,
     },
     /// These processes and their descendants.
     Processes(Vec<Instance>),
     Login {
         processes: Vec<Instance>,
-        /// The cgroups of its sessions that contain nothing else.
+        /// The session cgroups that contain only this login's processes.
         cgroups: Vec<String>,
     },
     /// The cgroup of a container or a pod.
     Container(String),
 }
 
-/// One process, although its PID may be reused.
+/// Identifies a process uniquely, even across PID reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Instance {
     pub(super) pid: u32,
     pub(super) started_boot_ns: u64,
 }
 
-/// A process as the agent has seen it. It may have exited or run another program by now.
+/// A process as the agent last saw it. It may have since exited or executed another program.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Subject {
     pub(super) instance: Instance,
@@ -189,40 +190,41 @@ pub(super) struct Subject {
     pub(super) container: Option<ContainerNames>,
 }
 
-/// What decides whether a process is protected. A process can choose none of it.
+/// The attributes that determine whether a process is protected. A process can't spoof any of them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) pid: u32,
     pub(super) exe_path: String,
-    /// Whether `exe_path` is a path of the host, and not one in a container or in a user's own mounts.
-    pub(super) is_of_host: bool,
+    /// Whether `exe_path` is a host path, as opposed to a path in a container or a user's private
+    /// mounts.
+    pub(super) is_on_host: bool,
     pub(super) is_root: bool,
     /// Whether the process descends from the agent, as its helpers and their workers do.
-    pub(super) is_below_agent: bool,
-    /// Whether the process is an SSH server that has a connection, and does not listen.
+    pub(super) is_agent_descendant: bool,
+    /// Whether the process is an SSH server that handles a connection instead of listening.
     pub(super) serves_connection: bool,
-    /// Whether the process has executed no program since its fork.
+    /// Whether the process hasn't called exec since it was forked.
     pub(super) is_fork: bool,
     pub(super) cgroup: String,
 }
 
-/// The names by which a container can be protected. They are `None` until the runtime has told them.
+/// The names that a container can be protected by. They're `None` until the runtime reports them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct ContainerNames {
     pub(super) namespace: Option<String>,
     pub(super) image: Option<String>,
 }
 
-/// The state of the responder, which it reports after each change.
+/// The responder's state, which it reports after every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Status {
-    /// Random, and new at each start.
+    /// A random ID generated at startup.
     pub(super) run: u64,
     pub(super) is_suspended: bool,
-    /// Why all requests are dry runs now, if they are.
+    /// If set, the reason that all requests are currently dry runs.
     pub(super) dry_run: Option<String>,
-    /// What keeps permitted actions from working.
+    /// Problems that prevent allowed actions from working.
     pub(super) problems: Vec<String>,
-    /// The pauses and isolations, each with its end in nanoseconds since boot.
-    pub(super) active: Vec<(Entry, u64)>,
+    /// Active pauses and isolations, with their expiration times in nanoseconds since boot.
+    pub(super) active: Vec<(ResponseEntry, u64)>,
 }

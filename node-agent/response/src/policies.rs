@@ -1,4 +1,4 @@
-//! Turns alerts into requests, as the policies of the node say. This runs on the thread of detection.
+//! Turns alerts into requests according to the node's policies. Runs on the detection thread.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tiercel_agent_capture::Scope;
 use tiercel_agent_enrich::Enricher;
 use tiercel_agent_host::clock::now;
-use tiercel_agent_journal::{have_same_origin, origin_of};
+use tiercel_agent_journal::{have_same_origin, process_origin};
 use tiercel_agent_uplink::{BundleExchange, Outgoing};
 use tiercel_alert::{Alert, Redactor, TokenBucket};
 use tiercel_detection::condition::{Condition, DEPTH_MAX};
@@ -26,28 +26,28 @@ use super::messages::{Cause, Command, Origin, Request, Verdict};
 use super::records::{self, Release};
 use super::targets::Suspect;
 
-/// Limits for the alerts that lead to requests, for each policy. Each costs a pass over the process table.
+/// The per-policy rate limit for matches. Each match requires a scan of the process table.
 const MATCHES_PER_SECOND: f64 = 20.0;
 const MATCHES_BURST: f64 = 100.0;
 
-/// The responder is told again about an origin that keeps alerting after this time.
-const OFFENDER_PAUSE: Duration = Duration::from_mins(10);
+/// How often to remind the responder about an origin that keeps alerting.
+const OFFENDER_REFRESH_INTERVAL: Duration = Duration::from_mins(10);
 const OFFENDERS_MAX: usize = 1_024;
 
-/// The rules of a failed bundle are active for a moment after the end of its canary period.
-const AFTER_CANARY_PERIOD: Duration = Duration::from_secs(10);
+/// A failed bundle's rules remain active briefly after its canary period ends.
+const CANARY_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// A record is confirmed this long after it was sent, when the spool has it.
+/// The delay before confirming a sent record, which gives it time to reach the spool.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(1);
 
-/// An alert with what response needs to know about its event.
+/// An alert and the event details needed to respond to it.
 #[derive(Debug, Clone, Copy)]
-pub struct Alerted<'a> {
+pub struct AlertInfo<'a> {
     pub alert: &'a Alert,
     pub process: &'a Arc<Process>,
     pub lineage: &'a Arc<[Arc<Process>]>,
     pub trust: Trust,
-    /// The time of the event, in nanoseconds since boot.
+    /// The event's timestamp, in nanoseconds since boot.
     pub boot_ns: u64,
 }
 
@@ -55,10 +55,10 @@ pub struct Alerted<'a> {
 struct CompiledPolicy {
     policy: Policy,
     when: Option<Condition>,
-    matches: TokenBucket,
+    rate_limiter: TokenBucket,
 }
 
-/// The part of response that sees each alert.
+/// Evaluates response policies against every alert.
 #[derive(Debug)]
 pub struct Policies {
     responder: ResponderHandle,
@@ -70,10 +70,10 @@ pub struct Policies {
     bundles: Option<BundleExchange>,
     canary_period_seen_at: Option<Instant>,
 
-    /// When the responder was last told about each origin, and the process of the latest alert.
+    /// When each origin was last reported to the responder, and the most recent process to alert.
     offenders: HashMap<Origin, Instant>,
     latest_offender: Option<(Arc<Process>, Instant)>,
-    /// The receipts of the records that were sent, each with the time to confirm it.
+    /// Receipts for sent records, and when to confirm them.
     unconfirmed: Vec<(u64, Instant)>,
 }
 
@@ -92,7 +92,7 @@ impl Policies {
             when: policy.when.as_ref().map(|text| {
                 Condition::compile(text, DEPTH_MAX).expect("the configuration was validated")
             }),
-            matches: TokenBucket::new(MATCHES_PER_SECOND, MATCHES_BURST),
+            rate_limiter: TokenBucket::new(MATCHES_PER_SECOND, MATCHES_BURST),
         };
 
         Self {
@@ -109,16 +109,16 @@ impl Policies {
         }
     }
 
-    /// Warns of the policies that these rules cannot trigger.
+    /// Warns about policies that these rules can't trigger.
     pub fn set_rules(&mut self, rules: &RuleSet) {
-        let warnings = self.responder.config.idle_policies(rules.rules());
+        let warnings = self.responder.config.unused_policy_warnings(rules.rules());
         for warning in &warnings {
             warn!("{warning}");
         }
-        self.responder.shared().idle_policies = warnings;
+        self.responder.shared().policy_warnings = warnings;
     }
 
-    /// Returns whether the cluster has suspended response, or `None` if the responder has ended.
+    /// Returns whether the cluster has suspended response, or `None` if the responder has exited.
     pub fn is_suspended(&self) -> Option<bool> {
         self.responder
             .status()
@@ -126,32 +126,32 @@ impl Policies {
             .map(|status| status.is_suspended)
     }
 
-    /// Requests the actions of the first policy that matches an alert. This never blocks.
-    pub fn consider(&mut self, alerted: Alerted<'_>, enricher: &Enricher) {
-        // An alert about the state of a correlation has no process.
-        if alerted.alert.processes.is_empty() {
+    /// Requests the actions from the first policy that matches an alert. Never blocks.
+    pub fn evaluate(&mut self, info: AlertInfo<'_>, enricher: &Enricher) {
+        // Alerts about correlation state have no process.
+        if info.alert.processes.is_empty() {
             return;
         }
-        self.note_offender(alerted.process);
+        self.record_offender(info.process);
 
-        let Some((policy, doubt)) = self.find_policy(alerted) else {
+        let Some((policy, veto)) = self.find_policy(info) else {
             return;
         };
         let cause = Cause::Policy {
-            event_boot_ns: alerted.boot_ns,
-            dry_run: self.dry_run_of(&policy),
+            event_boot_ns: info.boot_ns,
+            dry_run: self.dry_run_reason(&policy),
         };
         let suspect = Suspect {
-            process: alerted.process,
-            lineage: alerted.lineage,
+            process: info.process,
+            lineage: info.lineage,
             redactor: self.redactor.as_ref(),
             protect: &self.responder.config.settings.protect,
         };
 
         let mut table = Vec::new();
-        if doubt.is_none() {
+        if veto.is_none() {
             table = enricher.processes_in_scope();
-            table.retain(|process| self.scope.permits_cgroup(&process.cgroup));
+            table.retain(|process| self.scope.may_include_cgroup(&process.cgroup));
         }
 
         for action in policy.actions {
@@ -161,34 +161,34 @@ impl Policies {
                 policy.target
             };
             let id = format!("{:016x}", rand::random::<u64>());
-            let rule = alerted.alert.rule.to_string();
+            let rule = info.alert.rule.to_string();
             let record = Record::new(id, action, Requester::Policy { rule });
             let entry = suspect.entry(record, target);
 
-            let selected = match &doubt {
+            let result = match &veto {
                 Some(reason) => Err(Verdict::rejected(reason)),
                 None => suspect
                     .select(action, target, &table)
                     .map_err(Verdict::from),
             };
-            match selected {
+            match result {
                 Ok(selection) => self.responder.submit(Request {
                     entry,
                     cause: cause.clone(),
                     subject: suspect.subject(),
-                    reach: selection.reach,
+                    scope: selection.scope,
                 }),
-                Err(verdict) => self.responder.record(entry.ending(verdict)),
+                Err(verdict) => self.responder.record(entry.with_verdict(verdict)),
             }
         }
     }
 
-    /// Returns the first policy that matches, and the reason why it must not act if there is one.
-    fn find_policy(&mut self, alerted: Alerted<'_>) -> Option<(Policy, Option<String>)> {
-        let Alert { rule, tags, .. } = alerted.alert;
-        let container = alerted.process.container.as_deref();
-        let is_in_pod = container.is_some_and(|it| it.pod_name.is_some());
-        let mut doubt = doubt_about(alerted);
+    /// Returns the first matching policy and, if it must not act, the reason.
+    fn find_policy(&mut self, info: AlertInfo<'_>) -> Option<(Policy, Option<String>)> {
+        let Alert { rule, tags, .. } = info.alert;
+        let container = info.process.container.as_deref();
+        let is_in_pod = container.is_some_and(|container| container.pod_name.is_some());
+        let mut veto = veto_reason(info);
 
         for compiled in &mut self.policies {
             if !compiled.policy.selector.selects(rule, tags) {
@@ -196,39 +196,39 @@ impl Policies {
             }
 
             if let Some(when) = &mut compiled.when {
-                let event = event_of(alerted);
+                let event = synthetic_event(info);
                 let view = EventView::new(&event, &self.context);
-                let holds = when.holds(&view);
+                let is_match = when.holds(&view);
 
-                // In a pod, a condition can be false only because metadata is still missing. A
-                // later, possibly harsher policy must not act instead, so the missing field is a
-                // doubt even if this policy does not match.
-                if holds || is_in_pod {
-                    doubt = doubt.or_else(|| missing_field(when, &view, alerted.process));
+                // In a pod, a condition may be false just because metadata hasn't arrived yet. A
+                // later, possibly harsher policy must not act instead, so a missing field vetoes
+                // the action even if this policy doesn't match.
+                if is_match || is_in_pod {
+                    veto = veto.or_else(|| missing_field(when, &view, info.process));
                 }
-                if !holds {
+                if !is_match {
                     continue;
                 }
             }
 
-            if doubt.is_none() && !compiled.matches.take(now()) {
-                doubt = Some("the policy matches too many alerts".to_owned());
+            if veto.is_none() && !compiled.rate_limiter.take(now()) {
+                veto = Some("the policy matched too many alerts".to_owned());
             }
-            return Some((compiled.policy.clone(), doubt));
+            return Some((compiled.policy.clone(), veto));
         }
         None
     }
 
-    fn dry_run_of(&mut self, policy: &Policy) -> Option<String> {
+    fn dry_run_reason(&mut self, policy: &Policy) -> Option<String> {
         if policy.is_dry_run {
-            return Some("the policy is a dry run".to_owned());
+            return Some("the policy is in dry-run mode".to_owned());
         }
-        self.watch_canary_period()
+        self.poll_canary_period()
             .then(|| "a rule bundle is in its canary period".to_owned())
     }
 
-    /// Returns whether the active rules may be those of a bundle in its canary period.
-    fn watch_canary_period(&mut self) -> bool {
+    /// Returns whether the active rules might come from a bundle in its canary period.
+    fn poll_canary_period(&mut self) -> bool {
         if self
             .bundles
             .as_ref()
@@ -237,18 +237,19 @@ impl Policies {
             self.canary_period_seen_at = Some(Instant::now());
         }
         self.canary_period_seen_at
-            .is_some_and(|at| at.elapsed() < AFTER_CANARY_PERIOD)
+            .is_some_and(|at| at.elapsed() < CANARY_GRACE_PERIOD)
     }
 
-    /// Tells the responder that the origin of a process has alerted, which lets people act on it.
-    fn note_offender(&mut self, process: &Arc<Process>) {
+    /// Notifies the responder that a process's origin raised an alert, which allows users to act on
+    /// it.
+    fn record_offender(&mut self, process: &Arc<Process>) {
         if self.responder.config.settings.manual.is_empty() {
             return;
         }
 
-        // If the previous alert had the same origin, the responder has been told already. This
-        // shortcut saves building the origin for most alerts of a flood.
-        let is_recent = |at: &Instant| at.elapsed() < OFFENDER_PAUSE;
+        // Fast path for alert floods: skip building the origin if it was already reported for the
+        // previous alert.
+        let is_recent = |at: &Instant| at.elapsed() < OFFENDER_REFRESH_INTERVAL;
         if let Some((latest, at)) = &self.latest_offender
             && is_recent(at)
             && have_same_origin(latest, process)
@@ -256,11 +257,11 @@ impl Policies {
             return;
         }
 
-        let origin = origin_of(process, self.redactor.as_ref()).fields;
+        let origin = process_origin(process, self.redactor.as_ref()).fields;
         if !self.offenders.get(&origin).is_some_and(is_recent) {
             if !self
                 .responder
-                .try_send(Command::NoteOffender(origin.clone()))
+                .try_send(Command::RecordOffender(origin.clone()))
             {
                 return;
             }
@@ -273,22 +274,22 @@ impl Policies {
     }
 
     /// Returns the alerts that carry new records. Must be called several times a second.
-    pub fn take_records(&mut self, has_waiting_alerts: bool) -> Vec<Outgoing> {
-        self.watch_canary_period();
+    pub fn take_records(&mut self, has_pending_alerts: bool) -> Vec<Outgoing> {
+        self.poll_canary_period();
 
         let now = Instant::now();
         let responder = &self.responder;
         self.unconfirmed
             .retain(|(receipt, at)| now < *at || !responder.try_send(Command::Confirm(*receipt)));
 
-        self.release(if has_waiting_alerts {
+        self.release(if has_pending_alerts {
             Release::Overdue
         } else {
             Release::Due
         })
     }
 
-    /// Returns the alerts of all remaining records.
+    /// Returns alerts for all remaining records.
     pub fn finish(&mut self) -> Vec<Outgoing> {
         self.release(Release::All)
     }
@@ -300,7 +301,7 @@ impl Policies {
         let mut alerts = Vec::new();
         for (entry, receipt) in records.take(release, now) {
             self.unconfirmed
-                .extend(receipt.map(|it| (it, now + CONFIRMATION_DELAY)));
+                .extend(receipt.map(|receipt| (receipt, now + CONFIRMATION_DELAY)));
             alerts.push(records::to_outgoing(
                 entry,
                 &self.context,
@@ -312,44 +313,46 @@ impl Policies {
     }
 }
 
-/// Returns why an alert is not certain enough for an automatic action: data of its event is missing
-/// or could be forged. With the true data, an exception of the rule might have prevented the alert.
-fn doubt_about(alerted: Alerted<'_>) -> Option<String> {
-    // Any user can name a cgroup like a container, and must not escape all policies that way.
-    let is_believed = !is_managed_by_user(&alerted.process.cgroup);
-    let container = alerted.process.container.as_deref().filter(|_| is_believed);
+/// Returns a reason not to act automatically if the event's data is missing or could be forged. The
+/// real data might have matched one of the rule's exceptions.
+fn veto_reason(info: AlertInfo<'_>) -> Option<String> {
+    // Any user can give a cgroup a container-like name. That must not let them evade all policies.
+    let is_trusted = !is_managed_by_user(&info.process.cgroup);
+    let container = info.process.container.as_deref().filter(|_| is_trusted);
 
-    let reason = if container.is_some_and(|it| it.image_repository.is_none()) {
-        "the metadata of the container is missing"
-    } else if alerted
+    let reason = if container.is_some_and(|container| container.image_repository.is_none()) {
+        "container metadata is missing"
+    } else if info
         .alert
         .field(FieldId::EvtIsIncomplete.field().name)
         .is_some()
     {
         "the event is incomplete"
-    } else if alerted.trust == Trust::User {
-        "the process could have changed the values of the event (evt.trust=user)"
+    } else if info.trust == Trust::User {
+        "the process could have tampered with the event's values (evt.trust=user)"
     } else {
         return None;
     };
     Some(reason.to_owned())
 }
 
-/// Returns a reason not to act if the condition `when` tests a field that has no value. A
-/// comparison with a missing value is false, so its negation would hold for the wrong reason. A
-/// missing label is no such reason, provided that the labels are known.
+/// Returns a reason not to act if `when` tests a field that has no value. Comparisons with a
+/// missing value are false, so their negation would match by accident. A missing label is fine as
+/// long as the labels have been loaded.
 fn missing_field(when: &Condition, view: &EventView<'_>, process: &Process) -> Option<String> {
     let container = process.container.as_deref();
-    let knows_labels = |class| {
+    let labels_loaded = |class| {
         if class == Class::Kubernetes {
-            container.is_some_and(|it| !it.pod_objects.is_empty())
+            container.is_some_and(|container| !container.pod_objects.is_empty())
         } else {
-            container.is_none_or(|it| it.pod_name.is_none() || it.pod_labels.is_some())
+            container.is_none_or(|container| {
+                container.pod_name.is_none() || container.pod_labels.is_some()
+            })
         }
     };
 
     let missing = when.fields().into_iter().find(|field| {
-        let may_be_missing = field.argument != Argument::None && knows_labels(field.field().class);
+        let may_be_missing = field.argument != Argument::None && labels_loaded(field.field().class);
         !may_be_missing && view.value(field).is_none()
     })?;
     Some(format!(
@@ -358,19 +361,19 @@ fn missing_field(when: &Condition, view: &EventView<'_>, process: &Process) -> O
     ))
 }
 
-/// Returns an event with nothing but the process, which is all that `when` can test.
-fn event_of(alerted: Alerted<'_>) -> Event {
+/// Builds an event that contains only the process, which is all that `when` can test.
+fn synthetic_event(info: AlertInfo<'_>) -> Event {
     Event {
         number: 0,
-        time: alerted.alert.time,
+        time: info.alert.time,
         cpu: 0,
         kind: kinds::CLOSE,
         via: SyscallInterface::default(),
-        trust: alerted.trust,
-        thread_id: alerted.process.pid,
-        virtual_thread_id: alerted.process.virtual_pid,
-        process: Arc::clone(alerted.process),
-        lineage: Arc::clone(alerted.lineage),
+        trust: info.trust,
+        thread_id: info.process.pid,
+        virtual_thread_id: info.process.virtual_pid,
+        process: Arc::clone(info.process),
+        lineage: Arc::clone(info.lineage),
         result: None,
         parameters: Parameters::default(),
         fd: None,

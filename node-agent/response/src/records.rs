@@ -1,7 +1,7 @@
-//! The records on their way to detection, which sends them as alerts.
+//! Queues response records for detection, which sends them as alerts.
 //!
-//! Overflow policy: decisions without an effect are summarised. The first of its kind is recorded at
-//! once, and those that follow within a minute are one further record with their number.
+//! Overflow policy: decisions that had no effect are summarized. The first of each kind is recorded
+//! immediately, and repeats within the next minute are combined into one record with a count.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,72 +16,72 @@ use tiercel_detection::OutputContext;
 use tiercel_proto::response::{Action, Outcome, Record, Requester};
 use tracing::info;
 
-use super::messages::{Entry, Origin};
+use super::messages::{Origin, ResponseEntry};
 
 /// The rule and source of the alert that describes a record.
 const RULE: &str = "Tiercel response";
 const SOURCE: &str = "response";
 
-const BUDGET_RULE: &str = "Tiercel response budget used up";
+const BUDGET_RULE: &str = "Tiercel response budget exhausted";
 
 const SUMMARY_PERIOD: Duration = Duration::from_mins(1);
 
-/// Limit for the kinds of decisions that are summarised separately. Beyond it, decisions of further
-/// kinds share one summary if they have the same action and result.
-const KINDS_MAX: usize = 128;
+/// The maximum number of separate summaries. Beyond this, decisions are grouped only by action and
+/// outcome.
+const SUMMARIES_MAX: usize = 128;
 
-/// Limit for the records that wait for detection.
-const WAITING_MAX: usize = 1_024;
+/// The maximum number of records queued for detection.
+const PENDING_MAX: usize = 1_024;
 
-/// A record waits at most this long for the alert that has caused it.
+/// How long a record can wait for the alert that triggered it.
 const ALERT_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// What decisions must share to be summarised.
+/// Decisions with the same key are summarized together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Kind {
+struct SummaryKey {
     action: Action,
     outcome: Outcome,
     origin: Origin,
-    /// The rule of a policy, or the ID of a person's request.
+    /// The policy's rule or the user request's ID.
     cause: String,
     detail: String,
 }
 
 #[derive(Debug)]
 struct Summary {
-    began_at: Instant,
-    /// The latest of the repetitions, with their number as its count.
-    repeated: Option<Entry>,
+    started_at: Instant,
+    /// The most recent repeat, with its count set to the number of repeats.
+    repeated: Option<ResponseEntry>,
 }
 
 #[derive(Debug)]
-struct Waiting {
-    entry: Entry,
+struct PendingRecord {
+    entry: ResponseEntry,
     receipt: Option<u64>,
-    since: Instant,
+    queued_at: Instant,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Records {
-    waiting: Vec<Waiting>,
-    summaries: BTreeMap<Kind, Summary>,
-    /// Which limit of the budget was reached. It is set until `take_budget_alert` raises the alert.
-    used_up_budget: Option<String>,
+    pending: Vec<PendingRecord>,
+    summaries: BTreeMap<SummaryKey, Summary>,
+    /// The budget limit that was reached. Cleared when `take_budget_alert` raises the alert.
+    exhausted_budget: Option<String>,
 }
 
-/// Which records may leave.
+/// Selects which records to release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Release {
-    /// Only the records that have waited for `ALERT_WAIT_MAX`. This applies while alerts wait for
-    /// their hashes: a record must follow its alert, because the cluster needs the incident first.
+    /// Only records that have waited for `ALERT_WAIT_MAX`. Used while alerts are waiting for
+    /// hashes. A record must follow its alert because the cluster needs the incident first.
     Overdue,
     Due,
-    /// The agent stops.
+    /// Used at shutdown.
     All,
 }
 
 impl Records {
-    pub(super) fn add(&mut self, entry: Entry, receipt: Option<u64>, now: Instant) {
+    pub(super) fn add(&mut self, entry: ResponseEntry, receipt: Option<u64>, now: Instant) {
         let Record {
             action, outcome, ..
         } = entry.record;
@@ -90,21 +90,21 @@ impl Records {
         counter_with("tiercel_agent_responses_total", description, &labels).increment(1);
 
         let is_routine = receipt.is_none() && !outcome.has_effect();
-        if is_routine && self.summarise(&entry, now) {
+        if is_routine && self.summarize(&entry, now) {
             return;
         }
         self.enqueue(entry, receipt, now);
     }
 
-    pub(super) fn add_used_up_budget(&mut self, reason: String) {
-        self.used_up_budget = Some(reason);
+    pub(super) fn set_budget_exhausted(&mut self, reason: String) {
+        self.exhausted_budget = Some(reason);
     }
 
-    /// Counts a decision in the summary of its kind. Returns false if the decision is the first of
-    /// its kind, which the caller must record in full.
-    fn summarise(&mut self, entry: &Entry, now: Instant) -> bool {
+    /// Adds a decision to its summary. Returns `false` if it's the first of its kind, which the
+    /// caller must record in full.
+    fn summarize(&mut self, entry: &ResponseEntry, now: Instant) -> bool {
         let record = &entry.record;
-        let mut kind = Kind {
+        let mut key = SummaryKey {
             action: record.action,
             outcome: record.outcome,
             origin: entry.origin.clone(),
@@ -114,68 +114,78 @@ impl Records {
             },
             detail: record.detail.clone(),
         };
-        if self.summaries.len() >= KINDS_MAX && !self.summaries.contains_key(&kind) {
-            kind.origin.clear();
-            kind.cause.clear();
-            kind.detail.clear();
+        if self.summaries.len() >= SUMMARIES_MAX && !self.summaries.contains_key(&key) {
+            key.origin.clear();
+            key.cause.clear();
+            key.detail.clear();
         }
 
-        let Some(summary) = self.summaries.get_mut(&kind) else {
+        let Some(summary) = self.summaries.get_mut(&key) else {
             let summary = Summary {
-                began_at: now,
+                started_at: now,
                 repeated: None,
             };
-            self.summaries.insert(kind, summary);
+            self.summaries.insert(key, summary);
             return false;
         };
-        let earlier = summary.repeated.take().map_or(0, |it| it.record.count);
-        summary.repeated.insert(entry.clone()).record.count = earlier + 1;
+        let previous_count = summary
+            .repeated
+            .take()
+            .map_or(0, |previous| previous.record.count);
+        summary.repeated.insert(entry.clone()).record.count = previous_count + 1;
         true
     }
 
-    fn enqueue(&mut self, entry: Entry, receipt: Option<u64>, since: Instant) {
+    fn enqueue(&mut self, entry: ResponseEntry, receipt: Option<u64>, queued_at: Instant) {
         let record = &entry.record;
         info!(
             id = record.id,
-            by = record.requester.to_string(),
+            requester = record.requester.to_string(),
             "response: {}",
             record.describe().escape_debug()
         );
 
-        if self.waiting.len() < WAITING_MAX {
-            self.waiting.push(Waiting {
+        if self.pending.len() < PENDING_MAX {
+            self.pending.push(PendingRecord {
                 entry,
                 receipt,
-                since,
+                queued_at,
             });
         } else {
-            let description =
-                "Records of responses that were only logged, because detection took none.";
+            let description = "Response records that were logged but not sent because the queue to detection \
+                 was full.";
             counter("tiercel_agent_response_records_lost_total", description).increment(1);
         }
     }
 
-    /// Removes the records that may leave, each with its receipt.
-    pub(super) fn take(&mut self, release: Release, now: Instant) -> Vec<(Entry, Option<u64>)> {
-        let is_over = |_: &Kind, summary: &mut Summary| {
-            release == Release::All || now >= summary.began_at + SUMMARY_PERIOD
+    /// Removes and returns the records that are ready, with their receipts.
+    pub(super) fn take(
+        &mut self,
+        release: Release,
+        now: Instant,
+    ) -> Vec<(ResponseEntry, Option<u64>)> {
+        let is_expired = |_: &SummaryKey, summary: &mut Summary| {
+            release == Release::All || now >= summary.started_at + SUMMARY_PERIOD
         };
-        let ended = self.summaries.extract_if(.., is_over);
-        for entry in Vec::from_iter(ended.filter_map(|(_, summary)| summary.repeated)) {
+        let expired = self.summaries.extract_if(.., is_expired);
+        for entry in Vec::from_iter(expired.filter_map(|(_, summary)| summary.repeated)) {
             self.enqueue(entry, None, now);
         }
 
-        let may_leave =
-            |it: &mut Waiting| release != Release::Overdue || now >= it.since + ALERT_WAIT_MAX;
-        let leaving = self.waiting.extract_if(.., may_leave);
-        leaving.map(|it| (it.entry, it.receipt)).collect()
+        let is_ready = |pending: &mut PendingRecord| {
+            release != Release::Overdue || now >= pending.queued_at + ALERT_WAIT_MAX
+        };
+        let ready = self.pending.extract_if(.., is_ready);
+        ready
+            .map(|pending| (pending.entry, pending.receipt))
+            .collect()
     }
 
     pub(super) fn take_budget_alert(&mut self, context: &OutputContext) -> Option<Alert> {
-        let reason = self.used_up_budget.take()?;
+        let reason = self.exhausted_budget.take()?;
         let message = format!(
-            "{BUDGET_RULE}: {reason}. Further actions are dry runs until the budget has room again. \
-             Check whether a policy is wrong, or an attack goes on."
+            "{BUDGET_RULE}: {reason}. New actions are dry runs until the budget recovers. Check \
+             for a misconfigured policy or an ongoing attack."
         );
         let fields = Vec::new();
         Some(internal_alert::alert(
@@ -189,10 +199,10 @@ impl Records {
     }
 }
 
-/// Attaches a record to the alert that describes it. Secrets in the record are masked here; those
-/// in the alert are masked later, as for any alert.
+/// Attaches a record to the alert that describes it. The record is masked here, and the alert is
+/// masked later like any other.
 pub(super) fn to_outgoing(
-    Entry { mut record, origin }: Entry,
+    ResponseEntry { mut record, origin }: ResponseEntry,
     context: &OutputContext,
     redactor: Option<&Redactor>,
 ) -> Outgoing {
@@ -241,7 +251,7 @@ mod tests {
             detail: command.to_owned(),
             ..Record::new("a1".to_owned(), Action::Kill, requester)
         };
-        let entry = Entry {
+        let entry = ResponseEntry {
             record,
             origin: Origin::new(),
         };
@@ -259,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn flood_of_rejections_is_a_few_records_whose_counts_add_up() {
+    fn rejection_flood_is_summarized_with_accurate_counts() {
         let start = Instant::now();
         let mut records = Records::default();
         for number in 0..10_000 {
@@ -273,20 +283,20 @@ mod tests {
                 ..Record::new(number.to_string(), Action::Kill, Requester::Policy { rule })
             };
             let origin = [("container.name".to_owned(), (number % 500).to_string())].into();
-            records.add(Entry { record, origin }, None, start);
+            records.add(ResponseEntry { record, origin }, None, start);
         }
 
         assert_eq!(records.take(Release::Overdue, start), []);
         let taken = records.take(Release::Due, start + SUMMARY_PERIOD);
         let taken = Vec::from_iter(taken.into_iter().map(|(entry, _)| entry.record));
-        assert_eq!(taken.iter().map(|it| it.count).sum::<u64>(), 10_000);
+        assert_eq!(taken.iter().map(|record| record.count).sum::<u64>(), 10_000);
         assert_eq!(
             taken
                 .iter()
-                .filter(|it| it.outcome == Outcome::Applied)
+                .filter(|record| record.outcome == Outcome::Applied)
                 .count(),
             10
         );
-        assert!(taken.len() <= 2 * (KINDS_MAX + 1) + 10);
+        assert!(taken.len() <= 2 * (SUMMARIES_MAX + 1) + 10);
     }
 }

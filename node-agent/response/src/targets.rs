@@ -1,50 +1,52 @@
-//! Finds the processes and the cgroups of a target in the process table.
+//! Resolves a target to processes and cgroups using the process table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tiercel_agent_journal::{masked, origin_of};
+use tiercel_agent_journal::{masked, process_origin};
 use tiercel_alert::Redactor;
 use tiercel_detection::event::cgroup::{
     Membership, is_managed_by_user, membership, outermost_unit,
 };
 use tiercel_detection::event::{Container, Launcher, Origin, Process, ProcessKey};
-use tiercel_proto::journal::shorten;
+use tiercel_proto::journal::truncate_with_ellipsis;
 use tiercel_proto::response::{Action, Record, Target};
 use tiercel_proto::v1::OriginFields;
 
 use super::config::Protect;
-use super::messages::{ContainerNames, Entry, Identity, Instance, Reach, Subject, Verdict};
+use super::messages::{
+    ActionScope, ContainerNames, Identity, Instance, ResponseEntry, Subject, Verdict,
+};
 use super::responder::protection;
 
-/// Limit for a command line in the description of a target.
+/// The maximum command line length in a target description.
 const COMMAND_BYTES_MAX: usize = 120;
 
-/// The length of the UID of a pod, without its dashes.
+/// The length of a pod UID without dashes.
 const POD_UID_LENGTH_MIN: usize = 32;
 
-/// The process that a request is about.
+/// The process that a request refers to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Suspect<'a> {
     pub(super) process: &'a Arc<Process>,
-    /// Its ancestors, the parent first.
+    /// The process's ancestors, starting with its parent.
     pub(super) lineage: &'a [Arc<Process>],
     pub(super) redactor: Option<&'a Redactor>,
     pub(super) protect: &'a Protect,
 }
 
-/// Why an action cannot hit the requested target.
+/// The reason that an action can't be applied to the requested target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TargetError {
     #[error("this action cannot target a {0}")]
     WrongKind(Target),
-    #[error("the process is in no container")]
+    #[error("the process is not in a container")]
     NoContainer,
-    #[error("the process belongs to no login")]
+    #[error("the process is not part of a login")]
     NoLogin,
-    #[error("the process has left the cgroup of its container; kill the process itself")]
+    #[error("the process has left its container's cgroup; kill the process directly")]
     LeftCgroup,
-    #[error("an image of the pod is in `response.protect.images`")]
+    #[error("one of the pod's images is in `response.protect.images`")]
     ProtectedPod,
 }
 
@@ -54,16 +56,16 @@ impl From<TargetError> for Verdict {
     }
 }
 
-/// What an action would hit.
+/// The processes and cgroups that an action would affect.
 #[derive(Debug)]
 pub(super) struct Selection {
-    pub(super) reach: Reach,
-    /// The processes of the target that the table knows.
+    pub(super) scope: ActionScope,
+    /// The target's processes, according to the process table.
     pub(super) members: Vec<Arc<Process>>,
 }
 
 /// Returns the targets that make sense for a process.
-pub(super) fn targets_of(process: &Process) -> impl Iterator<Item = Target> {
+pub(super) fn applicable_targets(process: &Process) -> impl Iterator<Item = Target> {
     let is_login = process.origin.as_deref().is_some_and(Origin::is_login);
     let all = [
         (Target::Process, true),
@@ -75,12 +77,12 @@ pub(super) fn targets_of(process: &Process) -> impl Iterator<Item = Target> {
 }
 
 impl Suspect<'_> {
-    /// Adds the origin and the description of the target to a record.
-    pub(super) fn entry(self, mut record: Record, target: Target) -> Entry {
-        let origin = origin_of(self.process, self.redactor);
+    /// Adds the origin and target description to a record.
+    pub(super) fn entry(self, mut record: Record, target: Target) -> ResponseEntry {
+        let origin = process_origin(self.process, self.redactor);
         record.target = self.describe(record.action, target, &origin);
-        record.shorten();
-        Entry {
+        record.truncate();
+        ResponseEntry {
             record,
             origin: origin.fields,
         }
@@ -91,16 +93,18 @@ impl Suspect<'_> {
         match (target, &process.container) {
             (Target::Container, Some(container)) => {
                 let name = container.name.as_ref().unwrap_or(&container.id);
-                let Some((namespace, pod)) = pod_of(container) else {
+                let Some((namespace, pod)) = pod_namespace_and_name(container) else {
                     return format!("container {name}");
                 };
                 if action == Action::Isolate && pod_cgroup(process, container).is_some() {
                     format!("pod {namespace}/{pod}")
                 } else {
-                    format!("container {name} of the pod {namespace}/{pod}")
+                    format!("container {name} in pod {namespace}/{pod}")
                 }
             }
-            (Target::Login, _) if targets_of(process).any(|it| it == Target::Login) => {
+            (Target::Login, _)
+                if applicable_targets(process).any(|candidate| candidate == Target::Login) =>
+            {
                 let identity = origin.to_alert("").identity("agent", "");
                 format!("the {}", identity.origin.describe())
             }
@@ -113,32 +117,33 @@ impl Suspect<'_> {
         }
     }
 
-    /// Returns the beginning of a masked command line.
+    /// Returns a masked and truncated command line.
     pub(super) fn command(self, process: &Process) -> String {
         let mut command = masked(&process.command_line, self.redactor);
-        shorten(&mut command, COMMAND_BYTES_MAX);
+        truncate_with_ellipsis(&mut command, COMMAND_BYTES_MAX);
         command
     }
 
     pub(super) fn subject(self) -> Subject {
-        // A user can give a cgroup the name of any container, and must not gain its protection.
-        let is_believed = !is_managed_by_user(&self.process.cgroup);
+        // A user can name a cgroup after any container, which must not grant that container's
+        // protection.
+        let is_trusted = !is_managed_by_user(&self.process.cgroup);
         let container = self
             .process
             .container
             .as_ref()
             .map(|container| ContainerNames {
-                namespace: believed(container.pod_namespace.as_deref(), is_believed),
-                image: believed(container.image_repository.as_deref(), is_believed),
+                namespace: name_if_trusted(container.pod_namespace.as_deref(), is_trusted),
+                image: name_if_trusted(container.image_repository.as_deref(), is_trusted),
             });
 
         Subject {
             instance: instance(self.process.key),
             identity: Identity {
-                is_below_agent: self
+                is_agent_descendant: self
                     .lineage
                     .iter()
-                    .any(|it| it.key.pid == std::process::id()),
+                    .any(|ancestor| ancestor.key.pid == std::process::id()),
                 ..identity(self.process)
             },
             parent: self.lineage.first().map(|parent| identity(parent)),
@@ -146,14 +151,14 @@ impl Suspect<'_> {
         }
     }
 
-    /// Finds what an action would hit.
+    /// Selects the processes and cgroups that an action would affect.
     pub(super) fn select(
         self,
         action: Action,
         target: Target,
         table: &[Arc<Process>],
     ) -> Result<Selection, TargetError> {
-        if !action.can_hit(target) {
+        if !action.supports_target(target) {
             return Err(TargetError::WrongKind(target));
         }
         match (target, &self.process.container) {
@@ -167,15 +172,15 @@ impl Suspect<'_> {
 
     fn evidence(self) -> Selection {
         let mut ancestors = String::new();
-        for process in self.process.summarise(self.lineage) {
+        for process in self.process.summarize(self.lineage) {
             let command = masked(&process.command_line, self.redactor);
-            let texts = [&*process.user, &process.exe_path, &command];
-            ancestors += &format!("{} {texts:?}\n", process.pid);
+            let fields = [&*process.user, &process.exe_path, &command];
+            ancestors += &format!("{} {fields:?}\n", process.pid);
         }
 
         let script = self.process.script.as_deref().map(str::to_owned);
         Selection {
-            reach: Reach::Evidence {
+            scope: ActionScope::Evidence {
                 ancestors,
                 script,
                 user: self.process.user.id,
@@ -184,40 +189,46 @@ impl Suspect<'_> {
         }
     }
 
-    /// Selects the process and its descendants, including those that have left their parents, as
-    /// daemons do. If the process has once started a server such as sshd or cron, the logins and
-    /// jobs of that server are not selected.
+    /// Selects the process and its descendants, including reparented ones such as daemons. If the
+    /// process started a server such as sshd or cron, that server's logins and jobs are excluded.
     fn with_descendants(self, table: &[Arc<Process>]) -> Selection {
         let root = self.process;
         let is_descendant = |other: &&Arc<Process>| {
-            let is_of_others = matches!(
+            let has_other_origin = matches!(
                 other.origin.as_deref(),
                 Some(Origin::RemoteLogin { .. } | Origin::LocalLogin { .. } | Origin::Job { .. })
             ) && other.origin != root.origin;
-            other.forebears.contains(&root.key) && !is_of_others
+            other.fork_chain.contains(&root.key) && !has_other_origin
         };
 
         let descendants = table.iter().filter(is_descendant);
-        let members =
-            self.without_wards(std::iter::once(root).chain(descendants).cloned().collect());
+        let members = self.prune_protected_descendants(
+            std::iter::once(root).chain(descendants).cloned().collect(),
+        );
         Selection {
-            reach: Reach::Processes(instances(&members)),
+            scope: ActionScope::Processes(instances(&members)),
             members,
         }
     }
 
     fn login(self, table: &[Arc<Process>]) -> Result<Selection, TargetError> {
-        let origin = self.process.origin.as_deref().filter(|it| it.is_login());
+        let origin = self
+            .process
+            .origin
+            .as_deref()
+            .filter(|origin| origin.is_login());
         let origin = origin.ok_or(TargetError::NoLogin)?;
         let is_member = |process: &Process| {
             let other = process.origin.as_deref();
             other.is_some_and(|other| is_same_login(origin, other))
         };
 
-        // The cgroup of a session is hit as a whole only if each process in it belongs to this
-        // login or to a shared session such as tmux.
-        let is_own = |session: &&str| {
-            let mut inside = table.iter().filter(|it| is_within(&it.cgroup, session));
+        // Only target a whole session cgroup if every process in it belongs to this login or to a
+        // shared session such as tmux.
+        let is_exclusive = |session: &&str| {
+            let mut inside = table
+                .iter()
+                .filter(|process| is_within(&process.cgroup, session));
             inside.all(|process| {
                 is_member(process)
                     || matches!(
@@ -226,91 +237,111 @@ impl Suspect<'_> {
                     )
             })
         };
-        let known = table
+        let login_processes = table
             .iter()
-            .filter(|it| is_member(it))
+            .filter(|process| is_member(process))
             .chain([self.process]);
-        let sessions = BTreeSet::from_iter(known.filter_map(|it| session_cgroup(&it.cgroup)));
-        let cgroups = Vec::from_iter(sessions.into_iter().filter(is_own).map(str::to_owned));
+        let sessions = BTreeSet::from_iter(
+            login_processes.filter_map(|process| session_cgroup(&process.cgroup)),
+        );
+        let cgroups = Vec::from_iter(sessions.into_iter().filter(is_exclusive).map(str::to_owned));
 
-        let is_inside = |process: &Process| cgroups.iter().any(|it| is_within(&process.cgroup, it));
+        let is_inside = |process: &Process| {
+            cgroups
+                .iter()
+                .any(|cgroup| is_within(&process.cgroup, cgroup))
+        };
 
-        let members = table.iter().filter(|it| is_member(it) || is_inside(it));
-        let members = self.without_wards(members.cloned().collect());
+        let members = table
+            .iter()
+            .filter(|process| is_member(process) || is_inside(process));
+        let members = self.prune_protected_descendants(members.cloned().collect());
         let processes = instances(&members);
         Ok(Selection {
-            reach: Reach::Login { processes, cgroups },
+            scope: ActionScope::Login { processes, cgroups },
             members,
         })
     }
 
-    /// Removes what a protected process has started, such as the containers of a runtime. The protected
-    /// process itself stays, so that the responder reports it.
-    fn without_wards(self, mut members: Vec<Arc<Process>>) -> Vec<Arc<Process>> {
+    /// Removes the descendants of protected processes, such as a runtime's containers. The
+    /// protected processes themselves are kept so that the responder reports them.
+    fn prune_protected_descendants(self, mut members: Vec<Arc<Process>>) -> Vec<Arc<Process>> {
         let is_protected = |process: &&Arc<Process>| {
-            protection::of_program(&identity(process), None, self.protect).is_some()
+            protection::for_program(&identity(process), None, self.protect).is_some()
         };
-        let protected = Vec::from_iter(members.iter().filter(is_protected).map(|it| it.key));
+        let protected =
+            Vec::from_iter(members.iter().filter(is_protected).map(|member| member.key));
 
         members.retain(|member| {
             member.key == self.process.key
-                || !protected.iter().any(|key| member.forebears.contains(key))
+                || !protected.iter().any(|key| member.fork_chain.contains(key))
         });
         members
     }
 
-    /// The containers of a pod share loopback, so they are isolated together.
+    /// Containers in a pod share a loopback interface, so they're isolated together.
     fn container(
         self,
         action: Action,
         container: &Container,
         table: &[Arc<Process>],
     ) -> Result<Selection, TargetError> {
-        let of_pod = pod_cgroup(self.process, container).filter(|_| action == Action::Isolate);
-        let cgroup = of_pod.or_else(|| container_cgroup(self.process, container));
+        let pod = pod_cgroup(self.process, container).filter(|_| action == Action::Isolate);
+        let cgroup = pod.or_else(|| container_cgroup(self.process, container));
         let cgroup = cgroup.ok_or(TargetError::LeftCgroup)?;
 
         let members = Vec::from_iter(
             table
                 .iter()
-                .filter(|it| is_within(&it.cgroup, cgroup))
+                .filter(|process| is_within(&process.cgroup, cgroup))
                 .cloned(),
         );
 
         let mut images = members
             .iter()
-            .filter_map(|it| it.container.as_ref()?.image_repository.as_deref());
-        if of_pod.is_some() && images.any(|image| self.protect.images.iter().any(|it| it == image))
+            .filter_map(|member| member.container.as_ref()?.image_repository.as_deref());
+        if pod.is_some()
+            && images.any(|image| {
+                self.protect
+                    .images
+                    .iter()
+                    .any(|protected| protected == image)
+            })
         {
             return Err(TargetError::ProtectedPod);
         }
         Ok(Selection {
-            reach: Reach::Container(cgroup.to_owned()),
+            scope: ActionScope::Container(cgroup.to_owned()),
             members,
         })
     }
 
-    /// Returns what a person should know before taking an action.
+    /// Returns a warning to show the user before they take an action.
     pub(super) fn warning(self, action: Action, target: Target) -> &'static str {
-        let is_in_pod = self.process.container.as_deref().and_then(pod_of).is_some();
+        let is_in_pod = self
+            .process
+            .container
+            .as_deref()
+            .and_then(pod_namespace_and_name)
+            .is_some();
         match (action, target) {
-            (Action::Kill, _) if is_in_pod => "Kubernetes restarts a container that was killed.",
+            (Action::Kill, _) if is_in_pod => "Kubernetes restarts killed containers.",
             (Action::Isolate | Action::Pause, _) if is_in_pod => {
                 "Kubernetes restarts the container if its liveness probe fails."
             }
             (Action::Isolate, Target::Login) => {
-                "The SSH connection itself stays open, because its socket belongs to the server."
+                "The SSH connection stays open because its socket belongs to the server."
             }
             (Action::Kill | Action::Pause, Target::Login) => {
-                "This hits all sessions of this user from this address."
+                "This affects all of this user's sessions from this address."
             }
             _ => "",
         }
     }
 }
 
-fn believed(name: Option<&str>, is_believed: bool) -> Option<String> {
-    if is_believed {
+fn name_if_trusted(name: Option<&str>, is_trusted: bool) -> Option<String> {
+    if is_trusted {
         name.map(str::to_owned)
     } else {
         Some(String::new())
@@ -336,19 +367,19 @@ fn identity(process: &Process) -> Identity {
     Identity {
         pid: process.key.pid,
         exe_path: process.exe_path.to_string(),
-        // Only a process of root counts. Another user could have mounts of its own in a user
-        // namespace, and the process table does not record user namespaces.
-        is_of_host: is_root && process.container.is_none() && process.pid == process.virtual_pid,
+        // Only trust root's processes. Other users could have private mounts in a user namespace,
+        // which the process table doesn't track.
+        is_on_host: is_root && process.container.is_none() && process.pid == process.virtual_pid,
         is_root,
-        is_below_agent: false,
+        is_agent_descendant: false,
         serves_connection: matches!(process.launcher, Some(Launcher::SshServer(_))),
         is_fork: process.exec_count == 0,
         cgroup: process.cgroup.to_string(),
     }
 }
 
-/// As for incidents, all connections of a user from one address are one login.
-fn is_same_login(one: &Origin, other: &Origin) -> bool {
+/// As with incidents, all of a user's connections from one address count as a single login.
+fn is_same_login(a: &Origin, b: &Origin) -> bool {
     let address = |origin: &Origin| match origin {
         Origin::RemoteLogin { connection, .. } => Some(connection.address.clone()),
         Origin::LocalLogin { .. }
@@ -356,13 +387,13 @@ fn is_same_login(one: &Origin, other: &Origin) -> bool {
         | Origin::Job { .. }
         | Origin::Service { .. } => None,
     };
-    other.is_login()
-        && one.user().map(|user| user.id) == other.user().map(|user| user.id)
-        && one.name() == other.name()
-        && address(one) == address(other)
+    b.is_login()
+        && a.user().map(|user| user.id) == b.user().map(|user| user.id)
+        && a.name() == b.name()
+        && address(a) == address(b)
 }
 
-fn pod_of(container: &Container) -> Option<(&str, &str)> {
+fn pod_namespace_and_name(container: &Container) -> Option<(&str, &str)> {
     container
         .pod_namespace
         .as_deref()
@@ -374,11 +405,11 @@ fn is_within(cgroup: &str, outer: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn parent_of(cgroup: &str) -> Option<&str> {
+fn parent_cgroup(cgroup: &str) -> Option<&str> {
     cgroup.rsplit_once('/').map(|(parent, _)| parent)
 }
 
-/// Returns the scope that logind has created for a session, which only root can enter.
+/// Returns the logind session scope, which only root can enter.
 fn session_cgroup(cgroup: &str) -> Option<&str> {
     let unit = outermost_unit(cgroup)?;
     let is_session = unit.starts_with("session-") && unit.ends_with(".scope");
@@ -386,25 +417,26 @@ fn session_cgroup(cgroup: &str) -> Option<&str> {
     is_session.then_some(&cgroup[..end])
 }
 
-/// Returns the cgroup that the runtime has created. It is always the cgroup of the process or one above
-/// it, so a process that imitates the name of another container only hits its own cgroup.
+/// Returns the cgroup that the runtime created. This is always the process's cgroup or an ancestor,
+/// so a process that impersonates another container only affects its own cgroup.
 ///
-/// Returns `None` for a process that has escaped into another cgroup, which may be that of all services.
+/// Returns `None` if the process has escaped to another cgroup, which might contain every service
+/// on the host.
 fn container_cgroup<'a>(process: &'a Process, container: &Container) -> Option<&'a str> {
-    let is_of_container = |cgroup: &&str| match membership(cgroup) {
+    let belongs_to_container = |cgroup: &&str| match membership(cgroup) {
         Membership::Container { id, .. } => id == *container.full_id,
         Membership::Candidate(candidate) => {
             **cgroup == *process.cgroup && candidate.name == container.full_id
         }
         Membership::Host => false,
     };
-    let upwards = std::iter::successors(Some(&*process.cgroup), |cgroup| parent_of(cgroup));
-    upwards.take_while(is_of_container).last()
+    let ancestors = std::iter::successors(Some(&*process.cgroup), |cgroup| parent_cgroup(cgroup));
+    ancestors.take_while(belongs_to_container).last()
 }
 
-/// The kubelet names the cgroup of a pod `podUID`, or `kubepods-CLASS-podUID.slice` with systemd.
+/// The kubelet names pod cgroups `podUID`, or `kubepods-CLASS-podUID.slice` with systemd.
 fn pod_cgroup<'a>(process: &'a Process, container: &Container) -> Option<&'a str> {
-    let parent = parent_of(container_cgroup(process, container)?)?;
+    let parent = parent_cgroup(container_cgroup(process, container)?)?;
     let (_, name) = parent.rsplit_once('/')?;
     let (_, uid) = name.rsplit_once("pod")?;
     (parent.contains("kubepods") && uid.len() >= POD_UID_LENGTH_MIN).then_some(parent)
@@ -416,7 +448,7 @@ mod tests {
 
     use super::*;
 
-    fn reach(
+    fn resolve(
         action: Action,
         target: Target,
         table: &[Arc<Process>],
@@ -428,22 +460,22 @@ mod tests {
             protect: &Protect::default(),
         };
         let selection = suspect.select(action, target, table)?;
-        let cgroups = match selection.reach {
-            Reach::Container(cgroup) => vec![cgroup],
-            Reach::Login { cgroups, .. } => cgroups,
-            Reach::Evidence { .. } | Reach::Processes(_) => Vec::new(),
+        let cgroups = match selection.scope {
+            ActionScope::Container(cgroup) => vec![cgroup],
+            ActionScope::Login { cgroups, .. } => cgroups,
+            ActionScope::Evidence { .. } | ActionScope::Processes(_) => Vec::new(),
         };
-        let pids = Vec::from_iter(selection.members.iter().map(|it| it.key.pid));
+        let pids = Vec::from_iter(selection.members.iter().map(|member| member.key.pid));
         Ok(format!("{pids:?} {}", cgroups.join(" ")))
     }
 
     #[test]
-    fn isolation_hits_the_pod_and_other_actions_the_container() {
+    fn only_isolation_targets_the_whole_pod() {
         let id = "5e".repeat(32);
         let uid = "0a1b2c3d_0a1b_0a1b_0a1b_0a1b2c3d4e5f";
-        let by_systemd = format!("/kubepods.slice/kubepods-burstable-pod{uid}.slice");
+        let systemd_pod = format!("/kubepods.slice/kubepods-burstable-pod{uid}.slice");
         for (pod, name) in [
-            (by_systemd.as_str(), format!("cri-containerd-{id}.scope")),
+            (systemd_pod.as_str(), format!("cri-containerd-{id}.scope")),
             (&format!("/kubepods/burstable/pod{uid}"), id.clone()),
             (
                 "/kubepods.slice/kubepods-burstable.slice",
@@ -459,25 +491,25 @@ mod tests {
                 ..Process::unknown(7)
             })];
 
-            let of_container = format!("[7] {pod}/{name}");
+            let container_only = format!("[7] {pod}/{name}");
             let isolated = if pod.contains(uid) {
                 &format!("[7] {pod}")
             } else {
-                &of_container
+                &container_only
             };
             assert_eq!(
-                reach(Action::Kill, Target::Container, &table).unwrap(),
-                of_container
+                resolve(Action::Kill, Target::Container, &table).unwrap(),
+                container_only
             );
             assert_eq!(
-                reach(Action::Isolate, Target::Container, &table).unwrap(),
+                resolve(Action::Isolate, Target::Container, &table).unwrap(),
                 *isolated
             );
         }
     }
 
     #[test]
-    fn process_that_has_left_its_container_takes_no_other_cgroup_with_it() {
+    fn escaped_process_does_not_select_its_new_cgroup() {
         for (cgroup, expected) in [
             ("/default/web", Some("[7] /default/web")),
             ("/system.slice", None),
@@ -493,7 +525,7 @@ mod tests {
                 ..Process::unknown(7)
             })];
             assert_eq!(
-                reach(Action::Kill, Target::Container, &table)
+                resolve(Action::Kill, Target::Container, &table)
                     .ok()
                     .as_deref(),
                 expected
@@ -502,16 +534,16 @@ mod tests {
     }
 
     #[test]
-    fn what_a_runtime_has_started_is_no_descendant() {
+    fn excludes_processes_started_by_a_runtime() {
         let key = |pid| Process::unknown(pid).key;
-        let process = |pid, exe_path: &str, forebears: &[u32]| {
+        let process = |pid, exe_path: &str, ancestors: &[u32]| {
             Arc::new(Process {
                 exe_path: exe_path.into(),
                 user: Arc::new(User {
                     id: 0,
                     ..User::default()
                 }),
-                forebears: forebears.iter().copied().map(key).collect(),
+                fork_chain: ancestors.iter().copied().map(key).collect(),
                 ..Process::unknown(pid)
             })
         };
@@ -523,13 +555,13 @@ mod tests {
             process(6, "/tmp/miner", &[5, 2]),
         ];
         assert_eq!(
-            reach(Action::Kill, Target::Process, &table).unwrap(),
+            resolve(Action::Kill, Target::Process, &table).unwrap(),
             "[2, 3, 5, 6] "
         );
     }
 
     #[test]
-    fn session_that_contains_another_login_is_not_hit_as_a_whole() {
+    fn skips_session_cgroup_shared_with_another_login() {
         let login = |pid, address: &str, session: u32| {
             let connection = Arc::new(SshConnection {
                 address: address.into(),
@@ -545,13 +577,13 @@ mod tests {
 
         let mut table = vec![login(1, "a", 1), login(2, "a", 2), login(3, "b", 22)];
         assert_eq!(
-            reach(Action::Pause, Target::Login, &table).unwrap(),
+            resolve(Action::Pause, Target::Login, &table).unwrap(),
             "[1, 2] /user.slice/session-1.scope /user.slice/session-2.scope"
         );
 
         table.push(login(4, "b", 2));
         assert_eq!(
-            reach(Action::Kill, Target::Login, &table).unwrap(),
+            resolve(Action::Kill, Target::Login, &table).unwrap(),
             "[1, 2] /user.slice/session-1.scope"
         );
     }

@@ -1,4 +1,4 @@
-//! The daemon: builds its parts, runs them until there is a reason to stop, and stops them.
+//! The daemon's lifecycle, from startup to shutdown.
 
 mod parts;
 mod running;
@@ -9,27 +9,27 @@ use std::time::Instant;
 use actix::System;
 use anyhow::Context as _;
 use tiercel_agent_enrich::NameService;
-use tiercel_agent_host::shutdown::{self, ShutdownSignal, Stop};
+use tiercel_agent_host::shutdown::{self, ShutdownSignal, StopReason};
 use tiercel_agent_host::{helper, host_files, memory, seccomp};
 use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 
-use self::parts::{Parts, Privileged};
-use self::running::Running;
+use self::parts::{Parts, PrivilegedResources};
+use self::running::RunningAgent;
 use self::supervision::Supervision;
 use crate::config::{CaptureSource, Config, ConfigSource};
 use crate::detect::Statistics;
 use crate::self_protection::privileges;
 use crate::{exporter, status};
 
-/// Threads of the main runtime. The stages have their own threads.
+/// Number of worker threads in the main runtime. The pipeline stages run on dedicated threads.
 const RUNTIME_THREADS: usize = 2;
 
-/// Runs the agent until a signal or the time limit stops it.
+/// Runs the agent until it receives a shutdown signal or the configured run time elapses.
 ///
 /// # Errors
-/// If a stage cannot be started, or fails so that nothing is detected any more.
+/// Returns an error if a stage fails to start, or fails in a way that stops detection.
 pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Result<Statistics> {
     let started = Instant::now();
     shutdown::abort_on_panic();
@@ -38,9 +38,9 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
     let privileged = drop_privileges(config, &*config_source)?;
 
     System::with_tokio_rt(runtime).block_on(async {
-        // A stage reports a fatal error through `failure`, which ends `signals.wait` below.
+        // Stages report fatal errors through `failure`, which wakes `signals.wait` below.
         let (mut signals, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;
-        let hangup = signal(SignalKind::hangup()).context("failed to register a handler for SIGHUP")?;
+        let hangup = signal(SignalKind::hangup()).context("failed to register the SIGHUP handler")?;
 
         let needs_metrics = config.webserver_listen.is_some() || config.snapshots.is_some();
         let metrics = needs_metrics
@@ -50,16 +50,16 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 
         let mut supervision = Supervision::new(failure);
 
-        // `privileged` exists only with capture from the kernel, which also starts the helper.
+        // The helper only runs when capturing from the kernel.
         if privileged.is_some() {
             supervision.add_probe(helper::report_health);
         }
 
         let parts = Parts::build(config, privileged, &mut supervision)?;
         let engine_name = parts.engine_name;
-        let running = Running::start(config, metrics.as_ref(), config_source, hangup, parts, &mut supervision).await?;
+        let running = RunningAgent::start(config, metrics.as_ref(), config_source, hangup, parts, &mut supervision).await?;
 
-        seccomp::restrict(config.starts_programs());
+        seccomp::restrict(config.spawns_processes());
         let status = supervision.start(metrics, engine_name);
         let server = config
             .webserver_listen
@@ -67,30 +67,30 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
             .map(|(listen, status)| status::serve(listen, &config.webserver, status))
             .transpose()?;
 
-        settle_memory();
-        info!(node = config.node_name, source = engine_name, took = ?started.elapsed(), "agent has started");
-        supervision::report_start();
+        trim_and_lock_memory();
+        info!(node = config.node_name, source = engine_name, took = ?started.elapsed(), "agent started");
+        supervision::notify_ready();
 
-        let stop = signals.wait(config.time_limit).await;
-        let statistics = running.stop(config, &stop, &server.unwrap_or_default()).await;
-        match stop {
-            Stop::Signal(_) | Stop::TimeLimit => Ok(statistics),
-            Stop::Failure(reason) => Err(anyhow::anyhow!(reason)),
+        let stop_reason = signals.wait(config.time_limit).await;
+        let statistics = running.stop(config, &stop_reason, &server.unwrap_or_default()).await;
+        match stop_reason {
+            StopReason::Signal(_) | StopReason::TimeLimit => Ok(statistics),
+            StopReason::Failure(reason) => Err(anyhow::anyhow!(reason)),
         }
     })
 }
 
-/// Opens what needs all privileges, and then drops the privileges. Must be called before the first
-/// thread is started, because a thread keeps the privileges that it was started with.
+/// Opens the resources that require full privileges, then drops privileges. Must be called before
+/// spawning any threads, because a thread keeps the privileges it started with.
 ///
-/// Returns what was opened, if the agent captures from the kernel.
+/// Returns `None` unless the agent captures from the kernel.
 fn drop_privileges(
     config: &Config,
     config_source: &dyn ConfigSource,
-) -> anyhow::Result<Option<Privileged>> {
+) -> anyhow::Result<Option<PrivilegedResources>> {
     let is_live = matches!(config.capture.source, CaptureSource::Kernel { .. });
     let privileged = is_live
-        .then(|| Privileged::open(config, config_source.files()))
+        .then(|| PrivilegedResources::open(config, config_source.files()))
         .transpose()?;
     if is_live && let Err(error) = helper::start(tiercel_agent_enrich::LOOKUPS) {
         warn!(%error, "failed to start tiercel-helper");
@@ -111,13 +111,13 @@ fn runtime() -> Runtime {
         .worker_threads(RUNTIME_THREADS)
         .enable_all()
         .build();
-    runtime.expect("the kernel grants threads and an epoll instance at the start")
+    runtime.expect("failed to build the Tokio runtime")
 }
 
-/// Releases the memory that was needed only for starting, and keeps the rest from being swapped
+/// Releases memory that was only needed during startup, and prevents the rest from being swapped
 /// out.
-fn settle_memory() {
-    memory::release_free();
+fn trim_and_lock_memory() {
+    memory::trim_heap();
     memory::release_startup_code();
     memory::prevent_swapping();
 }

@@ -1,4 +1,4 @@
-//! Builds the parts of the agent from its configuration. No event is evaluated yet.
+//! Builds the agent's components from its configuration, without starting the event pipeline.
 
 use std::fs;
 use std::path::PathBuf;
@@ -23,23 +23,23 @@ use crate::detect::{Detector, default_threads};
 use crate::indicators::IndicatorFiles;
 use crate::input::Input;
 use crate::outputs::Outputs;
-use crate::rules::{self, Artifacts, Bundles, LoadedRules, Pulled, RuleLoader, RuleWatch};
+use crate::rules::{self, Artifacts, Bundles, LoadedRules, PulledRules, RuleLoader, RuleWatch};
 use crate::self_protection::privileges::PrivilegedThread;
 use crate::self_protection::{FileWatch, MonitorOptions, RuleWriters, protected_paths};
 use crate::status;
 
-/// What must be opened while the agent has all privileges.
-pub(super) struct Privileged {
+/// Resources that must be opened before the agent drops privileges.
+pub(super) struct PrivilegedResources {
     config_files: Vec<PathBuf>,
     files: FileWatch,
     rule_writers: RuleWriters,
-    /// The thread that attaches the programs for DNS; `None` if DNS is not to be captured.
+    /// The thread that attaches the DNS programs, or `None` if DNS capture is disabled.
     dns_thread: Option<PrivilegedThread>,
-    /// `None` if response is off or has failed to start.
+    /// `None` if response is disabled or the responder failed to start.
     responder: Option<ResponderProcess>,
 }
 
-impl Privileged {
+impl PrivilegedResources {
     pub(super) fn open(config: &Config, config_files: Vec<PathBuf>) -> anyhow::Result<Self> {
         let dns_thread = config.dns.capture.then(PrivilegedThread::start).transpose();
         Ok(Self {
@@ -52,26 +52,26 @@ impl Privileged {
     }
 }
 
-/// Starts the responder if the section `response` is on. Otherwise undoes the actions that an
-/// earlier responder has left. A failure is only reported, and never stops the agent.
+/// Starts the responder if `response` is enabled. Otherwise, undoes any actions left over from a
+/// previous run. Failures are reported but are never fatal.
 fn start_responder(config: &Config) -> Option<ResponderProcess> {
     if !matches!(config.response, ResponseSection::On(_))
         && let Err(error) = tiercel_agent_response::undo_leftovers(&config.response_directory)
     {
         error!(
             error = format!("{error:#}"),
-            "failed to undo earlier responses"
+            "failed to undo response actions from a previous run"
         );
     }
 
-    let started = match &config.response {
+    let result = match &config.response {
         ResponseSection::Off => return None,
         ResponseSection::Invalid(errors) => Err(errors.join("; ")),
         ResponseSection::On(config) => {
             ResponderProcess::start(config).map_err(|error| format!("{error:#}"))
         }
     };
-    started
+    result
         .inspect_err(|problem| tiercel_agent_response::report_problem(problem))
         .ok()
 }
@@ -81,10 +81,10 @@ pub(super) struct RuleSources {
     pub(super) loader: RuleLoader,
     pub(super) watch: RuleWatch,
     pub(super) bundles: Option<Bundles>,
-    pub(super) pulled: watch::Receiver<Pulled>,
+    pub(super) pulled: watch::Receiver<PulledRules>,
 }
 
-/// The parts of the agent, built but not started.
+/// The agent's components, built but not started.
 pub(super) struct Parts {
     pub(super) source: Box<dyn Source>,
     pub(super) engine_name: &'static str,
@@ -99,16 +99,16 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    /// Loads the rules, and opens the source of events, the outputs and the uplink.
+    /// Loads the rules and opens the event source, outputs and uplink.
     pub(super) fn build(
         config: &Config,
-        mut privileged: Option<Privileged>,
+        mut privileged: Option<PrivilegedResources>,
         supervision: &mut Supervision,
     ) -> anyhow::Result<Self> {
         let (rules, rule_sources) = load_rules(config)?;
         let dns_thread = privileged
             .as_mut()
-            .and_then(|opened| opened.dns_thread.take());
+            .and_then(|resources| resources.dns_thread.take());
         let Input {
             source,
             enricher,
@@ -120,12 +120,12 @@ impl Parts {
         if let Some(state) = enricher.host_state() {
             IndicatorFiles::read(config.indicator_files.clone())
                 .watch(state)
-                .context("failed to watch the lists of indicators")?;
+                .context("failed to watch the indicator lists")?;
         }
         let context = OutputContext {
             hostname: config.node_name.as_str().into(),
             time_format: config.time_format,
-            adds_origin: config.uplink.is_some(),
+            include_origin: config.uplink.is_some(),
             ..context
         };
 
@@ -174,17 +174,17 @@ impl Parts {
         }
         let detect = DetectActor::new(detector, dependencies);
 
-        // Self-protection needs both its BPF programs and the watches on its files.
+        // Self-protection needs both its BPF programs and its file watches.
         let monitor = self_protection
             .zip(privileged)
-            .map(|(programs, opened)| MonitorOptions {
+            .map(|(programs, resources)| MonitorOptions {
                 programs,
-                files: opened.files,
-                rule_writers: opened.rule_writers,
+                files: resources.files,
+                rule_writers: resources.rule_writers,
                 enforce: config
                     .self_protection
                     .enforce
-                    .then(|| protected_paths(config, &opened.config_files)),
+                    .then(|| protected_paths(config, &resources.config_files)),
                 state_directory: config.state_directory(),
             });
 
@@ -204,13 +204,13 @@ impl Parts {
 
 /// Loads the saved bundle if there is one, otherwise the configured rules.
 fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
-    let watch = RuleWatch::of(&config.rules);
-    let recorded_kinds = rules::recorded_by(&config.capture.source);
+    let watch = RuleWatch::new(&config.rules);
+    let recorded_kinds = rules::kinds_captured_by(&config.capture.source);
 
     let mut pulled = match config.rules.pull.clone() {
         Some(pull) => Artifacts::open(pull, config.state_directory()).start()?,
-        // Without pulled rules, the loader gets the receiver of a channel that never changes.
-        None => watch::channel(Pulled::Unused).1,
+        // Rule pulling is disabled, so use a channel that never updates.
+        None => watch::channel(PulledRules::NotConfigured).1,
     };
 
     let state_directory = config.state_directory();
@@ -243,12 +243,12 @@ fn open_input(
 ) -> anyhow::Result<Input> {
     match &config.capture.source {
         CaptureSource::Kernel { ring_buffer_size } => {
-            let kinds_of_journal = match config.journal {
+            let journal_kinds = match config.journal {
                 Some(_) => Recorder::required_kinds(),
                 None => KindSet::EMPTY,
             };
             let options = KernelOptions {
-                syscalls: RequiredSyscalls::for_rules_and(rules, kinds_of_journal),
+                syscalls: RequiredSyscalls::for_rules_and(rules, journal_kinds),
                 ring_buffer_size: *ring_buffer_size,
                 kernel_filtering: config.capture.kernel_filtering,
                 cgroup_rate_limit: config.capture.cgroup_rate_limit,
@@ -264,20 +264,20 @@ fn open_input(
             Input::live(&options, config, dns_thread)
         }
         CaptureSource::Recording(path) => Input::recording(path),
-        CaptureSource::Nothing => Ok(Input::nothing(&config.node_name)),
+        CaptureSource::Disabled => Ok(Input::without_capture(&config.node_name)),
     }
 }
 
 fn connect_responder(
     config: &Config,
-    privileged: Option<&mut Privileged>,
+    privileged: Option<&mut PrivilegedResources>,
 ) -> anyhow::Result<Option<ResponderHandle>> {
     if privileged.is_none() && config.response != ResponseSection::Off {
-        tiercel_agent_response::report_problem("the events do not come from the kernel");
+        tiercel_agent_response::report_problem("the agent is not capturing events from the kernel");
     }
-    let process = privileged.and_then(|opened| opened.responder.take());
-    let connected = process.map(ResponderProcess::connect).transpose();
-    connected.context("failed to start the threads of response")
+    let process = privileged.and_then(|resources| resources.responder.take());
+    let handle = process.map(ResponderProcess::connect).transpose();
+    handle.context("failed to start the response threads")
 }
 
 fn start_journal(
@@ -295,7 +295,7 @@ fn start_journal(
     Ok(Some(journal))
 }
 
-/// Opens the spool and the fallback output, and starts the connection to the aggregators.
+/// Opens the spool and the fallback output, and starts connecting to the aggregators.
 fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
     let fallback = config.fallback.as_ref().map(open_fallback).transpose()?;
     let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")
@@ -322,7 +322,7 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
     if let (tiercel_health::State::Failed, reason) = handle.certificate_health() {
         error!(
             error = reason,
-            "alerts are kept in the spool until the certificate is replaced"
+            "alerts will be spooled until the certificate is replaced"
         );
     }
     info!(aggregators = config.aggregators.join(","), spool = %config.spool.directory.display(), "started uplink");

@@ -1,4 +1,4 @@
-//! Starts the stages from the last to the first, and stops them in the opposite order.
+//! Starts the pipeline stages back to front, and stops them front to back.
 
 use std::ffi::CStr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tiercel_agent_capture::{FIRST_PROBE_TIMEOUT, SharedCapabilities, Source};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::{Stage, report_problem};
 use tiercel_agent_host::metrics::gauge;
-use tiercel_agent_host::shutdown::{self, GRACE_PERIOD, ShutdownReport, Stop};
+use tiercel_agent_host::shutdown::{self, GRACE_PERIOD, ShutdownReport, StopReason};
 use tiercel_agent_journal::Journal;
 use tiercel_agent_response::ResponderHandle;
 use tiercel_agent_uplink::{ConnectionState, UplinkHandle};
@@ -34,18 +34,18 @@ use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
 use crate::self_protection::{Monitor, MonitorOptions};
 use crate::status::{self, Server};
 
-/// Part of the grace period that is reserved for the steps after capture. Stopping capture can take
-/// long, because it waits while detection is busy.
-const AFTER_CAPTURE: Duration = Duration::from_secs(6);
+/// Portion of the grace period reserved for the shutdown steps after capture. Capture can be slow
+/// to stop because it blocks while detection is busy.
+const RESERVE_AFTER_CAPTURE: Duration = Duration::from_secs(6);
 
-/// Part of the grace period that is reserved for the steps after detection.
-const AFTER_DETECT: Duration = Duration::from_secs(3);
+/// Portion of the grace period reserved for the shutdown steps after detection.
+const RESERVE_AFTER_DETECT: Duration = Duration::from_secs(3);
 
-/// Part of the grace period that is reserved for the steps after the flush of the uplink.
-const AFTER_FLUSH: Duration = Duration::from_secs(1);
+/// Portion of the grace period reserved for the shutdown steps after the uplink flush.
+const RESERVE_AFTER_FLUSH: Duration = Duration::from_secs(1);
 
-/// The stages of a running agent, kept in order to stop them.
-pub(super) struct Running {
+/// Handles to the running stages, used to shut them down.
+pub(super) struct RunningAgent {
     audit: Option<Webhook>,
     self_protection: Option<Addr<SelfProtectionActor>>,
     capture: Addr<CaptureActor>,
@@ -56,8 +56,8 @@ pub(super) struct Running {
     shutdown_report: Arc<ShutdownReport>,
 }
 
-impl Running {
-    /// Starts detection first, then the sources that send to it, and last the reloader of rules.
+impl RunningAgent {
+    /// Starts detection, then the sources that feed it, and finally the rule reloader.
     pub(super) async fn start(
         config: &Config,
         metrics: Option<&PrometheusHandle>,
@@ -78,11 +78,11 @@ impl Running {
             monitor,
         } = parts;
 
-        // `express` lets the reloader pass rules to detection ahead of the events in its mailbox.
+        // Rule reloads bypass the events queued in the detection mailbox.
         let express = detect.express();
         let detect = start_on_arbiter(c"detect", detect);
         if let Some(uplink) = &uplink {
-            supervision.check_uplink(uplink);
+            supervision.monitor_uplink(uplink);
             let requests = Requests::new(config, detect.clone().recipient(), responder.clone());
             uplink.set_request_handler(Arc::new(requests));
             report_lost_alerts(uplink, &context, &detect).await?;
@@ -116,8 +116,8 @@ impl Running {
             pulled,
         } = rule_sources;
 
-        // The reloader sends new rules and its own alerts to detection. `writers` is its channel to
-        // self-protection, which knows the processes that have written the rule files.
+        // Self-protection tracks which processes wrote the rule files, so the reloader needs a
+        // channel to it.
         let reloader = Reloader {
             config_source,
             loader,
@@ -146,56 +146,71 @@ impl Running {
         })
     }
 
-    /// Stops reading events, evaluates those that were read, sends the alerts, and closes the
-    /// connections.
-    pub(super) async fn stop(self, config: &Config, stop: &Stop, server: &Server) -> Statistics {
-        // A new rule bundle is in its canary period: if the agent dies meanwhile, the next start blames the
-        // bundle. A clean shutdown is no crash, so it ends the canary period.
-        if let (Stop::Signal(_) | Stop::TimeLimit, Some(bundles)) = (stop, &config.bundles) {
+    /// Stops reading events, evaluates the events in flight, flushes alerts and closes connections.
+    pub(super) async fn stop(
+        self,
+        config: &Config,
+        stop_reason: &StopReason,
+        server: &Server,
+    ) -> Statistics {
+        // If the agent dies during a bundle's canary period, the bundle is blamed at the next
+        // startup. End the canary period so that a clean shutdown isn't mistaken for a crash.
+        if let (StopReason::Signal(_) | StopReason::TimeLimit, Some(bundles)) =
+            (stop_reason, &config.bundles)
+        {
             Bundles::end_canary_period(bundles);
         }
         if let Some(audit) = self.audit {
             audit.stop().await;
         }
         if let Some(actor) = self.self_protection {
-            // `shutdown::step` waits for a step until its deadline. This step precedes the grace
-            // period, and only borrows the length of `AFTER_DETECT` as its timeout.
+            // This step runs before the grace period starts. `RESERVE_AFTER_DETECT` is simply
+            // reused as its timeout.
             shutdown::step(
                 "self_protection",
-                Instant::now() + AFTER_DETECT,
+                Instant::now() + RESERVE_AFTER_DETECT,
                 actor.send(StopSelfProtection),
             )
             .await;
         }
 
-        info!(reason = ?stop, "stopping");
+        info!(reason = ?stop_reason, "stopping");
 
-        // All remaining steps share one grace period. Each `AFTER_` constant is the time that a
-        // step must leave for the later steps.
+        // All remaining steps share one grace period.
         let deadline = Instant::now() + GRACE_PERIOD;
         shutdown::step(
             "capture",
-            deadline - AFTER_CAPTURE,
+            deadline - RESERVE_AFTER_CAPTURE,
             self.capture.send(StopCapture),
         )
         .await;
 
-        // The responder undoes its actions while detection can still send their records.
+        // Let the responder undo its actions while detection can still forward the resulting
+        // records.
         if let Some(responder) = &self.responder {
-            shutdown::step("responder", deadline - AFTER_DETECT, responder.stop()).await;
+            shutdown::step(
+                "responder",
+                deadline - RESERVE_AFTER_DETECT,
+                responder.stop(),
+            )
+            .await;
         }
 
         let finish = Finish {
-            deadline: (deadline - AFTER_DETECT).into_std(),
+            deadline: (deadline - RESERVE_AFTER_DETECT).into_std(),
         };
-        let statistics =
-            shutdown::step("detect", deadline - AFTER_FLUSH, self.detect.send(finish)).await;
+        let statistics = shutdown::step(
+            "detect",
+            deadline - RESERVE_AFTER_FLUSH,
+            self.detect.send(finish),
+        )
+        .await;
 
-        // The journal and the uplink stop concurrently, so that a slow disk of the journal does not
-        // shorten the time that the uplink has for sending the last alerts.
+        // Stop the journal and the uplink concurrently, so that a slow journal disk doesn't eat
+        // into the time for sending the final alerts.
         let stop_journal = async {
             if let Some(journal) = &self.journal {
-                shutdown::step("journal", deadline - AFTER_FLUSH, journal.stop()).await;
+                shutdown::step("journal", deadline - RESERVE_AFTER_FLUSH, journal.stop()).await;
             }
         };
         let flush_alerts = async {
@@ -212,18 +227,18 @@ impl Running {
     }
 }
 
-/// Starts an actor on its own thread with this name.
+/// Starts an actor on a dedicated thread called `name`.
 fn start_on_arbiter<A: Actor<Context = Context<A>> + Send>(
     name: &'static CStr,
     actor: A,
 ) -> Addr<A> {
     A::start_in_arbiter(&Arbiter::new().handle(), move |_| {
-        rustix::thread::set_name(name).expect("a thread may name itself");
+        rustix::thread::set_name(name).expect("failed to set the thread name");
         actor
     })
 }
 
-/// Reports the alerts that the spool has lost while the agent was not running.
+/// Reports any alerts lost from the spool while the agent was down.
 async fn report_lost_alerts(
     uplink: &UplinkHandle,
     context: &OutputContext,
@@ -238,23 +253,23 @@ async fn report_lost_alerts(
         .context("detection has stopped")
 }
 
-/// Starts the capture actor, and subscribes it to the changes of the rules in detection.
+/// Starts the capture actor and subscribes it to rule changes.
 async fn start_capture(
     source: Box<dyn Source>,
     engine_name: &'static str,
     detect: &Addr<DetectActor>,
     supervision: &mut Supervision,
 ) -> anyhow::Result<Addr<CaptureActor>> {
-    let recipient_of_events = detect.clone().recipient();
-    let recipient_of_drop_counts = detect.clone().recipient();
+    let event_recipient = detect.clone().recipient();
+    let drop_count_recipient = detect.clone().recipient();
     let capture = CaptureActor::new(
         source,
-        recipient_of_events,
-        recipient_of_drop_counts,
+        event_recipient,
+        drop_count_recipient,
         supervision.failure.clone(),
     );
     let capabilities = capture.capabilities();
-    supervision.check_capture(capabilities.clone(), engine_name);
+    supervision.monitor_capture(capabilities.clone(), engine_name);
 
     let capture = start_on_arbiter(
         c"capture",
@@ -278,24 +293,24 @@ async fn start_capture(
     Ok(capture)
 }
 
-/// Waits until the first probe has reached detection, so that the agent does not begin with failed
-/// capture. Returns at once if no probe can arrive.
+/// Waits for the first probe to reach detection, so that capture isn't reported as failed at
+/// startup. Returns immediately if no probe can arrive.
 async fn wait_for_probe(capabilities: &SharedCapabilities) {
     let deadline = Instant::now() + FIRST_PROBE_TIMEOUT;
-    let is_expected = || {
+    let is_probe_pending = || {
         let current = capabilities.get();
         !current.hooks.is_empty()
-            && !current.lacks_essential_hook()
+            && !current.is_missing_essential_hook()
             && !current.has_passed_probe(Instant::now().into_std())
     };
 
-    while is_expected() && Instant::now() < deadline {
+    while is_probe_pending() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// Starts self-protection after all other BPF objects and threads of the agent exist. A failure
-/// does not stop the agent.
+/// Starts self-protection. Call this after creating the agent's other BPF objects and threads.
+/// Failure isn't fatal.
 fn start_self_protection(
     options: MonitorOptions,
     context: &OutputContext,
@@ -305,7 +320,7 @@ fn start_self_protection(
     let monitor = Monitor::start(options, now(), context);
     gauge(
         "tiercel_agent_self_protection_active",
-        "1 if the BPF programs of self-protection are loaded.",
+        "Whether the self-protection BPF programs are loaded.",
     )
     .set(if monitor.is_ok() { 1.0 } else { 0.0 });
 
@@ -324,14 +339,16 @@ fn start_self_protection(
             );
             report_problem(
                 Stage::SelfProtection.name(),
-                Some(format!("attacks on the agent are not reported: {error}")),
+                Some(format!(
+                    "attacks on the agent will not be reported: {error}"
+                )),
             );
             None
         }
     }
 }
 
-/// Waits for the acks of the spooled alerts, and then tells the cluster that the agent stops.
+/// Waits for spooled alerts to be acked, then notifies the cluster that the agent is shutting down.
 async fn stop_uplink(uplink: &UplinkHandle, deadline: Instant) {
     let is_connected = matches!(
         uplink.status().connection,
@@ -339,14 +356,14 @@ async fn stop_uplink(uplink: &UplinkHandle, deadline: Instant) {
     );
     let remaining = deadline.saturating_duration_since(Instant::now());
     // Without a connection, waiting would only delay a restart: the alerts are safe on disk.
-    let grace = if is_connected {
-        remaining.saturating_sub(AFTER_FLUSH)
+    let flush_timeout = if is_connected {
+        remaining.saturating_sub(RESERVE_AFTER_FLUSH)
     } else {
-        AFTER_FLUSH
+        RESERVE_AFTER_FLUSH
     };
-    if let Some(pending) = shutdown::step("uplink", deadline, uplink.flush(grace)).await {
+    if let Some(pending) = shutdown::step("uplink", deadline, uplink.flush(flush_timeout)).await {
         info!(?pending, "alerts remain in the spool");
     }
-    // Without a goodbye the cluster would report the agent as offline.
-    shutdown::step("goodbye", deadline, uplink.say_goodbye()).await;
+    // Without a goodbye message, the cluster would report the agent as offline.
+    shutdown::step("goodbye", deadline, uplink.send_goodbye()).await;
 }

@@ -1,5 +1,5 @@
-//! Supervises the stages: collects their failures and lost events, polls the health of all
-//! components, and feeds the watchdog of systemd.
+//! Supervises the pipeline stages: collects failures and lost event counts, polls component health,
+//! and pings the systemd watchdog.
 
 use std::collections::BTreeMap;
 use std::os::linux::net::SocketAddrExt as _;
@@ -14,7 +14,7 @@ use tiercel_agent_capture::{CapabilityMatrix, SharedCapabilities, Verdict};
 use tiercel_agent_host::health::{PROGRESS_TIMEOUT, Stage, components};
 use tiercel_agent_host::host_files::is_agent_alone;
 use tiercel_agent_host::metrics::gauge_with;
-use tiercel_agent_host::shutdown::{Failure, ShutdownReport};
+use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tiercel_agent_uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
 use tiercel_health::{Component, State};
 use tracing::{info, warn};
@@ -22,18 +22,17 @@ use tracing::{info, warn};
 use crate::rules::RulesState;
 use crate::status::Status;
 
-/// Time between two rounds of health checks.
-const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Rounds with a stalled stage after which the agent asks to be restarted. The cluster has raised
-/// its alert by then.
-const STALLED_ROUNDS_MAX: u32 = 20;
+/// Number of consecutive health checks with a stalled stage before the agent requests a restart.
+/// This gives the cluster time to raise an alert first.
+const STALLED_CHECKS_MAX: u32 = 20;
 
-/// Updates the health of a component that cannot report it by itself. A probe must not block.
+/// Polls a component that doesn't report its own health. Must not block.
 type Probe = Box<dyn Fn() + Send + Sync>;
 
 pub(super) struct Supervision {
-    pub(super) failure: Failure,
+    pub(super) failure: FailureReporter,
     pub(super) shutdown_report: Arc<ShutdownReport>,
     pub(super) rules: RulesState,
     probes: Vec<Probe>,
@@ -41,7 +40,7 @@ pub(super) struct Supervision {
 }
 
 impl Supervision {
-    pub(super) fn new(failure: Failure) -> Self {
+    pub(super) fn new(failure: FailureReporter) -> Self {
         Self {
             failure,
             shutdown_report: Arc::default(),
@@ -55,9 +54,9 @@ impl Supervision {
         self.probes.push(Box::new(probe));
     }
 
-    /// Keeps the health of the component `capture` up to date. A source other than the kernel has
-    /// no hooks, and is always reported as healthy.
-    pub(super) fn check_capture(
+    /// Monitors the health of the `capture` component. Sources other than the kernel have no hooks
+    /// and are always reported as healthy.
+    pub(super) fn monitor_capture(
         &mut self,
         capabilities: SharedCapabilities,
         engine_name: &'static str,
@@ -67,8 +66,8 @@ impl Supervision {
         }
 
         self.add_probe(move || {
-            // If the node is itself a container, its other processes can start and end at any time.
-            // So each check finds out again whether the agent is alone there.
+            // If the node is itself a container, its other processes can start and exit at any
+            // time, so recheck whether the agent is the only one.
             let current = CapabilityMatrix {
                 sees_only_itself: is_agent_alone(),
                 ..capabilities.get()
@@ -78,13 +77,14 @@ impl Supervision {
         });
     }
 
-    pub(super) fn check_uplink(&mut self, uplink: &UplinkHandle) {
+    pub(super) fn monitor_uplink(&mut self, uplink: &UplinkHandle) {
         self.uplink = Some(uplink.clone());
         let uplink = uplink.clone();
         self.add_probe(move || check_uplink(&uplink));
     }
 
-    /// Starts watching the components. Returns the data of the status server, if there are metrics.
+    /// Starts the health check loop. Returns the status server's state, or `None` if metrics are
+    /// disabled.
     pub(super) fn start(
         self,
         metrics: Option<PrometheusHandle>,
@@ -97,13 +97,11 @@ impl Supervision {
             ..
         } = self;
 
-        // Each probe updates the health of one component. `watch` runs them all at intervals, and
-        // sets `is_stuck` if only a restart can help.
         let probe = Arc::new(move || probes.iter().for_each(|probe| probe()));
         let is_stuck = Arc::new(AtomicBool::new(false));
-        actix_rt::spawn(watch(probe.clone(), Arc::clone(&is_stuck)));
+        actix_rt::spawn(run_health_checks(probe.clone(), Arc::clone(&is_stuck)));
 
-        // The status server calls `refresh` before each scrape of the metrics.
+        // The status server calls `refresh` before each metrics scrape.
         let uplink = uplink.map(|uplink| (uplink, UplinkMetrics::default()));
         let refresh = Box::new(move || {
             if let Some((uplink, metrics)) = &uplink {
@@ -122,39 +120,38 @@ impl Supervision {
     }
 }
 
-/// Runs `probe` at intervals to update the health of all components, and logs and publishes each
-/// change. If a stage stays stalled for too many rounds, sets `is_stuck` and asks systemd for a
-/// restart.
-async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
+/// Periodically runs `probe`, logging and publishing any health changes. If a stage is stalled for
+/// too long, sets `is_stuck` and requests a restart from systemd.
+async fn run_health_checks(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
     let mut previous_states = BTreeMap::new();
-    let mut stalled_rounds = 0;
+    let mut stalled_checks = 0;
     loop {
         probe();
-        let all = components().all();
-        for component in &all {
+        let snapshot = components().all();
+        for component in &snapshot {
             let previous = previous_states.insert(component.name.clone(), component.state);
             if previous != Some(component.state) {
                 publish(component, previous);
             }
         }
 
-        stalled_rounds = if all.iter().any(is_stalled_stage) {
-            stalled_rounds + 1
+        stalled_checks = if snapshot.iter().any(is_stalled_stage) {
+            stalled_checks + 1
         } else {
             0
         };
-        is_stuck.store(stalled_rounds >= STALLED_ROUNDS_MAX, Ordering::Relaxed);
+        is_stuck.store(stalled_checks >= STALLED_CHECKS_MAX, Ordering::Relaxed);
 
-        // For systemd, `1` means that the agent is alive, and `trigger` that it must be restarted.
-        let message = if stalled_rounds < STALLED_ROUNDS_MAX {
+        // `WATCHDOG=1` is a keepalive. `WATCHDOG=trigger` makes systemd restart the agent.
+        let message = if stalled_checks < STALLED_CHECKS_MAX {
             "WATCHDOG=1"
         } else {
             "WATCHDOG=trigger"
         };
         if let Err(error) = notify_systemd(message) {
-            warn!(%error, "failed to notify the watchdog of systemd");
+            warn!(%error, "failed to notify the systemd watchdog");
         }
-        tokio::time::sleep(ROUND_INTERVAL).await;
+        tokio::time::sleep(HEALTH_CHECK_INTERVAL).await;
     }
 }
 
@@ -162,7 +159,7 @@ fn is_stalled_stage(component: &Component) -> bool {
     component.state == State::Failed && Stage::ALL.map(Stage::name).contains(&&*component.name)
 }
 
-/// Updates the metrics of a component whose state has changed, and logs the change.
+/// Logs a component's state change and updates its metrics.
 fn publish(component: &Component, previous: Option<State>) {
     let Component {
         name,
@@ -177,7 +174,7 @@ fn publish(component: &Component, previous: Option<State>) {
         ];
         gauge_with(
             "tiercel_agent_component_state",
-            "1 for the current state of each component.",
+            "Component health: 1 for the current state, 0 for the others.",
             &labels,
         )
         .set(u8::from(other == *state));
@@ -188,21 +185,22 @@ fn publish(component: &Component, previous: Option<State>) {
             component = name,
             state = state.name(),
             reason,
-            "component needs attention"
+            "component is unhealthy"
         );
     } else if previous.is_some() {
-        info!(component = name, "component has recovered");
+        info!(component = name, "component recovered");
     }
 }
 
-/// Ends the wait of `systemctl start`, so that whatever runs after that command is watched.
-pub(super) fn report_start() {
+/// Signals readiness to systemd. `systemctl start` blocks until this point, so anything that runs
+/// after it is monitored.
+pub(super) fn notify_ready() {
     if let Err(error) = notify_systemd("READY=1") {
-        warn!(%error, "failed to tell systemd that the agent has started");
+        warn!(%error, "failed to notify systemd of readiness");
     }
 }
 
-/// Sends a message to systemd: see sd_notify(3). Does nothing outside of a unit that expects messages.
+/// Sends a message to systemd; see sd_notify(3). This is a no-op if `NOTIFY_SOCKET` is unset.
 fn notify_systemd(message: &str) -> std::io::Result<()> {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
         return Ok(());
@@ -217,8 +215,8 @@ fn notify_systemd(message: &str) -> std::io::Result<()> {
     socket.send_to_addr(message.as_bytes(), &address?).map(drop)
 }
 
-/// Updates the health of the components `uplink` and `certificate`. The uplink is healthy even
-/// without a connection, as long as it can store alerts on disk.
+/// Updates the health of the `uplink` and `certificate` components. A disconnected uplink is still
+/// healthy as long as it can spool alerts to disk.
 fn check_uplink(uplink: &UplinkHandle) {
     let status = uplink.status();
     let connection = match status.connection {
@@ -236,17 +234,17 @@ fn check_uplink(uplink: &UplinkHandle) {
     let (state, reason) = if is_stalled {
         (
             State::Failed,
-            "the spool makes no progress, so no alert is sent; check its disk".to_owned(),
+            "the spool is stalled, so alerts are not being sent; check its disk".to_owned(),
         )
     } else if status.spool.is_degraded {
         (
             State::Failed,
-            format!("{connection}, spool cannot be written to disk"),
+            format!("{connection}; the spool cannot be written to disk"),
         )
     } else {
         (
             State::Ok,
-            format!("{connection}, {} alerts pending", status.spool.pending),
+            format!("{connection}, alerts pending: {}", status.spool.pending),
         )
     };
     components().set("uplink", state, &reason);

@@ -6,7 +6,7 @@ use tiercel_agent::config::{CaptureSource, Config, ResponseSection};
 use tiercel_agent_capture::Scope;
 use tiercel_tls::{Credentials, HttpsFiles, Role, check_validity};
 
-use super::shared::{ConfigArguments, load_rules, stdout};
+use super::shared::{ConfigArguments, load_rules, pluralize, stdout};
 
 /// Prints a summary of the configuration. Returns false if a rule is invalid, and an error if a
 /// certificate is invalid.
@@ -29,12 +29,12 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
         ResponseSection::Off => "off",
         ResponseSection::Invalid(errors) => {
             anyhow::bail!(
-                "response is disabled, although the agent would start:\n{}",
+                "the agent would start with response disabled:\n{}",
                 errors.join("\n")
             )
         }
         ResponseSection::On(response) => {
-            for warning in response.idle_policies(loaded.rules.rules()) {
+            for warning in response.unused_policy_warnings(loaded.rules.rules()) {
                 writeln!(out, "warning: {warning}")?;
             }
             if response.settings.is_enforced {
@@ -51,13 +51,13 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
         .map_or("none".to_owned(), |uplink| uplink.aggregators.join(", "));
     writeln!(out, "configuration: ok")?;
     writeln!(out, "  node          {}", config.node_name)?;
-    writeln!(out, "  capture       {}", capture(&config))?;
+    writeln!(out, "  capture       {}", describe_capture(&config))?;
     writeln!(
         out,
-        "  rules         {} of {} enabled, {} errors",
+        "  rules         {} of {} enabled, {}",
         loaded.report.rules_enabled,
         loaded.report.rules_loaded,
-        loaded.report.errors().count()
+        pluralize(loaded.report.errors().count(), "error", "errors")
     )?;
     writeln!(out, "  aggregators   {aggregators}")?;
     if config.response != ResponseSection::Off {
@@ -70,7 +70,7 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
 }
 
 fn check_certificates(config: &Config) -> anyhow::Result<()> {
-    // An agent that joins by itself need not have a certificate yet.
+    // An agent that enrolls automatically may not have a certificate yet.
     if let Some(uplink) = &config.uplink
         && uplink.join.is_none()
     {
@@ -88,13 +88,13 @@ fn check_certificates(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn capture(config: &Config) -> String {
+fn describe_capture(config: &Config) -> String {
     let source = match &config.capture.source {
         CaptureSource::Kernel { ring_buffer_size } => {
-            format!("kernel, ring buffer of {ring_buffer_size} bytes")
+            format!("kernel, {ring_buffer_size}-byte ring buffer")
         }
         CaptureSource::Recording(path) => format!("capture file {}", path.display()),
-        CaptureSource::Nothing => "none".to_owned(),
+        CaptureSource::Disabled => "none".to_owned(),
     };
     match &config.capture.scope {
         Scope::Host => source,

@@ -1,4 +1,4 @@
-//! `doctor`: checks what the agent can do on this machine by trying it.
+//! `doctor`: tests which agent features work on this machine.
 
 use std::fs;
 use std::io::Write as _;
@@ -14,9 +14,9 @@ use tiercel_agent_enrich::containers::{ContainerOptions, Runtime, Socket, runtim
 use tiercel_detection::{LoadReport, RuleSet};
 use tiercel_health::State;
 
-use super::shared::{ConfigArguments, load_rules, stdout};
+use super::shared::{ConfigArguments, load_rules, pluralize, stdout};
 
-/// A row of the table.
+/// One row of the report.
 struct Check {
     subject: String,
     status: Status,
@@ -26,7 +26,7 @@ struct Check {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Status {
     Ok,
-    /// The agent works, but not completely.
+    /// The agent works with reduced functionality.
     Limited,
     /// The agent cannot capture events.
     Missing,
@@ -36,8 +36,8 @@ enum Status {
 /// false if the agent cannot capture events.
 pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let config = arguments.load()?;
-    let (loaded, pulled) = load_rules(&config)?;
-    let calls = RequiredSyscalls::for_rules(&loaded.rules).unfiltered();
+    let (loaded, pull_result) = load_rules(&config)?;
+    let required = RequiredSyscalls::for_rules(&loaded.rules).unfiltered();
 
     let mut checks = vec![
         kernel(),
@@ -49,7 +49,7 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     for warning in loaded.warnings() {
         checks.push(check("rules", Status::Limited, warning));
     }
-    if let Err(error) = pulled {
+    if let Err(error) = pull_result {
         checks.push(check(
             "rule artifacts",
             Status::Limited,
@@ -58,7 +58,7 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     }
     checks.extend(indicators(&config));
     checks.extend(container_runtimes(&config.containers));
-    checks.extend(programs(&config, calls));
+    checks.extend(programs(&config, required));
     checks.extend(response(&config.response, &loaded.rules));
 
     let out = &mut stdout();
@@ -90,11 +90,12 @@ fn check(subject: &str, status: Status, detail: impl Into<String>) -> Check {
     }
 }
 
-/// Returns a check for each list of indicators, and for each problem with their files.
+/// Returns a check for each indicator list and each indicator file error.
 fn indicators(config: &Config) -> Vec<Check> {
     let files = IndicatorFiles::read(config.indicator_files.clone());
     let lists = files.lists().0.into_iter().map(|list| {
-        let detail = format!("{}: {} entries", list.name(), list.entry_count());
+        let entries = pluralize(list.entry_count(), "entry", "entries");
+        let detail = format!("{}: {entries}", list.name());
         check("indicators", Status::Ok, detail)
     });
     let problems = files
@@ -103,7 +104,7 @@ fn indicators(config: &Config) -> Vec<Check> {
     lists.chain(problems).collect()
 }
 
-/// Returns a check for each permitted action, and for each mistake in the section `response`.
+/// Returns a check for each allowed action and each error in the `response` section.
 fn response(section: &ResponseSection, rules: &RuleSet) -> Vec<Check> {
     let limited = |problem: &String| check("response", Status::Limited, problem);
     let response = match section {
@@ -112,11 +113,16 @@ fn response(section: &ResponseSection, rules: &RuleSet) -> Vec<Check> {
         ResponseSection::On(response) => response,
     };
 
-    let mut checks = Vec::from_iter(response.idle_policies(rules.rules()).iter().map(limited));
-    for (action, obstacle) in tiercel_agent_response::obstacles(&response.settings) {
+    let mut checks = Vec::from_iter(
+        response
+            .unused_policy_warnings(rules.rules())
+            .iter()
+            .map(limited),
+    );
+    for (action, preflight_error) in tiercel_agent_response::preflight_errors(&response.settings) {
         let subject = format!("response {action}");
-        checks.push(match obstacle {
-            Some(obstacle) => check(&subject, Status::Limited, obstacle),
+        checks.push(match preflight_error {
+            Some(error) => check(&subject, Status::Limited, error),
             None => check(&subject, Status::Ok, "supported"),
         });
     }
@@ -149,12 +155,12 @@ fn btf() -> Check {
 
 fn cgroup2() -> Check {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let mounted = mounts.lines().find_map(|line| {
+    let mount_point = mounts.lines().find_map(|line| {
         let mut words = line.split(' ');
         let path = words.nth(1)?;
         (words.next()? == "cgroup2").then(|| path.to_owned())
     });
-    match mounted {
+    match mount_point {
         Some(path) => check("cgroup v2", Status::Ok, path),
         None => check(
             "cgroup v2",
@@ -165,13 +171,16 @@ fn cgroup2() -> Check {
 }
 
 fn processes() -> Check {
-    // With the mount option hidepid, processes of other users are invisible.
+    // The `hidepid` mount option hides other users' processes.
     match fs::read(tiercel_agent_host::host_files::host_proc().join("1/status")) {
         Ok(_) => check("/proc", Status::Ok, "all processes are visible"),
         Err(error) => check(
             "/proc",
             Status::Limited,
-            format!("processes of other users are not visible ({error}): ancestors are incomplete"),
+            format!(
+                "other users' processes are not visible ({error}): process ancestry will be \
+                 incomplete"
+            ),
         ),
     }
 }
@@ -186,18 +195,22 @@ fn rules(report: &LoadReport) -> Check {
         errors => check(
             "rules",
             Status::Limited,
-            format!("{enabled}, {errors} errors: run `tiercel-agent check`"),
+            format!(
+                "{enabled}, {}: run `tiercel-agent check`",
+                pluralize(errors, "error", "errors")
+            ),
         ),
     }
 }
 
 fn container_runtimes(options: &ContainerOptions) -> Vec<Check> {
-    let found = runtimes(options);
-    if found.is_empty() {
-        let detail = "no socket found: alerts contain the container ID, but no name, image or pod";
+    let sockets = runtimes(options);
+    if sockets.is_empty() {
+        let detail =
+            "no socket found: alerts will include the container ID, but not the name, image or pod";
         return vec![check("container runtimes", Status::Ok, detail)];
     }
-    found
+    sockets
         .into_iter()
         .map(|(socket, runtime)| container_runtime(&socket, runtime))
         .collect()
@@ -214,12 +227,12 @@ fn container_runtime(socket: &Socket, runtime: anyhow::Result<Runtime>) -> Check
     }
 }
 
-/// Loads the BPF programs as the agent would, and returns a check for each hook. The last check is
-/// the verdict that the agent would give for its component `capture`.
-fn programs(config: &Config, calls: RequiredSyscalls) -> Vec<Check> {
-    // The scope limits this trial capture to the process tree of `doctor` itself.
+/// Loads the BPF programs as the agent would and returns a check for each hook, followed by the
+/// overall health of the `capture` component.
+fn programs(config: &Config, required: RequiredSyscalls) -> Vec<Check> {
+    // Limit this test capture to our own process tree.
     let mut options = KernelOptions {
-        syscalls: calls,
+        syscalls: required,
         scope: Scope::ProcessTree(tiercel_agent_host::host_files::own_host_pid()),
         ..KernelOptions::default()
     };
@@ -242,14 +255,14 @@ fn programs(config: &Config, calls: RequiredSyscalls) -> Vec<Check> {
         source.capture_dns();
     }
 
-    let capabilities = after_probe(&mut source);
+    let capabilities = probe_capabilities(&mut source);
     let mut checks = Vec::new();
     for hook in &capabilities.hooks {
         let purpose = hook.purpose;
         let (status, detail) = match &hook.state {
-            HookState::Attached(back_end) => (
+            HookState::Attached(backend) => (
                 Status::Ok,
-                format!("{purpose} ({}), for {}", back_end.name(), hook.needed_for),
+                format!("{purpose} ({}), for {}", backend.name(), hook.needed_for),
             ),
             HookState::NotNeeded => (Status::Ok, format!("{purpose}: not needed")),
             HookState::Failed(reason) if hook.is_essential => {
@@ -272,10 +285,10 @@ fn programs(config: &Config, calls: RequiredSyscalls) -> Vec<Check> {
     checks
 }
 
-/// Sends a probe, waits for its events, and returns the capabilities with the result.
-fn after_probe(source: &mut KernelSource) -> CapabilityMatrix {
+/// Sends a probe, waits for its events, and returns the updated capabilities.
+fn probe_capabilities(source: &mut KernelSource) -> CapabilityMatrix {
     let mut capabilities = source.capabilities().clone();
-    if capabilities.lacks_essential_hook() {
+    if capabilities.is_missing_essential_hook() {
         return capabilities;
     }
 
@@ -287,7 +300,7 @@ fn after_probe(source: &mut KernelSource) -> CapabilityMatrix {
         && source.next_batch(&mut events).is_ok()
     {
         for event in events.drain(..).filter(|event| event.is_probe()) {
-            capabilities.probe.note(&event, Instant::now());
+            capabilities.probe.record(&event, Instant::now());
         }
         std::thread::sleep(Duration::from_millis(1));
     }

@@ -18,19 +18,19 @@ use tiercel_tls::verify_issued;
 
 use super::shared::{ConfigArguments, stdout};
 
-/// The directory for the certificates of a new configuration. It is not in `/etc`, which is
-/// read-only for the service, because the agent renews its own certificate.
-const CERTIFICATES: &str = "/var/lib/tiercel/certs";
+/// The certificate directory for a generated configuration. The agent renews its own certificate,
+/// so this can't be under `/etc`, which is read-only for the service.
+const CERTIFICATE_DIRECTORY: &str = "/var/lib/tiercel/certs";
 
-/// The default port of aggregators for agents. An agent learns the other addresses from the first
-/// one that answers.
+/// The default port that agents connect to. An agent discovers the other aggregators from the first
+/// one that responds.
 const INGEST_PORT: u16 = 5050;
 
-/// This directory exists if the machine was started by systemd (`sd_booted(3)`).
-const SYSTEMD: &str = "/run/systemd/system";
+/// This directory exists if the machine was booted with systemd; see `sd_booted(3)`.
+const SYSTEMD_RUN_DIRECTORY: &str = "/run/systemd/system";
 
-/// What the line with the keys for rule bundles begins with.
-const RULES_KEYS: &str = "rules: {public_keys: ";
+/// Prefix of the generated line that lists the rule bundle public keys.
+const RULES_KEYS_PREFIX: &str = "rules: {public_keys: ";
 
 const CONFIG_MODE: u32 = 0o644;
 const TOKEN_MODE: u32 = 0o600;
@@ -43,11 +43,10 @@ pub(super) struct Arguments {
     /// Token from `tiercelctl agents token create`
     #[arg(long, required_unless_present = "token_file")]
     token: Option<String>,
-    /// File with the token
+    /// File containing the token
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
-    /// Public key from `tiercelctl rules keygen`. The agent accepts the rule bundles that are signed
-    /// with it. Can be repeated
+    /// Public key from `tiercelctl rules keygen`, used to verify rule bundles. Can be repeated
     #[arg(long = "rules-key", value_name = "KEY", value_parser = check_rules_key)]
     rules_keys: Vec<String>,
     #[command(flatten)]
@@ -60,10 +59,10 @@ fn check_rules_key(text: &str) -> Result<String, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Gets a certificate, writes the configuration if there is none, and starts the service.
+/// Gets a certificate, writes a configuration file if there isn't one, and starts the service.
 ///
-/// A valid certificate is kept, so that the command can be repeated. If no aggregator can answer
-/// now, the service starts all the same, and joins later.
+/// An existing valid certificate is kept, so the command is idempotent. If no aggregator is
+/// available, the service starts anyway and joins later.
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let config = arguments.config.load()?;
@@ -73,39 +72,40 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         .as_deref()
         .unwrap_or(Path::new(DEFAULT_PATH));
 
-    // An existing file is never extended, so it must already have an `uplink`. Without a file, the
-    // certificate and its key get default paths.
+    // We never add to an existing file, so it must already have an `uplink` section. If there is no
+    // file, use the default certificate and key paths.
     let uplink = config.uplink.as_ref();
     ensure!(
         uplink.is_some() || !file.exists(),
-        "{} has no `uplink`; add it, or move the file away and omit --config to get a new one",
+        "{} has no `uplink` section; add one, or move the file aside and omit --config to \
+         generate a new file",
         file.display()
     );
-    let tls = uplink.map_or_else(new_files, |uplink| uplink.tls.clone());
+    let tls = uplink.map_or_else(default_tls_files, |uplink| uplink.tls.clone());
     let name = &config.node_name;
 
-    // An earlier attempt may have written a configuration with which the agent is still waiting to
-    // join. Ignore that one, so that it is replaced: its server address may be wrong.
-    let is_waiting = uplink.is_some_and(|uplink| is_waiting_to_join(uplink, file, name));
-    let uplink = uplink.filter(|_| !is_waiting);
+    // A previous attempt may have left a configuration for a join that is still pending. Replace
+    // it, since its server address may be wrong.
+    let is_pending = uplink.is_some_and(|uplink| is_join_pending(uplink, file, name));
+    let uplink = uplink.filter(|_| !is_pending);
 
     if uplink.is_some() {
-        let known = config
+        let configured_keys = config
             .bundles
             .as_ref()
             .map_or(&[][..], |bundles| &bundles.public_keys);
         for key in &arguments.rules_keys {
             ensure!(
-                key.parse().is_ok_and(|key| known.contains(&key)),
-                "{} exists and is never changed; add {key} to its `rules.public_keys`",
+                key.parse().is_ok_and(|key| configured_keys.contains(&key)),
+                "{} already exists and will not be modified; add {key} to its `rules.public_keys`",
                 file.display()
             );
         }
     }
 
-    // A certificate is needed if there is none, or if it is rejected. `None` means that there is a
-    // certificate, but no aggregator has said whether it is rejected; it is then kept, unless the
-    // token shows that the cluster has another CA by now.
+    // We need a new certificate if ours is missing or rejected. `None` means that no aggregator
+    // could confirm either way. In that case, keep the certificate unless the token shows that the
+    // cluster's CA has changed.
     let needs_certificate = match uplink {
         Some(uplink) if has_certificate(&tls, name) => {
             let is_rejected = is_rejected(
@@ -115,7 +115,7 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
                 &uplink.spool.directory,
             )
             .await;
-            is_rejected.or_else(|| has_other_ca(arguments, &tls).then_some(true))
+            is_rejected.or_else(|| has_different_ca(arguments, &tls).then_some(true))
         }
         Some(_) | None => Some(true),
     };
@@ -127,47 +127,50 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     };
     writeln!(stdout(), "{message}")?;
 
-    if Path::new(SYSTEMD).exists() {
+    if Path::new(SYSTEMD_RUN_DIRECTORY).exists() {
         systemctl("enable")?;
-        writeln!(stdout(), "waiting until the agent has started")?;
-        systemctl(if is_waiting { "restart" } else { "start" })?;
+        writeln!(stdout(), "waiting for the agent to start")?;
+        systemctl(if is_pending { "restart" } else { "start" })?;
 
-        // `systemctl start` succeeds even if systemd has skipped the unit because the configuration
-        // file is missing. So check that the service runs.
+        // `systemctl start` succeeds even if systemd skipped the unit because the configuration
+        // file is missing, so verify that the service is running.
         ensure!(
             systemctl("is-active").is_ok(),
-            "the service is not running. It reads {DEFAULT_PATH}; see `systemctl status tiercel-agent`"
+            "the service is not running; check {DEFAULT_PATH} and `systemctl status tiercel-agent`"
         );
-        writeln!(stdout(), "the agent watches this host")?;
+        writeln!(stdout(), "the agent is now monitoring this host")?;
     }
     Ok(true)
 }
 
-/// Returns whether the token has a CA that does not accept the certificate of this host.
-fn has_other_ca(arguments: &Arguments, tls: &TlsFiles) -> bool {
-    let ca = arguments.token().ok().and_then(|it| split_token(&it).1);
+/// Returns whether the token includes a CA that fails to verify this host's certificate.
+fn has_different_ca(arguments: &Arguments, tls: &TlsFiles) -> bool {
+    let ca = arguments
+        .token()
+        .ok()
+        .and_then(|token| split_token(&token).1);
     let certificate = fs::read_to_string(&tls.certificate).unwrap_or_default();
     ca.is_some_and(|ca| verify_issued(&certificate, &ca).is_err())
 }
 
-/// Returns whether `file` is the unchanged [`waiting_config`] of an earlier attempt, and the agent
-/// has not joined since.
-fn is_waiting_to_join(uplink: &UplinkConfig, file: &Path, name: &str) -> bool {
+/// Returns whether `file` is an unmodified [`pending_config`] from a previous attempt and the agent
+/// still hasn't joined.
+fn is_join_pending(uplink: &UplinkConfig, file: &Path, name: &str) -> bool {
     let Some(join) = &uplink.join else {
         return false;
     };
-    let waiting = waiting_config(&join.server, &uplink.tls);
+    let generated = pending_config(&join.server, &uplink.tls);
     let is_unchanged = |text: String| {
-        let keys = text.strip_prefix(&waiting);
+        let keys = text.strip_prefix(&generated);
         keys.is_some_and(|keys| {
-            keys.is_empty() || keys.starts_with(RULES_KEYS) && keys.lines().count() == 1
+            keys.is_empty() || keys.starts_with(RULES_KEYS_PREFIX) && keys.lines().count() == 1
         })
     };
     fs::read_to_string(file).is_ok_and(is_unchanged) && !has_certificate(&uplink.tls, name)
 }
 
-/// Joins the cluster, and returns the message for the user. Without a configured `uplink`, also
-/// writes the configuration to `file`.
+/// Joins the cluster and returns a message for the user. If no `uplink` is configured, also writes
+/// a configuration to `file`.
 async fn request_certificate(
     arguments: &Arguments,
     name: &str,
@@ -189,25 +192,25 @@ async fn request_certificate(
         Err(error) => return Err(error),
     };
 
-    // The cluster cannot answer now. The token is saved so that the agent can join by itself,
-    // unless its configuration has no `uplink.join`.
+    // The cluster is temporarily unavailable. Save the token so that the agent can join
+    // automatically later. An existing configuration needs `uplink.join` for this to work.
     if let Some(uplink) = uplink {
         let Some(join) = &uplink.join else {
             return Err(error);
         };
         write(&join.token_file, &token, TOKEN_MODE)?;
     } else {
-        write(&new_token_file(), &token, TOKEN_MODE)?;
-        let config = waiting_config(server, tls) + &arguments.rules_section();
+        write(&default_token_file(), &token, TOKEN_MODE)?;
+        let config = pending_config(server, tls) + &arguments.rules_section();
         write(file, &config, CONFIG_MODE)?;
     }
     Ok(format!(
-        "not joined yet: {error:#}\nThe agent keeps its alerts, and joins as soon as it can."
+        "not joined yet: {error:#}\nThe agent will spool its alerts and join as soon as it can."
     ))
 }
 
-/// Checks that the token is for the cluster of the existing certificate, and returns the message
-/// for the user. `is_confirmed` says whether an aggregator has accepted the certificate.
+/// Checks that the token and the existing certificate belong to the same cluster, and returns a
+/// message for the user. `is_confirmed` is true if an aggregator accepted the certificate.
 fn keep_certificate(
     arguments: &Arguments,
     name: &str,
@@ -215,29 +218,30 @@ fn keep_certificate(
     is_confirmed: bool,
 ) -> anyhow::Result<String> {
     let file = tls.certificate.display();
-    let own_ca = fs::read_to_string(&tls.ca).unwrap_or_default();
+    let local_ca = fs::read_to_string(&tls.ca).unwrap_or_default();
 
-    // A token can contain the CA certificate of its cluster. Without one, nothing is checked.
+    // We can only check this if the token includes the cluster's CA certificate.
     let token_ca = arguments
         .token()
         .ok()
         .and_then(|token| split_token(&token).1);
     ensure!(
-        token_ca.is_none_or(|ca| shares_a_ca(&own_ca, &ca)),
-        "this host belongs to another cluster; remove {file} and move agent.yaml away first"
+        token_ca.is_none_or(|ca| have_common_ca(&local_ca, &ca)),
+        "this host belongs to another cluster; remove {file} and move agent.yaml aside first"
     );
 
     Ok(if is_confirmed {
         format!("{file} is still valid for {name}, so the token was not used")
     } else {
         format!(
-            "{file} has not expired, so the token was not used. No aggregator has said whether it is revoked; if it \
-             is, remove the file and run this command again"
+            "{file} has not expired, so the token was not used. No aggregator could confirm \
+             whether the certificate was revoked; if it was, remove the file and run this command \
+             again"
         )
     })
 }
 
-/// Runs a command of systemctl for the service of the agent.
+/// Runs a `systemctl` command on the agent service.
 fn systemctl(command: &str) -> anyhow::Result<()> {
     let status = Command::new("systemctl")
         .args([command, "--quiet", "tiercel-agent"])
@@ -249,34 +253,36 @@ fn systemctl(command: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn new_files() -> TlsFiles {
-    let [ca, own] = ["ca.pem", "agent.pem"].map(|name| Path::new(CERTIFICATES).join(name));
+fn default_tls_files() -> TlsFiles {
+    let [ca, agent_pem] =
+        ["ca.pem", "agent.pem"].map(|name| Path::new(CERTIFICATE_DIRECTORY).join(name));
     TlsFiles {
         ca,
-        certificate: own.clone(),
-        key: own,
+        certificate: agent_pem.clone(),
+        key: agent_pem,
     }
 }
 
-/// Returns whether two PEM lists of certificates have a certificate in common.
-fn shares_a_ca(first: &str, second: &str) -> bool {
-    let bare = |text: &str| text.split_whitespace().collect::<String>();
-    bare(second)
+/// Returns whether two PEM bundles have a certificate in common.
+fn have_common_ca(first: &str, second: &str) -> bool {
+    let strip_whitespace = |text: &str| text.split_whitespace().collect::<String>();
+    strip_whitespace(second)
         .split_inclusive("-----ENDCERTIFICATE-----")
-        .any(|certificate| bare(first).contains(certificate))
+        .any(|certificate| strip_whitespace(first).contains(certificate))
 }
 
-fn new_token_file() -> PathBuf {
-    Path::new(CERTIFICATES).join("token")
+fn default_token_file() -> PathBuf {
+    Path::new(CERTIFICATE_DIRECTORY).join("token")
 }
 
 impl Arguments {
-    /// Returns the last line of a new configuration, or nothing without `--rules-key`.
+    /// Returns the `rules` line for a generated configuration, or an empty string if `--rules-key`
+    /// wasn't passed.
     fn rules_section(&self) -> String {
         if self.rules_keys.is_empty() {
             return String::new();
         }
-        format!("{RULES_KEYS}{:?}}}\n", self.rules_keys)
+        format!("{RULES_KEYS_PREFIX}{:?}}}\n", self.rules_keys)
     }
 
     fn token(&self) -> anyhow::Result<String> {
@@ -288,8 +294,8 @@ impl Arguments {
     }
 }
 
-/// Returns whether a later attempt to join may succeed. A conflict is temporary: the aggregators
-/// have not noticed yet that the previous agent of this name is gone.
+/// Returns whether a failed join is worth retrying. A conflict is temporary: the aggregators
+/// haven't yet noticed that the previous agent with this name is gone.
 fn is_temporary(error: &anyhow::Error) -> bool {
     let Some(error) = error.downcast_ref::<RequestError>() else {
         return false;
@@ -300,23 +306,23 @@ fn is_temporary(error: &anyhow::Error) -> bool {
             .is_none_or(|status| status.is_server_error() || status == StatusCode::CONFLICT)
 }
 
-/// Writes a file, and creates its directory if necessary.
+/// Writes a file, creating its parent directory if necessary.
 fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    let failed = || format!("failed to write {}", path.display());
-    fs::create_dir_all(path.parent().unwrap_or(Path::new(""))).with_context(failed)?;
+    let write_error = || format!("failed to write {}", path.display());
+    fs::create_dir_all(path.parent().unwrap_or(Path::new(""))).with_context(write_error)?;
     let mut file = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(mode)
         .open(path)
-        .with_context(failed)?;
-    file.write_all(text.as_bytes()).with_context(failed)
+        .with_context(write_error)?;
+    file.write_all(text.as_bytes()).with_context(write_error)
 }
 
-/// Returns an address at which the agent can reach an aggregator. A single aggregator may report an
-/// address such as `0.0.0.0:5050`; the host of the API `server` then replaces the IP address.
-fn reachable(address: &str, server: &str) -> String {
+/// Returns an address that the agent can connect to. A standalone aggregator may report a wildcard
+/// address such as `0.0.0.0:5050`, in which case we substitute the host from `server`.
+fn reachable_address(address: &str, server: &str) -> String {
     match (address.parse::<SocketAddr>(), server.rsplit_once(':')) {
         (Ok(listen), Some((host, _))) if listen.ip().is_unspecified() => {
             format!("{host}:{}", listen.port())
@@ -325,23 +331,23 @@ fn reachable(address: &str, server: &str) -> String {
     }
 }
 
-/// Returns a configuration with which the agent joins by itself.
-fn waiting_config(server: &str, tls: &TlsFiles) -> String {
-    let known = new_config(&[format!("0.0.0.0:{INGEST_PORT}")], server, tls);
+/// Returns a configuration that makes the agent join automatically.
+fn pending_config(server: &str, tls: &TlsFiles) -> String {
+    let base = new_config(&[format!("0.0.0.0:{INGEST_PORT}")], server, tls);
     format!(
-        "{known}  join: {{server: {server:?}, token_file: {}}}\n",
-        new_token_file().display()
+        "{base}  join: {{server: {server:?}, token_file: {}}}\n",
+        default_token_file().display()
     )
 }
 
-/// Returns the text of `agent.yaml` for an agent of this cluster.
+/// Generates the contents of `agent.yaml` for this cluster.
 fn new_config(aggregators: &[String], server: &str, tls: &TlsFiles) -> String {
     let aggregators: Vec<_> = aggregators
         .iter()
-        .map(|address| reachable(address, server))
+        .map(|address| reachable_address(address, server))
         .collect();
     format!(
-        "# Created by `tiercel-agent join`. More keys: /usr/share/doc/tiercel-agent/examples/agent.yaml
+        "# Created by `tiercel-agent join`. For more settings, see /usr/share/doc/tiercel-agent/examples/agent.yaml
 uplink:
   aggregators: {aggregators:?}
   tls: {{ca_file: {}, cert_file: {}, key_file: {}}}

@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line interface.
 
 mod check;
 mod doctor;
@@ -24,10 +24,10 @@ use tiercel_proto::error::Chain;
 
 use self::shared::{ConfigArguments, is_broken_pipe};
 
-/// Exit code of a command that failed, or that found errors in its input.
+/// Exit code for a command that failed or found errors in its input.
 const FAILED: u8 = 1;
 
-/// Exit code for invalid flags, the same as clap's.
+/// Exit code for invalid flags. Matches clap's.
 const INVALID_USAGE: u8 = 2;
 
 const EXAMPLES: &str = "\
@@ -38,7 +38,7 @@ Examples:
   tiercel-agent rules check rules.d/*.yaml           validate rule files
   tiercel-agent rules list --rules                   list the default rules
   tiercel-agent record suspicious.tcap --seconds 30  record all events for 30 seconds
-  tiercel-agent replay suspicious.tcap --output json print the alerts for these events";
+  tiercel-agent replay suspicious.tcap --output json print alerts for the recorded events";
 
 /// The Tiercel agent: captures system calls, evaluates them against rules, and sends alerts to the
 /// aggregators
@@ -47,10 +47,10 @@ Examples:
 struct Cli {
     #[command(subcommand)]
     command: Command,
-    /// Format of the log on stderr
+    /// Format of the logs written to stderr
     #[arg(long, global = true, value_enum, default_value = "text")]
     log_format: LogFormat,
-    /// Log level: error, warn, info, debug, trace, or a filter as in RUST_LOG
+    /// Log level (error, warn, info, debug or trace) or a RUST_LOG-style filter
     #[arg(long, global = true, env = "RUST_LOG", default_value = "info")]
     log_level: String,
 }
@@ -59,7 +59,7 @@ struct Cli {
 enum Command {
     /// Run the agent until SIGTERM. SIGHUP reloads the rules
     Run(ConfigArguments),
-    /// Validate the configuration, its certificates and rules
+    /// Validate the configuration, certificates and rules
     Check(ConfigArguments),
     /// Check whether the agent can run on this machine
     Doctor(ConfigArguments),
@@ -68,16 +68,16 @@ enum Command {
     /// Validate, list, test and evaluate rules
     #[command(subcommand)]
     Rules(rules::Command),
-    /// List and undo the pauses and isolations on this machine
+    /// List or undo pauses and isolations on this machine
     #[command(subcommand)]
     Response(response::Command),
-    /// Record the events of this machine to a capture file
+    /// Record this machine's events to a capture file
     Record(record::Arguments),
     /// Print the alerts for the events in a capture file
     Replay(replay::Arguments),
-    /// Run with Falco's flags and configuration. A link named `falco` does the same
+    /// Run with Falco's flags and configuration. Also available through a symlink named `falco`
     Falco(Box<falco::Arguments>),
-    /// Run lookups for the agent that has started this process
+    /// Run lookups on behalf of the parent agent process
     #[command(name = helper::COMMAND, hide = true)]
     Helper { role: helper::Role },
     #[command(flatten)]
@@ -89,7 +89,7 @@ pub(crate) fn main() -> ExitCode {
     let arguments = arguments();
     let cli = match Cli::try_parse_from(&arguments) {
         Ok(cli) => cli,
-        // Falco exits with 1 for invalid flags as well.
+        // Match Falco, which exits with 1 on invalid flags.
         Err(error)
             if error.use_stderr() && arguments.get(1).is_some_and(|command| command == "falco") =>
         {
@@ -99,19 +99,19 @@ pub(crate) fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
 
-    let has_own_log = matches!(cli.command, Command::Falco(_));
-    if !has_own_log && let Err(error) = logging::start(cli.log_format, &cli.log_level) {
+    let has_own_logger = matches!(cli.command, Command::Falco(_));
+    if !has_own_logger && let Err(error) = logging::start(cli.log_format, &cli.log_level) {
         eprintln!("error: {error:#}");
         return ExitCode::from(INVALID_USAGE);
     }
 
-    // Several commands read TLS keys. Protect them: disable core dumps, and deny access to this
-    // process's memory without CAP_SYS_PTRACE.
+    // Several commands read TLS keys, so disable core dumps and require CAP_SYS_PTRACE to access
+    // this process's memory.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         eprintln!("warning: failed to disable core dumps: {error}");
     }
 
-    // A command returns `Ok(false)` if it has failed and has already said why.
+    // `Ok(false)` means that the command failed and already printed the reason.
     let result = match cli.command {
         Command::Run(arguments) => run::run(&arguments),
         Command::Check(arguments) => check::check(&arguments),
@@ -134,7 +134,7 @@ pub(crate) fn main() -> ExitCode {
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(FAILED),
-        // The reader of a pipe has exited, as in `rules list | head`.
+        // The reader closed the pipe, as in `rules list | head`.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {}", Chain(&*error));
@@ -143,8 +143,8 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-/// Returns the command-line arguments. If the program was started through a link named `falco`,
-/// inserts the subcommand `falco`.
+/// Returns the command-line arguments, inserting the `falco` subcommand if the binary was invoked
+/// as `falco`.
 fn arguments() -> Vec<OsString> {
     let mut arguments: Vec<_> = std::env::args_os().collect();
     let name = arguments

@@ -1,5 +1,4 @@
-//! `rules profile`: measures the evaluation time and the matches of each rule for the events in a
-//! capture file.
+//! `rules profile`: measures each rule's evaluation time and match count against a capture file.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -17,20 +16,20 @@ use super::shared::stdout;
 /// Events per measurement: enough to make the cost of reading the clock negligible.
 const CHUNK_EVENTS: usize = 4096;
 
-/// The arguments of `rules profile`.
+/// Arguments for `rules profile`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     /// Rule files and directories
     #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
     rules: Vec<PathBuf>,
-    /// Capture file of Tiercel (.tcap), or of Falco or sysdig (.scap)
+    /// Capture file from Tiercel (.tcap), Falco or sysdig (.scap)
     #[arg(value_name = "CAPTURE")]
     recording: Option<PathBuf>,
 }
 
 impl Arguments {
-    /// Returns the rule files and the capture file. If `--rules` is the last flag, clap takes the
-    /// capture file for its last value.
+    /// Returns the rule files and the capture file. If `--rules` is the last flag, clap parses the
+    /// capture file as one of its values.
     fn files(&self) -> anyhow::Result<(&[PathBuf], &Path)> {
         let (rules, recording) = match (&self.recording, self.rules.as_slice()) {
             (Some(recording), rules) => (rules, recording),
@@ -61,8 +60,7 @@ impl Cost {
     }
 }
 
-/// Prints a table of the rules, starting with the most expensive one. Returns false if a rule is
-/// invalid.
+/// Prints a table of rules, most expensive first. Returns false if a rule is invalid.
 pub(super) fn profile(arguments: &Arguments) -> anyhow::Result<bool> {
     let (files, path) = arguments.files()?;
     let (set, report) = RuleSet::load(&rules::read_with_sigma(files)?, &LoadOptions::default());
@@ -142,9 +140,9 @@ impl Profiler {
         }
     }
 
-    /// Measures the collected events and removes them.
+    /// Profiles the buffered events and clears the buffer.
     fn measure(&mut self) {
-        // First all rules are measured together, as the agent evaluates them.
+        // Measure all rules together, the way the agent evaluates them.
         let mut alerts = Vec::new();
         let started = Instant::now();
         for event in &self.chunk {
@@ -154,7 +152,7 @@ impl Profiler {
         self.all_rules.events += self.chunk.len() as u64;
         self.all_rules.matches += alerts.len() as u64;
 
-        // Each rule is measured only with the events of the kinds that it can match.
+        // Measure each rule separately, using only the event kinds that it can match.
         for (rule_index, cost) in self.costs.iter_mut().enumerate() {
             let kinds = self.engine.rules().rules()[rule_index].kinds;
             let events: Vec<&Event> = self
@@ -189,9 +187,9 @@ impl Profiler {
             "total us", "ns/event", "events", "matches"
         )?;
         for (name, cost) in rows.iter().filter(|(_, cost)| cost.events > 0) {
-            row(out, name, *cost)?;
+            print_row(out, name, *cost)?;
         }
-        row(
+        print_row(
             out,
             "all rules together, as the agent evaluates them",
             self.all_rules,
@@ -199,7 +197,7 @@ impl Profiler {
     }
 }
 
-/// Returns the name of a rule in the table.
+/// Returns a rule's display name for the table.
 fn label(rule: &Rule) -> String {
     let suffix = if rule.correlation.is_some() {
         " (any step)"
@@ -209,7 +207,7 @@ fn label(rule: &Rule) -> String {
     format!("{}{suffix}", rule.name)
 }
 
-fn row(out: &mut impl Write, name: &str, cost: Cost) -> std::io::Result<()> {
+fn print_row(out: &mut impl Write, name: &str, cost: Cost) -> std::io::Result<()> {
     let microseconds = cost.time.as_micros();
     writeln!(
         out,

@@ -1,4 +1,4 @@
-//! `record`: writes the events of this machine to a capture file.
+//! `record`: writes this machine's events to a capture file.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use tiercel_detection::RuleSet;
 
 use super::shared::{load_rules, stdout};
 
-/// The arguments of `record`.
+/// Arguments for `record`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     /// Capture file to write
@@ -25,10 +25,10 @@ pub(super) struct Arguments {
     /// Configuration file [default: /etc/tiercel/agent.yaml if it exists]
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Stop after N seconds [default: at SIGINT or SIGTERM]
+    /// Stop after N seconds [default: run until SIGINT or SIGTERM]
     #[arg(long, value_name = "N")]
     seconds: Option<u64>,
-    /// Stop when the file has this size
+    /// Stop when the file reaches this size
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size)]
     max_size: ByteSize,
     /// Record only this cgroup and its children
@@ -37,7 +37,7 @@ pub(super) struct Arguments {
     /// Record only this process and its descendants
     #[arg(long, value_name = "PID")]
     scope_process_tree: Option<u32>,
-    /// Record the environment of processes, for rules that read proc.env. It often contains secrets
+    /// Record environment variables for rules that use proc.env. These often contain secrets
     #[arg(long)]
     environment: bool,
 }
@@ -52,12 +52,12 @@ impl Arguments {
     }
 }
 
-/// Records until a limit is reached or a signal arrives. `Ok(true)` stands for the exit code 0.
+/// Records until a limit is reached or a signal arrives.
 pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
     let config = Config::load(arguments.config.as_deref())?;
     let ring_buffer_size = match config.capture.source {
         CaptureSource::Kernel { ring_buffer_size } => ring_buffer_size,
-        CaptureSource::Recording(_) | CaptureSource::Nothing => {
+        CaptureSource::Recording(_) | CaptureSource::Disabled => {
             KernelOptions::default().ring_buffer_size
         }
     };
@@ -71,18 +71,19 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
         bytes_max: arguments.max_size.0,
     };
 
-    let is_signalled = stop_on_signal()?;
-    let until = arguments
+    let is_signaled = stop_on_signal()?;
+    let deadline = arguments
         .seconds
         .map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let mut has_started = false;
     let summary = recorder.record(&arguments.file, || {
-        // The recorder calls this closure before each read, to ask whether it must stop. The first
-        // call means that the hooks are attached, and scripts wait for this message.
+        // The recorder polls this closure before each read, so the hooks are attached by the first
+        // call. Scripts wait for this message.
         if !std::mem::replace(&mut has_started, true) {
             eprintln!("recording to {}", arguments.file.display());
         }
-        is_signalled.load(Ordering::Acquire) || until.is_some_and(|until| Instant::now() >= until)
+        is_signaled.load(Ordering::Acquire)
+            || deadline.is_some_and(|deadline| Instant::now() >= deadline)
     })?;
 
     let Summary {
@@ -97,7 +98,7 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
     )?;
     if bytes >= arguments.max_size.0 {
         eprintln!(
-            "stopped because the file has reached {}; see --max-size",
+            "stopped because the file reached {}; see --max-size",
             arguments.max_size
         );
     }
@@ -108,12 +109,14 @@ fn parse_size(text: &str) -> Result<ByteSize, tiercel_config::ParseUnitError> {
     text.to_owned().try_into()
 }
 
-/// Returns the default rules and the configured rules, because the file may be replayed with
-/// either. The paths that these rules name are resolved while recording, which a replay cannot do.
+/// Returns both the default and the configured rules, since the file may be replayed with either.
+/// Paths in the rules have to be resolved while recording, because a replay can't resolve them.
 fn rule_sets(config: &Config) -> anyhow::Result<Vec<RuleSet>> {
-    let (configured, pulled) = load_rules(config)?;
-    if let Err(error) = pulled {
-        tracing::warn!("a replay with the pulled rules may lack paths: {error:#}");
+    let (configured, pull_result) = load_rules(config)?;
+    if let Err(error) = pull_result {
+        tracing::warn!(
+            "paths may be missing when this capture is replayed with the pulled rules: {error:#}"
+        );
     }
 
     let mut sets = vec![configured.rules];
@@ -125,20 +128,20 @@ fn rule_sets(config: &Config) -> anyhow::Result<Vec<RuleSet>> {
     Ok(sets)
 }
 
-/// Returns a flag that SIGINT and SIGTERM set.
+/// Returns a flag that is set on SIGINT or SIGTERM.
 fn stop_on_signal() -> anyhow::Result<Arc<AtomicBool>> {
     use tokio::signal::unix::{SignalKind, signal};
-    let ended = Arc::new(AtomicBool::new(false));
+    let signaled = Arc::new(AtomicBool::new(false));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let entered = runtime.enter();
+    let guard = runtime.enter();
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    drop(entered);
+    drop(guard);
 
-    let flag = Arc::clone(&ended);
-    let body = move || {
+    let flag = Arc::clone(&signaled);
+    let wait_for_signal = move || {
         runtime.block_on(async {
             tokio::select! {
                 _ = interrupt.recv() => {}
@@ -149,6 +152,6 @@ fn stop_on_signal() -> anyhow::Result<Arc<AtomicBool>> {
     };
     std::thread::Builder::new()
         .name("signals".to_owned())
-        .spawn(body)?;
-    Ok(ended)
+        .spawn(wait_for_signal)?;
+    Ok(signaled)
 }

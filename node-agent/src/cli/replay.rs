@@ -1,7 +1,7 @@
 //! `replay`: prints the alerts for the events in a capture file or a Kubernetes audit log.
 //!
-//! For files of Tiercel, the output is the same on every machine. For other files, times are local,
-//! as in Falco.
+//! Tiercel capture files produce the same output on every machine. For other files, timestamps are
+//! printed in local time, as in Falco.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -17,17 +17,16 @@ use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleSet};
 
 use super::shared::{OutputFormat, stdout};
 
-/// The arguments of `replay`.
+/// Arguments for `replay`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Capture file of Tiercel (.tcap), or of Falco or sysdig (.scap), or Kubernetes audit log
-    /// (JSON)
+    /// Tiercel capture (.tcap), Falco or sysdig capture (.scap), or Kubernetes audit log (JSON)
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Rule files and directories [default: the default rules]
+    /// Rule files and directories [default: the built-in rules]
     #[arg(long, num_args = 1.., value_name = "FILE")]
     rules: Vec<PathBuf>,
-    /// Format of the alerts
+    /// Alert output format
     #[arg(long, value_enum, default_value = "text")]
     output: OutputFormat,
 }
@@ -46,28 +45,34 @@ pub(super) fn replay(arguments: &Arguments) -> anyhow::Result<bool> {
         eprintln!("{report}");
     }
     if is_audit {
-        audit_log(arguments, rules, out)?;
+        replay_audit_log(arguments, rules, out)?;
     } else {
-        capture(arguments, rules, out)?;
+        replay_capture(arguments, rules, out)?;
     }
     Ok(report.is_ok())
 }
 
-/// Replays a capture file.
-fn capture(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> anyhow::Result<()> {
+fn replay_capture(
+    arguments: &Arguments,
+    rules: RuleSet,
+    out: &mut impl Write,
+) -> anyhow::Result<()> {
     let print = |alert| Ok(writeln!(out, "{}", line(&alert, arguments.output.into()))?);
     let dropped =
         tiercel_agent::replay::replay(&arguments.file, rules, default_threads(), print)?.dropped;
     if dropped > 0 {
-        eprintln!("warning: {dropped} events are missing in this file");
+        eprintln!("warning: {dropped} events are missing from this file");
     }
     Ok(())
 }
 
-/// Replays a Kubernetes audit log.
-fn audit_log(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> anyhow::Result<()> {
+fn replay_audit_log(
+    arguments: &Arguments,
+    rules: RuleSet,
+    out: &mut impl Write,
+) -> anyhow::Result<()> {
     let mut log = AuditFile::open(&arguments.file)?;
-    // The log does not contain the host name of the API server.
+    // The log doesn't include the API server's hostname.
     let context = OutputContext::new("".into(), TimeZone::system());
     let mut engine = Engine::new(rules, context);
     let mut alerts = Vec::new();
@@ -77,8 +82,11 @@ fn audit_log(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> any
             writeln!(out, "{}", line(&alert, arguments.output.into()))?;
         }
     }
-    if log.invalid() > 0 {
-        eprintln!("warning: ignored {} invalid audit events", log.invalid());
+    if log.invalid_count() > 0 {
+        eprintln!(
+            "warning: ignored {} invalid audit events",
+            log.invalid_count()
+        );
     }
     Ok(())
 }

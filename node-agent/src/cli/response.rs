@@ -1,4 +1,5 @@
-//! `response ...`: the actions of this node. These commands need no cluster and no running agent.
+//! `response`: manages the response actions on this node. These commands work without a cluster or
+//! a running agent.
 
 use std::io::Write as _;
 
@@ -9,17 +10,17 @@ use super::shared::{ConfigArguments, stdout};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// List what is paused or isolated
+    /// List paused and isolated targets
     List(ConfigArguments),
-    /// End all pauses and isolations
+    /// Undo all pauses and isolations
     Undo {
-        /// Confirms that all are meant
+        /// Confirm that you want to undo all actions
         #[arg(long, required = true)]
         all: bool,
         #[command(flatten)]
         config: ConfigArguments,
     },
-    /// Act for the agent that has started this process
+    /// Run the responder for the parent agent process
     #[command(name = tiercel_agent_response::COMMAND[1], hide = true)]
     Serve,
 }

@@ -17,12 +17,12 @@ use tiercel_detection::{
 };
 
 use super::profile;
-use super::shared::stdout;
+use super::shared::{pluralize, stdout};
 
-/// The commands of `rules`.
+/// The `rules` subcommands.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Validate rule files as one rule set, in this order
+    /// Validate rule files as a single rule set, in the order given
     Check {
         /// Rule files and directories
         #[arg(required = true, value_name = "FILE")]
@@ -36,49 +36,49 @@ pub(super) enum Command {
     },
     /// List rules, fields or event types
     List(ListArguments),
-    /// Run the examples in the rule files, also those of disabled rules
+    /// Run the examples in rule files, including examples for disabled rules
     Test {
-        /// Rule files and directories [default: the default rules]
+        /// Rule files and directories [default: the built-in rules]
         #[arg(value_name = "FILE")]
         files: Vec<PathBuf>,
         /// Load the built-in rules before the files, as an agent does by default
         #[arg(long)]
         builtin: bool,
     },
-    /// Evaluate events from a file with one JSON object of fields per line, at the time in
-    /// evt.rawtime. Print alerts as JSON, as in Falco
+    /// Evaluate rules against JSON events and print the alerts in Falco's JSON format. Each input
+    /// line is an object of field values, timestamped by evt.rawtime
     Eval {
         /// Rule files and directories
         #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
         rules: Vec<PathBuf>,
-        /// File with events, or `-` for stdin
+        /// File to read events from, or `-` for stdin
         #[arg(long, value_name = "FILE.jsonl")]
         events: PathBuf,
-        /// Report every matching rule, not only the first one
+        /// Report every matching rule, not just the first
         #[arg(long)]
         all: bool,
     },
-    /// Measure the evaluation time of each rule with a capture file
+    /// Measure each rule's evaluation time against a capture file
     Profile(profile::Arguments),
 }
 
-/// The arguments of `rules list`.
+/// Arguments for `rules list`.
 #[derive(Debug, Args)]
 pub(super) struct ListArguments {
     #[command(flatten)]
-    what: What,
-    /// Rule files and directories [default: the default rules]
+    selection: ListSelection,
+    /// Rule files and directories [default: the built-in rules]
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 #[group(multiple = false)]
-struct What {
-    /// List the fields for conditions and outputs
+struct ListSelection {
+    /// List the fields available in conditions and outputs
     #[arg(long)]
     fields: bool,
-    /// List the event types for conditions
+    /// List the event types available in conditions
     #[arg(long)]
     events: bool,
     /// List the rules (default)
@@ -94,11 +94,11 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
             builtin,
             json,
         } => check(&read(files, *builtin)?, *json),
-        Command::List(ListArguments { what, files }) => {
-            if what.fields {
+        Command::List(ListArguments { selection, files }) => {
+            if selection.fields {
                 list_fields(&mut stdout())?;
                 Ok(true)
-            } else if what.events {
+            } else if selection.events {
                 list_events(&mut stdout())?;
                 Ok(true)
             } else {
@@ -111,11 +111,11 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
     }
 }
 
-/// Prints the errors, warnings and lints of rule files. Returns false if a rule is invalid.
+/// Prints any errors, warnings and lints in the rule files. Returns false if a rule is invalid.
 fn check(files: &[RuleFile], json: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let options = LoadOptions {
-        recorded: Some(recorded_kinds()),
+        captured_kinds: Some(recorded_kinds()),
         ..LoadOptions::default()
     };
     let (report, lints) = RuleSet::check(files, &options);
@@ -137,12 +137,18 @@ fn check(files: &[RuleFile], json: bool) -> anyhow::Result<bool> {
     let errors = report.errors().count();
     let warnings = report.warnings().count();
     if report.is_ok() {
-        writeln!(out, "ok, {} rules", report.rules_loaded)?;
+        writeln!(
+            out,
+            "ok, {}",
+            pluralize(report.rules_loaded, "rule", "rules")
+        )?;
     } else {
         writeln!(
             out,
-            "{errors} errors, {warnings} warnings, {} valid rules",
-            report.rules_loaded
+            "{}, {}, {}",
+            pluralize(errors, "error", "errors"),
+            pluralize(warnings, "warning", "warnings"),
+            pluralize(report.rules_loaded, "valid rule", "valid rules")
         )?;
     }
     Ok(report.is_ok())
@@ -178,8 +184,9 @@ fn list_rules(files: &[PathBuf]) -> anyhow::Result<bool> {
 
     writeln!(
         out,
-        "{} rules, {} enabled",
-        report.rules_loaded, report.rules_enabled
+        "{}, {} enabled",
+        pluralize(report.rules_loaded, "rule", "rules"),
+        report.rules_enabled
     )?;
     Ok(report.is_ok())
 }
@@ -191,23 +198,23 @@ fn list_fields(out: &mut impl Write) -> io::Result<()> {
             "{:<32} {}{}",
             field.name,
             field.description,
-            state(field)
+            availability_note(field)
         )?;
     }
     Ok(())
 }
 
-/// Returns the note for a field whose value is not part of the event, or an empty text.
-fn state(field: &Field) -> &'static str {
-    let states = [
+/// Returns a note if the field's value isn't part of the event, or an empty string otherwise.
+fn availability_note(field: &Field) -> &'static str {
+    let notes = [
         (FieldFlags::LATE, " [read on demand]"),
         (FieldFlags::UNSET, " [not supported yet]"),
         (FieldFlags::NEVER, " [always empty]"),
     ];
-    states
+    notes
         .iter()
         .find(|(flag, _)| field.flags.has(*flag))
-        .map_or("", |(_, state)| state)
+        .map_or("", |(_, note)| note)
 }
 
 fn list_events(out: &mut impl Write) -> io::Result<()> {
@@ -223,7 +230,7 @@ fn list_events(out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs the examples of all rules. Returns false if a rule is invalid or an example fails.
+/// Runs every rule's examples. Returns false if a rule is invalid or an example fails.
 fn test(files: &[RuleFile]) -> anyhow::Result<bool> {
     let out = &mut stdout();
     // Disabled rules are tested too. They cannot interfere, because each example runs only against
@@ -238,7 +245,7 @@ fn test(files: &[RuleFile]) -> anyhow::Result<bool> {
     };
     let (set, report) = RuleSet::load(files, &options);
 
-    // Warnings are printed too, because a misspelt key of an example is only a warning.
+    // Print warnings too, because a misspelled key in an example is only a warning.
     if !report.is_ok() || report.warnings().next().is_some() {
         writeln!(out, "{report}")?;
     }
@@ -249,23 +256,22 @@ fn test(files: &[RuleFile]) -> anyhow::Result<bool> {
         writeln!(out, "{failure}")?;
     }
 
-    let tested = engine.rules().rules();
-    let untested = tested
+    let all_rules = engine.rules().rules();
+    let untested = all_rules
         .iter()
         .filter(|rule| rule.examples.fires.is_empty())
         .count();
     writeln!(
         out,
-        "{} examples passed, {} failed; {untested} of {} rules have no example that matches",
-        examples_run - failures.len(),
+        "{} passed, {} failed; rules with no matching example: {untested} of {}",
+        pluralize(examples_run - failures.len(), "example", "examples"),
         failures.len(),
-        tested.len()
+        all_rules.len()
     )?;
     Ok(report.is_ok() && failures.is_empty())
 }
 
-/// Prints the alerts for the events in a file. Returns false if a rule or an event is invalid. With
-/// `all`, an event causes an alert for each rule that it matches, instead of only for the first.
+/// Prints the alerts for the events in a file. Returns false if a rule or event is invalid.
 fn eval(files: &[PathBuf], events: &Path, all: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let matching = if all { Matching::All } else { Matching::First };
@@ -311,7 +317,7 @@ fn open(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
     Ok(Box::new(BufReader::new(file)))
 }
 
-/// Reads rule files. The built-in rules come first if they are wanted, or if there are no files.
+/// Reads rule files, preceded by the built-in rules if requested or if `paths` is empty.
 fn read(paths: &[PathBuf], with_builtin: bool) -> Result<Vec<RuleFile>, rules::ReadError> {
     let mut files = Vec::new();
     if with_builtin || paths.is_empty() {

@@ -1,11 +1,11 @@
-//! Arguments and helpers that several commands share.
+//! Arguments and helpers shared by several commands.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use tiercel_agent::config::{Config, Format};
-use tiercel_agent::rules::{Artifacts, LoadedRules, Pulled, load_for, recorded_by};
+use tiercel_agent::rules::{Artifacts, LoadedRules, PulledRules, kinds_captured_by, load_for};
 
 #[derive(Debug, Args)]
 pub(super) struct ConfigArguments {
@@ -20,22 +20,26 @@ impl ConfigArguments {
     }
 }
 
-/// Loads the rules that the agent would use, and pulls the artifacts of which the node has no copy.
-/// The second value is the result of that pull; the rules are loaded even if it has failed.
+/// Loads the rules that the agent would use, pulling any artifacts that aren't cached on this node.
+/// The pull result is returned separately because the rules are loaded even if it fails.
 pub(super) fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, anyhow::Result<()>)> {
     let (pulled, pull_result) = match config.rules.pull.clone() {
         Some(pull) => Artifacts::open(pull, config.state_directory()).get(),
-        None => (Pulled::Unused, Ok(())),
+        None => (PulledRules::NotConfigured, Ok(())),
     };
-    let loaded = load_for(&config.rules, &pulled, recorded_by(&config.capture.source))?;
+    let loaded = load_for(
+        &config.rules,
+        &pulled,
+        kinds_captured_by(&config.capture.source),
+    )?;
     Ok((loaded, pull_result))
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(super) enum OutputFormat {
-    /// Text as in Falco
+    /// Falco-compatible text
     Text,
-    /// JSON as in Falco
+    /// Falco-compatible JSON
     Json,
 }
 
@@ -57,4 +61,9 @@ pub(super) fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error
         .downcast_ref::<io::Error>()
         .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+}
+
+/// Formats a count with its noun, such as "1 rule" or "2 rules".
+pub(super) fn pluralize(count: usize, singular: &str, plural: &str) -> String {
+    format!("{count} {}", if count == 1 { singular } else { plural })
 }

@@ -1,13 +1,13 @@
-//! What the agent does about dropped events: Falco's `syscall_event_drops`.
+//! The policy for dropped events, equivalent to Falco's `syscall_event_drops`.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// What to do about dropped events.
+/// An action to take when events are dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DropAction {
-    /// Nothing.
+    /// Do nothing.
     Ignore,
     /// Write a log line.
     Log,
@@ -18,7 +18,7 @@ pub enum DropAction {
 }
 
 impl DropAction {
-    /// All actions with their names in configuration files.
+    /// All actions and their names in configuration files.
     pub const NAMES: [(&'static str, Self); 4] = [
         ("ignore", Self::Ignore),
         ("log", Self::Log),
@@ -29,7 +29,7 @@ impl DropAction {
     pub fn from_name(name: &str) -> Option<Self> {
         Self::NAMES
             .iter()
-            .find(|(known, _)| *known == name)
+            .find(|(candidate, _)| *candidate == name)
             .map(|(_, action)| *action)
     }
 }
@@ -37,19 +37,19 @@ impl DropAction {
 /// When to act on dropped events, and how.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DropPolicy {
-    /// The share of dropped events (dropped divided by captured) above which the agent acts.
+    /// The ratio of dropped to captured events above which the actions are triggered.
     pub threshold: f64,
-    /// What to do.
+    /// The actions to take.
     pub actions: Vec<DropAction>,
-    /// How often per second the agent may act, on average.
+    /// Sustained rate limit for the actions, per second.
     pub rate: f64,
-    /// How often the agent may act in a row before `rate` applies.
+    /// How many times the actions can be triggered in a burst before `rate` applies.
     pub max_burst: f64,
 }
 
 impl Default for DropPolicy {
-    /// Logs and sends an alert for every drop, at most once in ten seconds: a flood that causes
-    /// drops must not cause a flood of alerts. Each alert covers all drops since the previous one.
+    /// Logs and alerts on any drop, but at most once every ten seconds, so that an event flood
+    /// doesn't turn into an alert flood. Each alert covers all drops since the previous alert.
     fn default() -> Self {
         Self {
             threshold: 0.0,

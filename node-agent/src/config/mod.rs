@@ -1,4 +1,4 @@
-//! Configuration of the agent: `agent.yaml` and environment variables.
+//! Agent configuration, from `agent.yaml` and environment variables.
 
 mod drop_policy;
 mod outputs;
@@ -34,69 +34,70 @@ pub use response::ResponseSection;
 pub use source::{AgentFile, ConfigSource};
 pub use tiercel_tls::TlsFiles;
 
-/// Read if no other file is given.
+/// The default configuration file.
 pub const DEFAULT_PATH: &str = "/etc/tiercel/agent.yaml";
 
-/// Where lists of indicators are read from by default. Unlike other paths, this one need not exist.
+/// The default directory for indicator lists. Unlike other paths, it doesn't have to exist.
 pub const DEFAULT_INDICATORS: &str = "/etc/tiercel/indicators.d";
 
-/// The validated configuration, with defaults.
+/// The validated configuration, with defaults applied.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
-    /// Host name in alerts.
+    /// The hostname reported in alerts.
     pub node_name: String,
-    /// Rules that events are tested against.
+    /// Rule sources and load options.
     pub rules: RulesConfig,
-    /// Rules from the cluster, if the agent accepts them.
+    /// Rule bundle settings, if the agent accepts bundles from the cluster.
     pub bundles: Option<BundlesConfig>,
-    /// Threads that evaluate rules; `None` for one per core, with a limit.
+    /// Number of rule evaluation threads. `None` means one per core, up to a limit.
     pub threads: Option<NonZeroUsize>,
     pub capture: CaptureConfig,
     pub dns: DnsConfig,
-    /// How long an alert waits for the hashes of its executable and script; zero for no hashes.
+    /// How long an alert waits for its executable and script hashes. Zero disables hashes in
+    /// alerts.
     pub hash_timeout: Duration,
-    /// Files with lists of indicators, and directories of them.
+    /// Indicator list files and directories.
     pub indicator_files: Vec<PathBuf>,
-    /// Audit events of a Kubernetes API server.
+    /// Kubernetes audit event sources.
     pub kubernetes_audit: KubernetesAuditConfig,
     /// Container metadata.
     pub containers: ContainerOptions,
     /// Connection to the aggregators, if there are any.
     pub uplink: Option<UplinkConfig>,
-    /// The record of what processes did, unless it is disabled. See [`Self::active_journal`].
+    /// Process activity journal settings, or `None` if disabled. See [`Self::active_journal`].
     pub journal: Option<JournalConfig>,
-    /// What the agent may do about an alert.
+    /// The actions that the agent may take in response to an alert.
     pub response: ResponseSection,
-    /// The directory of the responder. It is set even if response is off, so that the actions of an
-    /// earlier responder can be listed and undone.
+    /// The responder's state directory. This is set even if response is disabled, so that actions
+    /// from a previous run can be listed and undone.
     pub response_directory: PathBuf,
     /// Local outputs.
     pub outputs: OutputsConfig,
-    /// Masks the secrets in alerts; `None` if redaction is disabled.
+    /// Masks secrets in alerts. `None` if redaction is disabled.
     pub redactor: Option<tiercel_alert::Redactor>,
-    /// Detection of access to the agent.
+    /// Tamper detection settings.
     pub self_protection: SelfProtectionConfig,
-    /// Address of the web server, if there is one.
+    /// The web server's listen address, if it's enabled.
     pub webserver_listen: Option<SocketAddr>,
     pub webserver: WebserverOptions,
-    /// Snapshots of the metrics, if they are enabled.
+    /// Metrics snapshot settings, if snapshots are enabled.
     pub snapshots: Option<SnapshotConfig>,
-    /// Format of the time at the start of an alert.
+    /// Format of the timestamp that prefixes each alert.
     pub time_format: TimeFormat,
-    /// The agent stops by itself after this time.
+    /// How long to run before exiting automatically.
     pub time_limit: Option<Duration>,
-    /// Hashes of the keys as written, to find out which keys have changed since the start.
+    /// Hashes of the raw settings, used to detect which keys changed since startup.
     pub keys: KeyHashes,
 }
 
-/// The settings of the web server that only `falco.yaml` has.
+/// Web server settings that are only available in `falco.yaml`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WebserverOptions {
     pub health_path: String,
     pub serves_metrics: bool,
-    /// A PEM file with the certificate and the key, for TLS.
+    /// A PEM file containing the TLS certificate and key.
     pub certificate: Option<PathBuf>,
-    /// Threads; one is enough for probes and scrapes.
+    /// Number of worker threads. One is enough for probes and scrapes.
     pub workers: usize,
 }
 
@@ -111,30 +112,30 @@ impl Default for WebserverOptions {
     }
 }
 
-/// Periodic snapshots of the metrics: the section `metrics` in `falco.yaml`.
+/// Periodic metrics snapshots, configured by the `metrics` section of `falco.yaml`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SnapshotConfig {
     pub interval: Duration,
-    /// Whether each snapshot is an alert.
+    /// Whether to emit each snapshot as an alert.
     pub as_alert: bool,
-    /// The file to which each snapshot is appended as a line of JSON.
+    /// A file to append snapshots to, one JSON object per line.
     pub file: Option<PathBuf>,
-    /// Prefixes of the keys that are left out of a snapshot.
+    /// Key prefixes to omit from snapshots.
     pub omitted: Vec<&'static str>,
-    /// Whether keys with the value 0 are included.
-    pub with_zeros: bool,
-    /// Whether memory is in megabytes instead of kilobytes.
+    /// Whether to include keys whose value is 0.
+    pub include_zeros: bool,
+    /// Whether to report memory in megabytes instead of kilobytes.
     pub in_megabytes: bool,
 }
 
-/// Rules that events are tested against.
+/// Rule sources and load options.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct RulesConfig {
-    /// Rule files, and directories of them.
+    /// Rule files and directories.
     pub files: Vec<PathBuf>,
-    /// Sigma files, and directories that have them at any depth.
+    /// Sigma rule files, and directories to search recursively.
     pub sigma_files: Vec<PathBuf>,
-    /// Whether the agent runs without those entries of `files` that do not exist.
+    /// Whether to skip entries in `files` that don't exist.
     pub skip_missing: bool,
     /// Whether the built-in rules are loaded before `files`. If there are no other rules, the
     /// built-in rules are loaded regardless.
@@ -142,16 +143,16 @@ pub struct RulesConfig {
     pub pull: Option<PullConfig>,
     /// Which rules are enabled, and what is added to their outputs.
     pub options: LoadOptions,
-    /// Reload when a file changes.
+    /// Whether to reload the rules when a file changes.
     pub watch: bool,
-    /// Configuration files that are watched in addition to the rule files. If there are any, each
-    /// change of a watched file reloads the settings of the rules too.
+    /// Configuration files to watch in addition to the rule files. If non-empty, a change to any
+    /// watched file also reloads the rule settings.
     pub settings_files: Vec<PathBuf>,
-    /// Whether the built-in rules include those for Kubernetes audit events.
+    /// Whether to include the built-in Kubernetes audit rules.
     pub with_audit: bool,
 }
 
-/// Rules from OCI registries. `RawPull` describes the fields.
+/// Settings for pulling rules from OCI registries. See `RawPull` for field descriptions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PullConfig {
     /// The artifacts to pull; never empty.
@@ -164,14 +165,14 @@ pub struct PullConfig {
     pub plain_http: bool,
 }
 
-/// Rules from the cluster.
+/// Settings for rule bundles from the cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BundlesConfig {
-    /// The trusted keys. A bundle is accepted only if one of these keys has signed it.
+    /// Trusted signing keys. A bundle is accepted only if it's signed by one of them.
     pub public_keys: Vec<PublicKey>,
-    /// Labels of the node, including `hostname`.
+    /// The node's labels, including `hostname`.
     pub labels: Labels,
-    /// The API server from which further labels of the node are read.
+    /// The API server to fetch additional node labels from.
     pub kubernetes_api: Option<ApiServer>,
     /// Where the bundle is saved.
     pub directory: PathBuf,
@@ -180,22 +181,22 @@ pub struct BundlesConfig {
 /// Sources of Kubernetes audit events.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct KubernetesAuditConfig {
-    /// Listener for the audit webhook of the API server.
+    /// Listener for the API server's audit webhook.
     pub webhook: Option<WebhookConfig>,
-    /// Audit log file of the API server.
+    /// The API server's audit log file.
     pub file: Option<PathBuf>,
-    /// Whether the events that are in the file at the start are evaluated too.
-    pub reads_old_events: bool,
+    /// Whether to also evaluate the events that are already in the file at startup.
+    pub read_from_start: bool,
 }
 
 impl KubernetesAuditConfig {
     /// Returns whether any source of audit events is configured.
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.webhook.is_some() || self.file.is_some()
     }
 }
 
-/// Listener for the audit webhook of an API server.
+/// Listener for the API server's audit webhook.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WebhookConfig {
     /// Address and port.
@@ -206,32 +207,33 @@ pub struct WebhookConfig {
     pub tls: Option<WebhookTls>,
 }
 
-/// Certificate of the audit webhook.
+/// TLS settings for the audit webhook.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WebhookTls {
     /// Server certificate.
     pub certificate: PathBuf,
     /// Private key.
     pub key: PathBuf,
-    /// If set, clients need a certificate of this CA.
+    /// If set, clients must present a certificate issued by this CA.
     pub client_ca: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct CaptureConfig {
-    /// Where events come from.
+    /// The event source.
     pub source: CaptureSource,
-    /// File events per second and cgroup while the ring buffer is nearly full; 0 for no limit.
+    /// Maximum file events per second per cgroup while the ring buffer is nearly full. 0 means
+    /// unlimited.
     pub cgroup_rate_limit: u32,
     /// Whether events that no rule can match are filtered in the kernel.
     pub kernel_filtering: bool,
-    /// Reaction to dropped events.
+    /// How to handle dropped events.
     pub event_drops: DropPolicy,
-    /// The part of the machine to capture.
+    /// Which processes to capture.
     pub scope: Scope,
 }
 
-/// Capture of DNS, and the names of addresses. `RawDns` describes the fields.
+/// DNS capture and name resolution settings. See `RawDns` for field descriptions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DnsConfig {
     pub capture: bool,
@@ -239,27 +241,27 @@ pub struct DnsConfig {
     pub resolve_names_in_rules: bool,
 }
 
-/// Where events come from.
+/// The source of syscall events.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CaptureSource {
     /// The BPF programs.
     Kernel {
-        /// Bytes of the largest ring buffer; the two others have half of it each.
+        /// Size of the largest ring buffer, in bytes. The other two are each half this size.
         ring_buffer_size: u32,
     },
     /// A file written by `tiercel-agent record`.
     Recording(PathBuf),
-    /// No system calls, and no BPF programs: `nodriver` in `falco.yaml`.
-    Nothing,
+    /// No syscall capture or BPF programs. Equivalent to `nodriver` in `falco.yaml`.
+    Disabled,
 }
 
-/// Detection of access to the agent.
+/// Settings for detecting tampering with the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SelfProtectionConfig {
-    /// Whether a BPF program checks the end of each system call: the only way to detect debuggers,
-    /// access to the memory and file descriptors of the agent, and queries for its BPF programs.
+    /// Whether a BPF program inspects every syscall exit. This is the only way to detect debuggers,
+    /// access to the agent's memory and file descriptors, and queries for its BPF programs.
     pub syscalls: bool,
-    /// Whether accesses are denied with BPF LSM, and not only reported.
+    /// Whether to block tampering with BPF LSM instead of just reporting it.
     pub enforce: bool,
 }
 
@@ -268,23 +270,24 @@ pub struct SelfProtectionConfig {
 pub struct UplinkConfig {
     /// `host:port` of each aggregator; never empty.
     pub aggregators: Vec<String>,
-    /// Name in the certificates of the aggregators; `None` for the host in the address.
+    /// The name to verify in aggregator certificates. `None` uses the host from the address.
     pub server_name: Option<String>,
-    /// Certificate of this agent and CA of the cluster.
+    /// The agent's certificate and the cluster CA.
     pub tls: TlsFiles,
     pub join: Option<JoinConfig>,
-    /// Alerts on disk until they are acked.
+    /// The on-disk queue of unacked alerts.
     pub spool: SpoolConfig,
     /// Output for critical alerts that are not acked in time.
     pub fallback: Option<FallbackConfig>,
 }
 
-/// Alerts on disk until they are acked.
+/// Settings for the on-disk queue of unacked alerts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SpoolConfig {
-    /// The directory of the spool files.
+    /// The spool directory.
     pub directory: PathBuf,
-    /// Above this number of bytes, the oldest alerts are evicted, those with a low priority first.
+    /// Size limit in bytes. When it's exceeded, the oldest alerts are evicted, starting with the
+    /// lowest priority.
     pub max_size: u64,
 }
 
@@ -293,7 +296,7 @@ pub struct SpoolConfig {
 pub struct FallbackConfig {
     /// Time to wait for the ack.
     pub after: Duration,
-    /// The fallback output. Exactly one of the outputs in it is enabled.
+    /// The fallback destination, with exactly one output enabled.
     pub output: OutputsConfig,
 }
 
@@ -308,9 +311,9 @@ pub struct OutputsConfig {
     pub program: Option<ProgramOutput>,
     /// An HTTP server that receives each alert.
     pub http: Option<HttpOutput>,
-    /// Listeners of Falco's gRPC API.
+    /// Listeners for Falco's gRPC API.
     pub grpc: Vec<GrpcOutput>,
-    /// Optional keys of JSON lines.
+    /// Which optional keys to include in JSON output.
     pub json_keys: JsonKeys,
 }
 
@@ -335,9 +338,10 @@ pub struct SyslogOutput {
 pub struct ProgramOutput {
     /// Shell command.
     pub command: String,
-    /// Start the command once for all alerts instead of once per alert.
+    /// Whether to start the command once for all alerts instead of once per alert.
     pub keep_alive: bool,
-    /// Time for one run or, with `keep_alive`, for reading one line, before the command is killed.
+    /// How long the command has to exit, or to read one line if `keep_alive` is set, before it's
+    /// killed.
     pub timeout: Duration,
     /// Format of each line.
     pub format: Format,
@@ -353,22 +357,22 @@ pub struct HttpOutput {
 }
 
 impl HttpOutput {
-    /// Checks the options and creates a client, without connecting.
+    /// Validates the options and creates a client without connecting.
     pub fn client(&self) -> Result<HttpClient, OptionError> {
         self.options.client(&[CONTENT_TYPE.as_str()])
     }
 }
 
-/// Where Falco's gRPC API is served.
+/// A listener for Falco's gRPC API.
 #[derive(Debug, Clone, PartialEq)]
 pub enum GrpcOutput {
     /// A socket for local clients, without TLS.
     Unix(PathBuf),
-    /// A port for clients with a certificate.
+    /// A TCP listener that requires client certificates.
     Tcp {
         /// Address and port.
         address: SocketAddr,
-        /// Our certificate, and the CA of the clients.
+        /// The server certificate and the client CA.
         tls: TlsFiles,
     },
 }
@@ -382,19 +386,19 @@ impl std::fmt::Display for GrpcOutput {
     }
 }
 
-/// Format of an alert.
+/// Alert output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
-    /// Falco's text line.
+    /// Falco-compatible text, one alert per line.
     Text,
-    /// Falco's JSON line.
+    /// Falco-compatible JSON, one alert per line.
     Json,
 }
 
 impl Config {
-    /// Returns the directory for files that outlive the agent: the directory of the spool or,
-    /// without an uplink, the state directory that systemd provides.
+    /// Returns the directory for persistent state: the spool directory or, if there is no uplink,
+    /// the state directory provided by systemd.
     pub fn state_directory(&self) -> Option<PathBuf> {
         let spool = self
             .uplink
@@ -403,15 +407,15 @@ impl Config {
         spool.or_else(|| std::env::var_os("STATE_DIRECTORY").map(PathBuf::from))
     }
 
-    /// Returns the settings of the journal if the agent keeps one. There is no journal while a
-    /// capture file is replayed, because its events do not happen on this node now.
+    /// Returns the journal settings if the agent keeps a journal. Replaying a capture file disables
+    /// the journal, because the events aren't live activity on this node.
     pub fn active_journal(&self) -> Option<&JournalConfig> {
         let is_live = matches!(self.capture.source, CaptureSource::Kernel { .. });
         self.journal.as_ref().filter(|_| is_live)
     }
 
-    /// Returns whether any output starts programs.
-    pub fn starts_programs(&self) -> bool {
+    /// Returns whether any output spawns processes.
+    pub fn spawns_processes(&self) -> bool {
         let fallback = self
             .uplink
             .as_ref()
@@ -420,7 +424,8 @@ impl Config {
             || fallback.is_some_and(|fallback| fallback.output.program.is_some())
     }
 
-    /// Reads the file, or the default one if it exists, and the environment.
+    /// Loads the configuration from `path` and the environment. If `path` is `None`, reads the
+    /// default file if it exists.
     pub fn load(path: Option<&Path>) -> anyhow::Result<Self> {
         let file = path.unwrap_or(Path::new(DEFAULT_PATH));
         let text = match std::fs::read_to_string(file) {
@@ -439,13 +444,13 @@ impl Config {
         )?)
     }
 
-    /// Reads a text and environment variables (`TIERCEL_AGENT__WEBSERVER__LISTEN`) and reports all
-    /// errors at once.
+    /// Parses YAML and environment variables (such as `TIERCEL_AGENT__WEBSERVER__LISTEN`),
+    /// reporting all errors together.
     pub fn parse(
         file: &str,
         text: &str,
         variables: impl IntoIterator<Item = (String, String)>,
-        host_name: &str,
+        hostname: &str,
     ) -> Result<Self, ConfigErrors> {
         let variables = Vec::from_iter(variables);
         let parse = || Document::parse(file, text, "TIERCEL_AGENT__", variables.clone());
@@ -454,7 +459,7 @@ impl Config {
         let raw: Option<raw::RawConfig> = document.read(&document.root());
         let config = raw.map(|mut raw| {
             let section = raw.response.take();
-            let mut config = validate::validate(raw, host_name, &mut document);
+            let mut config = validate::validate(raw, hostname, &mut document);
             if let Some(section) = section {
                 (config.response, config.response_directory) = response::read(&section, parse());
             }
@@ -464,7 +469,7 @@ impl Config {
     }
 }
 
-/// Returns the name of this machine.
+/// Returns this machine's hostname.
 pub fn host_name() -> String {
     nix::unistd::gethostname().map_or_else(
         |_| "localhost".to_owned(),

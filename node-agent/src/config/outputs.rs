@@ -12,25 +12,25 @@ use super::{
     ProgramOutput, SyslogOutput, TlsFiles,
 };
 
-/// Falco's socket, so that its clients need no configuration.
+/// Falco's socket path, so that existing clients work without reconfiguration.
 const GRPC_SOCKET: &str = "/run/falco/falco.sock";
 
-/// The default timeout of the program output, the same as for the HTTP output.
+/// Default program output timeout. Matches the HTTP output's.
 const TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_secs(5));
-/// The allowed timeouts of the program output. With a longer timeout, the queue of a busy node
-/// would be full before the first attempt has failed.
-const TIMEOUTS: std::ops::RangeInclusive<TimeSpan> =
+/// Allowed range for the program output timeout. With a longer timeout, a busy node would fill the
+/// queue before the first attempt failed.
+const TIMEOUT_RANGE: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_millis(1))..=TimeSpan(Duration::from_secs(60));
 
-const FALLBACK_AFTER: std::ops::RangeInclusive<TimeSpan> =
+const FALLBACK_AFTER_RANGE: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_secs(1))..=TimeSpan(Duration::from_hours(24));
 
 pub(super) fn outputs(raw: RawOutputs, document: &mut Document) -> OutputsConfig {
     OutputsConfig {
-        stdout: is_on(raw.stdout.enabled.as_ref())
+        stdout: is_enabled(raw.stdout.enabled.as_ref())
             .then(|| raw.stdout.format.unwrap_or(Format::Text)),
         file: file(raw.file, document),
-        syslog: is_on(raw.syslog.enabled.as_ref()).then(|| SyslogOutput {
+        syslog: is_enabled(raw.syslog.enabled.as_ref()).then(|| SyslogOutput {
             socket: raw.syslog.socket.unwrap_or_else(|| "/dev/log".into()),
             format: raw.syslog.format.unwrap_or(Format::Text),
         }),
@@ -54,25 +54,25 @@ pub(super) fn take_fallback(
             document.error(delay, "has no effect without `enabled: true`");
         }
 
-        let delay = delay.as_ref().filter(|_| is_on(enabled.as_ref()));
+        let delay = delay.as_ref().filter(|_| is_enabled(enabled.as_ref()));
         delays.extend(delay.cloned());
         delay.is_some()
     };
 
-    let mut taken = RawOutputs::default();
+    let mut fallback = RawOutputs::default();
     if is_fallback(&raw.stdout.enabled, &raw.stdout.fallback_after) {
-        swap(&mut raw.stdout, &mut taken.stdout);
+        swap(&mut raw.stdout, &mut fallback.stdout);
     }
     if is_fallback(&raw.file.enabled, &raw.file.fallback_after) {
-        swap(&mut raw.file, &mut taken.file);
+        swap(&mut raw.file, &mut fallback.file);
     }
     if is_fallback(&raw.syslog.enabled, &raw.syslog.fallback_after) {
-        swap(&mut raw.syslog, &mut taken.syslog);
+        swap(&mut raw.syslog, &mut fallback.syslog);
     }
     if is_fallback(&raw.program.enabled, &raw.program.fallback_after) {
-        swap(&mut raw.program, &mut taken.program);
+        swap(&mut raw.program, &mut fallback.program);
     }
-    taken.http = raw
+    fallback.http = raw
         .http
         .take_if(|http| is_fallback(&http.value.enabled, &http.value.fallback_after));
 
@@ -84,14 +84,14 @@ pub(super) fn take_fallback(
         document.error(delay, "only one output can be the fallback");
     }
 
-    let after = document.in_range(Some(delay.clone()), FALLBACK_AFTER, delay.value);
+    let after = document.in_range(Some(delay.clone()), FALLBACK_AFTER_RANGE, delay.value);
     Some(FallbackConfig {
         after: after.0,
-        output: outputs(taken, document),
+        output: outputs(fallback, document),
     })
 }
 
-fn is_on(enabled: Option<&Located<bool>>) -> bool {
+fn is_enabled(enabled: Option<&Located<bool>>) -> bool {
     enabled.is_some_and(|enabled| enabled.value)
 }
 
@@ -106,7 +106,9 @@ fn file(raw: RawFile, document: &mut Document) -> Option<FileOutput> {
 
 fn program(raw: RawProgram, document: &mut Document) -> Option<ProgramOutput> {
     let enabled = raw.enabled.filter(|enabled| enabled.value)?;
-    let timeout = document.in_range(raw.timeout, TIMEOUTS, TIMEOUT_DEFAULT).0;
+    let timeout = document
+        .in_range(raw.timeout, TIMEOUT_RANGE, TIMEOUT_DEFAULT)
+        .0;
     let command = required(raw.command, "command", &enabled, document)?;
     Some(ProgramOutput {
         command,
@@ -117,7 +119,7 @@ fn program(raw: RawProgram, document: &mut Document) -> Option<ProgramOutput> {
 }
 
 fn http(raw: Option<Located<RawHttp>>, document: &mut Document) -> Option<HttpOutput> {
-    let raw = raw.filter(|raw| is_on(raw.value.enabled.as_ref()))?;
+    let raw = raw.filter(|raw| is_enabled(raw.value.enabled.as_ref()))?;
     let output = HttpOutput {
         options: raw.value.options.clone(),
         format: raw.value.format.unwrap_or(Format::Json),
@@ -128,20 +130,21 @@ fn http(raw: Option<Located<RawHttp>>, document: &mut Document) -> Option<HttpOu
     Some(output)
 }
 
-/// Returns the listeners of the gRPC API: `listen`, and `socket` unless it is the same.
+/// Returns the gRPC listeners for `listen` and `socket`, deduplicated.
 fn grpc(raw: RawGrpc, document: &mut Document) -> Vec<GrpcOutput> {
     if !raw.enabled.is_some_and(|enabled| enabled.value) {
         return Vec::new();
     }
-    let first = grpc_listener(raw.listen, raw.tls, document);
-    let second = raw
+    let listener = grpc_listener(raw.listen, raw.tls, document);
+    let extra_socket = raw
         .socket
         .map(GrpcOutput::Unix)
-        .filter(|socket| Some(socket) != first.as_ref());
-    first.into_iter().chain(second).collect()
+        .filter(|socket| Some(socket) != listener.as_ref());
+    listener.into_iter().chain(extra_socket).collect()
 }
 
-/// Checks `grpc.listen`, which is a Unix socket or a TCP address that requires client certificates.
+/// Validates `grpc.listen`, which is a Unix socket or a TCP address. TCP requires client
+/// certificates.
 fn grpc_listener(
     listen: Option<Located<String>>,
     tls: Option<RawServerTls>,

@@ -1,5 +1,5 @@
-//! `agent.yaml` as written. The descriptions appear in editors: `deploy/config/agent.schema.json`
-//! is made from them.
+//! The unvalidated contents of `agent.yaml`. The doc comments are used to generate
+//! `deploy/config/agent.schema.json`, so users see them in their editors.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use tiercel_http_client::HttpOptions;
 
 use super::{DropAction, Format};
 
-/// Configuration of `tiercel-agent`.
+/// Configuration for `tiercel-agent`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schemars(title = "agent.yaml")]
@@ -38,87 +38,88 @@ pub(super) struct RawConfig {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawNode {
-    /// Host name in alerts. Default: the host name of the machine.
+    /// Hostname to report in alerts. Default: the machine's hostname.
     pub(super) name: Option<Located<String>>,
-    /// Labels that select the rule bundle of this node. The label `hostname` is its name.
+    /// Labels used to select this node's rule bundle. The `hostname` label is set to the node name.
     pub(super) labels: BTreeMap<String, String>,
-    /// Add the labels of the node in Kubernetes. The connection is that of
-    /// `containers.kubernetes_api`, which need not be enabled. Default: false.
+    /// Add this node's Kubernetes labels. Uses the connection settings in
+    /// `containers.kubernetes_api`, even if that section isn't enabled. Default: false.
     pub(super) kubernetes_labels: bool,
 }
 
-/// Rules that events are tested against.
+/// The rules to evaluate against events.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawRules {
-    /// Rule files, or directories of them. Default: none.
+    /// Rule files or directories. Default: none.
     pub(super) files: Vec<PathBuf>,
-    /// Run without those of `files` that do not exist, as Falco does, and report them as degraded.
+    /// Skip entries in `files` that don't exist, as Falco does, and report the rules as degraded.
     /// Default: false.
     pub(super) skip_missing: bool,
-    /// Load the built-in rules beside `files` and `pull`. Without other rules, they are loaded
-    /// regardless. Default: true.
+    /// Load the built-in rules in addition to `files` and `pull`. They are always loaded if there
+    /// are no other rules. Default: true.
     pub(super) builtin: Option<bool>,
     pub(super) pull: Option<Located<RawPull>>,
-    /// Enables and disables rules after all files are loaded. The last entry that selects a rule
-    /// counts.
+    /// Enable or disable rules after all files are loaded. The last matching entry wins.
     pub(super) overrides: Vec<Located<RawRuleOverride>>,
-    /// Additions to the outputs of rules.
+    /// Extra text and fields to add to rule outputs.
     pub(super) append_output: Vec<RawAddition>,
-    /// How many rules may match one event. Default: first.
+    /// Whether an event triggers only the first matching rule or all matching rules. Default:
+    /// first.
     pub(super) matching: Option<RawMatching>,
-    /// Rules with a lower priority are not loaded. Default: debug.
+    /// Minimum priority of the rules to load. Default: debug.
     #[schemars(extend("examples" = ["critical", "error", "warning", "notice", "informational", "debug"]))]
     pub(super) minimum_priority: Option<Located<String>>,
     pub(super) sigma: RawSigma,
-    /// Limit for the partial matches of all correlations. Default: 8MiB.
+    /// Memory limit for partial matches, shared by all correlations. Default: 8MiB.
     pub(super) correlation_memory: Option<Located<ByteSize>>,
     /// Reload the rules when a file changes. Default: true.
     pub(super) watch: Option<bool>,
-    /// Threads that evaluate rules. Default: 0, one for each core, at most 4.
+    /// Number of rule evaluation threads. 0 means one per core, up to 4. Default: 0.
     pub(super) threads: u8,
-    /// Accept rule bundles that are signed with one of these keys from `tiercelctl rules keygen`. A
-    /// bundle replaces `files` and `builtin`.
+    /// Public keys from `tiercelctl rules keygen`. The agent accepts rule bundles signed with any
+    /// of these keys. A bundle replaces `files` and `builtin`.
     pub(super) public_keys: Vec<Located<String>>,
 }
 
-/// Rules in the format of Sigma. They are loaded before `rules.files`, which can override them.
+/// Sigma rules. These are loaded before `rules.files`, which can override them.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawSigma {
-    /// Sigma files, or directories that are read recursively.
+    /// Sigma rule files or directories. Directories are searched recursively.
     pub(super) files: Vec<PathBuf>,
-    /// Sigma rules with a lower level are not loaded, also from other files and bundles. Default:
-    /// medium.
+    /// Minimum level of the Sigma rules to load. Also applies to Sigma rules in other files and
+    /// bundles. Default: medium.
     #[schemars(extend("examples" = ["informational", "low", "medium", "high", "critical"]))]
     pub(super) minimum_level: Option<Located<String>>,
 }
 
-/// Rules from OCI registries, as with falcoctl. They are loaded before `rules.files`.
+/// Rules to pull from OCI registries, as with falcoctl. These are loaded before `rules.files`.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawPull {
-    /// Such as `falco-rules:5`, `HOST/NAME:TAG` or `HOST/NAME@DIGEST`. Even with `builtin: false`,
-    /// the built-in rules are active until there is a copy of the first one. Required; with `[]`, nothing is pulled.
+    /// Artifacts to pull, such as `falco-rules:5`, `HOST/NAME:TAG` or `HOST/NAME@DIGEST`. The
+    /// built-in rules remain active until the first artifact is downloaded, even with
+    /// `builtin: false`. Required; set to `[]` to disable pulling.
     pub(super) artifacts: Option<Vec<Located<String>>>,
-    /// Names of the files in them to load, in this order. Default: all.
+    /// Files to load from the artifacts, in order. Default: all.
     pub(super) files: Vec<String>,
-    /// Pull at each start, and not only if the node has no copy. Default: true.
+    /// Pull on every startup, even if the node has a cached copy. Default: true.
     pub(super) on_startup: Option<bool>,
-    /// Time between checks for updates. Default: 0s, never.
+    /// How often to check for updates. 0s disables the checks. Default: 0s.
     pub(super) interval: Option<TimeSpan>,
-    /// Replaces `ghcr.io`, such as `harbor.example.org/ghcr`.
+    /// Registry mirror to use instead of `ghcr.io`, such as `harbor.example.org/ghcr`.
     pub(super) mirror: Option<Located<String>>,
-    /// Docker's `config.json`, or `HOST,USER,PASSWORD`. Default: the variable
-    /// FALCOCTL_REGISTRY_AUTH_BASIC.
+    /// Registry credentials file, either in Docker's `config.json` format or as
+    /// `HOST,USER,PASSWORD`. Default: the FALCOCTL_REGISTRY_AUTH_BASIC environment variable.
     pub(super) credentials_file: Option<PathBuf>,
-    /// CA certificates to trust instead of those of the system, PEM.
+    /// PEM file of CA certificates to trust instead of the system roots.
     pub(super) ca_file: Option<PathBuf>,
     /// Use HTTP without TLS. Default: false.
     pub(super) plain_http: bool,
 }
 
-/// `enable` or `disable`, as in `rules` of falco.yaml.
+/// An `enable` or `disable` entry, as in the `rules` section of falco.yaml.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawRuleOverride {
@@ -126,32 +127,32 @@ pub(super) struct RawRuleOverride {
     pub(super) disable: Option<RawSelector>,
 }
 
-/// `rule` or `tag`.
+/// Selects rules by `rule` or `tag`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawSelector {
-    /// Name of the rule. `*` matches any text.
+    /// Rule name. `*` is a wildcard.
     pub(super) rule: Option<String>,
-    /// A tag of the rules.
+    /// Rule tag.
     pub(super) tag: Option<String>,
 }
 
-/// An addition to the outputs of rules.
+/// Extra text and fields to add to rule outputs.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawAddition {
-    /// Only for this rule.
+    /// Apply only to this rule.
     pub(super) rule: Option<String>,
-    /// Only for rules of this source.
+    /// Apply only to rules with this source.
     pub(super) source: Option<String>,
-    /// Only for rules with all of these tags.
+    /// Apply only to rules with all of these tags.
     pub(super) tags: Vec<String>,
-    /// Appended to the text, such as `cwd=%proc.cwd`.
+    /// Text to append to the output, such as `cwd=%proc.cwd`.
     pub(super) text: String,
-    /// Further output fields, such as `proc.cwd`.
+    /// Additional output fields, such as `proc.cwd`.
     pub(super) fields: Vec<String>,
-    /// Further output fields with a name and a format, such as
-    /// `place: "%k8s.ns.name/%k8s.pod.name"`.
+    /// Additional output fields with a custom name and format, such as
+    /// `location: "%k8s.ns.name/%k8s.pod.name"`.
     pub(super) formatted_fields: BTreeMap<String, String>,
 }
 
@@ -164,19 +165,20 @@ pub(super) enum RawMatching {
     All,
 }
 
-/// Capture of events.
+/// Event capture settings.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawCapture {
-    /// Where events come from. Default: kernel.
+    /// The event source. Default: kernel.
     pub(super) source: Option<Located<RawSource>>,
     /// Capture file for `source: recording`.
     pub(super) recording: Option<Located<PathBuf>>,
-    /// Size of the ring buffer for file events, a power of two. The buffers of rarer events are
-    /// half as large. Default: 4MiB on machines with up to 4 CPUs, otherwise 8MiB.
+    /// Size of the ring buffer for file events. Must be a power of two. The buffers for less
+    /// frequent events are half this size. Default: 4MiB on machines with up to 4 CPUs, otherwise
+    /// 8MiB.
     pub(super) ring_buffer_size: Option<Located<ByteSize>>,
-    /// File events per second and cgroup while the ring buffer is nearly full. 0 is no limit.
-    /// Default: 10000.
+    /// Maximum file events per second per cgroup while the ring buffer is nearly full. 0 means
+    /// unlimited. Default: 10000.
     pub(super) cgroup_rate_limit: Option<u32>,
     /// Filter events in the kernel if no rule can match them. Default: true.
     pub(super) kernel_filtering: Option<bool>,
@@ -187,118 +189,120 @@ pub(super) struct RawCapture {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum RawSource {
-    /// The BPF programs of the agent.
+    /// The agent's BPF programs.
     Kernel,
-    /// A capture file, for tests.
+    /// A capture file, for testing.
     Recording,
-    /// No system calls, for an agent that only gets audit events.
+    /// No system call capture, for an agent that only receives audit events.
     None,
 }
 
-/// Reaction to dropped events, as `syscall_event_drops` in Falco.
+/// How to handle dropped events. Equivalent to Falco's `syscall_event_drops`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawEventDrops {
     /// `ignore`, or any of `log`, `alert` and `exit`. Default: log and alert.
     pub(super) actions: Option<Vec<Located<DropAction>>>,
-    /// Share of dropped events, from 0 to 1, above which the agent acts. Default: 0.
+    /// Fraction of dropped events, from 0 to 1, above which the actions are triggered. Default: 0.
     pub(super) threshold: Option<Located<f64>>,
-    /// Actions per second in the long run. Default: 0.1.
+    /// Sustained rate limit, in actions per second. Default: 0.1.
     pub(super) rate: Option<Located<f64>>,
-    /// Actions at once. Default: 1.
+    /// Maximum number of actions in a burst. Default: 1.
     pub(super) max_burst: Option<Located<f64>>,
 }
 
-/// Limits the capture to a part of the machine. Default: the whole machine.
+/// Restricts capture to a cgroup or process tree. Default: the whole machine.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawScope {
-    /// Directory of a cgroup: only its processes and those of its children.
+    /// Capture only the processes in this cgroup directory and its descendants.
     pub(super) cgroup: Option<Located<PathBuf>>,
-    /// Process ID: only this process and its descendants.
+    /// Capture only the process with this PID and its descendants.
     pub(super) process_tree: Option<Located<u32>>,
 }
 
-/// DNS queries and answers, and the names of addresses in fields such as `fd.sip.name`.
+/// DNS capture, and name resolution for fields such as `fd.sip.name`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawDns {
-    /// Capture the DNS packets of all processes. Default: true.
+    /// Capture DNS packets from all processes. Default: true.
     pub(super) capture: Option<bool>,
-    /// Addresses or networks of servers whose answers may name an address, besides the servers in
-    /// the resolv.conf of the host or the container. Default: none.
+    /// Addresses or networks of DNS servers whose responses are trusted to map addresses to names,
+    /// in addition to the servers in the host's or container's resolv.conf. Default: none.
     pub(super) resolvers: Vec<Located<String>>,
-    /// Also resolve each name that a rule compares with `fd.sip.name`, as Falco does. The owner of
-    /// a domain can see these queries. Default: false.
+    /// Actively resolve the names that rules compare with `fd.sip.name`, as Falco does. These
+    /// queries are visible to the domain's owner. Default: false.
     pub(super) resolve_names_in_rules: bool,
 }
 
-/// The SHA-256 of executables and scripts.
+/// SHA-256 hashing of executables and scripts.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawHashes {
-    /// How long an alert from warning up may wait for `proc.exe.sha256` and `proc.script.sha256`,
-    /// at most 10s. With 0s, alerts get no hashes. Default: 500ms.
+    /// How long alerts with warning priority or higher wait for `proc.exe.sha256` and
+    /// `proc.script.sha256`, up to 10s. 0s disables hashes in alerts. Default: 500ms.
     pub(super) alert_timeout: Option<Located<TimeSpan>>,
 }
 
-/// The record of commands, connections, domains and written files, which stays on the node. Incidents
-/// show their part of it, and `tiercelctl activity search` searches it.
+/// A record of commands, connections, domains and file writes, stored on the node. Incidents show
+/// the related entries, and you can search it with `tiercelctl activity search`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawJournal {
-    /// The journal is only kept with `uplink.aggregators` or `json_file`. Default: true.
+    /// Whether to keep a journal. Has no effect unless `uplink.aggregators` or `json_file` is set.
+    /// Default: true.
     pub(super) enabled: Option<bool>,
-    /// Default: the directory `journal` in that of the spool.
+    /// Directory to store the journal in. Default: `journal` under the spool directory.
     pub(super) directory: Option<PathBuf>,
-    /// The oldest entries are deleted above this size, those of busy origins first. Default: 128MiB.
+    /// Maximum journal size. When it's exceeded, the oldest entries are deleted, starting with busy
+    /// origins. Default: 128MiB.
     pub(super) max_size: Option<Located<ByteSize>>,
-    /// Entries are deleted after this time, at least 1h. Default: 7d.
+    /// How long to keep entries. Must be at least 1h. Default: 7d.
     pub(super) max_age: Option<Located<TimeSpan>>,
     /// Also append each entry to this file as a line of JSON, for a SIEM. The file has no size limit.
     /// Default: none.
     pub(super) json_file: Option<PathBuf>,
 }
 
-/// Lists of addresses, networks, domains and hashes, for the fields `indicator.*`.
+/// Lists of addresses, networks, domains and hashes for the `indicator.*` fields.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawIndicators {
-    /// Files with one indicator in each line, or directories of them. A file is read again when it
+    /// Indicator files or directories. Each file has one indicator per line and is reloaded when it
     /// changes. Default: /etc/tiercel/indicators.d.
     pub(super) files: Option<Vec<PathBuf>>,
 }
 
-/// Audit events of a Kubernetes API server, for rules with `source: k8s_audit`.
+/// Audit events from a Kubernetes API server, for rules with `source: k8s_audit`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawKubernetesAudit {
-    /// Audit log file of the API server.
+    /// Path to the API server's audit log.
     pub(super) file: Option<PathBuf>,
     pub(super) webhook: Option<RawAuditWebhook>,
 }
 
-/// Listener for the audit webhook of the API server.
+/// Listener for the API server's audit webhook.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawAuditWebhook {
-    /// `address:port`.
+    /// The `address:port` to listen on.
     pub(super) listen: Located<String>,
     /// URL path. Default: /k8s-audit, as in Falco.
     pub(super) path: Option<Located<String>>,
-    /// Default: plain HTTP.
+    /// TLS settings. Default: plain HTTP.
     pub(super) tls: Option<RawServerTls>,
 }
 
-/// Certificate of a listener.
+/// TLS settings for a listener.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawServerTls {
-    /// Certificate, PEM.
+    /// PEM-encoded certificate.
     pub(super) cert_file: Located<PathBuf>,
-    /// Private key, PEM.
+    /// PEM-encoded private key.
     pub(super) key_file: Located<PathBuf>,
-    /// Accept only clients with a certificate of this CA.
+    /// Require client certificates issued by this CA.
     pub(super) client_ca_file: Option<Located<PathBuf>>,
 }
 
@@ -306,26 +310,25 @@ pub(super) struct RawServerTls {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawContainers {
-    /// How long the first events of a container may wait for its metadata, at most 10s. Default:
-    /// 500ms.
+    /// How long a container's first events wait for its metadata, up to 10s. Default: 500ms.
     pub(super) metadata_timeout: Option<Located<TimeSpan>>,
-    /// Longer labels are omitted. Default: 100.
+    /// Maximum label length. Longer labels are omitted. Default: 100.
     pub(super) label_max_len: Option<usize>,
     pub(super) sockets: RawSockets,
     pub(super) kubernetes_api: RawKubernetesApi,
 }
 
-/// Sockets of container runtimes. A socket that does not exist is no error.
+/// Container runtime sockets. Missing sockets are ignored.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawSockets {
-    /// Default: /var/run/docker.sock.
+    /// Docker sockets. Default: /var/run/docker.sock.
     pub(super) docker: Option<Vec<Located<PathBuf>>>,
-    /// Default: /run/podman/podman.sock.
+    /// Podman sockets. Default: /run/podman/podman.sock.
     pub(super) podman: Option<Vec<Located<PathBuf>>>,
-    /// Query /run/user/*/podman/podman.sock too. Default: true.
+    /// Also query the rootless sockets at /run/user/*/podman/podman.sock. Default: true.
     pub(super) podman_rootless: Option<bool>,
-    /// Default: the sockets of containerd, CRI-O, k3s, k0s, MicroK8s and Bottlerocket.
+    /// CRI sockets. Default: the containerd, CRI-O, k3s, k0s, MicroK8s and Bottlerocket sockets.
     pub(super) cri: Option<Vec<Located<PathBuf>>>,
 }
 
@@ -333,13 +336,13 @@ pub(super) struct RawSockets {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawKubernetesApi {
-    /// Default: false.
+    /// Whether to fetch pod metadata from the API server. Default: false.
     pub(super) enabled: bool,
-    /// Default: <https://kubernetes.default.svc>.
+    /// API server URL. Default: <https://kubernetes.default.svc>.
     pub(super) url: Option<Located<String>>,
-    /// CA certificate of the API server. Default: that of the service account.
+    /// CA certificate used to verify the API server. Default: the service account's CA certificate.
     pub(super) ca_file: Option<Located<PathBuf>>,
-    /// Bearer token. Default: that of the service account.
+    /// File containing a bearer token. Default: the service account token.
     pub(super) token_file: Option<PathBuf>,
     /// Name of this node in Kubernetes. Default: `node.name`.
     pub(super) node: Option<String>,
@@ -351,45 +354,45 @@ pub(super) struct RawKubernetesApi {
 pub(super) struct RawUplink {
     /// `host:port` of every aggregator.
     pub(super) aggregators: Vec<Located<String>>,
-    /// Name in the certificates of the aggregators. Default: the host in the address.
+    /// Name to verify in aggregator certificates. Default: the host in the address.
     pub(super) server_name: Option<String>,
-    /// Required with `aggregators`.
+    /// TLS settings. Required if `aggregators` is set.
     pub(super) tls: Option<RawTls>,
     pub(super) join: Option<RawJoin>,
     pub(super) spool: RawSpool,
 }
 
-/// Gets a certificate from the cluster whenever the agent has no valid one. Alerts wait in the
-/// spool meanwhile.
+/// Automatically requests a certificate from the cluster whenever the agent doesn't have a valid
+/// one. Alerts are spooled in the meantime.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawJoin {
-    /// `host:port` of the API of any aggregator.
+    /// API address of any aggregator, as `host:port`.
     pub(super) server: Located<String>,
-    /// File with a token for agents. It may appear later than the agent.
+    /// File containing an agent join token. It can be created after the agent starts.
     pub(super) token_file: PathBuf,
 }
 
-/// Certificate of this agent, from `tiercel-certs issue agent NAME`.
+/// The agent's certificate, from `tiercel-certs issue agent NAME`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawTls {
-    /// CA certificate, PEM.
+    /// PEM-encoded CA certificate.
     pub(super) ca_file: Located<PathBuf>,
-    /// Certificate, PEM.
+    /// PEM-encoded certificate.
     pub(super) cert_file: Located<PathBuf>,
-    /// Private key, PEM.
+    /// PEM-encoded private key.
     pub(super) key_file: Located<PathBuf>,
 }
 
-/// Alerts on disk until an aggregator has acked them.
+/// On-disk queue that holds alerts until an aggregator acks them.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawSpool {
-    /// Default: /var/lib/tiercel/spool.
+    /// Directory to store the spool in. Default: /var/lib/tiercel/spool.
     pub(super) directory: Option<PathBuf>,
-    /// The oldest alerts are evicted above this size, those with a low priority first. Default:
-    /// 512MiB.
+    /// Maximum spool size. When it's exceeded, the oldest alerts are evicted, starting with the
+    /// lowest priority. Default: 512MiB.
     pub(super) max_size: Option<Located<ByteSize>>,
 }
 
@@ -405,43 +408,43 @@ pub(super) struct RawOutputs {
     pub(super) grpc: RawGrpc,
 }
 
-/// Standard output of the agent.
+/// The agent's standard output.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawStdout {
-    /// Default: false.
+    /// Whether to enable this output. Default: false.
     pub(super) enabled: Option<Located<bool>>,
-    /// Default: text.
+    /// Alert format. Default: text.
     pub(super) format: Option<Format>,
     /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
     /// acked within this time, from 1s to 24h.
     pub(super) fallback_after: Option<Located<TimeSpan>>,
 }
 
-/// A file that alerts are appended to. It is created again after it was moved or removed.
+/// A file that alerts are appended to. It's recreated if it's moved or deleted.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawFile {
-    /// Default: false.
+    /// Whether to enable this output. Default: false.
     pub(super) enabled: Option<Located<bool>>,
-    /// Required if enabled.
+    /// Path to the file. Required if enabled.
     pub(super) path: Option<String>,
-    /// Default: json.
+    /// Alert format. Default: json.
     pub(super) format: Option<Format>,
     /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
     /// acked within this time, from 1s to 24h.
     pub(super) fallback_after: Option<Located<TimeSpan>>,
 }
 
-/// The local syslog. The severity is the priority of the alert.
+/// The local syslog. The alert priority is used as the syslog severity.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawSyslog {
-    /// Default: false.
+    /// Whether to enable this output. Default: false.
     pub(super) enabled: Option<Located<bool>>,
-    /// Default: /dev/log.
+    /// Path to the syslog socket. Default: /dev/log.
     pub(super) socket: Option<PathBuf>,
-    /// Default: text.
+    /// Alert format. Default: text.
     pub(super) format: Option<Format>,
     /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
     /// acked within this time, from 1s to 24h.
@@ -452,15 +455,15 @@ pub(super) struct RawSyslog {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawProgram {
-    /// Default: false.
+    /// Whether to enable this output. Default: false.
     pub(super) enabled: Option<Located<bool>>,
-    /// Required if enabled.
+    /// The command to run. Required if enabled.
     pub(super) command: Option<String>,
     /// Start the command once for all alerts instead of once per alert. Default: false.
     pub(super) keep_alive: bool,
-    /// The command is killed if one alert takes longer, at most 1m. Default: 5s.
+    /// Per-alert timeout after which the command is killed, up to 1m. Default: 5s.
     pub(super) timeout: Option<Located<TimeSpan>>,
-    /// Default: json.
+    /// Alert format. Default: json.
     pub(super) format: Option<Format>,
     /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
     /// acked within this time, from 1s to 24h.
@@ -471,9 +474,9 @@ pub(super) struct RawProgram {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawHttp {
-    /// Default: false.
+    /// Whether to enable this output. Default: false.
     pub(super) enabled: Option<Located<bool>>,
-    /// Default: json.
+    /// Alert format. Default: json.
     pub(super) format: Option<Format>,
     /// Makes this the fallback output: it receives only critical alerts that the cluster hasn't
     /// acked within this time, from 1s to 24h.
@@ -482,30 +485,30 @@ pub(super) struct RawHttp {
     pub(super) options: HttpOptions,
 }
 
-/// Falco's gRPC API, for falco-exporter and other clients of Falco.
+/// Falco's gRPC API, for falco-exporter and other Falco clients.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawGrpc {
-    /// Default: false.
+    /// Whether to enable this output. Default: false.
     pub(super) enabled: Option<Located<bool>>,
-    /// `unix://PATH`, or `address:port` with `tls`. Default: unix:///run/falco/falco.sock, as in
-    /// Falco.
+    /// Address to listen on: `unix://PATH` or `address:port`, which requires `tls`. Default:
+    /// unix:///run/falco/falco.sock, as in Falco.
     pub(super) listen: Option<Located<String>>,
-    /// Path of a socket for local clients, in addition to `listen`.
+    /// Unix socket path for local clients, served in addition to `listen`.
     pub(super) socket: Option<PathBuf>,
-    /// Required for `address:port`, with `client_ca_file`.
+    /// TLS settings. Required when listening on `address:port`, and must include `client_ca_file`.
     pub(super) tls: Option<RawServerTls>,
 }
 
-/// Detection of access to the agent, its BPF objects and its files.
+/// Detects tampering with the agent, its BPF objects and its files.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawSelfProtection {
-    /// Check system calls for debuggers, access to the memory and file descriptors of the agent,
+    /// Inspect system calls to detect debuggers, access to the agent's memory and file descriptors,
     /// and queries for its BPF programs. Default: true.
     pub(super) syscalls: Option<bool>,
-    /// Deny signals, debuggers, and changes of the BPF maps and files of the agent, except by its
-    /// service manager. Requires BPF LSM; not available in containers. Default: false.
+    /// Block signals, debuggers, and changes to the agent's BPF maps and files, except from its
+    /// service manager. Requires BPF LSM and isn't available in containers. Default: false.
     pub(super) enforce: Option<bool>,
 }
 
@@ -513,6 +516,6 @@ pub(super) struct RawSelfProtection {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawWebserver {
-    /// `address:port`. Default: 127.0.0.1:8765.
+    /// The `address:port` to listen on. Default: 127.0.0.1:8765.
     pub(super) listen: Option<Located<String>>,
 }

@@ -1,5 +1,5 @@
-//! The section `response`. It is read on its own, so that a mistake in it disables response and never
-//! detection.
+//! The `response` section. It's parsed separately so that an error in it disables only response
+//! actions, never detection.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -15,44 +15,46 @@ use tiercel_proto::response::{Action, Target};
 
 use super::values::network;
 
-/// The directory of the responder, unless another one is configured.
+/// The responder's default state directory.
 pub(super) const DEFAULT_RESPONSE_DIRECTORY: &str = "/var/lib/tiercel/response";
 
-const DURATIONS: std::ops::RangeInclusive<TimeSpan> =
+const DURATION_RANGE: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_secs(1))..=TimeSpan(Duration::from_hours(24));
 const DURATION_DEFAULT: TimeSpan = TimeSpan(Duration::from_mins(15));
 
-/// The highest values of `budget.per_hour` and `budget.active`. They are limited because the
-/// responder keeps each action in a file.
+/// Upper bounds for `budget.per_hour` and `budget.active`, needed because the responder stores
+/// every action in a file.
 const PER_HOUR_MAX: usize = 1_000;
 const ACTIVE_MAX: usize = 100;
 
 /// The size of the map in `isolation.bpf.c`.
 const ALLOWED_NETWORKS_MAX: usize = 256;
 
-/// Stops what has alerted. Without this section, the agent only watches.
+/// Response actions that stop the source of an alert. If this section is omitted, the agent only
+/// monitors.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawResponse {
-    /// With `dry_run`, everything is checked and recorded, and nothing is done. Default: dry_run.
+    /// In `dry_run` mode, actions are checked and recorded but not performed. Default: dry_run.
     mode: Option<RawMode>,
-    /// The actions that this node permits at all. Default: [collect].
+    /// The actions allowed on this node. Default: [collect].
     #[schemars(extend("items" = {"enum": Action::NAMES}))]
     actions: Option<Vec<Located<String>>>,
-    /// With `all`, processes of the host can be targets too. Default: containers.
+    /// Set to `all` to allow actions on host processes as well as containers. Default: containers.
     targets: Option<RawTargets>,
-    /// Those of the actions that a person may request through the cluster. Default: none.
+    /// The subset of `actions` that users can request through the cluster. Default: none.
     #[schemars(extend("items" = {"enum": Action::NAMES}))]
     manual: Vec<Located<String>>,
     /// Automatic actions. The first policy that matches an alert applies.
     policies: Vec<Located<RawPolicy>>,
     protect: RawProtect,
     budget: RawBudget,
-    /// How long a pause or an isolation lasts, at most 24h. Default: 15m.
+    /// How long a target remains paused or isolated, up to 24h. Default: 15m.
     duration: Option<Located<TimeSpan>>,
-    /// The exceptions from an isolation.
+    /// Exceptions to network isolation.
     isolate: RawIsolate,
-    /// Where the budget, the active actions and the evidence are kept. Default: /var/lib/tiercel/response.
+    /// Directory for the budget state, active actions and evidence. Default:
+    /// /var/lib/tiercel/response.
     directory: Option<Located<PathBuf>>,
 }
 
@@ -71,68 +73,68 @@ enum RawTargets {
     All,
 }
 
-/// What to do after an alert. It needs either `rule` or `tag`.
+/// An automatic response to matching alerts. Requires either `rule` or `tag`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct RawPolicy {
     /// The exact name of a rule or a correlation.
     rule: Option<String>,
-    /// A tag of rules.
+    /// A rule tag.
     tag: Option<String>,
-    /// A condition about the process, its user, its origin or its container.
+    /// A condition on the process or its user, origin or container.
     when: Option<Located<String>>,
-    /// The actions. `collect` is always taken first.
+    /// The actions to take. `collect` always runs first.
     #[serde(rename = "do")]
     #[schemars(extend("items" = {"enum": Action::NAMES}))]
     actions: Vec<Located<String>>,
-    /// What the actions other than `collect` hit. Default: process.
+    /// The target of all actions except `collect`. Default: process.
     #[schemars(extend("enum" = Target::NAMES))]
     target: Option<Located<String>>,
-    /// Only record what would be done. Default: true.
+    /// Record the actions without performing them. Default: true.
     dry_run: Option<bool>,
 }
 
-/// What is never a target, in addition to the system's own programs.
+/// Workloads and programs that are never targeted. System programs are always protected.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct RawProtect {
-    /// Namespaces of Kubernetes. Default: [kube-system].
+    /// Kubernetes namespaces. Default: [kube-system].
     namespaces: Option<Vec<String>>,
-    /// Paths of programs of the host, without links.
+    /// Host executable paths, with symlinks resolved.
     executables: Vec<Located<String>>,
-    /// Images, as in the field `container.image.repository`.
+    /// Container images, matched against `container.image.repository`.
     images: Vec<String>,
 }
 
-/// Beyond the budget, actions are dry runs. `collect` does not count.
+/// Limits on response actions. Actions over the budget become dry runs. `collect` is exempt.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct RawBudget {
-    /// Actions in any hour. Default: 10.
+    /// Maximum number of actions in any one-hour period. Default: 10.
     per_hour: Option<Located<usize>>,
-    /// Pauses and isolations at a time. Default: 5.
+    /// Maximum number of concurrent pause and isolate actions. Default: 5.
     active: Option<Located<usize>>,
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 struct RawIsolate {
-    /// Addresses and networks that an isolated target can still reach. Loopback always works.
+    /// Addresses and networks that an isolated target can still reach. Loopback is always allowed.
     allow: Vec<Located<String>>,
 }
 
-/// What `agent.yaml` says about response.
+/// The parsed `response` section of `agent.yaml`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum ResponseSection {
     #[default]
     Off,
-    /// The section has errors, so response is off. Each text describes one error.
+    /// Response is disabled because of these validation errors.
     Invalid(Vec<String>),
     On(Box<ResponseConfig>),
 }
 
-/// Reads the section from a document that nothing else has been read from. Also returns the directory,
-/// which is needed for an undo even if the section is off or invalid.
+/// Parses the section from a fresh `document`. Also returns the state directory, which is needed to
+/// undo actions even if the section is disabled or invalid.
 pub(super) fn read(section: &Section, mut document: Document) -> (ResponseSection, PathBuf) {
     let raw = document.read::<RawResponse>(section);
     let directory = directory(
@@ -149,8 +151,8 @@ pub(super) fn read(section: &Section, mut document: Document) -> (ResponseSectio
     (section, directory)
 }
 
-fn directory(given: Option<&Located<PathBuf>>, document: &mut Document) -> PathBuf {
-    match given {
+fn directory(configured: Option<&Located<PathBuf>>, document: &mut Document) -> PathBuf {
+    match configured {
         Some(path) if path.value.is_absolute() => return path.value.clone(),
         Some(path) => document.error(path, "expected an absolute path"),
         None => {}
@@ -168,13 +170,13 @@ fn validate(
         actions: raw
             .actions
             .map_or(vec![Action::Collect], |names| actions(&names, document)),
-        permits_host: raw.targets == Some(RawTargets::All),
+        allows_host: raw.targets == Some(RawTargets::All),
         manual: actions(&raw.manual, document),
         protect: protect(raw.protect, document),
         per_hour_max: document.in_range(raw.budget.per_hour, 1..=PER_HOUR_MAX, 10),
         active_max: document.in_range(raw.budget.active, 1..=ACTIVE_MAX, 5),
         duration: document
-            .in_range(raw.duration, DURATIONS, DURATION_DEFAULT)
+            .in_range(raw.duration, DURATION_RANGE, DURATION_DEFAULT)
             .0,
         allowed_networks: networks(&raw.isolate.allow, document),
         directory,
@@ -215,15 +217,15 @@ fn protect(raw: RawProtect, document: &mut Document) -> Protect {
     }
 }
 
-fn networks(texts: &[Located<String>], document: &mut Document) -> Vec<(IpAddr, u8)> {
-    if let Some(excess) = texts.get(ALLOWED_NETWORKS_MAX) {
+fn networks(entries: &[Located<String>], document: &mut Document) -> Vec<(IpAddr, u8)> {
+    if let Some(excess) = entries.get(ALLOWED_NETWORKS_MAX) {
         document.error(
             excess,
             format!("expected at most {ALLOWED_NETWORKS_MAX} networks"),
         );
     }
 
-    let networks = texts.iter().filter_map(|text| network(text, document));
+    let networks = entries.iter().filter_map(|text| network(text, document));
     networks
         .map(|network| (network.network(), network.prefix_len()))
         .collect()
@@ -251,9 +253,9 @@ fn policy(located: &Located<RawPolicy>, document: &mut Document) -> Option<Polic
     };
     if let Some(action) = actions
         .iter()
-        .find(|it| it.is_reversible() && !it.can_hit(target))
+        .find(|candidate| candidate.is_reversible() && !candidate.supports_target(target))
     {
-        let message = format!("`{action}` needs `target: container` or `target: login`");
+        let message = format!("`{action}` requires `target: container` or `target: login`");
         document.error(located, message);
     }
 
@@ -280,19 +282,24 @@ fn check_condition(text: &Located<String>, document: &mut Document) {
         Err(error) => return document.error_at(text, error.offset, error.message, error.hint),
     };
 
-    if let Some(field) = condition.fields().iter().find(|it| !is_usable(it)) {
-        let message = format!("a policy cannot test `{}`", field.field().name);
-        let help = "test that field in the rule; `when` is about the process, its user, its origin \
-            and its container";
+    if let Some(field) = condition
+        .fields()
+        .iter()
+        .find(|reference| !is_allowed_in_policy(reference))
+    {
+        let message = format!("`{}` cannot be used in a policy", field.field().name);
+        let help = "use this field in the rule instead; `when` supports only process, user, origin and \
+             container fields";
         document.error_at(text, 0, message, Some(help.to_owned()));
     }
 }
 
-/// Returns whether the condition `when` of a policy may use a field, which must follow from the
-/// process table alone. The environment does not, because it is captured only if a rule reads it.
-fn is_usable(reference: &FieldRef) -> bool {
+/// Returns whether a field can be used in a policy's `when` condition. The field must be available
+/// from the process table alone. This excludes the environment, which is only captured if a rule
+/// reads it.
+fn is_allowed_in_policy(reference: &FieldRef) -> bool {
     let field = reference.field();
-    let is_of_process = matches!(
+    let is_process_field = matches!(
         field.class,
         Class::Process
             | Class::User
@@ -301,5 +308,5 @@ fn is_usable(reference: &FieldRef) -> bool {
             | Class::Container
             | Class::Kubernetes
     );
-    is_of_process && !field.flags.has(FieldFlags::LATE) && !field.name.ends_with("env")
+    is_process_field && !field.flags.has(FieldFlags::LATE) && !field.name.ends_with("env")
 }

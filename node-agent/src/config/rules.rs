@@ -1,4 +1,4 @@
-//! Checks `rules`.
+//! Validates the `rules` section.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -14,11 +14,12 @@ use tiercel_oci::Reference;
 use super::raw::{RawAddition, RawMatching, RawPull, RawRuleOverride, RawRules, RawSelector};
 use super::{PullConfig, RulesConfig};
 
-/// The allowed values of `rules.correlation_memory`, in bytes. The minimum is enough for several
-/// correlations to store their largest possible entry.
-const CORRELATION_MEMORY: RangeInclusive<u64> = 64 << 10..=1 << 30;
+/// Allowed range for `rules.correlation_memory`, in bytes. The minimum lets several correlations
+/// each store a maximum-size entry.
+const CORRELATION_MEMORY_RANGE: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
-/// Checks the section `rules`. `with_audit` says whether the agent gets Kubernetes audit events.
+/// Validates the `rules` section. `with_audit` is true if the agent receives Kubernetes audit
+/// events.
 pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) -> RulesConfig {
     let minimum_priority = raw
         .minimum_priority
@@ -29,7 +30,7 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
         .and_then(|text| sigma_level(&text, document));
 
     if let Some(size) = &raw.correlation_memory
-        && !CORRELATION_MEMORY.contains(&size.value.0)
+        && !CORRELATION_MEMORY_RANGE.contains(&size.value.0)
     {
         document.error(size, "expected 64KiB to 1GiB");
     }
@@ -79,7 +80,7 @@ fn priority(text: &Located<String>, document: &mut Document) -> Option<Priority>
     priority
 }
 
-/// Returns the priority that corresponds to a level of Sigma.
+/// Maps a Sigma level to a priority.
 fn sigma_level(text: &Located<String>, document: &mut Document) -> Option<Priority> {
     let level = LEVELS.into_iter().find(|(name, _)| *name == text.value);
     if level.is_none() {
@@ -92,10 +93,10 @@ fn sigma_level(text: &Located<String>, document: &mut Document) -> Option<Priori
     level.map(|(_, priority)| priority)
 }
 
-/// Checks `rules.pull`. Returns `None` if it names no valid artifact.
+/// Validates `rules.pull`. Returns `None` if there are no valid artifacts.
 fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     let RawPull {
-        artifacts: texts,
+        artifacts: raw_artifacts,
         files,
         on_startup,
         interval,
@@ -105,10 +106,10 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
         plain_http,
     } = raw.value.clone();
 
-    if texts.is_none() {
+    if raw_artifacts.is_none() {
         document.error(
             raw,
-            "expected `artifacts`, such as [\"falco-rules:5\"]; without them nothing is pulled",
+            "expected `artifacts` to list what to pull, such as [\"falco-rules:5\"]",
         );
     }
     if let Some(mirror) = &mirror
@@ -121,7 +122,7 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     }
 
     let mut artifacts = Vec::new();
-    for text in texts.iter().flatten() {
+    for text in raw_artifacts.iter().flatten() {
         match Reference::parse(&text.value, mirror.as_ref().map(|mirror| &*mirror.value)) {
             Some(reference) => artifacts.push(reference),
             None => document.error(
@@ -133,7 +134,7 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
 
     let on_startup = on_startup.unwrap_or(true);
 
-    // An interval of zero means that the agent never checks for updates.
+    // A zero interval disables update checks.
     let interval = interval
         .map(|interval| interval.0)
         .filter(|interval| *interval > Duration::ZERO);
@@ -149,8 +150,8 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     (!config.artifacts.is_empty()).then_some(config)
 }
 
-/// Checks one entry of `rules.overrides`. As in Falco, an entry with both a rule and a tag yields an
-/// override for each.
+/// Validates one `rules.overrides` entry. As in Falco, an entry with both a rule and a tag yields
+/// an override for each.
 fn overrides(raw: &Located<RawRuleOverride>, document: &mut Document) -> Vec<RuleOverride> {
     let RawRuleOverride { enable, disable } = &raw.value;
     let enabled = enable.is_some();
@@ -175,7 +176,7 @@ fn overrides(raw: &Located<RawRuleOverride>, document: &mut Document) -> Vec<Rul
     overrides
 }
 
-/// Converts one entry of `rules.append_output`.
+/// Converts one `rules.append_output` entry.
 fn addition(raw: RawAddition) -> Addition {
     let plain = raw.fields.into_iter().map(AddedField::Field);
     let formatted = raw

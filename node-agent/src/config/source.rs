@@ -1,4 +1,4 @@
-//! Where the configuration of a running agent comes from.
+//! Configuration sources for a running agent.
 
 use std::path::PathBuf;
 
@@ -7,26 +7,25 @@ use tracing::{error, warn};
 
 use super::{Config, DEFAULT_PATH, RulesConfig};
 
-/// The origin of the configuration: `agent.yaml`, or Falco's flags and `falco.yaml`.
+/// A source of configuration: either `agent.yaml`, or Falco's flags and `falco.yaml`.
 pub trait ConfigSource: std::fmt::Debug + Send {
     /// Returns the configuration files, so that self-protection can watch them.
     fn files(&self) -> Vec<PathBuf>;
 
-    /// Reads the files again, and logs the changes that need a restart. Returns the new settings of
-    /// the rules if this source can apply them without a restart.
+    /// Rereads the files and logs any changes that require a restart. Returns the new rule settings
+    /// if this source supports reloading them.
     ///
     /// # Errors
-    /// If settings that need no restart cannot be read.
+    /// Returns an error if the reloadable settings can't be read.
     fn reload(&self) -> anyhow::Result<Option<RulesConfig>>;
 }
 
-/// The file `agent.yaml`. Changes of the file take effect only at the next start.
+/// The `agent.yaml` file. Changes require a restart.
 #[derive(Debug)]
 pub struct AgentFile {
     /// `None` for the default file.
     pub path: Option<PathBuf>,
-    /// The hash of each setting when the agent started. A reload compares the file with these
-    /// hashes to find the changed settings.
+    /// The hash of each setting at startup, used to detect changes on reload.
     pub keys: KeyHashes,
 }
 
@@ -42,7 +41,8 @@ impl ConfigSource for AgentFile {
                 if !changed.is_empty() {
                     warn!(
                         changed,
-                        "configuration has changed, but only rules are reloaded: restart the agent"
+                        "configuration changed, but only rules are reloaded; restart the agent to \
+                         apply it"
                     );
                 }
             }
@@ -53,7 +53,8 @@ impl ConfigSource for AgentFile {
                 for error in lines {
                     error!(
                         error,
-                        "configuration is invalid: keeping the previous one, but the next start will fail"
+                        "invalid configuration; keeping the previous one, but the agent will fail \
+                         to restart"
                     );
                 }
             }

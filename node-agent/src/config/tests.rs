@@ -1,4 +1,4 @@
-//! Tests that parse YAML and environment variables, and check the configuration or its errors.
+//! Tests for configuration parsing and validation.
 
 use expect_test::{expect, expect_file};
 
@@ -8,7 +8,7 @@ fn parse(text: &str) -> Result<Config, ConfigErrors> {
     Config::parse("agent.yaml", text, [], "web-1")
 }
 
-/// Checks that each configuration text causes one error, which contains the text paired with it.
+/// Asserts that each configuration fails with exactly one error containing the expected substring.
 #[track_caller]
 fn check_errors(cases: &[(&str, &str)]) {
     for (text, expected) in cases {
@@ -21,14 +21,14 @@ fn check_errors(cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn example_shows_the_defaults() {
+fn example_config_matches_defaults() {
     let example = include_str!("../../../deploy/config/agent.yaml");
     let certificates = regex::Regex::new("/etc/tiercel/certs/[^ ,\n]+").unwrap();
     let example = parse(&certificates.replace_all(example, "/dev/null")).unwrap();
     let default = parse("").unwrap();
     assert_eq!(example.uplink.as_ref().unwrap().spool.max_size, 512 << 20);
 
-    // There is a journal only with an uplink, so its defaults are compared with one.
+    // The journal is off without an uplink, so add one to compare the journal defaults.
     let uplink = "uplink: {aggregators: ['a:1'], tls: {ca_file: /dev/null, cert_file: /dev/null, key_file: /dev/null}}";
     assert!(example.journal.is_some());
     assert_eq!(example.journal, parse(uplink).unwrap().journal);
@@ -55,7 +55,7 @@ fn schema_is_up_to_date() {
 }
 
 #[test]
-fn labels_of_the_kubernetes_node_need_no_access_to_pods() {
+fn kubernetes_node_labels_do_not_require_pod_access() {
     let text = "node: {kubernetes_labels: true, labels: {canary: true}}
 uplink: {aggregators: ['one:5050'], tls: {ca_file: /dev/null, cert_file: a, key_file: b}}
 rules: {public_keys: [KEY]}";
@@ -76,7 +76,7 @@ rules: {public_keys: [KEY]}";
 }
 
 #[test]
-fn settings_of_rules_that_would_do_nothing_are_errors() {
+fn rejects_ineffective_rule_settings() {
     check_errors(&[
         (
             "rules: {pull: {mirror: harbor.example.org}}",
@@ -101,7 +101,7 @@ fn settings_of_rules_that_would_do_nothing_are_errors() {
 }
 
 #[test]
-fn all_errors_are_reported_at_once() {
+fn reports_all_errors_together() {
     let text = "\
 rules: {matching: frist, minimum_priorty: debug}
 capture:
@@ -202,7 +202,7 @@ fn environment_overrides_the_file() {
 }
 
 #[test]
-fn each_output_has_its_defaults() {
+fn applies_output_defaults() {
     let text = "\
 outputs:
   syslog: {enabled: true}
@@ -211,7 +211,6 @@ outputs:
   grpc: {enabled: true, socket: /run/second.sock}
 ";
 
-    // Every expected value that the text above does not set is a default.
     let outputs = parse(text).unwrap().outputs;
     let timeout = Duration::from_secs(5);
     let command = "logger -t alerts".to_owned();
@@ -244,13 +243,12 @@ outputs:
         })
     );
 
-    // `socket` is opened in addition to `listen`, whose default is Falco's socket.
+    // `socket` is served in addition to `listen`, which defaults to Falco's socket.
     assert_eq!(
         outputs.grpc,
         ["/run/falco/falco.sock", "/run/second.sock"].map(|path| GrpcOutput::Unix(path.into()))
     );
 
-    // Each invalid configuration causes an error with the text next to it.
     check_errors(&[
         (
             "outputs: {http: {enabled: true, url: 'ftp://x/'}}",
@@ -277,7 +275,7 @@ outputs:
 }
 
 #[test]
-fn kubernetes_audit_webhook_has_the_path_of_falco() {
+fn audit_webhook_defaults_to_falco_path() {
     let webhook =
         "kubernetes_audit: {file: /var/log/audit.log, webhook: {listen: \"127.0.0.1:9765\"}}";
     let config = parse(webhook).unwrap();
@@ -304,13 +302,12 @@ fn kubernetes_audit_webhook_has_the_path_of_falco() {
 }
 
 #[test]
-fn fallback_is_one_output() {
-    // Returns an otherwise valid configuration with these keys in `outputs`.
-    let with = |outputs: &str| {
+fn fallback_after_selects_a_single_output() {
+    let with_outputs = |outputs: &str| {
         let tls = "tls: {ca_file: /dev/null, cert_file: /dev/null, key_file: /dev/null}";
         format!("uplink: {{aggregators: [\"one:5050\"], {tls}}}\noutputs: {{{outputs}}}")
     };
-    let fallback = |text: &str| parse(&with(text)).unwrap().uplink.unwrap().fallback;
+    let fallback = |text: &str| parse(&with_outputs(text)).unwrap().uplink.unwrap().fallback;
 
     // The fallback output no longer receives every alert; the others still do.
     let syslog = SyslogOutput {
@@ -327,7 +324,7 @@ fn fallback_is_one_output() {
     };
     let both = "syslog: {enabled: true, fallback_after: 60s}, stdout: {enabled: true}";
     assert_eq!(fallback(both), Some(config));
-    let outputs = parse(&with(both)).unwrap().outputs;
+    let outputs = parse(&with_outputs(both)).unwrap().outputs;
     assert_eq!((outputs.syslog, outputs.stdout), (None, Some(Format::Text)));
     assert_eq!(
         fallback("syslog: {enabled: false, fallback_after: 5m}"),
@@ -337,42 +334,41 @@ fn fallback_is_one_output() {
     let http = fallback("http: {enabled: true, url: 'http://localhost', fallback_after: 5m}");
     assert!(http.unwrap().output.http.is_some());
 
-    // A program as the fallback counts as a program that the agent starts.
+    // A program output spawns processes even when it's the fallback.
     assert!(
-        !parse(&with("syslog: {enabled: true, fallback_after: 1m}"))
+        !parse(&with_outputs("syslog: {enabled: true, fallback_after: 1m}"))
             .unwrap()
-            .starts_programs()
+            .spawns_processes()
     );
     assert!(
-        parse(&with(
+        parse(&with_outputs(
             "program: {enabled: true, fallback_after: 1m, command: cat}"
         ))
         .unwrap()
-        .starts_programs()
+        .spawns_processes()
     );
 
-    // Each invalid configuration causes an error with the text next to it.
     check_errors(&[
         (
-            &with("stdout: {enabled: true, fallback_after: 60}"),
+            &with_outputs("stdout: {enabled: true, fallback_after: 60}"),
             "expected a duration such as",
         ),
         (
-            &with("stdout: {enabled: true, fallback_after: 0s}"),
+            &with_outputs("stdout: {enabled: true, fallback_after: 0s}"),
             "expected 1s to 1day, found 0s",
         ),
         (
-            &with(
+            &with_outputs(
                 "stdout: {enabled: true, fallback_after: 1m}, syslog: {enabled: true, fallback_after: 1m}",
             ),
             "only one output can be the fallback",
         ),
         (
-            &with("syslog: {fallback_after: 1m}"),
+            &with_outputs("syslog: {fallback_after: 1m}"),
             "has no effect without `enabled: true`",
         ),
         (
-            &with("file: {enabled: true, fallback_after: 1m}"),
+            &with_outputs("file: {enabled: true, fallback_after: 1m}"),
             "`path` is required if the output is enabled",
         ),
         (
@@ -395,7 +391,6 @@ containers:
   kubernetes_api: {enabled: true}
 ";
 
-    // The keys that the text does not set have their defaults, such as 100 for `label_max_len`.
     let containers = parse(text).unwrap().containers;
     assert_eq!(
         (containers.metadata_timeout, containers.label_max_len),
@@ -410,8 +405,8 @@ containers:
     );
     assert_eq!(containers.sockets.cri, [PathBuf::from("/x.sock")]);
 
-    // By default, the agent reaches the Kubernetes API from inside the cluster, with the token of
-    // its service account. The node is named after the host, which `parse` calls `web-1`.
+    // The defaults are the in-cluster API address, the service account token, and the hostname as
+    // the node name.
     let server = containers.kubernetes_api.unwrap();
     assert_eq!(
         (server.url.as_str(), &*server.node),
@@ -422,7 +417,6 @@ containers:
         PathBuf::from("/var/run/secrets/kubernetes.io/serviceaccount/token")
     );
 
-    // Each invalid configuration causes an error with the text next to it.
     check_errors(&[
         (
             "containers: {metadata_timeout: 1h}",
@@ -440,7 +434,7 @@ containers:
 }
 
 #[test]
-fn mistake_in_the_section_response_has_its_line_and_leaves_the_rest_valid() {
+fn response_errors_are_nonfatal_and_include_line_numbers() {
     let response = |text: &str| {
         let text = format!("node: {{name: web-1}}\nresponse:\n  {text}\n");
         Config::parse("agent.yaml", &text, [], "host")
@@ -448,7 +442,7 @@ fn mistake_in_the_section_response_has_its_line_and_leaves_the_rest_valid() {
             .response
     };
     assert_eq!(response("mode: off"), ResponseSection::Off);
-    assert!(matches!(response("{}"), ResponseSection::On(it) if !it.settings.is_enforced));
+    assert!(matches!(response("{}"), ResponseSection::On(config) if !config.settings.is_enforced));
 
     for (text, expected) in [
         ("mode: enforced", "enforce"),
@@ -468,15 +462,15 @@ fn mistake_in_the_section_response_has_its_line_and_leaves_the_rest_valid() {
         ("policies: [{rule: a}]", "expected `do`"),
         (
             "policies: [{rule: a, do: [pause]}]",
-            "needs `target: container`",
+            "requires `target: container`",
         ),
         (
             "policies: [{rule: a, do: [kill], when: fd.name = /a}]",
-            "cannot test `fd.name`",
+            "`fd.name` cannot be used",
         ),
         (
             "policies: [{rule: a, do: [kill], when: not proc.env contains A}]",
-            "cannot test `proc.env`",
+            "`proc.env` cannot be used",
         ),
         (
             "policies: [{rule: a, do: [kill], when: proc.nam = a}]",
@@ -484,7 +478,7 @@ fn mistake_in_the_section_response_has_its_line_and_leaves_the_rest_valid() {
         ),
     ] {
         let ResponseSection::Invalid(errors) = response(text) else {
-            panic!("{text} is accepted");
+            panic!("{text} should be rejected");
         };
         assert!(
             errors[0].starts_with("agent.yaml:3:") && errors[0].contains(expected),

@@ -1,4 +1,4 @@
-//! Converts the parsed file to the configuration: applies defaults, and checks ranges and
+//! Turns the raw file into a validated configuration by applying defaults and checking ranges and
 //! dependencies between keys.
 
 use std::net::{IpAddr, SocketAddr};
@@ -28,25 +28,25 @@ use super::{
     UplinkConfig, WebhookConfig, WebhookTls,
 };
 
-/// The allowed sizes of a ring buffer. The kernel needs whole pages, and a size above 1 GiB is
-/// most likely a mistake in the unit.
+/// Allowed ring buffer sizes. The kernel requires whole pages, and anything over 1 GiB is most
+/// likely a typo in the unit.
 const RING_BUFFER_SIZES: std::ops::RangeInclusive<ByteSize> = ByteSize(4096)..=ByteSize(1 << 30);
-/// Holds a day of alerts of a noisy host (1 kB each, 6 a second) while no aggregator is reachable.
+/// Enough for a noisy host (six 1 kB alerts per second) to ride out a day-long aggregator outage.
 const SPOOL_SIZE_DEFAULT: ByteSize = ByteSize(512 << 20);
 /// The spool needs room for one segment; a smaller spool could not hold a single batch.
 const SPOOL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
 const SPOOL_DIRECTORY_DEFAULT: &str = "/var/lib/tiercel/spool";
-/// This size holds the entries of one week on a host that runs two commands a second.
+/// Enough for a week of entries on a host that runs two commands per second.
 const JOURNAL_SIZE_DEFAULT: ByteSize = ByteSize(128 << 20);
 const JOURNAL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
 const JOURNAL_AGE_DEFAULT: TimeSpan = TimeSpan(Duration::from_hours(7 * 24));
-/// An incident shows at least the hour before its first warning.
+/// An incident shows at least the hour of activity before its first warning-level alert.
 const JOURNAL_AGE_MIN: TimeSpan = TimeSpan(Duration::from_hours(1));
-/// The longest wait for container metadata or a hash. A longer wait would delay alerts too much.
+/// Maximum timeout for container metadata or a hash. Anything longer would delay alerts too much.
 const METADATA_TIMEOUT_MAX: TimeSpan = TimeSpan(Duration::from_secs(10));
-/// Half a second suffices to hash a program of 100 MB, and is too short for a person to notice.
+/// Long enough to hash a 100 MB executable, but too short for a person to notice.
 const HASH_TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_millis(500));
-const HASH_TIMEOUTS: std::ops::RangeInclusive<TimeSpan> =
+const HASH_TIMEOUT_RANGE: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::ZERO)..=METADATA_TIMEOUT_MAX;
 /// Falco's port, so that probes and scrapers that are set up for Falco keep working.
 const WEBSERVER_LISTEN_DEFAULT: SocketAddr =
@@ -54,29 +54,29 @@ const WEBSERVER_LISTEN_DEFAULT: SocketAddr =
 /// Falco's URL path, so that an existing webhook configuration only has to change the host and
 /// port.
 const AUDIT_PATH_DEFAULT: &str = "/k8s-audit";
-/// Where a pod finds the API server and its own credentials.
+/// The in-cluster API server address and service account directory.
 const KUBERNETES_API: &str = "https://kubernetes.default.svc";
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Checks every key. Each error is reported to `document`, and the invalid value is replaced by its
-/// default, so that all errors are found in one run.
-pub(super) fn validate(mut raw: RawConfig, host_name: &str, document: &mut Document) -> Config {
+/// Validates every key. Errors are reported to `document`, and invalid values fall back to their
+/// defaults so that a single pass finds all errors.
+pub(super) fn validate(mut raw: RawConfig, hostname: &str, document: &mut Document) -> Config {
     let node_name = raw
         .node
         .name
         .clone()
-        .map_or_else(|| host_name.to_owned(), |name| node_name(name, document));
+        .map_or_else(|| hostname.to_owned(), |name| node_name(name, document));
     let kubernetes_audit = KubernetesAuditConfig {
         webhook: raw
             .kubernetes_audit
             .webhook
             .and_then(|webhook| audit_webhook(webhook, document)),
         file: raw.kubernetes_audit.file,
-        reads_old_events: false,
+        read_from_start: false,
     };
 
-    // The Kubernetes API has two uses: metadata of containers, and the labels of the node, which
-    // select rule bundles.
+    // The Kubernetes API provides both container metadata and the node labels that select rule
+    // bundles.
     let uses_api = raw.containers.kubernetes_api.enabled || raw.node.kubernetes_labels;
     let api = if uses_api {
         kubernetes_api(&raw.containers.kubernetes_api, &node_name, document)
@@ -96,15 +96,15 @@ pub(super) fn validate(mut raw: RawConfig, host_name: &str, document: &mut Docum
             uplink.as_ref(),
             document,
         ),
-        // 0 becomes `None`, which selects the number of threads by the number of cores.
+        // 0 becomes `None`, which derives the thread count from the core count.
         threads: usize::from(raw.rules.threads).try_into().ok(),
-        rules: rules(raw.rules, kubernetes_audit.is_on(), document),
+        rules: rules(raw.rules, kubernetes_audit.is_enabled(), document),
         capture: capture(raw.capture, document),
         dns: dns(&raw.dns, document),
         hash_timeout: document
             .in_range(
                 raw.hashes.alert_timeout,
-                HASH_TIMEOUTS,
+                HASH_TIMEOUT_RANGE,
                 HASH_TIMEOUT_DEFAULT,
             )
             .0,
@@ -116,7 +116,7 @@ pub(super) fn validate(mut raw: RawConfig, host_name: &str, document: &mut Docum
         containers: containers(raw.containers, api, document),
         journal: journal(raw.journal, uplink.as_ref(), &node_name, document),
         uplink,
-        // The caller reads this section on its own.
+        // The caller parses this section separately.
         response: super::ResponseSection::Off,
         response_directory: super::response::DEFAULT_RESPONSE_DIRECTORY.into(),
         outputs: outputs(raw.outputs, document),
@@ -142,8 +142,8 @@ pub(super) fn validate(mut raw: RawConfig, host_name: &str, document: &mut Docum
     }
 }
 
-/// Validates the section `journal`. Returns `None` if the journal is disabled, or if nothing would
-/// ever read it because there is neither an uplink nor a `json_file`.
+/// Validates the `journal` section. Returns `None` if the journal is disabled, or if it has no
+/// consumer (an uplink or a `json_file`).
 fn journal(
     raw: RawJournal,
     uplink: Option<&UplinkConfig>,
@@ -152,13 +152,13 @@ fn journal(
 ) -> Option<JournalConfig> {
     let max_size = document.in_range(raw.max_size, JOURNAL_SIZE_MIN.., JOURNAL_SIZE_DEFAULT);
     let max_age = document.in_range(raw.max_age, JOURNAL_AGE_MIN.., JOURNAL_AGE_DEFAULT);
-    let has_reader = uplink.is_some() || raw.json_file.is_some();
+    let has_consumer = uplink.is_some() || raw.json_file.is_some();
 
     let spool = uplink.map_or_else(
         || SPOOL_DIRECTORY_DEFAULT.into(),
         |uplink| uplink.spool.directory.clone(),
     );
-    (has_reader && raw.enabled.unwrap_or(true)).then(|| JournalConfig {
+    (has_consumer && raw.enabled.unwrap_or(true)).then(|| JournalConfig {
         directory: raw.directory.unwrap_or_else(|| spool.join("journal")),
         max_size: max_size.0,
         max_age: max_age.0,
@@ -170,13 +170,13 @@ fn journal(
 fn node_name(name: Located<String>, document: &mut Document) -> String {
     let is_blank = |c: char| c.is_whitespace() || c.is_control();
     if name.value.is_empty() || name.value.chars().any(is_blank) {
-        document.error(&name, "expected a name without blanks");
+        document.error(&name, "expected a name without whitespace");
     }
     name.value
 }
 
-/// Checks `rules.public_keys`, which verify the signatures of rule bundles. Returns `None`, which
-/// disables bundles, unless there are both public keys and an uplink.
+/// Validates `rules.public_keys`, which are used to verify rule bundle signatures. Returns `None`,
+/// disabling bundles, unless both keys and an uplink are configured.
 fn bundles(
     keys: &[Located<String>],
     node: RawNode,
@@ -193,14 +193,15 @@ fn bundles(
         }
     }
 
-    // Keys without an uplink are no error: a host may have the keys before it joins a cluster.
+    // Keys without an uplink aren't an error, because a host may be given the keys before it joins
+    // a cluster.
     let uplink = uplink?;
     if public_keys.is_empty() {
         return None;
     }
 
-    // A bundle can be restricted to nodes with certain labels. They come from the configuration
-    // and, with `node.kubernetes_labels`, from the Kubernetes API.
+    // Bundles select nodes by label. Labels come from the configuration and, if
+    // `node.kubernetes_labels` is set, from the Kubernetes API.
     let mut labels = node.labels;
     labels.insert("hostname".to_owned(), node_name.to_owned());
     Some(BundlesConfig {
@@ -236,7 +237,10 @@ fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
 }
 
 fn dns(raw: &RawDns, document: &mut Document) -> DnsConfig {
-    let resolvers = raw.resolvers.iter().filter_map(|it| network(it, document));
+    let resolvers = raw
+        .resolvers
+        .iter()
+        .filter_map(|entry| network(entry, document));
     DnsConfig {
         capture: raw.capture.unwrap_or(true),
         resolvers: resolvers.collect(),
@@ -244,7 +248,7 @@ fn dns(raw: &RawDns, document: &mut Document) -> DnsConfig {
     }
 }
 
-/// Checks that `capture.source` and `capture.recording` fit together.
+/// Checks that `capture.source` and `capture.recording` are consistent.
 fn capture_source(
     source: Option<Located<RawSource>>,
     recording: Option<Located<PathBuf>>,
@@ -262,12 +266,12 @@ fn capture_source(
             );
             CaptureSource::Recording(PathBuf::new())
         }
-        (Some(source), None) if source.value == RawSource::None => CaptureSource::Nothing,
+        (Some(source), None) if source.value == RawSource::None => CaptureSource::Disabled,
         (_, recording) => {
             if let Some(path) = recording {
                 document.error(&path, "has no effect without `source: recording`");
             }
-            // The caller has already reported a size that is out of range.
+            // If the size is out of range, the caller has already reported it.
             let ring_buffer_size = u32::try_from(ring_buffer_size).unwrap_or(u32::MAX);
             CaptureSource::Kernel { ring_buffer_size }
         }
@@ -302,7 +306,7 @@ fn scope(raw: RawScope, document: &mut Document) -> Scope {
             if !path.value.is_dir() {
                 document.error(
                     &path,
-                    "expected the directory of a cgroup, such as /sys/fs/cgroup/system.slice",
+                    "expected a cgroup directory, such as /sys/fs/cgroup/system.slice",
                 );
             }
             Scope::Cgroup(path.value)
@@ -341,8 +345,8 @@ fn audit_webhook(raw: RawAuditWebhook, document: &mut Document) -> Option<Webhoo
     })
 }
 
-/// Checks the section `containers`. `api` is also set if only the labels of the node need the
-/// Kubernetes API, so containers use it only if this section enables it.
+/// Validates the `containers` section. `api` may be set just for node labels, so it's only used
+/// here if this section enables it.
 fn containers(
     raw: RawContainers,
     api: Option<ApiServer>,
@@ -372,13 +376,13 @@ fn containers(
     }
 }
 
-/// Checks the sockets of one container runtime.
+/// Validates one container runtime's socket paths.
 fn socket_paths(
-    given: Option<Vec<Located<PathBuf>>>,
+    configured: Option<Vec<Located<PathBuf>>>,
     default: Vec<PathBuf>,
     document: &mut Document,
 ) -> Vec<PathBuf> {
-    let Some(paths) = given else {
+    let Some(paths) = configured else {
         return default;
     };
     for path in paths.iter().filter(|path| !path.value.is_absolute()) {
@@ -387,33 +391,35 @@ fn socket_paths(
     paths.into_iter().map(|path| path.value).collect()
 }
 
-/// Checks the connection to the Kubernetes API. The token file is not opened, because it may
-/// appear after the agent has started.
+/// Validates the Kubernetes API settings. The token file isn't opened, because it may be created
+/// after the agent starts.
 fn kubernetes_api(
     raw: &RawKubernetesApi,
     node_name: &str,
     document: &mut Document,
 ) -> Option<ApiServer> {
     let url = match &raw.url {
-        Some(given) => https_url(given, document)?,
-        None => KUBERNETES_API.parse().expect("the constant is a URL"),
+        Some(configured) => https_url(configured, document)?,
+        None => KUBERNETES_API
+            .parse()
+            .expect("default API server URL is valid"),
     };
-    let of_account = |name: &str| PathBuf::from(SERVICE_ACCOUNT).join(name);
+    let service_account_file = |name: &str| PathBuf::from(SERVICE_ACCOUNT).join(name);
     Some(ApiServer {
         url,
         ca: raw.ca_file.clone().map_or_else(
-            || of_account("ca.crt"),
+            || service_account_file("ca.crt"),
             |path| existing_file(path, document),
         ),
         token: raw
             .token_file
             .clone()
-            .unwrap_or_else(|| of_account("token")),
+            .unwrap_or_else(|| service_account_file("token")),
         node: raw.node.clone().unwrap_or_else(|| node_name.to_owned()),
     })
 }
 
-/// Rejects `http`, because a token must not be sent in plain text.
+/// Parses an HTTPS URL. Plain HTTP is rejected because it would send the token unencrypted.
 fn https_url(text: &Located<String>, document: &mut Document) -> Option<Url> {
     let url = text
         .value
@@ -426,7 +432,7 @@ fn https_url(text: &Located<String>, document: &mut Document) -> Option<Url> {
     url
 }
 
-/// Checks the section `uplink`. Returns `None` if no aggregator is configured.
+/// Validates the `uplink` section. Returns `None` if no aggregators are configured.
 fn uplink(
     raw: RawUplink,
     fallback: Option<FallbackConfig>,
@@ -478,7 +484,8 @@ fn uplink(
             .collect(),
         server_name: raw.server_name,
         tls: TlsFiles {
-            // The files need not exist. The agent starts without them, and joining writes them.
+            // The files don't have to exist yet. The agent can start without them and creates them
+            // when it joins.
             ca: ca_file.value,
             certificate: cert_file.value,
             key: key_file.value,
@@ -502,8 +509,8 @@ fn is_host_and_port(text: &str) -> bool {
     })
 }
 
-/// Returns the default size of a ring buffer. It depends on the CPUs of the machine, not on those
-/// that the agent may use, because all CPUs write into the ring buffers.
+/// Returns the default ring buffer size. It's based on the machine's total CPU count rather than
+/// the CPUs available to the agent, because every CPU writes to the ring buffers.
 fn ring_buffer_size_default() -> ByteSize {
     let cpus = nix::unistd::sysconf(nix::unistd::SysconfVar::_NPROCESSORS_CONF);
     ByteSize(if matches!(cpus, Ok(Some(..=4))) {

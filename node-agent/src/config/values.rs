@@ -1,4 +1,4 @@
-//! Checks of values that several sections of the configuration have: addresses, networks and files.
+//! Shared validators for addresses, networks and files.
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};

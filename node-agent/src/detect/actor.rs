@@ -1,7 +1,7 @@
-//! The actor of detection, on its own arbiter.
+//! The detection actor, which runs on its own arbiter.
 //!
-//! Overflow policy: alerts are never dropped. While the queue of the uplink is full, this actor
-//! processes no events. Then its mailbox fills, and the overflow policy of capture applies.
+//! Overflow policy: alerts are never dropped. While the uplink queue is full, this actor stops
+//! processing events. Once its mailbox fills up, the capture stage's overflow policy applies.
 
 use std::slice;
 use std::sync::Arc;
@@ -12,31 +12,31 @@ use tiercel_agent_capture::SharedCapabilities;
 use tiercel_agent_capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::{HEARTBEAT, Stage, components};
-use tiercel_agent_host::shutdown::{Failure, ShutdownReport};
+use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tiercel_agent_journal::Trigger;
 use tiercel_agent_uplink::{NodeReport, Outgoing, UplinkHandle};
 use tiercel_alert::{Alert, Redactor};
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::Process;
-use tiercel_health::LOSS_SHOWN;
+use tiercel_health::LOSS_WARNING_DURATION;
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
 use super::detector::{Detector, TICK};
-use super::event_drops::{DropLog, DropNotice, DroppedEvents};
+use super::event_drops::{DropNotice, DropReporter, DroppedEvents};
 use super::metrics::DetectMetrics;
 use super::statistics::Statistics;
 use crate::config::DropPolicy;
 use crate::kubernetes_audit::AuditBatch;
 use crate::messages::InternalAlert;
 use crate::outputs::Outputs;
-use crate::rules::{Express, LoadedRules, ReplaceRules, Request, UsageMeter};
+use crate::rules::{ExpressLane, LoadedRules, ReplaceRules, Request, UsageMeter};
 
-/// Batches in the mailbox. A batch contains the events of one read of the ring buffers. The limit
-/// bounds the memory.
+/// Mailbox capacity, which bounds memory use. Each batch holds the events from one read of the ring
+/// buffers.
 const MAILBOX_BATCHES_MAX: usize = 16;
 
-/// Finishes all events that were sent before, and closes the outputs.
+/// Processes all previously sent events and closes the outputs.
 #[derive(Debug, Message)]
 #[rtype(result = "Statistics")]
 pub struct Finish {
@@ -44,19 +44,19 @@ pub struct Finish {
     pub deadline: Instant,
 }
 
-/// Returns the running processes in the scope, as the process table has them.
+/// Returns the running, in-scope processes from the process table.
 #[derive(Debug, Message)]
 #[rtype(result = "Vec<Arc<Process>>")]
 pub struct ListProcesses;
 
-/// Registers the capture actor with detection. Whenever the rules change, detection tells capture
-/// which system calls they need.
+/// Subscribes the capture actor to rule changes, so that it's notified of the syscalls that new
+/// rules need.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct RuleSubscribers {
     /// The capture actor.
     pub capture: Recipient<SetSyscalls>,
-    /// The state of the hooks of capture, which heartbeats report.
+    /// The capture hook states, which are reported in heartbeats.
     pub capabilities: SharedCapabilities,
 }
 
@@ -64,12 +64,12 @@ pub struct RuleSubscribers {
 #[derive(Debug)]
 pub struct AlertForwarder {
     pub uplink: UplinkHandle,
-    /// The content of the next heartbeat.
+    /// The payload for the next heartbeat.
     pub report: NodeReport,
 }
 
 impl AlertForwarder {
-    /// Creates a forwarder that reports these rules.
+    /// Creates a forwarder whose node report describes `rules`.
     pub fn new(uplink: UplinkHandle, rules: &LoadedRules) -> Self {
         let mut forwarder = Self {
             uplink,
@@ -85,26 +85,26 @@ impl AlertForwarder {
     }
 }
 
-/// What the actor needs besides the detector.
+/// The actor's dependencies other than the detector.
 #[derive(Debug)]
 pub struct Dependencies {
-    /// The context of internal alerts.
+    /// The output context for internal alerts.
     pub context: OutputContext,
-    /// Masks the secrets in alerts, unless redaction is disabled.
+    /// Masks secrets in alerts. `None` if redaction is disabled.
     pub redactor: Option<Redactor>,
     /// The local outputs.
     pub outputs: Outputs,
     /// The uplink, if aggregators are configured.
     pub forwarder: Option<AlertForwarder>,
-    /// What to do about dropped events.
+    /// How to handle dropped events.
     pub drop_policy: DropPolicy,
-    /// Stops the agent.
-    pub failure: Failure,
-    /// Counts what was lost during shutdown.
+    /// Reports a fatal error, which stops the agent.
+    pub failure: FailureReporter,
+    /// Tracks events and alerts lost during shutdown.
     pub shutdown_report: Arc<ShutdownReport>,
 }
 
-/// The actor around a [`Detector`].
+/// An actor that wraps a [`Detector`].
 #[derive(Debug)]
 pub struct DetectActor {
     detector: Detector,
@@ -112,21 +112,21 @@ pub struct DetectActor {
     redactor: Option<Redactor>,
     outputs: Outputs,
     forwarder: Option<AlertForwarder>,
-    drop_log: DropLog,
+    drop_reporter: DropReporter,
     dropped: DroppedEvents,
-    failure: Failure,
+    failure: FailureReporter,
     shutdown_report: Arc<ShutdownReport>,
     subscribers: Option<RuleSubscribers>,
-    /// Whether capture has yet to learn which system calls the new rules need, because its mailbox
-    /// was full. The notification is retried with the next heartbeat.
-    must_notify_capture: bool,
+    /// Set if a syscall update couldn't be sent because the capture mailbox was full. It's retried
+    /// on the next heartbeat.
+    syscall_update_pending: bool,
     metrics: DetectMetrics,
     statistics: Statistics,
     usage: UsageMeter,
-    express: Express,
+    express: ExpressLane,
     requests: mpsc::Receiver<Request>,
-    ticked_at: Instant,
-    heartbeat_at: Instant,
+    last_tick: Instant,
+    last_heartbeat: Instant,
 }
 
 impl DetectActor {
@@ -141,9 +141,7 @@ impl DetectActor {
             shutdown_report,
         } = dependencies;
 
-        // Requests through `express`, such as a replacement of the rules, overtake the events in
-        // the mailbox.
-        let (express, requests) = Express::new();
+        let (express, requests) = ExpressLane::new();
         let dropped_so_far = 0;
         Self {
             detector,
@@ -151,28 +149,28 @@ impl DetectActor {
             redactor,
             outputs,
             forwarder,
-            drop_log: DropLog::new(drop_policy, now()),
+            drop_reporter: DropReporter::new(drop_policy, now()),
             dropped: DroppedEvents::default(),
             failure,
             shutdown_report,
             subscribers: None,
-            must_notify_capture: false,
+            syscall_update_pending: false,
             metrics: DetectMetrics::default(),
             statistics: Statistics::default(),
             usage: UsageMeter::start(dropped_so_far),
             express,
             requests,
-            ticked_at: Instant::now(),
-            heartbeat_at: Instant::now(),
+            last_tick: Instant::now(),
+            last_heartbeat: Instant::now(),
         }
     }
 
-    /// Returns the sender of requests that do not wait in the mailbox.
-    pub fn express(&self) -> Express {
+    /// Returns a sender for requests that bypass the mailbox, such as rule reloads.
+    pub fn express(&self) -> ExpressLane {
         self.express.clone()
     }
 
-    /// Masks and counts alerts, and passes them to the local outputs.
+    /// Redacts and counts alerts, then sends them to the local outputs.
     fn publish_locally(&mut self, alerts: &mut [Alert]) {
         if let Some(redactor) = &self.redactor {
             alerts.iter_mut().for_each(|alert| redactor.redact(alert));
@@ -211,35 +209,32 @@ impl DetectActor {
             .count_alerts(alerts.len() + records.len());
 
         let journal = self.detector.journal();
-        let triggers = journal.map(|_| Trigger::of_all(&alerts));
+        let triggers = journal.map(|_| Trigger::from_alerts(&alerts));
         let batch = alerts.into_iter().map(Outgoing::from).chain(records);
-        let sent = uplink.try_send(batch.collect());
+        let send_result = uplink.try_send(batch.collect());
         if let Some((journal, triggers)) = journal.zip(triggers) {
             journal.follow(triggers);
         }
-        let Err(alerts) = sent else {
+        let Err(alerts) = send_result else {
             return;
         };
 
-        // The queue of the uplink is full. The actor handles no other message until the uplink has
-        // accepted the alerts.
+        // The uplink queue is full. Apply backpressure by not handling any other messages until the
+        // uplink accepts the alerts.
         let count = alerts.len() as u64;
-        let sending = uplink.send(alerts).into_actor(self);
-        ctx.wait(sending.map(move |is_sent, actor, _| {
+        let send_future = uplink.send(alerts).into_actor(self);
+        ctx.wait(send_future.map(move |is_sent, actor, _| {
             if !is_sent {
-                error!(
-                    alerts = count,
-                    "dropped alerts because the uplink has stopped"
-                );
+                error!(alerts = count, "dropped alerts because the uplink stopped");
                 actor.metrics.alerts_dropped.increment(count);
             }
         }));
     }
 
-    /// Handles an express request, evaluates the delayed events that are due, and sends the
-    /// heartbeat when it is due.
+    /// Handles one request that bypassed the mailbox, evaluates any delayed events that are ready,
+    /// and sends a heartbeat if one is due.
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        self.ticked_at = Instant::now();
+        self.last_tick = Instant::now();
         match self.requests.try_recv() {
             Ok(Request::TakeUsage(reply)) => {
                 drop(reply.send(self.usage.take(self.dropped.total())))
@@ -252,10 +247,10 @@ impl DetectActor {
         }
 
         let mut alerts = self.detector.tick();
-        if self.ticked_at >= self.heartbeat_at + HEARTBEAT {
-            self.heartbeat_at = self.ticked_at;
+        if self.last_tick >= self.last_heartbeat + HEARTBEAT {
+            self.last_heartbeat = self.last_tick;
             self.heartbeat();
-            alerts.extend(self.outputs.tick(self.ticked_at, &self.context));
+            alerts.extend(self.outputs.tick(self.last_tick, &self.context));
         }
         let records = self.detector.take_records();
         self.send_with_records(alerts, records, ctx);
@@ -263,15 +258,15 @@ impl DetectActor {
 
     fn heartbeat(&mut self) {
         Stage::Detect.report_progress();
-        self.detector.renew_metadata();
+        self.detector.refresh_metadata();
         self.metrics.publish(&mut self.detector);
-        if self.must_notify_capture {
+        if self.syscall_update_pending {
             self.notify_capture();
         }
         self.report_node();
     }
 
-    /// Gives the uplink the content of its next heartbeats.
+    /// Updates the node report that the uplink includes in its heartbeats.
     fn report_node(&mut self) {
         let Some(AlertForwarder { uplink, report }) = &mut self.forwarder else {
             return;
@@ -288,35 +283,34 @@ impl DetectActor {
         report.is_response_suspended = self.detector.is_response_suspended();
         report.dropped_by_class = self.dropped.by_class().into();
         if !uplink.try_report(report.clone()) {
-            debug!("uplink is busy, the node report is sent with the next heartbeat");
+            debug!("uplink is busy; deferring the node report until the next heartbeat");
         }
     }
 
-    /// Tells capture which system calls the rules need.
+    /// Sends the set of required syscalls to the capture actor.
     fn notify_capture(&mut self) {
         let Some(RuleSubscribers { capture, .. }) = &self.subscribers else {
             return;
         };
         let message = SetSyscalls(self.detector.required_syscalls());
-        self.must_notify_capture = match capture.try_send(message) {
+        self.syscall_update_pending = match capture.try_send(message) {
             Ok(()) => false,
             Err(SendError::Full(_)) => true,
             Err(SendError::Closed(_)) => {
-                error!("failed to apply new rules to capture: it has stopped");
+                error!("failed to apply new rules to capture: the capture actor stopped");
                 false
             }
         };
     }
 
-    /// Takes the configured actions about dropped events.
-    fn apply(&mut self, notice: DropNotice, ctx: &mut Context<Self>) {
+    fn run_drop_actions(&mut self, notice: DropNotice, ctx: &mut Context<Self>) {
         if let Some(message) = notice.log {
             warn!("{message}");
         }
         self.send(notice.alerts, ctx);
         if notice.exit {
             self.failure
-                .report("events were dropped, and capture.event_drops.actions contains exit");
+                .report("events were dropped and capture.event_drops.actions includes `exit`");
         }
     }
 }
@@ -338,19 +332,19 @@ impl Handler<KernelEventBatch> for DetectActor {
         self.metrics.queued.decrement(1);
         let events = batch.len();
 
-        // The events of a probe only test that capture reaches this actor. Their arrival is noted,
-        // and no rule evaluates them.
+        // Probe events only verify that capture reaches this actor, so record their arrival and
+        // hide them from rules.
         if let Some(RuleSubscribers { capabilities, .. }) = &self.subscribers {
             for event in batch.extract_if(.., |event| event.is_probe()) {
-                capabilities.note_probe(&event);
+                capabilities.record_probe(&event);
             }
         }
 
         let alerts = self.detector.handle(&batch);
         self.shutdown_report.count_evaluated(events);
         self.send(alerts, ctx);
-        // actix runs no timer while a flood keeps the mailbox filled.
-        if self.ticked_at.elapsed() >= 2 * TICK {
+        // actix starves timers while an event flood keeps the mailbox full.
+        if self.last_tick.elapsed() >= 2 * TICK {
             self.tick(ctx);
         }
     }
@@ -370,15 +364,16 @@ impl Handler<DropCounts> for DetectActor {
 
     fn handle(&mut self, DropCounts(report): DropCounts, ctx: &mut Self::Context) {
         if report.skipped > self.dropped.skipped {
-            let reason = "the kernel has skipped BPF programs, because many tasks were preempted within them on one CPU; \
-                look for a process that starts many busy tasks, which can be an attempt to hide events";
-            components().warn("capture", reason, LOSS_SHOWN);
+            let reason = "the kernel skipped BPF programs because many tasks were preempted while running \
+                 them on one CPU; look for a process that spawns many busy tasks, which may be an \
+                 attempt to hide events";
+            components().warn("capture", reason, LOSS_WARNING_DURATION);
         }
 
-        self.dropped = DroppedEvents::of(&report);
+        self.dropped = DroppedEvents::from_report(&report);
         self.detector.update_drops(&self.dropped);
-        let notice = self.drop_log.update(report, now(), &self.context);
-        self.apply(notice, ctx);
+        let notice = self.drop_reporter.update(report, now(), &self.context);
+        self.run_drop_actions(notice, ctx);
     }
 }
 
@@ -429,11 +424,11 @@ impl Handler<Finish> for DetectActor {
         let alerts = self.detector.finish();
         let records = self.detector.finish_records();
         self.send_with_records(alerts, records, ctx);
-        let notice = self.drop_log.finish(now(), &self.context);
-        self.apply(notice, ctx);
+        let notice = self.drop_reporter.finish(now(), &self.context);
+        self.run_drop_actions(notice, ctx);
         self.metrics.publish(&mut self.detector);
         if !self.outputs.finish(deadline) {
-            error!("local outputs did not write all alerts before the deadline");
+            error!("timed out flushing alerts to the local outputs");
         }
         MessageResult(std::mem::take(&mut self.statistics))
     }

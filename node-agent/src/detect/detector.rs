@@ -1,4 +1,4 @@
-//! Turns captured events into alerts: enrichment, then the rules.
+//! Turns captured events into alerts by enriching them and evaluating rules.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -14,22 +14,22 @@ use tiercel_detection::event::{AuditEvent, Event, KindSet, Process};
 use tiercel_detection::field::{FieldFlags, FieldId};
 use tiercel_detection::{OutputContext, RuleSet};
 
-use super::awaiting_hashes::AwaitingHashes;
 use super::engine_pool::EnginePool;
 use super::event_drops::DroppedEvents;
 use super::pending_events::{HOST, PendingCounts, PendingEvents};
+use super::pending_hashes::PendingHashes;
 
-/// How often delayed events are checked if no other event arrives.
+/// How often to check delayed events when no new events arrive.
 pub const TICK: Duration = Duration::from_millis(25);
 
-/// Where the captured events went: `received = evaluated + out_of_scope + state_only`.
+/// Event counts by outcome: `received = evaluated + out_of_scope + state_only`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DetectCounters {
     /// Events received from capture.
     pub received: u64,
     /// Events evaluated against the rules.
     pub evaluated: u64,
-    /// Events of processes outside the scope.
+    /// Events from processes outside the capture scope.
     pub out_of_scope: u64,
     /// Events that only updated the process table, or that no rule reads.
     pub state_only: u64,
@@ -37,11 +37,11 @@ pub struct DetectCounters {
     pub audit_events: u64,
 }
 
-/// Enriches events and evaluates them against the rules. The detector reads no clock: the events
-/// carry the time.
+/// Enriches events and evaluates them against the rules. The detector uses event timestamps and
+/// never reads the clock.
 ///
-/// Enrichment runs on the calling thread, in the order of time, and only the evaluation is
-/// distributed. So the number of threads changes neither the alerts nor their order.
+/// Enrichment runs on the calling thread in timestamp order. Only evaluation is parallelized, so
+/// the thread count doesn't affect the alerts or their order.
 #[derive(Debug)]
 pub struct Detector {
     enricher: Enricher,
@@ -49,15 +49,15 @@ pub struct Detector {
     threads: NonZeroUsize,
     context: OutputContext,
     pending: PendingEvents,
-    awaiting_hashes: AwaitingHashes,
+    pending_hashes: PendingHashes,
     journal: Option<Recorder>,
-    /// The types of events that the enricher builds for the journal, although no rule reads them.
+    /// Event kinds that are enriched for the journal even though no rule reads them.
     journal_only_kinds: KindSet,
     response: Option<Policies>,
     received: u64,
     evaluated: u64,
     audit_events: u64,
-    /// Dropped events that may have changed the process table.
+    /// Number of dropped events that could have affected the process table.
     dropped: u64,
 }
 
@@ -67,17 +67,16 @@ impl Detector {
         Self::with_threads(enricher, rules, context, NonZeroUsize::MIN)
     }
 
-    /// Creates a detector that evaluates events on this number of threads, including the calling
-    /// thread.
+    /// Creates a detector that evaluates events on `threads` threads, including the calling thread.
     pub fn with_threads(
         mut enricher: Enricher,
         rules: RuleSet,
         context: OutputContext,
         threads: NonZeroUsize,
     ) -> Self {
-        prepare(&mut enricher, &rules);
-        let mut awaiting_hashes = AwaitingHashes::new(enricher.host_state().cloned());
-        awaiting_hashes.set_rules(&rules);
+        configure_enricher(&mut enricher, &rules);
+        let mut pending_hashes = PendingHashes::new(enricher.host_state().cloned());
+        pending_hashes.set_rules(&rules);
 
         Self {
             enricher,
@@ -85,7 +84,7 @@ impl Detector {
             threads,
             context,
             pending: PendingEvents::new(0),
-            awaiting_hashes,
+            pending_hashes,
             journal: None,
             journal_only_kinds: KindSet::EMPTY,
             response: None,
@@ -96,23 +95,22 @@ impl Detector {
         }
     }
 
-    /// Delays the first events of a container until its metadata is available, at most for this
-    /// time.
+    /// Sets how long a container's first events wait for its metadata.
     pub fn set_metadata_timeout(&mut self, timeout: Duration) {
         let ticks = timeout.as_nanos().div_ceil(TICK.as_nanos());
         self.pending = PendingEvents::new(u32::try_from(ticks).unwrap_or(u32::MAX));
     }
 
-    /// Sets how long an alert of priority warning or higher waits for the hashes of its executable
-    /// and its script. With zero, which is the default, alerts get no hashes.
+    /// Sets how long alerts with warning priority or higher wait for their executable and script
+    /// hashes. Zero, the default, disables hashes in alerts.
     pub fn set_hash_timeout(&mut self, timeout: Duration) {
-        self.awaiting_hashes.set_alert_timeout(timeout);
+        self.pending_hashes.set_alert_timeout(timeout);
     }
 
-    /// Passes all events to the journal from now on.
+    /// Starts recording events in the journal.
     pub fn set_journal(&mut self, journal: Recorder) {
         self.journal = Some(journal);
-        self.add_kinds_of_journal();
+        self.update_event_kinds();
     }
 
     /// Returns the journal, if it is enabled.
@@ -120,32 +118,33 @@ impl Detector {
         self.journal.as_ref()
     }
 
-    /// Passes all alerts to the response policies from now on.
+    /// Starts passing alerts to the response policies.
     pub fn set_response(&mut self, mut policies: Policies) {
         policies.set_rules(self.engines.rules());
         self.response = Some(policies);
     }
 
-    /// Returns whether response is suspended; `None` without a responder.
+    /// Returns whether response is suspended, or `None` if there is no responder.
     pub fn is_response_suspended(&self) -> Option<bool> {
         self.response.as_ref()?.is_suspended()
     }
 
-    fn kinds_of_journal(&self) -> KindSet {
+    fn journal_kinds(&self) -> KindSet {
         match self.journal {
             Some(_) => Recorder::required_kinds(),
             None => KindSet::EMPTY,
         }
     }
 
-    fn add_kinds_of_journal(&mut self) {
-        let of_rules = self.engines.rules().required_kinds();
-        let of_journal = self.kinds_of_journal();
-        self.enricher.set_event_kinds(of_rules.union(of_journal));
-        self.journal_only_kinds = of_journal.intersection(of_rules.complement());
+    fn update_event_kinds(&mut self) {
+        let rule_kinds = self.engines.rules().required_kinds();
+        let journal_kinds = self.journal_kinds();
+        self.enricher
+            .set_event_kinds(rule_kinds.union(journal_kinds));
+        self.journal_only_kinds = journal_kinds.intersection(rule_kinds.complement());
     }
 
-    /// Processes events in the order of their timestamps.
+    /// Processes events in timestamp order.
     pub fn handle(&mut self, batch: &[KernelEvent]) -> Vec<Alert> {
         self.received += batch.len() as u64;
         for kernel_event in batch {
@@ -161,12 +160,12 @@ impl Detector {
     pub fn tick(&mut self) -> Vec<Alert> {
         self.enricher.update_containers();
         self.enricher.continue_resync_when_idle();
-        self.awaiting_hashes.advance_time(TICK);
+        self.pending_hashes.advance_time(TICK);
         self.pending.tick(|id| {
             if **id == *HOST {
-                self.enricher.awaits_any_name()
+                self.enricher.has_pending_names()
             } else {
-                self.enricher.awaits_metadata_of(id)
+                self.enricher.awaits_container_metadata(id)
             }
         });
 
@@ -175,10 +174,10 @@ impl Detector {
 
     /// Returns the response records that are due. Call it after each [`Self::tick`].
     pub fn take_records(&mut self) -> Vec<Outgoing> {
-        let has_waiting_alerts = self.awaiting_hashes.has_alerts();
-        self.response
-            .as_mut()
-            .map_or_else(Vec::new, |it| it.take_records(has_waiting_alerts))
+        let has_pending_alerts = self.pending_hashes.has_alerts();
+        self.response.as_mut().map_or_else(Vec::new, |policies| {
+            policies.take_records(has_pending_alerts)
+        })
     }
 
     /// Returns all remaining response records. Call it after [`Self::finish`].
@@ -188,24 +187,24 @@ impl Detector {
             .map_or_else(Vec::new, Policies::finish)
     }
 
-    /// Renews the metadata of containers. Must be called once per second.
-    pub fn renew_metadata(&mut self) {
-        self.enricher.renew_containers();
+    /// Refreshes container metadata. Must be called once per second.
+    pub fn refresh_metadata(&mut self) {
+        self.enricher.refresh_containers();
     }
 
-    /// Records the current numbers of dropped events. If the drops may have made the process table
-    /// wrong, the table is resynchronised.
+    /// Records the latest drop counts, and resyncs the process table if the drops may have left it
+    /// stale.
     pub fn update_drops(&mut self, dropped: &DroppedEvents) {
         if let Some(journal) = &mut self.journal {
             journal.update_drops(dropped.total());
         }
 
-        let dropped = dropped.of_processes();
+        let dropped = dropped.affecting_process_table();
         self.enricher.report_drops(dropped > self.dropped);
         self.dropped = dropped;
     }
 
-    /// Processes Kubernetes audit events in their order.
+    /// Processes Kubernetes audit events in order.
     pub fn handle_audit_events(&mut self, events: Vec<AuditEvent>, now: Timestamp) -> Vec<Alert> {
         let mut alerts = Vec::new();
         for mut event in events {
@@ -221,19 +220,20 @@ impl Detector {
         let delayed = self.pending.drain();
         let mut alerts = self.evaluate_delayed(delayed);
 
-        // An event that has stopped waiting for its hash can raise an alert that waits for it.
-        while !self.awaiting_hashes.is_empty() {
-            self.awaiting_hashes.expire();
+        // Releasing an event can raise an alert that then waits for the same hash, so repeat until
+        // nothing is left.
+        while !self.pending_hashes.is_empty() {
+            self.pending_hashes.expire();
             alerts.extend(self.evaluate_delayed(Vec::new()));
         }
         alerts
     }
 
-    /// Replaces the rules. Keeps the process table, the delayed events, and the state of the
-    /// correlations that have not changed.
+    /// Replaces the rules, keeping the process table, delayed events and the state of unchanged
+    /// correlations.
     pub fn replace_rules(&mut self, rules: RuleSet) {
-        prepare(&mut self.enricher, &rules);
-        self.awaiting_hashes.set_rules(&rules);
+        configure_enricher(&mut self.enricher, &rules);
+        self.pending_hashes.set_rules(&rules);
         if let Some(response) = &mut self.response {
             response.set_rules(&rules);
         }
@@ -243,40 +243,40 @@ impl Detector {
             EnginePool::new(rules, self.context.clone(), self.threads),
         );
         self.engines.continue_from(previous);
-        self.add_kinds_of_journal();
+        self.update_event_kinds();
     }
 
-    /// Returns the engines, for the metrics of correlations.
+    /// Exposes the engine pool for correlation metrics.
     pub(super) fn engines(&mut self) -> &mut EnginePool {
         &mut self.engines
     }
 
     /// Returns the system calls that the rules and the journal need.
     pub fn required_syscalls(&self) -> RequiredSyscalls {
-        RequiredSyscalls::for_rules_and(self.engines.rules(), self.kinds_of_journal())
+        RequiredSyscalls::for_rules_and(self.engines.rules(), self.journal_kinds())
     }
 
-    /// Returns the running processes in the scope.
+    /// Returns the running processes in the capture scope.
     pub fn processes(&self) -> Vec<Arc<Process>> {
         self.enricher.processes_in_scope()
     }
 
-    /// Returns the enricher, for its metrics.
+    /// Exposes the enricher for metrics.
     pub fn enricher(&self) -> &Enricher {
         &self.enricher
     }
 
-    /// Returns the counters of delayed events.
+    /// Returns the delayed event counters.
     pub fn pending_counts(&self) -> PendingCounts {
         self.pending.counts()
     }
 
-    /// Returns the number of alerts and events that have gone on before their hashes were ready.
+    /// Returns the number of alerts and events released before their hashes were ready.
     pub fn hash_timeouts(&self) -> u64 {
-        self.awaiting_hashes.late()
+        self.pending_hashes.timeouts()
     }
 
-    /// Returns the counters of all events.
+    /// Returns the event counters.
     pub fn counters(&self) -> DetectCounters {
         let out_of_scope = self.enricher.counters().out_of_scope;
         DetectCounters {
@@ -290,21 +290,22 @@ impl Detector {
 
     fn evaluate_or_delay(&mut self, mut event: Event) {
         if self.enricher.awaits_metadata(&event) {
-            // The process may have exited when its metadata arrives.
-            self.awaiting_hashes.request_for(&event);
+            // Request hashes now, because the process may exit before its metadata arrives.
+            self.pending_hashes.request_hashes(&event);
             let Some(due) = self.pending.delay(event) else {
                 return;
             };
             event = due;
         }
-        // The name service may have answered since the event was built.
+        // A name lookup may have completed since the event was built.
         self.enricher.complete_names(&mut event);
         self.evaluate_or_await_hashes(event);
     }
 
     #[inline]
     fn evaluate_or_await_hashes(&mut self, event: Event) {
-        // The event has the metadata of its container by now, which decides its origin.
+        // Journal the event only at this point, because its origin depends on the container
+        // metadata.
         if let Some(journal) = &mut self.journal {
             journal.record(&event);
             if self.journal_only_kinds.contains(event.kind) {
@@ -312,7 +313,7 @@ impl Detector {
             }
         }
 
-        if let Some(event) = self.awaiting_hashes.delay_event(event) {
+        if let Some(event) = self.pending_hashes.delay_event(event) {
             self.engines.evaluate(event);
         }
     }
@@ -324,39 +325,38 @@ impl Detector {
         self.evaluate_delayed(ready)
     }
 
-    /// Adds the metadata that has arrived to the delayed events, and evaluates them. Returns their
-    /// alerts, together with those of all other events since the previous call, except for the
-    /// alerts that wait for a hash.
+    /// Adds newly available metadata to the delayed events and evaluates them. Returns all alerts
+    /// raised since the previous call, except any that are still waiting for a hash.
     fn evaluate_delayed(&mut self, delayed: Vec<Event>) -> Vec<Alert> {
         for mut event in delayed {
             self.enricher.complete(&mut event);
             self.evaluate_or_await_hashes(event);
         }
-        for event in self.awaiting_hashes.ready_events() {
+        for event in self.pending_hashes.ready_events() {
             self.engines.evaluate(event);
         }
 
-        let oldest_of_each = [self.pending.oldest(), self.awaiting_hashes.oldest_event()];
+        let oldest_per_queue = [self.pending.oldest(), self.pending_hashes.oldest_event()];
         let mut raised = Vec::new();
         self.engines
-            .finish(oldest_of_each.into_iter().flatten().min(), &mut raised);
+            .finish(oldest_per_queue.into_iter().flatten().min(), &mut raised);
 
-        // Response does not wait for the hashes.
+        // Response actions don't wait for hashes.
         if let Some(response) = &mut self.response {
             for raised in &raised {
-                response.consider(raised.for_response(), &self.enricher);
+                response.evaluate(raised.for_response(), &self.enricher);
             }
         }
-        self.awaiting_hashes.pass_alerts(raised)
+        self.pending_hashes.process_alerts(raised)
     }
 }
 
-/// Configures enrichment for what the rules read.
-fn prepare(enricher: &mut Enricher, rules: &RuleSet) {
+/// Configures the enricher to provide the data that the rules read.
+fn configure_enricher(enricher: &mut Enricher, rules: &RuleSet) {
     enricher.set_event_kinds(rules.required_kinds());
-    enricher.set_environment_use(reads_environment(rules));
+    enricher.set_reads_environment(reads_environment(rules));
     enricher.set_paths(rules.literal_paths());
     enricher.set_path_resolution(rules.reads(FieldId::is_changed_path));
     let reads_on_demand = rules.reads(|field| field.field().flags.has(FieldFlags::LATE));
-    enricher.set_host_state_use(reads_on_demand, rules.host_names());
+    enricher.configure_host_state(reads_on_demand, rules.hostnames());
 }

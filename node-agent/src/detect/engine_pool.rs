@@ -1,9 +1,9 @@
-//! Evaluates events on several threads and returns the alerts in the order of the events.
+//! Evaluates events in parallel and returns the alerts in event order.
 //!
-//! An event contains everything that rules read, and rules have no state about earlier events. So
-//! any engine can evaluate any event. Events are distributed in chunks, and the calling thread
-//! evaluates chunks as well when the other threads are busy. Correlations do have state, so only
-//! the engine of the calling thread gets the events that match a step of a correlation (the hits).
+//! Events are self-contained and rules are stateless, so any engine can evaluate any event. Events
+//! are distributed in chunks, and the calling thread also evaluates chunks when the workers are
+//! busy. Correlations are stateful, so all hits (events that match a correlation step) go to the
+//! calling thread's engine.
 
 use std::num::NonZeroUsize;
 use std::thread;
@@ -15,23 +15,24 @@ use tiercel_detection::correlation::{CorrelationCounters, Hit};
 use tiercel_detection::event::{AuditEvent, Event};
 use tiercel_detection::{Engine, OutputContext, RuleSet};
 
-use super::awaiting_hashes::RaisedAlert;
 use super::hit_queue::HitQueue;
+use super::pending_hashes::RaisedAlert;
 
-/// Events in one chunk: about 50 µs of work, ten times the cost of waking a thread.
+/// Events per chunk. This is about 50 µs of work, or ten times the cost of waking a thread.
 const CHUNK_EVENTS: usize = 128;
 
-/// The default limit of threads. Further threads would be idle: enrichment, which is sequential,
-/// takes almost as long for an event as the evaluation.
+/// Cap on the default thread count. Additional threads would sit idle, because enrichment is
+/// sequential and takes almost as long per event as evaluation.
 const THREADS_MAX: usize = 4;
 
-/// Returns the number of threads that are useful on this machine.
+/// Returns the default number of evaluation threads for this machine.
 pub fn default_threads() -> NonZeroUsize {
     let cores = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-    cores.min(const { NonZeroUsize::new(THREADS_MAX).expect("it is not zero") })
+    cores.min(const { NonZeroUsize::new(THREADS_MAX).expect("THREADS_MAX is nonzero") })
 }
 
-/// Engines with the same rules on one or more threads, including the calling thread.
+/// A pool of rule engines that share a rule set, with one engine per thread, including the calling
+/// thread.
 #[derive(Debug)]
 pub struct EnginePool {
     engine: Engine,
@@ -40,23 +41,22 @@ pub struct EnginePool {
     hits: HitQueue,
 }
 
-/// The threads besides the calling thread. They exit when this value is dropped.
+/// The worker threads, which exit when this is dropped.
 #[derive(Debug)]
 struct Workers {
-    /// The position of the next chunk in the order of events.
+    /// The next chunk's position in event order.
     position: usize,
-    /// The events of the next chunk, collected so far.
-    next: Vec<Event>,
+    /// The chunk that is being filled.
+    next_chunk: Vec<Event>,
     queue: Sender<Chunk>,
-    /// The same queue, from which the calling thread takes chunks that no worker has started.
+    /// The receiving end of `queue`, which the calling thread uses to steal work.
     unstarted: Receiver<Chunk>,
-    evaluated: Receiver<Evaluated>,
-    /// Chunks in the queue or being evaluated.
-    pending: usize,
-    /// The alerts since the last call of `finish`, each list with the position of its chunk.
+    evaluated: Receiver<ChunkResult>,
+    chunks_in_flight: usize,
+    /// Alerts since the last call to `finish`, tagged with their chunk's position.
     results: Vec<(usize, Vec<RaisedAlert>)>,
-    /// Allocations of evaluated chunks, for reuse.
-    spare: Vec<Vec<Event>>,
+    /// Buffers from evaluated chunks, kept for reuse.
+    spare_buffers: Vec<Vec<Event>>,
 }
 
 #[derive(Debug)]
@@ -66,18 +66,18 @@ struct Chunk {
 }
 
 #[derive(Debug)]
-struct Evaluated {
+struct ChunkResult {
     position: usize,
     alerts: Vec<RaisedAlert>,
-    /// The hits of correlations, each with the index of its event in `events`.
+    /// Correlation hits, each with its event's index in `events`.
     hits: Vec<(usize, SmallVec<[Hit; 2]>)>,
-    /// The events are returned so that the thread that created them also drops them. The reference
-    /// counts of shared data then change on one core only.
+    /// Sent back so that the events are dropped on the thread that created them, which keeps
+    /// reference count updates on a single core.
     events: Vec<Event>,
 }
 
 impl EnginePool {
-    /// Starts a pool with this number of threads.
+    /// Starts a pool with the given number of threads.
     pub fn new(rules: RuleSet, context: OutputContext, threads: NonZeroUsize) -> Self {
         let engine = Engine::new(rules, context);
         let workers =
@@ -90,23 +90,22 @@ impl EnginePool {
         }
     }
 
-    /// Takes over the state of the pool with the previous rules: the partial matches of unchanged
-    /// correlations, and the events that are queued for correlation. Call it after
-    /// [`EnginePool::finish`] of the previous pool.
+    /// Takes over the previous pool's state after a rule reload: the partial matches of unchanged
+    /// correlations, and the events queued for correlation. Call [`EnginePool::finish`] on the
+    /// previous pool first.
     pub fn continue_from(&mut self, mut previous: Self) {
         self.engine.continue_from(&mut previous.engine);
-        self.hits.unordered = previous.hits.unordered;
+        self.hits.out_of_order = previous.hits.out_of_order;
 
-        // The queued hits refer to the previous rules, so their events are evaluated again with the
-        // new rules. The resulting alerts are discarded: the previous rules have already raised the
-        // alerts for these events.
-        while let Some((event, _)) = previous.hits.next(None) {
+        // The queued hits refer to the old rules, so reevaluate their events against the new rules.
+        // Discard the resulting alerts, since the old rules already alerted on these events.
+        while let Some((event, _)) = previous.hits.pop_ready(None) {
             let hits = self.engine.evaluate_rules(&event, &mut Vec::new()).into();
             self.hits.add((event, hits));
         }
     }
 
-    /// Returns what has happened to each correlation since the last call.
+    /// Returns each correlation's counters since the last call.
     pub fn take_correlation_counters(
         &mut self,
     ) -> impl Iterator<Item = (&Text, CorrelationCounters)> {
@@ -114,8 +113,8 @@ impl EnginePool {
     }
 
     /// Returns the number of events that were correlated out of order.
-    pub fn unordered(&self) -> u64 {
-        self.hits.unordered
+    pub fn out_of_order(&self) -> u64 {
+        self.hits.out_of_order
     }
 
     pub fn rules(&self) -> &RuleSet {
@@ -134,17 +133,17 @@ impl EnginePool {
         }
     }
 
-    /// Finishes the evaluation of all events, and appends the alerts since the last call: first the
-    /// alerts of rules, then those of correlations, each in the order of their events.
+    /// Finishes evaluating all events and appends the alerts raised since the last call. Rule
+    /// alerts come before correlation alerts, and both are in event order.
     ///
-    /// `delayed` is the number of the oldest event that still waits for metadata or a hash.
-    /// Correlations get only the events before it.
-    pub fn finish(&mut self, delayed: Option<u64>, alerts: &mut Vec<RaisedAlert>) {
+    /// `oldest_delayed` is the sequence number of the oldest event that is still waiting for
+    /// metadata or a hash. Only earlier events are correlated.
+    pub fn finish(&mut self, oldest_delayed: Option<u64>, alerts: &mut Vec<RaisedAlert>) {
         if let Some(workers) = &mut self.workers {
             workers.finish(&mut self.engine, &mut self.hits, &mut self.alerts);
         }
         alerts.append(&mut self.alerts);
-        while let Some((event, hits)) = self.hits.next(delayed) {
+        while let Some((event, hits)) = self.hits.pop_ready(oldest_delayed) {
             let mut raised = Vec::new();
             self.engine.correlate(&event, &hits, &mut raised);
             alerts.extend(
@@ -155,7 +154,7 @@ impl EnginePool {
         }
     }
 
-    /// Evaluates one Kubernetes audit event. There are too few of them to distribute.
+    /// Evaluates one Kubernetes audit event. These are too infrequent to be worth parallelizing.
     pub fn evaluate_audit_event(
         &mut self,
         event: &AuditEvent,
@@ -170,11 +169,9 @@ impl Workers {
     /// Starts `count` threads. Each has its own copy of the engine, and evaluates chunks of events
     /// from a shared queue.
     fn start(engine: &Engine, count: NonZeroUsize) -> Self {
-        // One queued chunk per worker keeps all of them busy and limits the memory.
+        // One queued chunk per worker keeps them all busy while bounding memory use.
         let (queue, unstarted) = bounded::<Chunk>(count.get());
 
-        // The workers send their results to `evaluated`. Besides the workers, the calling thread
-        // takes chunks from `unstarted` too.
         let (results, evaluated) = unbounded();
         for number in 1..=count.get() {
             let mut engine = engine.fork();
@@ -190,97 +187,97 @@ impl Workers {
             thread::Builder::new()
                 .name(format!("engine-{number}"))
                 .spawn(work)
-                .expect("the kernel grants a thread");
+                .expect("failed to spawn an engine thread");
         }
 
         Self {
             position: 0,
-            next: Vec::with_capacity(CHUNK_EVENTS),
+            next_chunk: Vec::with_capacity(CHUNK_EVENTS),
             queue,
             unstarted,
             evaluated,
-            pending: 0,
+            chunks_in_flight: 0,
             results: Vec::new(),
-            spare: Vec::new(),
+            spare_buffers: Vec::new(),
         }
     }
 
     /// Adds an event to the next chunk. A full chunk is queued for the workers or, if they are all
     /// busy, evaluated with `engine` on the calling thread.
     fn add(&mut self, event: Event, engine: &mut Engine, hits: &mut HitQueue) {
-        self.next.push(event);
-        if self.next.len() < CHUNK_EVENTS {
+        self.next_chunk.push(event);
+        if self.next_chunk.len() < CHUNK_EVENTS {
             return;
         }
 
-        while let Ok(evaluated) = self.evaluated.try_recv() {
-            self.pending -= 1;
-            self.collect(evaluated, hits);
+        while let Ok(result) = self.evaluated.try_recv() {
+            self.chunks_in_flight -= 1;
+            self.collect(result, hits);
         }
         let chunk = self.take_chunk();
         match self.queue.try_send(chunk) {
-            Ok(()) => self.pending += 1,
+            Ok(()) => self.chunks_in_flight += 1,
             Err(TrySendError::Full(chunk) | TrySendError::Disconnected(chunk)) => {
                 self.collect(chunk.evaluate(engine), hits);
             }
         }
     }
 
-    /// Evaluates or awaits all remaining chunks, and appends the alerts in the order of the events.
+    /// Evaluates or waits for all remaining chunks, and appends the alerts in event order.
     fn finish(&mut self, engine: &mut Engine, hits: &mut HitQueue, alerts: &mut Vec<RaisedAlert>) {
-        if !self.next.is_empty() {
+        if !self.next_chunk.is_empty() {
             let chunk = self.take_chunk();
             self.collect(chunk.evaluate(engine), hits);
         }
         while let Ok(chunk) = self.unstarted.try_recv() {
-            self.pending -= 1;
+            self.chunks_in_flight -= 1;
             self.collect(chunk.evaluate(engine), hits);
         }
-        while self.pending > 0 {
-            let evaluated = self
+        while self.chunks_in_flight > 0 {
+            let result = self
                 .evaluated
                 .recv()
-                .expect("a worker exits only with the process");
-            self.pending -= 1;
-            self.collect(evaluated, hits);
+                .expect("engine workers exited unexpectedly");
+            self.chunks_in_flight -= 1;
+            self.collect(result, hits);
         }
 
         self.position = 0;
         self.results.sort_unstable_by_key(|(position, _)| *position);
-        for (_, mut found) in self.results.drain(..) {
-            alerts.append(&mut found);
+        for (_, mut chunk_alerts) in self.results.drain(..) {
+            alerts.append(&mut chunk_alerts);
         }
     }
 
     fn take_chunk(&mut self) -> Chunk {
         let next = self
-            .spare
+            .spare_buffers
             .pop()
             .unwrap_or_else(|| Vec::with_capacity(CHUNK_EVENTS));
         let chunk = Chunk {
             position: self.position,
-            events: std::mem::replace(&mut self.next, next),
+            events: std::mem::replace(&mut self.next_chunk, next),
         };
         self.position += 1;
         chunk
     }
 
-    /// Keeps the alerts of an evaluated chunk, and moves its events with hits to the queue.
-    fn collect(&mut self, mut evaluated: Evaluated, queue: &mut HitQueue) {
-        if !evaluated.alerts.is_empty() {
-            self.results.push((evaluated.position, evaluated.alerts));
+    /// Stores an evaluated chunk's alerts and queues any events with hits for correlation.
+    fn collect(&mut self, mut result: ChunkResult, queue: &mut HitQueue) {
+        if !result.alerts.is_empty() {
+            self.results.push((result.position, result.alerts));
         }
-        let mut hits = evaluated.hits.into_iter().peekable();
-        for (index, event) in evaluated.events.drain(..).enumerate() {
+        let mut hits = result.hits.into_iter().peekable();
+        for (index, event) in result.events.drain(..).enumerate() {
             if let Some((_, hits)) = hits.next_if(|(hit_index, _)| *hit_index == index) {
                 queue.add((event, hits));
             }
         }
-        self.spare.push(evaluated.events);
+        self.spare_buffers.push(result.events);
     }
 }
 
-/// Appends the alerts of plain rules for an event, and returns its hits.
+/// Appends an event's rule alerts and returns its correlation hits.
 #[inline]
 fn evaluate_rules<'a>(
     engine: &'a mut Engine,
@@ -296,7 +293,7 @@ fn evaluate_rules<'a>(
 }
 
 impl Chunk {
-    fn evaluate(self, engine: &mut Engine) -> Evaluated {
+    fn evaluate(self, engine: &mut Engine) -> ChunkResult {
         let mut alerts = Vec::new();
         let mut hits = Vec::new();
         for (index, event) in self.events.iter().enumerate() {
@@ -305,7 +302,7 @@ impl Chunk {
                 hits.push((index, event_hits.into()));
             }
         }
-        Evaluated {
+        ChunkResult {
             position: self.position,
             alerts,
             hits,

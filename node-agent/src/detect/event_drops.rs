@@ -1,4 +1,4 @@
-//! Alerts about dropped events: how many, in which interval, and which cgroup caused them.
+//! Reports how many events were dropped, when, and which cgroup was responsible.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -11,14 +11,14 @@ use tiercel_detection::OutputContext;
 
 use crate::config::{DropAction, DropPolicy};
 
-/// The rule name of the alert about dropped events.
+/// Rule name for the dropped events alert.
 const DROP_RULE: &str = "Tiercel internal: syscall event drop";
 
-/// The rule name of the alert about the cgroup that caused the drops.
+/// Rule name for the alert that identifies the responsible cgroup.
 const RATE_RULE: &str = "Tiercel internal: event rate limit exceeded";
 
-/// A cgroup gets an alert of its own if at least this many of its events were dropped since the
-/// previous alert. Fewer drops are normal on a busy machine.
+/// Minimum number of drops since the previous alert for a cgroup to get its own alert. Smaller
+/// counts are normal on a busy machine.
 const CGROUP_DROPS_MIN: u64 = 1_000;
 
 /// Events that were captured but not evaluated, by class and reason.
@@ -26,23 +26,23 @@ const CGROUP_DROPS_MIN: u64 = 1_000;
 pub struct DroppedEvents {
     /// Events that maintain the process table: exec, fork, exit, credentials.
     pub critical: u64,
-    /// Network events and file names.
+    /// Network events and filesystem changes, such as rename.
     pub normal: u64,
     /// Frequent events, such as open.
     pub bulk: u64,
-    /// Bulk events above the rate limit of their cgroup.
+    /// Bulk events that exceeded their cgroup's rate limit.
     pub rate_limited: u64,
     /// Records that could not be decoded.
     pub malformed: u64,
-    /// Runs of BPF programs that the kernel has skipped. The class of their events is unknown.
+    /// BPF program runs that the kernel skipped. Their event class is unknown.
     pub skipped: u64,
-    /// Processes (not events) in the scope that are not monitored.
+    /// In-scope processes (not events) that aren't being monitored.
     pub untracked: u64,
 }
 
 impl DroppedEvents {
-    /// Sums up a report.
-    pub fn of(report: &DropReport) -> Self {
+    /// Totals the counters in a report.
+    pub fn from_report(report: &DropReport) -> Self {
         let mut dropped = Self {
             rate_limited: report.rate_limited(),
             malformed: report.malformed,
@@ -50,18 +50,18 @@ impl DroppedEvents {
             untracked: report.untracked,
             ..Self::default()
         };
-        for row in &report.classes {
-            match row.class {
-                Class::Critical => dropped.critical += row.dropped,
-                Class::Normal => dropped.normal += row.dropped,
-                Class::Bulk => dropped.bulk += row.dropped,
+        for counters in &report.classes {
+            match counters.class {
+                Class::Critical => dropped.critical += counters.dropped,
+                Class::Normal => dropped.normal += counters.dropped,
+                Class::Bulk => dropped.bulk += counters.dropped,
             }
         }
         dropped
     }
 
-    /// Returns the number of dropped events that may have changed the process table.
-    pub fn of_processes(self) -> u64 {
+    /// Returns the number of dropped events that could have affected the process table.
+    pub fn affecting_process_table(self) -> u64 {
         self.critical + self.normal + self.malformed + self.skipped
     }
 
@@ -70,7 +70,7 @@ impl DroppedEvents {
         self.critical + self.normal + self.bulk + self.rate_limited + self.malformed + self.skipped
     }
 
-    /// Returns the number of dropped events of each class, with the name of the class in metrics.
+    /// Returns the drop count for each class, along with its metric label.
     pub fn by_class(self) -> [(&'static str, u64); 6] {
         [
             ("critical", self.critical),
@@ -95,18 +95,18 @@ impl DroppedEvents {
     }
 }
 
-/// The actions to take about dropped events.
+/// The actions to take in response to dropped events.
 #[derive(Debug, Default)]
 pub(super) struct DropNotice {
     pub(super) alerts: Vec<Alert>,
     pub(super) log: Option<String>,
-    /// The agent must stop.
+    /// Whether to stop the agent.
     pub(super) exit: bool,
 }
 
-/// Remembers which drops were already reported.
+/// Applies the drop policy and tracks which drops have already been reported.
 #[derive(Debug)]
-pub(super) struct DropLog {
+pub(super) struct DropReporter {
     actions: Vec<DropAction>,
     threshold: f64,
     rate_limit: TokenBucket,
@@ -117,8 +117,8 @@ pub(super) struct DropLog {
     reported_at: Timestamp,
 }
 
-impl DropLog {
-    /// Starts at the time when capture began.
+impl DropReporter {
+    /// Creates a reporter. `now` is the capture start time.
     pub(super) fn new(policy: DropPolicy, now: Timestamp) -> Self {
         Self {
             actions: policy.actions,
@@ -130,15 +130,14 @@ impl DropLog {
         }
     }
 
-    /// Takes the current counters and returns the actions that are due.
+    /// Records the latest counters and returns any actions that are due.
     pub(super) fn update(
         &mut self,
         report: DropReport,
         now: Timestamp,
         context: &OutputContext,
     ) -> DropNotice {
-        // The counters are cumulative, and `self.reported` has their values at the last report.
-        // `ratio` is the share of events that were dropped since then.
+        // The counters are cumulative, so compute the drop ratio since the last report.
         self.latest = report;
         let dropped = self.unreported();
         let captured = self
@@ -147,16 +146,15 @@ impl DropLog {
             .saturating_sub(self.reported.captured());
         let ratio = dropped.total() as f64 / captured.max(1) as f64;
 
-        // Drops below the threshold count as reported, so that they do not add up over time. The
-        // threshold does not apply if there are `untracked` processes, which are not monitored at
-        // all.
+        // Treat drops below the threshold as reported so that they don't accumulate. Untracked
+        // processes bypass the threshold because they aren't monitored at all.
         if dropped.untracked == 0 && ratio <= self.threshold {
             self.reported = self.latest.clone();
             self.reported_at = now;
             return DropNotice::default();
         }
 
-        // If the rate limit allows no report now, the drops stay unreported until a later call.
+        // If we're rate-limited, the drops carry over to a later report.
         if self.rate_limit.take(now) {
             self.report(now, context)
         } else {
@@ -164,7 +162,7 @@ impl DropLog {
         }
     }
 
-    /// Reports the remaining drops when the agent stops.
+    /// Reports any remaining drops at shutdown.
     pub(super) fn finish(&mut self, now: Timestamp, context: &OutputContext) -> DropNotice {
         if self.unreported() == DroppedEvents::default() {
             DropNotice::default()
@@ -174,7 +172,7 @@ impl DropLog {
     }
 
     fn unreported(&self) -> DroppedEvents {
-        DroppedEvents::of(&self.latest).since(DroppedEvents::of(&self.reported))
+        DroppedEvents::from_report(&self.latest).since(DroppedEvents::from_report(&self.reported))
     }
 
     /// Returns the configured actions for all drops since the last report, and starts a new
@@ -184,7 +182,7 @@ impl DropLog {
         let reported = mem::replace(&mut self.reported, self.latest.clone());
         let interval = Interval {
             dropped,
-            since_start: DroppedEvents::of(&self.latest).total(),
+            since_start: DroppedEvents::from_report(&self.latest).total(),
             cgroups: drops_by_cgroup(&reported.cgroups, &self.latest.cgroups),
             start: mem::replace(&mut self.reported_at, now),
             end: now,
@@ -206,19 +204,23 @@ impl DropLog {
     }
 }
 
-/// Returns the cgroups with dropped events between two reports, the highest number first. A counter
-/// that is lower than before was reset.
+/// Returns the cgroups that dropped events between two reports, most drops first. A counter that
+/// decreased is assumed to have been reset.
 fn drops_by_cgroup(before: &[CgroupDrops], after: &[CgroupDrops]) -> Vec<CgroupDrops> {
-    let before: BTreeMap<u64, &CgroupDrops> = before.iter().map(|row| (row.id, row)).collect();
-    let increase = |now: u64, then: u64| now.checked_sub(then).unwrap_or(now);
+    let before: BTreeMap<u64, &CgroupDrops> =
+        before.iter().map(|drops| (drops.id, drops)).collect();
+    let increase = |current: u64, previous: u64| current.checked_sub(previous).unwrap_or(current);
 
     let mut cgroups = Vec::new();
-    for row in after {
-        let earlier = before.get(&row.id);
+    for latest in after {
+        let earlier = before.get(&latest.id);
         let cgroup = CgroupDrops {
-            dropped: increase(row.dropped, earlier.map_or(0, |row| row.dropped)),
-            rate_limited: increase(row.rate_limited, earlier.map_or(0, |row| row.rate_limited)),
-            ..row.clone()
+            dropped: increase(latest.dropped, earlier.map_or(0, |row| row.dropped)),
+            rate_limited: increase(
+                latest.rate_limited,
+                earlier.map_or(0, |row| row.rate_limited),
+            ),
+            ..latest.clone()
         };
         if cgroup.undelivered() > 0 {
             cgroups.push(cgroup);
@@ -251,26 +253,27 @@ impl Interval {
         let nanoseconds = self.end.0.saturating_sub(self.start.0);
         let seconds = nanoseconds.div_ceil(1_000_000_000);
         let mut message = format!(
-            "{DROP_RULE}. {} events dropped in the last {seconds} s.",
+            "{DROP_RULE}. {} events dropped in the last {seconds}s.",
             self.dropped.total()
         );
         if self.dropped.skipped > 0 {
             message += &format!(
-                " The kernel has skipped {} runs of BPF programs, because many tasks were preempted within them.",
+                " The kernel skipped {} BPF program runs because many tasks were preempted while \
+                 running the programs.",
                 self.dropped.skipped
             );
         }
         if self.dropped.untracked > 0 {
             message += &format!(
-                " {} processes are not monitored: the scope table is full.",
+                " {} processes are not monitored because the scope table is full.",
                 self.dropped.untracked
             );
         }
         message
     }
 
-    /// Returns the alert about all drops of the interval. It also names the cgroup with the most
-    /// drops, which is the first of `cgroups`.
+    /// Builds an alert that summarizes the interval's drops and identifies the cgroup that dropped
+    /// the most events.
     fn drop_alert(&self, context: &OutputContext) -> Alert {
         let dropped = self.dropped;
         let mut fields = vec![
@@ -292,7 +295,7 @@ impl Interval {
             fields.extend(cgroup_fields(worst_cgroup));
         }
 
-        // Without exec, fork and credential events the process table is wrong.
+        // Losing exec, fork or credential events leaves the process table inaccurate.
         let priority = if dropped.critical > 0 {
             Priority::Critical
         } else {
@@ -308,7 +311,7 @@ impl Interval {
         )
     }
 
-    /// Returns an alert about the cgroup with the most drops, if there were many.
+    /// Builds an alert for the cgroup with the most drops, if it reached [`CGROUP_DROPS_MIN`].
     fn rate_alert(&self, context: &OutputContext) -> Option<Alert> {
         let worst_cgroup = self
             .cgroups
@@ -328,8 +331,8 @@ impl Interval {
             ToString::to_string,
         );
         let message = format!(
-            "{RATE_RULE}. Cgroup {name} causes more events than the agent can process: {} dropped because a buffer was full, \
-             {} above the rate limit.",
+            "{RATE_RULE}. Cgroup {name} is generating more events than the agent can process: {} \
+             dropped because a buffer was full, {} over the rate limit.",
             worst_cgroup.dropped, worst_cgroup.rate_limited,
         );
         Some(internal_alert::alert(
@@ -351,21 +354,20 @@ mod tests {
 
     use super::*;
 
-    /// Returns a report with these cumulative numbers of dropped critical events, dropped bulk
-    /// events and events above the rate limit. The critical events belong to a cgroup with a known
-    /// path, and the others to a cgroup without one.
+    /// Builds a report from cumulative drop counts. Critical drops are attributed to a cgroup with
+    /// a known path, and the rest to a cgroup without one.
     fn report(critical: u64, bulk: u64, rate_limited: u64) -> DropReport {
-        let row = |class, lost, rate_limited| ClassDrops {
+        let class_drops = |class, dropped, rate_limited| ClassDrops {
             class,
             cpu: 0,
-            captured: 1000 + lost + rate_limited,
-            dropped: lost,
+            captured: 1000 + dropped + rate_limited,
+            dropped,
             rate_limited,
         };
         DropReport {
             classes: vec![
-                row(Class::Critical, critical, 0),
-                row(Class::Bulk, bulk, rate_limited),
+                class_drops(Class::Critical, critical, 0),
+                class_drops(Class::Bulk, bulk, rate_limited),
             ],
             cgroups: vec![
                 CgroupDrops {
@@ -385,36 +387,36 @@ mod tests {
         }
     }
 
-    /// Runs the steps, and compares the actions that they cause. A step is `(second, critical,
-    /// bulk, rate_limited)`; the last three are the arguments of [`report`].
+    /// Feeds in a report for each `(second, critical, bulk, rate_limited)` step and checks the
+    /// resulting actions.
     #[track_caller]
     fn check(policy: DropPolicy, steps: &[(u64, u64, u64, u64)], expected: Expect) {
         let context = OutputContext::new("web-1".into(), TimeZone::UTC);
-        let mut log = DropLog::new(policy, Timestamp(0));
+        let mut reporter = DropReporter::new(policy, Timestamp(0));
         let mut text = String::new();
         let mut end = Timestamp(0);
-        let mut print = |head: &str, notice: DropNotice| {
+        let mut print = |prefix: &str, notice: DropNotice| {
             text.extend(
                 notice
                     .alerts
                     .iter()
-                    .map(|alert| format!("{head}{}\n", alert.output)),
+                    .map(|alert| format!("{prefix}{}\n", alert.output)),
             );
-            text.extend(notice.exit.then(|| format!("{head}exit\n")));
+            text.extend(notice.exit.then(|| format!("{prefix}exit\n")));
         };
         for &(second, critical, bulk, rate_limited) in steps {
             end = Timestamp(second * 1_000_000_000);
             print(
                 "",
-                log.update(report(critical, bulk, rate_limited), end, &context),
+                reporter.update(report(critical, bulk, rate_limited), end, &context),
             );
         }
-        print("end ", log.finish(end, &context));
+        print("end ", reporter.finish(end, &context));
         expected.assert_eq(&text);
     }
 
     #[test]
-    fn no_drops_cause_no_alert() {
+    fn no_alert_without_drops() {
         check(
             DropPolicy::default(),
             &[(1, 0, 0, 0), (2, 0, 0, 0)],
@@ -436,27 +438,27 @@ mod tests {
                 (20, 1, 11, 0),
             ],
             expect![[r#"
-                00:00:02.000000000: Warning Tiercel internal: syscall event drop. 5 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=5 n_drops_bulk=5 n_drops_cgroup=5 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=5 n_drops_skipped=0 n_processes_untracked=0)
-                00:00:13.000000000: Critical Tiercel internal: syscall event drop. 5 events dropped in the last 11 s. (cgroup.id=9 interval_end_ns=13000000000 interval_start_ns=2000000000 n_drops=5 n_drops_bulk=4 n_drops_cgroup=4 n_drops_critical=1 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=10 n_drops_skipped=0 n_processes_untracked=0)
-                end 00:00:20.000000000: Warning Tiercel internal: syscall event drop. 2 events dropped in the last 7 s. (cgroup.id=9 interval_end_ns=20000000000 interval_start_ns=13000000000 n_drops=2 n_drops_bulk=2 n_drops_cgroup=2 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=12 n_drops_skipped=0 n_processes_untracked=0)
+                00:00:02.000000000: Warning Tiercel internal: syscall event drop. 5 events dropped in the last 1s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=5 n_drops_bulk=5 n_drops_cgroup=5 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=5 n_drops_skipped=0 n_processes_untracked=0)
+                00:00:13.000000000: Critical Tiercel internal: syscall event drop. 5 events dropped in the last 11s. (cgroup.id=9 interval_end_ns=13000000000 interval_start_ns=2000000000 n_drops=5 n_drops_bulk=4 n_drops_cgroup=4 n_drops_critical=1 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=10 n_drops_skipped=0 n_processes_untracked=0)
+                end 00:00:20.000000000: Warning Tiercel internal: syscall event drop. 2 events dropped in the last 7s. (cgroup.id=9 interval_end_ns=20000000000 interval_start_ns=13000000000 n_drops=2 n_drops_bulk=2 n_drops_cgroup=2 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=12 n_drops_skipped=0 n_processes_untracked=0)
             "#]],
         );
     }
 
     #[test]
-    fn many_drops_of_one_cgroup_cause_an_alert_about_it() {
+    fn noisy_cgroup_gets_its_own_alert() {
         check(
             DropPolicy::default(),
             &[(1, 0, 0, 0), (2, 0, 600, 500)],
             expect![[r#"
-                00:00:02.000000000: Warning Tiercel internal: syscall event drop. 1100 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=1100 n_drops_bulk=600 n_drops_cgroup=1100 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=500 n_drops_since_start=1100 n_drops_skipped=0 n_processes_untracked=0)
-                00:00:02.000000000: Warning Tiercel internal: event rate limit exceeded. Cgroup with ID 9 causes more events than the agent can process: 600 dropped because a buffer was full, 500 above the rate limit. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_cgroups=1 n_drops=1100 n_drops_rate_limited=500)
+                00:00:02.000000000: Warning Tiercel internal: syscall event drop. 1100 events dropped in the last 1s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=1100 n_drops_bulk=600 n_drops_cgroup=1100 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=500 n_drops_since_start=1100 n_drops_skipped=0 n_processes_untracked=0)
+                00:00:02.000000000: Warning Tiercel internal: event rate limit exceeded. Cgroup with ID 9 is generating more events than the agent can process: 600 dropped because a buffer was full, 500 over the rate limit. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_cgroups=1 n_drops=1100 n_drops_rate_limited=500)
             "#]],
         );
     }
 
     #[test]
-    fn drops_below_the_threshold_are_ignored_and_the_exit_action_stops_the_agent() {
+    fn exit_action_fires_only_above_threshold() {
         let policy = DropPolicy {
             threshold: 0.1,
             actions: vec![DropAction::Exit],

@@ -1,8 +1,8 @@
-//! Restores the order of events for correlations: events that wait for metadata are evaluated after
-//! later ones.
+//! Restores event order for correlations, since events that wait for metadata are evaluated out of
+//! order.
 //!
-//! Overflow policy: if the queue is full, its oldest event is correlated although earlier events
-//! are still delayed. No event is dropped.
+//! Overflow policy: if the queue is full, its oldest event is correlated even though earlier events
+//! are still delayed. No events are dropped.
 
 use std::collections::VecDeque;
 
@@ -10,37 +10,36 @@ use smallvec::SmallVec;
 use tiercel_detection::Event;
 use tiercel_detection::correlation::Hit;
 
-/// The limit of the queue: as many events as can wait for metadata.
+/// Queue capacity. Matches the number of events that can wait for metadata.
 const EVENTS_MAX: usize = 8_192;
 
-/// An event that has matched steps of correlations.
-pub(super) type Matched = (Event, SmallVec<[Hit; 2]>);
+/// An event and the correlation steps that it matched.
+pub(super) type MatchedEvent = (Event, SmallVec<[Hit; 2]>);
 
 #[derive(Debug, Default)]
 pub(super) struct HitQueue {
-    /// Sorted by the number of the event.
-    events: VecDeque<Matched>,
-    /// Events that have overtaken a delayed one, because the queue was full.
-    pub(super) unordered: u64,
+    /// Sorted by event number.
+    events: VecDeque<MatchedEvent>,
+    /// Number of events released ahead of a delayed event because the queue was full.
+    pub(super) out_of_order: u64,
 }
 
 impl HitQueue {
-    pub(super) fn add(&mut self, matched: Matched) {
+    pub(super) fn add(&mut self, matched: MatchedEvent) {
         let position = self
             .events
             .partition_point(|(event, _)| event.number <= matched.0.number);
         self.events.insert(position, matched);
     }
 
-    /// Removes and returns the oldest event, unless an earlier event is still delayed. `delayed` is
-    /// the number of the oldest delayed event.
-    pub(super) fn next(&mut self, delayed: Option<u64>) -> Option<Matched> {
+    /// Removes and returns the oldest event, unless an earlier event is still delayed.
+    pub(super) fn pop_ready(&mut self, oldest_delayed: Option<u64>) -> Option<MatchedEvent> {
         let (oldest, _) = self.events.front()?;
-        if delayed.is_some_and(|delayed| delayed < oldest.number) {
+        if oldest_delayed.is_some_and(|delayed| delayed < oldest.number) {
             if self.events.len() <= EVENTS_MAX {
                 return None;
             }
-            self.unordered += 1;
+            self.out_of_order += 1;
         }
         self.events.pop_front()
     }

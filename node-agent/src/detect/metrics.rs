@@ -1,4 +1,4 @@
-//! Metrics of detection.
+//! Detection metrics.
 //!
 //! Events received = events evaluated + events out of scope + events that only update state. With
 //! an uplink, alerts = alerts spooled + alerts dropped from the queue + alerts still in the queue.
@@ -14,10 +14,10 @@ use tiercel_detection::correlation::CorrelationCounters;
 
 use super::detector::{DetectCounters, Detector};
 
-/// Metrics of the stages from enrichment to alerts.
+/// Metrics for enrichment, rule evaluation and alerting.
 #[derive(Debug)]
 pub(super) struct DetectMetrics {
-    /// The received events, under Tiercel's name and under the name in Falco's dashboard.
+    /// Exported under both our metric name and the name that Falco's dashboard uses.
     received: [Counter; 2],
     evaluated: Counter,
     out_of_scope: Counter,
@@ -28,19 +28,19 @@ pub(super) struct DetectMetrics {
     pending: Gauge,
     hash_timeouts: Counter,
     enrich: EnrichMetrics,
-    unordered: Counter,
+    out_of_order: Counter,
     correlations: BTreeMap<Text, CorrelationMetrics>,
     alerts: Counter,
     alerts_by_rule: HashMap<Text, Counter>,
-    /// Alerts that were dropped because the uplink has stopped.
+    /// Alerts dropped because the uplink stopped.
     pub(super) alerts_dropped: Counter,
-    /// Batches between capture and detection.
+    /// Batches queued between capture and detection.
     pub(super) queued: Gauge,
 }
 
 #[derive(Debug)]
 struct CorrelationMetrics {
-    /// In the order of [`CORRELATION_COUNTERS`].
+    /// In the same order as [`CORRELATION_COUNTERS`].
     counters: [Counter; 5],
     bytes: Gauge,
 }
@@ -56,15 +56,15 @@ const CORRELATION_COUNTERS: [(&str, &str); 5] = [
     ),
     (
         "tiercel_agent_correlation_expired_total",
-        "Partial matches that were older than `within`.",
+        "Partial matches that expired at the end of their `within` window.",
     ),
     (
         "tiercel_agent_correlation_evicted_total",
-        "Partial matches removed because rules.correlation_memory was full.",
+        "Partial matches evicted because the rules.correlation_memory limit was reached.",
     ),
     (
         "tiercel_agent_correlation_missing_key_total",
-        "Hits ignored because a field of `by` or `distinct` was absent.",
+        "Hits ignored because a `by` or `distinct` field was missing.",
     ),
 ];
 
@@ -76,7 +76,7 @@ impl CorrelationMetrics {
                 .map(|(name, description)| counter_with(name, description, labels())),
             bytes: gauge_with(
                 "tiercel_agent_correlation_bytes",
-                "Memory of the partial matches.",
+                "Memory used by partial matches.",
                 labels(),
             ),
         }
@@ -106,14 +106,14 @@ impl Default for DetectMetrics {
                 "tiercel_agent_events_received_total",
                 "falcosecurity_falco_n_evts_total",
             ]
-            .map(|name| counter(name, "Events received from the kernel programs.")),
+            .map(|name| counter(name, "Events received from the BPF programs.")),
             evaluated: counter(
                 "tiercel_agent_events_evaluated_total",
                 "Events evaluated against the rules.",
             ),
             out_of_scope: counter(
                 "tiercel_agent_events_out_of_scope_total",
-                "Events of processes outside capture.scope.",
+                "Events from processes outside capture.scope.",
             ),
             state_only: counter(
                 "tiercel_agent_events_state_only_total",
@@ -125,7 +125,7 @@ impl Default for DetectMetrics {
             ),
             delayed: counter(
                 "tiercel_agent_container_events_delayed_total",
-                "Events delayed until the metadata of their container was available.",
+                "Events delayed while waiting for container metadata.",
             ),
             without_metadata: counter(
                 "tiercel_agent_container_events_without_metadata_total",
@@ -133,21 +133,21 @@ impl Default for DetectMetrics {
             ),
             hash_timeouts: counter(
                 "tiercel_agent_hash_timeouts_total",
-                "Alerts and events that went on without a hash, because it was not ready in time.",
+                "Alerts and events processed without a hash because it was not ready in time.",
             ),
             pending: gauge(
                 "tiercel_agent_container_events_pending",
-                "Events that are delayed until the metadata of their container is available.",
+                "Events currently waiting for container metadata.",
             ),
             enrich: EnrichMetrics::default(),
-            unordered: counter(
+            out_of_order: counter(
                 "tiercel_agent_correlation_unordered_total",
-                "Events that were correlated before earlier ones, because too many waited for those.",
+                "Events correlated out of order because the reordering queue was full.",
             ),
             correlations: BTreeMap::new(),
             alerts: counter(
                 "tiercel_agent_alerts_total",
-                "Alerts of the rules and internal alerts.",
+                "Alerts raised, including internal alerts.",
             ),
             alerts_by_rule: HashMap::new(),
             alerts_dropped: counter_with(
@@ -161,7 +161,7 @@ impl Default for DetectMetrics {
 }
 
 impl DetectMetrics {
-    /// Publishes the counters of the detector, which are cumulative.
+    /// Publishes the detector's cumulative counters.
     pub(super) fn publish(&mut self, detector: &mut Detector) {
         let DetectCounters {
             received,
@@ -185,7 +185,8 @@ impl DetectMetrics {
         self.hash_timeouts.absolute(detector.hash_timeouts());
 
         self.enrich.publish(detector.enricher());
-        self.unordered.absolute(detector.engines().unordered());
+        self.out_of_order
+            .absolute(detector.engines().out_of_order());
         for (name, counters) in detector.engines().take_correlation_counters() {
             self.correlations
                 .entry(name.clone())
@@ -206,8 +207,8 @@ impl DetectMetrics {
         }
     }
 
-    /// Discards the counters of rules and correlations, so that they are registered again: after a
-    /// reload, a rule may have another priority or other tags.
+    /// Drops the cached rule and correlation counters so that they're registered again. A reload
+    /// can change a rule's priority or tags.
     pub(super) fn rules_changed(&mut self) {
         self.alerts_by_rule.clear();
         std::mem::take(&mut self.correlations)

@@ -1,30 +1,29 @@
-//! Delays events of new containers until their metadata is available, so that alerts contain the
-//! image and the pod. Events of the host are delayed in the same way while the name of their user
-//! is looked up.
+//! Delays events from new containers until their metadata is available, so that alerts include the
+//! image and pod. Host events are delayed the same way during username lookups.
 //!
 //! Overflow policy: if too many events are delayed, the oldest is evaluated without metadata. No
-//! event is dropped.
+//! events are dropped.
 
 use std::collections::VecDeque;
 
 use tiercel_alert::Text;
 use tiercel_detection::event::Event;
 
-/// The limit for the delayed events of all containers together. A container with 50,000 events per
-/// second reaches it in a moment; the oldest events are then evaluated without metadata.
+/// Maximum number of delayed events across all containers. A container that generates 50,000 events
+/// per second reaches this limit almost immediately.
 const EVENTS_MAX: usize = 8_192;
 
-/// Stands for the host among the IDs of containers.
+/// The pseudo container ID for the host.
 pub(super) const HOST: &str = "";
 
-/// Counters of delayed events.
+/// Delayed event counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PendingCounts {
     /// Events that were delayed.
     pub delayed: u64,
     /// Events that were evaluated without metadata.
     pub without_metadata: u64,
-    /// Events that are delayed now.
+    /// Events that are currently delayed.
     pub pending: u64,
 }
 
@@ -32,8 +31,7 @@ pub struct PendingCounts {
 #[derive(Debug, Default)]
 pub(super) struct PendingEvents {
     events: VecDeque<Event>,
-    /// The containers without metadata, each with the number of ticks for which its events may
-    /// still be delayed.
+    /// Containers that are waiting for metadata, each with the number of ticks until it times out.
     containers: Vec<(Text, u32)>,
     ticks_max: u32,
     counts: PendingCounts,
@@ -48,7 +46,8 @@ impl PendingEvents {
         }
     }
 
-    /// Delays an event whose metadata is pending. Returns the event if it must not be delayed.
+    /// Delays an event whose metadata is pending. Returns the event instead if delays are disabled
+    /// or its container has timed out.
     pub(super) fn delay(&mut self, event: Event) -> Option<Event> {
         if self.ticks_max == 0 {
             return Some(event);
@@ -57,14 +56,16 @@ impl PendingEvents {
         let container = self
             .containers
             .iter()
-            .find(|(id, _)| **id == *place(&event));
+            .find(|(id, _)| **id == *container_id(&event));
         match container {
             Some((_, 0)) => {
                 self.counts.without_metadata += 1;
                 return Some(event);
             }
             Some(_) => {}
-            None => self.containers.push((place(&event).into(), self.ticks_max)),
+            None => self
+                .containers
+                .push((container_id(&event).into(), self.ticks_max)),
         }
 
         self.counts.delayed += 1;
@@ -72,9 +73,8 @@ impl PendingEvents {
         None
     }
 
-    /// Returns the events that are not delayed any longer, in their order. `lacks_metadata` returns
-    /// whether the metadata of an event is still missing.
-    pub(super) fn ready(&mut self, lacks_metadata: impl Fn(&Event) -> bool) -> Vec<Event> {
+    /// Removes and returns the events that are done waiting, in order.
+    pub(super) fn ready(&mut self, is_metadata_missing: impl Fn(&Event) -> bool) -> Vec<Event> {
         if self.events.is_empty() {
             return Vec::new();
         }
@@ -82,13 +82,13 @@ impl PendingEvents {
         let mut ready = Vec::new();
         let mut excess = self.events.len().saturating_sub(EVENTS_MAX);
         for event in std::mem::take(&mut self.events) {
-            let lacks_metadata = lacks_metadata(&event);
-            if lacks_metadata && excess == 0 && self.has_time_left(&event) {
+            let is_missing = is_metadata_missing(&event);
+            if is_missing && excess == 0 && self.has_time_left(&event) {
                 self.events.push_back(event);
                 continue;
             }
             excess = excess.saturating_sub(1);
-            self.counts.without_metadata += u64::from(lacks_metadata);
+            self.counts.without_metadata += u64::from(is_missing);
             ready.push(event);
         }
         ready
@@ -97,29 +97,28 @@ impl PendingEvents {
     fn has_time_left(&self, event: &Event) -> bool {
         self.containers
             .iter()
-            .any(|(id, ticks)| **id == *place(event) && *ticks > 0)
+            .any(|(id, ticks)| **id == *container_id(event) && *ticks > 0)
     }
 
-    /// Advances the time by one tick, and removes the containers that have metadata now.
-    pub(super) fn tick(&mut self, lacks_metadata: impl Fn(&Text) -> bool) {
+    /// Advances time by one tick and stops tracking containers whose metadata has arrived.
+    pub(super) fn tick(&mut self, is_metadata_missing: impl Fn(&Text) -> bool) {
         self.containers.retain_mut(|(id, ticks)| {
             *ticks = ticks.saturating_sub(1);
-            lacks_metadata(id)
+            is_metadata_missing(id)
         });
     }
 
-    /// Returns the number of the oldest delayed event.
+    /// Returns the oldest delayed event's sequence number.
     pub(super) fn oldest(&self) -> Option<u64> {
         self.events.front().map(|event| event.number)
     }
 
-    /// Returns all delayed events, because the agent stops.
+    /// Removes and returns all delayed events. Used at shutdown.
     pub(super) fn drain(&mut self) -> Vec<Event> {
         self.counts.without_metadata += self.events.len() as u64;
         std::mem::take(&mut self.events).into()
     }
 
-    /// Returns the counters.
     pub(super) fn counts(&self) -> PendingCounts {
         PendingCounts {
             pending: self.events.len() as u64,
@@ -128,8 +127,8 @@ impl PendingEvents {
     }
 }
 
-/// Returns the ID of the event's container, or [`HOST`].
-fn place(event: &Event) -> &str {
+/// Returns the event's container ID, or [`HOST`].
+fn container_id(event: &Event) -> &str {
     event
         .process
         .container
@@ -148,10 +147,9 @@ mod tests {
 
     use super::*;
 
-    /// Returns an arbitrary event with this number, from a process in the container `id`.
-    fn event(number: u64, id: &str) -> Event {
+    fn event(number: u64, container_id: &str) -> Event {
         let container = Some(Arc::new(Container {
-            full_id: id.into(),
+            full_id: container_id.into(),
             ..Container::default()
         }));
         let process = Arc::new(Process {
@@ -183,7 +181,7 @@ mod tests {
         events.iter().map(|event| event.number).collect()
     }
 
-    fn is(event: &Event, id: &str) -> bool {
+    fn is_in_container(event: &Event, id: &str) -> bool {
         event
             .process
             .container
@@ -192,13 +190,16 @@ mod tests {
     }
 
     #[test]
-    fn events_are_delayed_until_metadata_arrives_and_keep_their_order() {
+    fn releases_events_in_order_when_metadata_arrives() {
         let mut pending = PendingEvents::new(3);
         for (number, id) in [(1, "a"), (2, "b"), (3, "a")] {
             assert!(pending.delay(event(number, id)).is_none());
         }
         assert!(pending.ready(|_| true).is_empty());
-        assert_eq!(numbers(&pending.ready(|event| is(event, "b"))), [1, 3]);
+        assert_eq!(
+            numbers(&pending.ready(|event| is_in_container(event, "b"))),
+            [1, 3]
+        );
         assert_eq!(
             pending.counts(),
             PendingCounts {
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn delay_is_limited_once_per_container() {
+    fn timeout_applies_once_per_container() {
         let mut pending = PendingEvents::new(2);
         assert!(pending.delay(event(1, "a")).is_none());
         pending.tick(|_| true);
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn oldest_events_are_released_above_the_limit() {
+    fn releases_oldest_events_on_overflow() {
         let mut pending = PendingEvents::new(1);
         for number in 0..EVENTS_MAX as u64 + 2 {
             assert!(pending.delay(event(number, "a")).is_none());
@@ -239,16 +240,16 @@ mod tests {
     }
 
     #[test]
-    fn events_of_the_host_are_delayed_for_a_limited_time() {
-        let on_host = || Event {
+    fn delayed_host_events_time_out() {
+        let host_event = || Event {
             process: Arc::new(Process::default()),
             ..event(1, "a")
         };
-        assert!(PendingEvents::new(0).delay(on_host()).is_some());
+        assert!(PendingEvents::new(0).delay(host_event()).is_some());
         let mut pending = PendingEvents::new(1);
-        assert!(pending.delay(on_host()).is_none());
+        assert!(pending.delay(host_event()).is_none());
         pending.tick(|id| **id == *HOST);
         assert_eq!(numbers(&pending.ready(|_| true)), [1]);
-        assert!(pending.delay(on_host()).is_some());
+        assert!(pending.delay(host_event()).is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! The statistics of alerts that are printed when the agent stops, as in Falco.
+//! Alert statistics, printed at shutdown as in Falco.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -9,12 +9,12 @@ use tiercel_alert::{Alert, Priority, Text};
 #[derive(Debug, Default)]
 pub struct Statistics {
     by_priority: BTreeMap<Priority, u64>,
-    /// The rules are in the order of their first alerts.
+    /// Ordered by when each rule first fired.
     by_rule: Vec<(Text, u64)>,
 }
 
 impl Statistics {
-    /// Counts an alert, unless it is about the agent itself.
+    /// Counts an alert. Internal alerts are ignored.
     pub fn count(&mut self, alert: &Alert) {
         if &*alert.source == "internal" {
             return;

@@ -7,13 +7,13 @@ use std::path::Path;
 
 use tiercel_detection::event::AuditEvent;
 
-use super::parse::parse_logged;
+use super::parse::parse_log_entry;
 use super::split::Splitter;
 
-/// The file type is detected within this many bytes; leading whitespace counts.
+/// How many bytes to inspect to detect the file type, including leading whitespace.
 const SNIFF_BYTES: usize = 4096;
 
-/// A log file with one event per line, events formatted over several lines, or arrays of events.
+/// An audit log containing JSON lines, pretty-printed events or event arrays.
 #[derive(Debug)]
 pub struct AuditFile {
     reader: BufReader<File>,
@@ -47,15 +47,15 @@ impl AuditFile {
     pub fn next_event(&mut self) -> io::Result<Option<AuditEvent>> {
         while self.ready.is_empty() {
             let mut line = Vec::new();
-            let is_at_end = self.reader.read_until(b'\n', &mut line)? == 0;
-            let text = if is_at_end {
+            let is_eof = self.reader.read_until(b'\n', &mut line)? == 0;
+            let text = if is_eof {
                 self.splitter.finish()
             } else {
                 self.splitter.push(&line)
             };
             match text {
-                Some(text) => self.invalid += parse_logged(&text, &mut self.ready),
-                None if is_at_end => return Ok(None),
+                Some(text) => self.invalid += parse_log_entry(&text, &mut self.ready),
+                None if is_eof => return Ok(None),
                 None => {}
             }
         }
@@ -69,12 +69,12 @@ impl AuditFile {
     }
 
     /// Returns the number of events skipped so far.
-    pub fn invalid(&self) -> u64 {
+    pub fn invalid_count(&self) -> u64 {
         self.invalid
     }
 }
 
-/// Returns whether the file starts like JSON; capture files never do.
+/// Returns whether the file looks like JSON, which distinguishes it from a capture file.
 ///
 /// # Errors
 /// When the file cannot be read.

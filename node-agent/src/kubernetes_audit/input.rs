@@ -1,4 +1,4 @@
-//! Connects the configured audit sources of the agent to the detection stage.
+//! Connects the configured audit sources to the detection stage.
 
 use std::sync::Arc;
 
@@ -10,12 +10,13 @@ use tracing::{error, info};
 use super::{AuditSink, Overloaded, Webhook, serve, tail};
 use crate::config::{KubernetesAuditConfig, WebhookConfig};
 
-/// Audit events for detection to evaluate.
+/// A batch of audit events to evaluate.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct AuditBatch(pub Vec<AuditEvent>);
 
-/// Starts the configured sources. A returned webhook must be stopped before the detection stage.
+/// Starts the configured sources. The caller must stop the returned webhook, if any, before
+/// stopping the detection stage.
 ///
 /// # Errors
 /// When the webhook cannot listen or its certificate cannot be loaded.
@@ -24,7 +25,7 @@ pub fn start(
     detect: &Recipient<AuditBatch>,
 ) -> anyhow::Result<Option<Webhook>> {
     if let Some(file) = &config.file {
-        tail(file.clone(), config.reads_old_events, sink(detect.clone()));
+        tail(file.clone(), config.read_from_start, sink(detect.clone()));
         info!(file = %file.display(), "tailing audit log");
     }
 
@@ -42,18 +43,18 @@ pub fn start(
     if let Some(error) = tls.as_ref().and_then(HttpsFiles::error) {
         error!(
             error,
-            "the audit webhook accepts no connection until its files are valid"
+            "audit webhook will reject connections until its TLS files are valid"
         );
     }
     let tls = tls.map(HttpsFiles::into_config);
     serve(*listen, path, tls, sink(detect.clone())).map(Some)
 }
 
-/// Returns a sink that waits for the evaluation of each batch. A busy detection stage thus delays
-/// the reply to the API server, or the next read of the log file.
+/// Returns a sink that waits for each batch to be evaluated, so a busy detection stage applies
+/// backpressure to the API server or the log reader.
 fn sink(detect: Recipient<AuditBatch>) -> AuditSink {
     Arc::new(move |events| {
-        let evaluated = detect.send(AuditBatch(events));
-        Box::pin(async move { evaluated.await.map_err(|_| Overloaded) })
+        let evaluation = detect.send(AuditBatch(events));
+        Box::pin(async move { evaluation.await.map_err(|_| Overloaded) })
     })
 }

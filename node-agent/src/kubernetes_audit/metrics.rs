@@ -1,4 +1,4 @@
-//! Metrics of the audit input.
+//! Audit input metrics.
 
 use tiercel_agent_host::metrics::{counter, counter_with};
 
@@ -8,9 +8,9 @@ pub(super) fn count_invalid(events: u64) {
     counter("tiercel_agent_audit_events_invalid_total", description).increment(events);
 }
 
-/// Counts a request to the webhook that was rejected.
+/// Counts a rejected webhook request.
 pub(super) fn count_rejected(reason: &'static str) {
-    let description = "Requests to the audit webhook that were rejected, by reason.";
+    let description = "Rejected audit webhook requests, by reason.";
     counter_with(
         "tiercel_agent_audit_requests_rejected_total",
         description,

@@ -1,4 +1,4 @@
-//! Kubernetes audit events, from the webhook or the log file of an API server.
+//! Reads Kubernetes audit events from an API server's webhook backend or log file.
 
 mod file;
 mod input;
@@ -12,6 +12,6 @@ mod webhook;
 
 pub use file::{AuditFile, is_audit_log};
 pub use input::{AuditBatch, start};
-pub use parse::{BODY_BYTES_MAX, NotAudit, Parsed, parse};
+pub use parse::{BODY_BYTES_MAX, ParseError, ParsedEvents, parse};
 pub use tail::tail;
 pub use webhook::{AuditSink, Overloaded, SinkFuture, Webhook, serve};

@@ -1,55 +1,55 @@
-//! Parses JSON into audit events: an `Event`, an `EventList`, or an array of both.
+//! Parses audit events from JSON: an `Event`, an `EventList`, or an array of either.
 
 use serde_json::Value as Json;
 use tiercel_alert::{Timestamp, lenient_json};
 use tiercel_detection::event::AuditEvent;
 use tracing::warn;
 
-/// Limit for a request body and for one event. API servers send batches of at most 10 MiB by
+/// Maximum size of a request body or a single event. API servers send batches of up to 10 MiB by
 /// default; Falco accepts 12 MiB.
 pub const BODY_BYTES_MAX: usize = 12 << 20;
 
-/// Why a text was not parsed as audit events.
+/// An error parsing audit events.
 #[derive(Debug, thiserror::Error)]
-pub enum NotAudit {
+pub enum ParseError {
     /// Not valid JSON.
     #[error("failed to parse audit events: {0}")]
     Json(#[from] serde_json::Error),
-    /// Valid JSON of another kind.
+    /// Valid JSON, but not an `Event` or `EventList`.
     #[error(
-        "data not recognized as a k8s audit event: neither an Event nor an EventList of audit.k8s.io"
+        "data not recognized as a k8s audit event: expected an audit.k8s.io Event or EventList"
     )]
-    Kind,
+    UnexpectedKind,
 }
 
-/// Result of parsing a text.
+/// The events parsed from one JSON document.
 #[derive(Debug, Default)]
-pub struct Parsed {
-    /// Events in the order of the text, not numbered yet.
+pub struct ParsedEvents {
+    /// Events in input order, not yet numbered.
     pub events: Vec<AuditEvent>,
     /// Number of events without a valid timestamp.
     pub invalid: u64,
 }
 
-/// Parses a JSON text into audit events.
+/// Parses a JSON document into audit events.
 ///
 /// # Errors
-/// When the text, or an item of its array, is neither an event nor a list of events.
-pub fn parse(text: &[u8]) -> Result<Parsed, NotAudit> {
-    let mut parsed = Parsed::default();
+/// When the document, or an array element, is neither an event nor an event list.
+pub fn parse(text: &[u8]) -> Result<ParsedEvents, ParseError> {
+    let mut parsed = ParsedEvents::default();
     let value = serde_json::from_slice(text).or_else(|error| {
-        // The text may be nested too deeply for the parser. Whoever creates a Kubernetes object
-        // chooses its depth, and must not be able to hide the other events of the batch.
-        let corrected =
-            lenient_json::correct(String::from_utf8_lossy(text).trim_start()).ok_or(error)?;
-        serde_json::from_str(&corrected.text)
+        // The document may exceed the parser's recursion limit. An attacker must not be able to
+        // hide the rest of the batch by creating a deeply nested Kubernetes object.
+        let repaired =
+            lenient_json::repair(String::from_utf8_lossy(text).trim_start()).ok_or(error)?;
+        serde_json::from_str(&repaired.text)
     })?;
     collect(value, &mut parsed)?;
     Ok(parsed)
 }
 
-/// Adds the events of an `Event`, an `EventList`, or an array of these.
-fn collect(value: Json, parsed: &mut Parsed) -> Result<(), NotAudit> {
+/// Collects the events from an `Event`, an `EventList`, or an array of either.
+fn collect(value: Json, parsed: &mut ParsedEvents) -> Result<(), ParseError> {
     match value {
         Json::Array(items) => items.into_iter().try_for_each(|item| collect(item, parsed)),
         Json::Object(mut object) => match object.get("kind").and_then(Json::as_str) {
@@ -61,34 +61,36 @@ fn collect(value: Json, parsed: &mut Parsed) -> Result<(), NotAudit> {
                 // Go encodes an empty list as null.
                 Some(Json::Null) => Ok(()),
                 Some(Json::Bool(_) | Json::Number(_) | Json::String(_) | Json::Object(_))
-                | None => Err(NotAudit::Kind),
+                | None => Err(ParseError::UnexpectedKind),
             },
             Some("Event") => {
                 add_event(Json::Object(object), parsed);
                 Ok(())
             }
-            Some(_) | None => Err(NotAudit::Kind),
+            Some(_) | None => Err(ParseError::UnexpectedKind),
         },
-        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => Err(NotAudit::Kind),
+        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => {
+            Err(ParseError::UnexpectedKind)
+        }
     }
 }
 
-/// Appends the events in a part of a log file to `events`. Returns the number of invalid events. A
-/// part that cannot be parsed at all is logged, and counts as one.
-pub(super) fn parse_logged(text: &[u8], events: &mut impl Extend<AuditEvent>) -> u64 {
+/// Parses a log entry into `events` and returns the number of invalid events. An unparsable entry
+/// is logged and counts as one invalid event.
+pub(super) fn parse_log_entry(text: &[u8], events: &mut impl Extend<AuditEvent>) -> u64 {
     match parse(text) {
         Ok(parsed) => {
             events.extend(parsed.events);
             parsed.invalid
         }
         Err(error) => {
-            warn!(%error, "skipped invalid part of audit log");
+            warn!(%error, "skipped invalid audit log entry");
             1
         }
     }
 }
 
-fn add_event(value: Json, parsed: &mut Parsed) {
+fn add_event(value: Json, parsed: &mut ParsedEvents) {
     match stage_time(&value) {
         Some(time) => parsed.events.push(AuditEvent {
             number: 0,
@@ -99,7 +101,7 @@ fn add_event(value: Json, parsed: &mut Parsed) {
     }
 }
 
-/// The time when the request reached the audit stage that this event reports.
+/// Returns the time when the request reached the audit stage that this event reports.
 fn stage_time(event: &Json) -> Option<Timestamp> {
     let time: jiff::Timestamp = event.get("stageTimestamp")?.as_str()?.parse().ok()?;
     u64::try_from(time.as_nanosecond()).ok().map(Timestamp)

@@ -1,9 +1,9 @@
-//! Splits a stream of lines into JSON texts.
+//! Splits a stream of lines into JSON documents.
 
 use super::parse::BODY_BYTES_MAX;
 
-/// Collects lines into JSON texts. A text ends with the first line in which all brackets are
-/// closed, so that JSON that is formatted over several lines stays together.
+/// Buffers lines until all brackets are closed, so that a pretty-printed JSON document stays in one
+/// piece.
 #[derive(Debug, Default)]
 pub(super) struct Splitter {
     text: Vec<u8>,
@@ -13,12 +13,12 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
-    /// Adds a line. Returns the collected JSON text if this line closes its last bracket.
+    /// Adds a line. Returns the buffered document if this line completes it.
     pub(super) fn push(&mut self, line: &[u8]) -> Option<Vec<u8>> {
         self.text.extend_from_slice(line);
         line.iter().for_each(|byte| self.scan(*byte));
 
-        // The size limit bounds the memory if brackets are never closed.
+        // The size limit bounds memory use if the brackets are never closed.
         let is_closed = self.depth == 0 && !self.in_string;
         if is_closed || self.text.len() > BODY_BYTES_MAX {
             self.finish()

@@ -1,4 +1,4 @@
-//! Follows an audit log that is being written, also across rotation.
+//! Tails an audit log across rotations.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
@@ -10,30 +10,30 @@ use tiercel_detection::event::AuditEvent;
 use tracing::{info, warn};
 
 use super::metrics::count_invalid;
-use super::parse::parse_logged;
+use super::parse::parse_log_entry;
 use super::split::Splitter;
 use super::webhook::AuditSink;
 
 /// Delay before the next read if the last one returned no events.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Largest batch. The file itself is the queue for further events.
+/// Maximum batch size. The file itself acts as the queue for any backlog.
 const BATCH_EVENTS_MAX: usize = 256;
 
-/// Sends the events of a log file to the sink until the runtime stops. The file may be created
-/// later.
-pub fn tail(path: PathBuf, reads_old_events: bool, sink: AuditSink) {
+/// Streams events from a log file to `sink` until the runtime stops. The file doesn't have to exist
+/// yet.
+pub fn tail(path: PathBuf, read_from_start: bool, sink: AuditSink) {
     actix_rt::spawn(async move {
-        let at_end = !reads_old_events;
+        let at_end = !read_from_start;
         let mut tail = Tail::new(path, at_end);
         loop {
-            // Reading blocks, so the reader moves to another thread and comes back with the events.
-            let reading = tokio::task::spawn_blocking(move || {
+            // Reads block, so move the reader to the blocking pool and take it back afterward.
+            let read_task = tokio::task::spawn_blocking(move || {
                 let events = tail.read();
                 (tail, events)
             });
-            // A blocking task fails only while the runtime shuts down.
-            let Ok((returned_tail, result)) = reading.await else {
+            // The task can only fail during runtime shutdown.
+            let Ok((returned_tail, result)) = read_task.await else {
                 return;
             };
             tail = returned_tail;
@@ -59,14 +59,14 @@ pub fn tail(path: PathBuf, reads_old_events: bool, sink: AuditSink) {
     });
 }
 
-/// Reads a log file from a position onwards.
+/// An incremental log file reader.
 #[derive(Debug)]
 pub(super) struct Tail {
     path: PathBuf,
     file: Option<BufReader<File>>,
     inode: u64,
     position: u64,
-    /// The last line while it is incomplete.
+    /// The partial line read so far.
     line: Vec<u8>,
     splitter: Splitter,
 }
@@ -107,19 +107,17 @@ impl Tail {
             let count = file.read_until(b'\n', &mut self.line)?;
             self.position += count as u64;
             if !self.line.ends_with(b"\n") {
-                // The line is incomplete, or the end of the file is reached. A rotated file is
-                // closed only at its end; the next call opens the new file.
+                // We hit EOF, possibly mid-line. Close a rotated file only once it is fully read;
+                // the next call opens its replacement.
                 if count == 0 && self.is_replaced() {
                     self.file = None;
                 }
                 return Ok(events);
             }
 
-            // An event can span several lines, so the splitter returns a text only when it is
-            // complete. `parse_logged` appends its events, and returns the number of invalid ones.
             let line = std::mem::take(&mut self.line);
             if let Some(text) = self.splitter.push(&line) {
-                count_invalid(parse_logged(&text, &mut events));
+                count_invalid(parse_log_entry(&text, &mut events));
             }
         }
         Ok(events)
@@ -139,9 +137,9 @@ impl Tail {
         Ok(())
     }
 
-    /// Returns whether the path names another file now, or the file was truncated.
+    /// Returns whether the file was rotated or truncated.
     fn is_replaced(&self) -> bool {
         std::fs::metadata(Path::new(&self.path))
-            .is_ok_and(|now| now.ino() != self.inode || now.len() < self.position)
+            .is_ok_and(|metadata| metadata.ino() != self.inode || metadata.len() < self.position)
     }
 }

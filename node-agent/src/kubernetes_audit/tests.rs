@@ -1,4 +1,4 @@
-//! Requests and log files in the formats of an API server.
+//! Tests for audit event parsing, log files and the webhook.
 
 use std::io::Write as _;
 use std::sync::Mutex;
@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use super::tail::Tail;
 use super::*;
 
-fn event(id: &str) -> String {
+fn event_json(id: &str) -> String {
     format!(
         r#"{{"kind":"Event","apiVersion":"audit.k8s.io/v1","auditID":"{id}","verb":"get","stageTimestamp":"2026-03-01T10:00:00.5Z"}}"#
     )
@@ -20,20 +20,21 @@ fn ids(events: &[tiercel_detection::event::AuditEvent]) -> Vec<&str> {
 }
 
 #[test]
-fn events_lists_and_arrays_are_read() {
-    // Each case has a JSON text and the IDs of the events in it. No case has an invalid event.
-    // `event` returns the JSON of an audit event with the given ID.
+fn parses_events_lists_and_arrays() {
     for (text, expected) in [
-        (event("a"), vec!["a"]),
+        (event_json("a"), vec!["a"]),
         (
             format!(
                 r#"{{"kind":"EventList","items":[{},{}]}}"#,
-                event("a"),
-                event("b")
+                event_json("a"),
+                event_json("b")
             ),
             vec!["a", "b"],
         ),
-        (format!("[{},[{}]]", event("a"), event("b")), vec!["a", "b"]),
+        (
+            format!("[{},[{}]]", event_json("a"), event_json("b")),
+            vec!["a", "b"],
+        ),
         (r#"{"kind":"EventList","items":null}"#.to_owned(), vec![]),
     ] {
         let parsed = parse(text.as_bytes()).unwrap();
@@ -44,9 +45,9 @@ fn events_lists_and_arrays_are_read() {
         );
     }
 
-    // The timestamp of `event`, 2026-03-01T10:00:00.5Z, is converted to nanoseconds since 1970.
+    // 2026-03-01T10:00:00.5Z in nanoseconds since the epoch.
     assert_eq!(
-        parse(event("a").as_bytes()).unwrap().events[0].time.0,
+        parse(event_json("a").as_bytes()).unwrap().events[0].time.0,
         1_772_359_200_500_000_000
     );
 }
@@ -54,14 +55,14 @@ fn events_lists_and_arrays_are_read() {
 #[test]
 fn deeply_nested_object_does_not_hide_other_events() {
     let deep = format!("{}1{}", r#"{"spec":"#.repeat(200), "}".repeat(200));
-    let create = event("a").replace(
+    let create = event_json("a").replace(
         r#""verb":"get""#,
         &format!(r#""verb":"create","requestObject":{deep}"#),
     );
     let parsed = parse(
         format!(
             r#"{{"kind":"EventList","items":[{create},{}]}}"#,
-            event("b")
+            event_json("b")
         )
         .as_bytes(),
     )
@@ -80,36 +81,35 @@ fn invalid_events_are_detected() {
         "[7]",
     ] {
         assert!(
-            matches!(parse(text.as_bytes()), Err(NotAudit::Kind)),
+            matches!(parse(text.as_bytes()), Err(ParseError::UnexpectedKind)),
             "{text}"
         );
     }
-    assert!(matches!(parse(b"{"), Err(NotAudit::Json(_))));
+    assert!(matches!(parse(b"{"), Err(ParseError::Json(_))));
     let without_time =
         r#"{"kind":"EventList","items":[{"auditID":"a"},{"auditID":"b","stageTimestamp":"noon"}]}"#;
     assert_eq!(parse(without_time.as_bytes()).unwrap().invalid, 2);
 }
 
 #[test]
-fn log_files_may_hold_compact_and_formatted_events() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+fn reads_compact_and_pretty_printed_events() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
 
-    // `event` returns one line of JSON with the given ID. The third event has several lines. The
-    // braces and the quote in its ID must not end it early.
+    // The third event spans several lines. The braces and quote in its ID must not confuse the
+    // splitter.
     let pretty = serde_json::to_string_pretty(
-        &serde_json::from_str::<serde_json::Value>(&event("c}\\\"{")).unwrap(),
+        &serde_json::from_str::<serde_json::Value>(&event_json("c}\\\"{")).unwrap(),
     );
     let text = format!(
         "{}\nnot json\n\n{}\n{}",
-        event("a"),
-        event("b"),
+        event_json("a"),
+        event_json("b"),
         pretty.unwrap()
     );
     std::fs::write(&path, text).unwrap();
     assert!(is_audit_log(&path).unwrap());
 
-    // All three events are read and numbered, and the line `not json` counts as invalid.
     let mut file = AuditFile::open(&path).unwrap();
     let mut events = Vec::new();
     while let Some(event) = file.next_event().unwrap() {
@@ -120,16 +120,15 @@ fn log_files_may_hold_compact_and_formatted_events() {
         events.iter().map(|event| event.number).collect::<Vec<_>>(),
         [1, 2, 3]
     );
-    assert_eq!(file.invalid(), 1);
+    assert_eq!(file.invalid_count(), 1);
 }
 
 #[test]
 fn tail_continues_after_rotation() {
-    // `event` returns one line of JSON with the given ID. The tail starts at the end of the file,
-    // so it does not return the event `old`.
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
-    std::fs::write(&path, format!("{}\n", event("old"))).unwrap();
+    // Tailing starts at the end of the file, which skips the `old` event.
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    std::fs::write(&path, format!("{}\n", event_json("old"))).unwrap();
     let at_end = true;
     let mut tail = Tail::new(path.clone(), at_end);
     let mut log = std::fs::OpenOptions::new()
@@ -138,19 +137,19 @@ fn tail_continues_after_rotation() {
         .unwrap();
     assert!(tail.read().unwrap().is_empty());
 
-    // An event that is written in two parts is returned when its line is complete.
-    let (first, second) = (event("a"), event("b"));
+    // A partially written event is held back until its line is complete.
+    let (first, second) = (event_json("a"), event_json("b"));
     write!(log, "{first}\n{}", &second[..20]).unwrap();
     assert_eq!(ids(&tail.read().unwrap()), ["a"]);
     writeln!(log, "{}", &second[20..]).unwrap();
     assert_eq!(ids(&tail.read().unwrap()), ["b"]);
 
-    // The renamed file is still read until a new file has the path.
-    std::fs::rename(&path, folder.path().join("audit-1.log")).unwrap();
-    writeln!(log, "{}", event("c")).unwrap();
+    // The rotated file is followed until its replacement appears.
+    std::fs::rename(&path, dir.path().join("audit-1.log")).unwrap();
+    writeln!(log, "{}", event_json("c")).unwrap();
     assert_eq!(ids(&tail.read().unwrap()), ["c"]);
     assert!(tail.read().unwrap().is_empty());
-    std::fs::write(&path, format!("{}\n", event("d"))).unwrap();
+    std::fs::write(&path, format!("{}\n", event_json("d"))).unwrap();
     assert!(
         tail.read().unwrap().is_empty(),
         "this read detects the rotation"
@@ -162,7 +161,7 @@ fn tail_continues_after_rotation() {
 /// overloaded.
 #[actix::test]
 async fn webhook_replies_like_the_falco_plugin() {
-    // The sink records the IDs of all events, and is overloaded by the event `too much`.
+    // The sink records every event ID and reports an overload for the `too much` event.
     let received: std::sync::Arc<Mutex<Vec<String>>> = std::sync::Arc::default();
     let sink_events = std::sync::Arc::clone(&received);
     let sink: AuditSink = std::sync::Arc::new(move |events| {
@@ -183,10 +182,10 @@ async fn webhook_replies_like_the_falco_plugin() {
     drop(rustls::crypto::ring::default_provider().install_default());
     let client = reqwest::Client::new();
     let url = format!("http://{}/k8s-audit", webhook.address);
-    let send = |kind: &'static str, body: String| {
+    let send = |content_type: &'static str, body: String| {
         client
             .post(&url)
-            .header("Content-Type", kind)
+            .header("Content-Type", content_type)
             .body(body)
             .send()
     };
@@ -194,20 +193,23 @@ async fn webhook_replies_like_the_falco_plugin() {
     // A list of events and a single event are accepted.
     let list = format!(
         r#"{{"kind":"EventList","items":[{},{}]}}"#,
-        event("a"),
-        event("b")
+        event_json("a"),
+        event_json("b")
     );
     assert_eq!(send("application/json", list).await.unwrap().status(), 200);
     assert_eq!(
-        send("application/json; charset=utf-8", event("c"))
+        send("application/json; charset=utf-8", event_json("c"))
             .await
             .unwrap()
             .status(),
         200
     );
 
-    // Another content type, invalid JSON, too large a body and another method are rejected.
-    assert_eq!(send("text/plain", event("x")).await.unwrap().status(), 415);
+    // A wrong content type, invalid JSON, an oversized body and a wrong method are all rejected.
+    assert_eq!(
+        send("text/plain", event_json("x")).await.unwrap().status(),
+        415
+    );
     assert_eq!(
         send("application/json", "{".to_owned())
             .await
@@ -225,11 +227,13 @@ async fn webhook_replies_like_the_falco_plugin() {
     assert_eq!(client.get(&url).send().await.unwrap().status(), 405);
 
     // An overloaded agent asks the client to try again in one second.
-    let rejected = send("application/json", event("too much")).await.unwrap();
+    let response = send("application/json", event_json("too much"))
+        .await
+        .unwrap();
     assert_eq!(
         (
-            rejected.status().as_u16(),
-            rejected.headers()["Retry-After"].to_str().unwrap()
+            response.status().as_u16(),
+            response.headers()["Retry-After"].to_str().unwrap()
         ),
         (429, "1")
     );

@@ -1,8 +1,8 @@
-//! Receives audit events from the webhook backend of API servers.
+//! Receives audit events from the API server's webhook backend.
 //!
-//! Overflow policy: a request is answered after its batch was evaluated. While [`BATCHES_MAX`]
-//! batches are pending, further requests are rejected with status 429 and counted; API servers
-//! retry them.
+//! Overflow policy: the response is sent only after the batch is evaluated. While [`BATCHES_MAX`]
+//! batches are in flight, additional requests are counted and rejected with status 429, which the
+//! API server retries.
 
 use std::fmt;
 use std::future::Future;
@@ -38,31 +38,30 @@ const THREADS: usize = 1;
 /// A cluster has a few API servers with a few connections each.
 const CONNECTIONS_MAX: usize = 64;
 
-/// The limit for batches that wait for their evaluation.
+/// Maximum number of batches awaiting evaluation.
 const BATCHES_MAX: usize = 4;
 
 const LIMITS: Limits = Limits {
     protocol: Protocol::Http {
-        cancels_requests: false,
+        cancel_on_disconnect: false,
     },
     anonymous_connections_max: CONNECTIONS_MAX,
     connections_per_certificate_max: CONNECTIONS_MAX,
     streams_max: 1,
     headers_bytes_max: 32 << 10,
-    // API servers give up after this time by default.
+    // Matches the API server's default timeout.
     body_timeout: Duration::from_secs(30),
-    // The bodies of pending batches count against this limit. One more body must fit, so that its
-    // request can be read and rejected with status 429.
+    // Pending batches count against this limit. Leave room for one more body so that its request
+    // can be read and rejected with status 429.
     buffered_bytes_max: (BATCHES_MAX + 1) * BODY_BYTES_MAX,
 };
 
-/// Value of `Retry-After`, in seconds.
-const RETRY_SECONDS: &str = "1";
+const RETRY_AFTER_SECONDS: &str = "1";
 
-/// Completes when the batch was evaluated.
+/// Resolves once the batch has been evaluated.
 pub type SinkFuture = Pin<Box<dyn Future<Output = Result<(), Overloaded>> + Send>>;
 
-/// Receives the events of a batch.
+/// A consumer of audit event batches.
 pub type AuditSink = Arc<dyn Fn(Vec<AuditEvent>) -> SinkFuture + Send + Sync>;
 
 /// The detection stage is overloaded or has stopped.
@@ -85,7 +84,7 @@ impl fmt::Debug for Webhook {
 }
 
 impl Webhook {
-    /// Stops the server after the pending batches were evaluated.
+    /// Stops the server after draining the pending batches.
     pub async fn stop(&self) {
         self.server.stop().await;
     }
@@ -97,7 +96,7 @@ struct WebhookState {
     capacity: Semaphore,
 }
 
-/// Serves the webhook at a path, with TLS if it is configured.
+/// Serves the webhook at `path`, over TLS if configured.
 ///
 /// # Errors
 /// When the address cannot be bound.
@@ -111,9 +110,9 @@ pub fn serve(
         .with_context(|| format!("failed to listen for audit events on {listen}"))?;
     let address = listener
         .local_addr()
-        .context("failed to read the address of the audit webhook")?;
+        .context("failed to get the audit webhook's local address")?;
     if tls.is_none() && !address.ip().is_loopback() {
-        warn!(%address, "audit webhook listens without TLS: any host that can connect can send events");
+        warn!(%address, "audit webhook is listening without TLS: any host that can reach it can inject events");
     }
 
     let state = Arc::new(WebhookState {
@@ -121,7 +120,7 @@ pub fn serve(
         sink,
         capacity: Semaphore::new(BATCHES_MAX),
     });
-    // The path is compared by the handler, because the router would read `{` in it as a pattern.
+    // Match the path in the handler, because the router would treat `{` as the start of a pattern.
     let router = axum::Router::new()
         .fallback(post(receive))
         .with_state(state);
@@ -140,7 +139,7 @@ pub fn serve(
     Ok(Webhook { address, server })
 }
 
-/// Evaluates the batch in a request, and responds when that is done.
+/// Handles one request, responding once its batch has been evaluated.
 async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: Body) -> Response {
     if request.uri.path() != state.path {
         return StatusCode::NOT_FOUND.into_response();
@@ -155,7 +154,7 @@ async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: B
         Err(error) => return reject_body(&error),
     };
 
-    // The permit is taken only now, so that clients with slow bodies cannot hold all permits.
+    // Acquire the permit after reading the body, so that slow clients can't exhaust the permits.
     let Ok(_permit) = state.capacity.try_acquire() else {
         return reject_as_busy();
     };
@@ -169,7 +168,7 @@ async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: B
     };
     count_invalid(parsed.invalid);
 
-    // The parsed events have copies of all texts, so the body is freed before the evaluation.
+    // The parsed events own their strings, so free the body before waiting for evaluation.
     drop(body);
     match (state.sink)(parsed.events).await {
         Ok(()) => StatusCode::OK.into_response(),
@@ -195,7 +194,7 @@ fn reject_body(error: &BodyError) -> Response {
 }
 
 fn reject_as_busy() -> Response {
-    let headers = [(RETRY_AFTER, RETRY_SECONDS)];
+    let headers = [(RETRY_AFTER, RETRY_AFTER_SECONDS)];
     reject("busy", (StatusCode::TOO_MANY_REQUESTS, headers))
 }
 

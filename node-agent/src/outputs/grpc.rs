@@ -1,8 +1,8 @@
-//! Falco's gRPC API, for falco-exporter and other clients of Falco.
+//! Falco's gRPC API, for falco-exporter and other Falco clients.
 //!
-//! Each client gets all alerts while it is connected. Alerts that no client has read are kept for
-//! the next client, so that a client misses nothing when it restarts. A client that reads too
-//! slowly loses the oldest alerts, and the lost alerts are counted.
+//! Every connected client receives every alert. Alerts that no client has read are buffered for the
+//! next one, so a client can restart without missing any. If a client falls behind, its oldest
+//! alerts are dropped and counted.
 
 use std::fs;
 use std::os::unix::fs::FileTypeExt as _;
@@ -33,15 +33,15 @@ use super::stats::OutputStats;
 use crate::config::GrpcOutput;
 use crate::exporter::REJECTIONS;
 
-/// Limit for the alerts that a client has not read yet. They need about 4 MB, and cover one minute
-/// of a busy node while the client restarts.
+/// Maximum number of unread alerts. A full queue uses about 4 MB and covers a one-minute client
+/// restart on a busy node.
 const QUEUE_ALERTS_MAX: usize = 4_096;
 
-/// Limit for the clients. It is more than any node needs, and bounds the cost of a faulty program
-/// that keeps connecting.
+/// Maximum number of clients. More than any node needs, but it bounds the cost of a buggy client
+/// that keeps opening connections.
 const CLIENTS_MAX: usize = 32;
 
-/// Limit for a request. All requests of the API are empty today, so this is room for future fields.
+/// Maximum request size. All requests are currently empty, so this is headroom for future fields.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
 
 const LIMITS: Limits = Limits {
@@ -56,22 +56,22 @@ const LIMITS: Limits = Limits {
     buffered_bytes_max: 16 << 20,
 };
 
-/// How often a socket that cannot be opened is tried again.
+/// Delay between attempts to open the socket.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long clients may take to read the last alerts when the agent stops.
+/// How long clients have to read the remaining alerts at shutdown.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The sending end of the queue. When it is dropped, clients get the remaining alerts, and the
-/// server stops.
+/// The sending half of the queue. Dropping it flushes the remaining alerts to clients and stops the
+/// server.
 pub(super) struct Grpc {
     queue: broadcast::Sender<Arc<outputs::Response>>,
-    _running: DropGuard,
+    _stop_guard: DropGuard,
 }
 
 impl Grpc {
-    /// Starts the server and adds its thread to `threads`. That thread retries a socket that cannot
-    /// be opened yet.
+    /// Starts the server and adds its thread to `threads`. If the socket can't be opened yet, the
+    /// thread keeps retrying.
     pub(super) fn start(
         config: &GrpcOutput,
         mut stats: OutputStats,
@@ -83,19 +83,19 @@ impl Grpc {
             stats: stats.clone(),
         };
         let stop = CancellationToken::new();
-        let opener = Opener {
+        let factory = ServerFactory {
             config: config.clone(),
             alerts,
             stop: stop.clone(),
         };
 
-        // The first attempt is made here, so that an invalid certificate stops the agent.
+        // Make the first attempt synchronously, so that an invalid certificate fails startup.
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let first_attempt = {
             let _entered = runtime.enter();
-            opener.open()
+            factory.open()
         };
-        // An I/O error, such as a port that is in use, can go away, so it is retried.
+        // I/O errors, such as a port in use, may be transient and are retried.
         let mut attempt = match first_attempt {
             Err(error) if !error.is::<std::io::Error>() => return Err(error),
             attempt => attempt,
@@ -106,17 +106,16 @@ impl Grpc {
             loop {
                 match attempt {
                     Ok(server) => {
-                        stats.recovered();
+                        stats.mark_recovered();
                         return server.await;
                     }
                     Err(error) => stats.log_failure(&format_args!("{error:#}")),
                 }
                 sleep(RETRY_INTERVAL).await;
-                attempt = opener.open();
+                attempt = factory.open();
             }
         };
 
-        // After the stop, clients get `FINISH_TIMEOUT` to read the last alerts.
         let finish_timeout = async move {
             stopping.cancelled().await;
             sleep(FINISH_TIMEOUT).await;
@@ -132,26 +131,26 @@ impl Grpc {
         threads.push(thread.spawn(move || runtime.block_on(task))?);
         Ok(Self {
             queue,
-            _running: stop.drop_guard(),
+            _stop_guard: stop.drop_guard(),
         })
     }
 
     pub(super) fn write(&self, alert: &Alert) {
-        // Sending fails only after the server has failed, and that failure was already logged.
-        _ = self.queue.send(Arc::new(message(alert)));
+        // This only fails if the server has failed, which was already logged.
+        _ = self.queue.send(Arc::new(to_response(alert)));
     }
 }
 
-/// What is needed for each attempt to open the socket.
-struct Opener {
+/// The state reused across attempts to open the socket.
+struct ServerFactory {
     config: GrpcOutput,
     alerts: AlertService,
     stop: CancellationToken,
 }
 
-impl Opener {
-    /// Opens the socket. The returned future accepts clients until `stop` is cancelled, and then
-    /// waits for their streams.
+impl ServerFactory {
+    /// Opens the socket. The returned future accepts clients until `stop` is canceled, then waits
+    /// for their streams to finish.
     fn open(&self) -> anyhow::Result<impl Future<Output = ()> + use<>> {
         let alerts = outputs::service_server::ServiceServer::new(self.alerts.clone())
             .max_decoding_message_size(REQUEST_BYTES_MAX);
@@ -175,18 +174,18 @@ impl Opener {
     }
 }
 
-/// Creates the socket. Only its owner can connect, unless the umask of the agent is unusual.
+/// Binds the socket. With a typical umask, only its owner can connect.
 fn listen(path: &Path) -> anyhow::Result<UnixListener> {
     if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory).context("failed to create the directory of the socket")?;
+        fs::create_dir_all(directory).context("failed to create socket directory")?;
     }
     if fs::symlink_metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket()) {
-        fs::remove_file(path).context("failed to remove the socket of the previous run")?;
+        fs::remove_file(path).context("failed to remove stale socket")?;
     }
     Ok(UnixListener::bind(path)?)
 }
 
-/// The unread alerts, from which each client starts.
+/// Holds unread alerts while no client is connected.
 struct Queue {
     unread: broadcast::Receiver<Arc<outputs::Response>>,
     clients: usize,
@@ -194,18 +193,18 @@ struct Queue {
 
 impl Queue {
     /// Adds a client and returns its receiver, or `None` if there are too many clients. The first
-    /// client gets the unread alerts; further clients get only new alerts.
+    /// client gets the backlog; additional clients get only new alerts.
     fn connect(&mut self) -> Option<broadcast::Receiver<Arc<outputs::Response>>> {
         if self.clients == CLIENTS_MAX {
             return None;
         }
         self.clients += 1;
 
-        let only_new = self.unread.resubscribe();
+        let new_receiver = self.unread.resubscribe();
         if self.clients == 1 {
-            Some(std::mem::replace(&mut self.unread, only_new))
+            Some(std::mem::replace(&mut self.unread, new_receiver))
         } else {
-            Some(only_new)
+            Some(new_receiver)
         }
     }
 
@@ -224,15 +223,15 @@ struct AlertService {
     stats: OutputStats,
 }
 
-type Alerts = ReceiverStream<Result<outputs::Response, Status>>;
+type AlertStream = ReceiverStream<Result<outputs::Response, Status>>;
 
 impl AlertService {
-    /// Starts a task that sends alerts to a client until the client's stream of `requests` ends.
-    /// Without such a stream, the task sends only the alerts that are already in the queue.
+    /// Spawns a task that streams alerts to a client until it closes `requests`. If `requests` is
+    /// `None`, only the alerts already queued are sent.
     fn send(
         &self,
         requests: Option<Streaming<outputs::Request>>,
-    ) -> Result<Response<Alerts>, Status> {
+    ) -> Result<Response<AlertStream>, Status> {
         let queue = Arc::clone(&self.queue);
         let unread = queue.lock().connect();
         let mut unread = unread.ok_or_else(|| Status::resource_exhausted("too many clients"))?;
@@ -247,39 +246,39 @@ impl AlertService {
     }
 }
 
-/// Sends the alerts of the queue to a subscribed client, until the client or the queue ends.
+/// Forwards queued alerts until the client disconnects or the queue is closed.
 async fn send_all(
     unread: &mut broadcast::Receiver<Arc<outputs::Response>>,
     mut requests: Option<Streaming<outputs::Request>>,
     client: &mpsc::Sender<Result<outputs::Response, Status>>,
     stats: &mut OutputStats,
 ) {
-    // An alert leaves the queue only if the client can take it.
+    // Reserve capacity first, so an alert is dequeued only when the client can accept it.
     while let Ok(slot) = client.reserve().await {
         tokio::select! {
             biased;
             alert = unread.recv() => match alert {
                 Ok(alert) => {
                     slot.send(Ok(Arc::unwrap_or_clone(alert)));
-                    stats.written();
+                    stats.record_success();
                 }
                 Err(RecvError::Lagged(dropped)) => {
-                    // `failed` counts the last of the dropped alerts, and logs the reason.
+                    // Start at 1, because the call after the loop counts the last drop.
                     for _ in 1..dropped {
                         stats.count_failed("queue_full");
                     }
-                    stats.failed("queue_full", &"a client reads too slowly");
+                    stats.record_failure("queue_full", &"client is reading too slowly");
                 }
                 Err(RecvError::Closed) => return,
             },
-            () = ended(&mut requests) => return,
+            () = wait_for_close(&mut requests) => return,
         }
     }
 }
 
-/// Waits until the client ends its stream of requests, or returns at once if there is no stream.
-/// The requests are empty and are ignored: alerts are sent without waiting for a request.
-async fn ended(requests: &mut Option<Streaming<outputs::Request>>) {
+/// Waits for the client to close its request stream, or returns immediately if there is no stream.
+/// The requests themselves are empty and ignored, since alerts are pushed.
+async fn wait_for_close(requests: &mut Option<Streaming<outputs::Request>>) {
     if let Some(requests) = requests {
         while let Ok(Some(_)) = requests.message().await {}
     }
@@ -287,17 +286,17 @@ async fn ended(requests: &mut Option<Streaming<outputs::Request>>) {
 
 #[tonic::async_trait]
 impl outputs::service_server::Service for AlertService {
-    type subStream = Alerts;
-    type getStream = Alerts;
+    type subStream = AlertStream;
+    type getStream = AlertStream;
 
     async fn sub(
         &self,
         requests: Request<Streaming<outputs::Request>>,
-    ) -> Result<Response<Alerts>, Status> {
+    ) -> Result<Response<AlertStream>, Status> {
         self.send(Some(requests.into_inner()))
     }
 
-    async fn get(&self, _: Request<outputs::Request>) -> Result<Response<Alerts>, Status> {
+    async fn get(&self, _: Request<outputs::Request>) -> Result<Response<AlertStream>, Status> {
         self.send(None)
     }
 }
@@ -310,8 +309,8 @@ impl version::service_server::Service for VersionService {
         &self,
         _: Request<version::Request>,
     ) -> Result<Response<version::Response>, Status> {
-        let [major, minor, patch] = numbers(env!("CARGO_PKG_VERSION"));
-        let [engine_major, engine_minor, engine_patch] = numbers(ENGINE_VERSION);
+        let [major, minor, patch] = parse_version(env!("CARGO_PKG_VERSION"));
+        let [engine_major, engine_minor, engine_patch] = parse_version(ENGINE_VERSION);
         Ok(Response::new(version::Response {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             major,
@@ -327,15 +326,15 @@ impl version::service_server::Service for VersionService {
     }
 }
 
-/// Returns major, minor and patch version.
-fn numbers(version: &str) -> [u32; 3] {
+/// Returns the major, minor and patch versions.
+fn parse_version(version: &str) -> [u32; 3] {
     let mut numbers = version
         .split(['.', '-'])
         .map(|part| part.parse().unwrap_or_default());
     std::array::from_fn(|_| numbers.next().unwrap_or_default())
 }
 
-fn message(alert: &Alert) -> outputs::Response {
+fn to_response(alert: &Alert) -> outputs::Response {
     let source = match &*alert.source {
         "syscall" => schema::Source::Syscall,
         "k8s_audit" => schema::Source::K8sAudit,
@@ -368,17 +367,17 @@ mod tests {
     use super::*;
 
     fn service() -> (Grpc, AlertService, OutputCounters) {
-        let counters = OutputCounters::of_all_alerts();
+        let counters = OutputCounters::for_all_alerts();
         let (queue, unread) = broadcast::channel(QUEUE_ALERTS_MAX);
-        let queue_of_clients = Arc::new(Mutex::new(Queue { unread, clients: 0 }));
+        let client_queue = Arc::new(Mutex::new(Queue { unread, clients: 0 }));
         let service = AlertService {
-            queue: queue_of_clients,
+            queue: client_queue,
             stats: OutputStats::new(&counters, "grpc", "test"),
         };
         (
             Grpc {
                 queue,
-                _running: CancellationToken::new().drop_guard(),
+                _stop_guard: CancellationToken::new().drop_guard(),
             },
             service,
             counters,

@@ -1,4 +1,4 @@
-//! An HTTP server that receives each alert as a POST request.
+//! The HTTP output, which sends each alert as a POST request.
 
 use anyhow::Context as _;
 use tiercel_http_client::HttpClient;
@@ -7,7 +7,7 @@ use tiercel_http_client::header::CONTENT_TYPE;
 use super::worker::{Failure, LineWriter};
 use crate::config::{Format, HttpOutput};
 
-/// Posts to one URL.
+/// Posts alerts to a single URL.
 pub(super) struct Http {
     client: HttpClient,
     content_type: &'static str,

@@ -10,12 +10,12 @@ use crate::config::Format;
 pub struct Style {
     /// Text or JSON.
     pub format: Format,
-    /// The keys of a JSON line.
+    /// The keys to include in JSON output.
     pub keys: JsonKeys,
 }
 
 impl Style {
-    /// Returns the line as Falco prints it, without the line end.
+    /// Formats an alert the way Falco does, without a trailing newline.
     pub fn line(&self, alert: &Alert) -> String {
         match self.format {
             Format::Text => escape_controls(&alert.output),
@@ -24,7 +24,7 @@ impl Style {
     }
 }
 
-/// Returns the line as Falco prints it with its default keys, without the line end.
+/// Formats an alert with Falco's default keys, without a trailing newline.
 pub fn line(alert: &Alert, format: Format) -> String {
     Style {
         format,

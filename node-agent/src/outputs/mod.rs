@@ -1,8 +1,7 @@
-//! Local outputs: alerts as lines on stdout, in a file, in the system log, to a program or to an
-//! HTTP server, and Falco's gRPC API.
+//! Local alert outputs: stdout, file, syslog, program, HTTP and Falco's gRPC API.
 //!
-//! Each output has its own thread and queue. An output that is not available is retried, and never
-//! holds up detection.
+//! Each output has its own thread and queue. An unavailable output is retried and never blocks
+//! detection.
 
 mod grpc;
 mod http;
@@ -38,18 +37,18 @@ use self::program::Program;
 use self::sink::{Lines, LogFile};
 use self::stats::{OutputCounters, OutputStats};
 use self::syslog::{Syslog, datagram};
-use self::worker::{DROPPED, Worker};
+use self::worker::{DROP_RULE, Worker};
 use crate::config::{Format, OutputsConfig};
 
-const FILE_REMOVED: &str = "Tiercel internal: output file removed";
+const FILE_REMOVED_RULE: &str = "Tiercel internal: output file removed";
 
-/// Shortest time between two reports of dropped alerts.
+/// Minimum interval between reports of dropped alerts.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How often [`Outputs::finish`] checks whether the threads have finished.
 const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The local outputs of the agent.
+/// The agent's local outputs.
 pub struct Outputs {
     workers: Vec<Worker>,
     grpc: Vec<Grpc>,
@@ -73,21 +72,21 @@ impl Outputs {
     /// # Errors
     /// If a certificate is invalid, or a thread cannot be started.
     pub fn start(config: &OutputsConfig) -> anyhow::Result<Self> {
-        Self::start_with(config, OutputCounters::of_all_alerts())
+        Self::start_with(config, OutputCounters::for_all_alerts())
     }
 
     /// Starts the fallback output, which has its own counters.
     ///
     /// # Errors
-    /// As [`Outputs::start`].
+    /// Same as [`Outputs::start`].
     pub fn start_fallback(config: &OutputsConfig) -> anyhow::Result<Self> {
-        Self::start_with(config, OutputCounters::of_fallback())
+        Self::start_with(config, OutputCounters::for_fallback())
     }
 
     fn start_with(config: &OutputsConfig, counters: OutputCounters) -> anyhow::Result<Self> {
         let mut threads = Vec::new();
-        let (removed, removals) = sync_channel(1);
-        let workers = start_workers(config, &counters, removed, &mut threads)?;
+        let (removals_tx, removals) = sync_channel(1);
+        let workers = start_workers(config, &counters, removals_tx, &mut threads)?;
 
         let mut grpc = Vec::new();
         for listener in &config.grpc {
@@ -107,7 +106,7 @@ impl Outputs {
         })
     }
 
-    /// Queues alerts without blocking. Alerts that find a queue full are dropped and counted.
+    /// Queues alerts without blocking. Alerts that overflow a queue are dropped and counted.
     pub fn try_send(&self, alerts: &[Alert]) {
         for alert in alerts {
             self.grpc.iter().for_each(|grpc| grpc.write(alert));
@@ -120,18 +119,17 @@ impl Outputs {
         }
     }
 
-    /// Queues an alert and blocks while a queue is full, for sources that can wait. These alerts
-    /// keep their order.
+    /// Queues an alert, blocking while a queue is full. Preserves alert order. Intended for sources
+    /// that tolerate backpressure.
     pub fn send(&self, alert: Alert) {
         self.grpc.iter().for_each(|grpc| grpc.write(&alert));
         let alert = Arc::new(alert);
         self.workers.iter().for_each(|worker| worker.send(&alert));
     }
 
-    /// Returns internal alerts about outputs that have dropped alerts, and about a removed output
-    /// file. Must be called about once per second.
+    /// Returns internal alerts for outputs that dropped alerts or whose file was removed. Must be
+    /// called about once per second.
     pub fn tick(&mut self, now: Instant, context: &OutputContext) -> Vec<Alert> {
-        // Drops are reported at most once in `REPORT_INTERVAL`.
         let mut alerts = Vec::new();
         if now >= self.next_report_at {
             let dropped = self.workers.iter().filter_map(Worker::take_dropped);
@@ -143,12 +141,13 @@ impl Outputs {
 
         if let Ok(path) = self.removals.try_recv() {
             let message = format!(
-                "{FILE_REMOVED}. The alerts in it are lost; new alerts are written to a new file."
+                "{FILE_REMOVED_RULE}. The alerts it contained are lost. New alerts will be written to \
+                 a new file."
             );
             let fields = vec![text("fd.name", &path.to_string_lossy())];
             alerts.push(internal_alert::alert(
                 context,
-                FILE_REMOVED,
+                FILE_REMOVED_RULE,
                 Priority::Warning,
                 &message,
                 fields,
@@ -158,8 +157,8 @@ impl Outputs {
         alerts
     }
 
-    /// Writes the queued alerts and closes the outputs. Returns false if this was not finished by
-    /// the deadline: a stopped reader of stdout can block the last line forever.
+    /// Flushes and closes the outputs. Returns false if the deadline passes first, since a stalled
+    /// stdout reader can block a write forever.
     pub fn finish(&mut self, deadline: Instant) -> bool {
         self.workers.clear();
         self.grpc.clear();
@@ -192,23 +191,22 @@ impl FallbackOutput for Outputs {
     }
 }
 
-/// Starts the outputs that write lines, and adds their threads to `threads`.
+/// Starts the line-based outputs and adds their threads to `threads`.
 fn start_workers(
     config: &OutputsConfig,
     counters: &OutputCounters,
     removals: SyncSender<PathBuf>,
     threads: &mut Vec<JoinHandle<()>>,
 ) -> anyhow::Result<Vec<Worker>> {
-    // `lines(format)` returns a function that formats an alert as one line.
     let keys = config.json_keys;
-    let lines = |format: Format| move |alert: &Alert| Style { format, keys }.line(alert);
+    let formatter = |format: Format| move |alert: &Alert| Style { format, keys }.line(alert);
     let mut workers = Vec::new();
 
     if let Some(format) = config.stdout {
         let stats = OutputStats::new(counters, "stdout", "stdout");
         workers.push(Worker::start(
             Lines::stdout()?,
-            lines(format),
+            formatter(format),
             stats,
             threads,
         )?);
@@ -218,7 +216,7 @@ fn start_workers(
         let stats = OutputStats::new(counters, "file", file.path.display().to_string());
         workers.push(Worker::start(
             LogFile::new(&file.path, removals),
-            lines(file.format),
+            formatter(file.format),
             stats,
             threads,
         )?);
@@ -226,13 +224,18 @@ fn start_workers(
 
     if let Some(syslog) = &config.syslog {
         let stats = OutputStats::new(counters, "syslog", syslog.socket.display().to_string());
-        let line = lines(syslog.format);
-        let datagrams = move |alert: &Alert| {
-            datagram(alert, &line(alert), std::process::id(), &TimeZone::system())
+        let format_line = formatter(syslog.format);
+        let format_datagram = move |alert: &Alert| {
+            datagram(
+                alert,
+                &format_line(alert),
+                std::process::id(),
+                &TimeZone::system(),
+            )
         };
         workers.push(Worker::start(
             Syslog::new(&syslog.socket)?,
-            datagrams,
+            format_datagram,
             stats,
             threads,
         )?);
@@ -242,7 +245,7 @@ fn start_workers(
         let stats = OutputStats::new(counters, "program", &program.command);
         workers.push(Worker::start(
             Program::new(program),
-            lines(program.format),
+            formatter(program.format),
             stats,
             threads,
         )?);
@@ -251,7 +254,12 @@ fn start_workers(
     if let Some(http) = &config.http {
         let writer = Http::new(http)?;
         let stats = OutputStats::new(counters, "http", writer.target());
-        workers.push(Worker::start(writer, lines(http.format), stats, threads)?);
+        workers.push(Worker::start(
+            writer,
+            formatter(http.format),
+            stats,
+            threads,
+        )?);
     }
 
     Ok(workers)
@@ -259,12 +267,12 @@ fn start_workers(
 
 fn dropped_alert(output: &str, dropped: u64, context: &OutputContext) -> Alert {
     let message = format!(
-        "{DROPPED}. The output `{output}` is too slow or fails; other outputs are not affected."
+        "{DROP_RULE}. The `{output}` output is failing or too slow. Other outputs are not affected."
     );
     let fields = vec![text("output", output), number("n_drops", dropped)];
     internal_alert::alert(
         context,
-        DROPPED,
+        DROP_RULE,
         Priority::Error,
         &message,
         fields,

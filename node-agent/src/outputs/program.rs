@@ -1,5 +1,5 @@
-//! A program that reads alerts from its standard input: one process for each alert, or one process
-//! for all.
+//! The program output, which pipes alerts to a command's stdin. It uses either one process per
+//! alert or a single long-lived process.
 
 use std::io;
 use std::process::Stdio;
@@ -15,13 +15,13 @@ use tokio::time::timeout;
 use super::worker::{Failure, LineWriter};
 use crate::config::ProgramOutput;
 
-/// A command that is run with a shell, as in Falco.
+/// Runs the command through a shell, as Falco does.
 pub(super) struct Program {
     command: String,
     timeout: Duration,
     keep_alive: bool,
-    /// The running process, with `keep_alive`.
-    running: Option<Running>,
+    /// The long-lived process, if `keep_alive` is set.
+    running: Option<RunningProgram>,
 }
 
 impl Program {
@@ -43,11 +43,11 @@ impl Program {
     /// Starts a process for one line and waits until it exits.
     async fn run_once(&self, line: &str) -> Result<(), Failure> {
         let mut running = self.start()?;
-        let exited = timeout(self.timeout, async {
+        let run = timeout(self.timeout, async {
             running.write(line).await?;
             running.close().await
         });
-        match exited.await {
+        match run.await {
             Err(_) => Err(Failure::Permanent(anyhow!(
                 "program did not exit within {:?} and was killed",
                 self.timeout
@@ -57,8 +57,8 @@ impl Program {
         }
     }
 
-    /// Writes one line to the running process. A process that has exited or does not read is
-    /// replaced at the next attempt.
+    /// Writes one line to the long-lived process. If the process exited or stopped reading, the
+    /// next attempt restarts it.
     async fn write_to_running(&mut self, line: &str) -> Result<(), Failure> {
         let mut running = match self.running.take() {
             Some(running) => running,
@@ -66,7 +66,7 @@ impl Program {
         };
         match timeout(self.timeout, running.write(line)).await {
             Err(_) => Err(retryable(anyhow!(
-                "program read no input within {:?} and was killed",
+                "program did not read its input within {:?} and was killed",
                 self.timeout
             ))),
             Ok(Err(error)) => Err(retryable(error.context("failed to write to program"))),
@@ -77,7 +77,7 @@ impl Program {
         }
     }
 
-    fn start(&self) -> Result<Running, Failure> {
+    fn start(&self) -> Result<RunningProgram, Failure> {
         let child = Command::new("sh")
             .arg("-c")
             .arg(&self.command)
@@ -86,7 +86,7 @@ impl Program {
             .spawn()
             .context("failed to start program")
             .map_err(retryable)?;
-        Ok(Running { child })
+        Ok(RunningProgram { child })
     }
 }
 
@@ -118,12 +118,12 @@ impl LineWriter for Program {
     }
 }
 
-/// A process of the program. It is killed when this is dropped.
-struct Running {
+/// A child process that is killed on drop.
+struct RunningProgram {
     child: Child,
 }
 
-impl Running {
+impl RunningProgram {
     async fn write(&mut self, line: &str) -> anyhow::Result<()> {
         let input = self
             .child
@@ -135,7 +135,7 @@ impl Running {
         Ok(input.flush().await?)
     }
 
-    /// Closes the standard input and waits until the process exits.
+    /// Closes stdin and waits for the process to exit.
     async fn close(&mut self) -> anyhow::Result<()> {
         drop(self.child.stdin.take());
         let status = self.child.wait().await?;
@@ -147,12 +147,12 @@ impl Running {
     }
 }
 
-impl Drop for Running {
-    /// Kills the whole process group, because the shell may have started other processes. A child
-    /// that has already been waited for has no ID, and is left alone.
+impl Drop for RunningProgram {
+    /// Kills the whole process group, because the shell may have spawned other processes. This is a
+    /// no-op if the child was already reaped.
     fn drop(&mut self) {
         if let Some(id) = self.child.id().and_then(|id| i32::try_from(id).ok()) {
-            // Fails if the group has just exited.
+            // The group may have just exited.
             _ = killpg(Pid::from_raw(id), Signal::SIGKILL);
         }
     }

@@ -1,8 +1,8 @@
-//! The queue of one output, with a lane for each class of priorities, as in the spool.
+//! A per-output queue with one lane per priority class, like the spool.
 //!
-//! Alerts leave in their order while the output keeps up, and by priority when it does not.
-//! Overflow policy: a full lane rejects new alerts, so a flood displaces no alert of a higher
-//! class.
+//! Alerts are dequeued in FIFO order while the output keeps up, and by priority once it falls
+//! behind. Overflow policy: a full lane rejects new alerts, so a flood never displaces alerts in a
+//! higher class.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,25 +13,24 @@ use tiercel_alert::Alert;
 use tiercel_proto::Lane;
 use tokio::sync::Notify;
 
-/// The limit for the alerts in one lane: about 8 MB, which the outputs share. A busy node raises
-/// that many alerts in two minutes.
+/// Maximum number of alerts per lane. A full lane holds about 8 MB of alerts, which all outputs
+/// share, and covers two minutes on a busy node.
 pub(super) const LANE_ALERTS_MAX: usize = 8_192;
 
-/// After this time in the queue, an alert overtakes the alerts in less urgent lanes.
+/// How long an alert waits before it jumps ahead of lower-priority lanes.
 const OVERTAKE_AFTER: Duration = Duration::from_millis(100);
 
-/// An alert in the queue.
 #[derive(Debug)]
-pub(super) struct Queued {
+pub(super) struct QueuedAlert {
     pub(super) alert: Arc<Alert>,
     pub(super) lane: Lane,
-    /// When the first attempt to deliver the alert failed.
+    /// When the first delivery attempt failed.
     pub(super) failed_at: Option<Instant>,
-    number: u64,
-    at: Instant,
+    sequence: u64,
+    queued_at: Instant,
 }
 
-/// A queue with one reader.
+/// A single-consumer queue.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     state: Mutex<State>,
@@ -40,8 +39,8 @@ pub(super) struct Queue {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The lanes, the most urgent first.
-    lanes: [VecDeque<Queued>; Lane::ALL.len()],
+    /// Ordered from highest to lowest priority.
+    lanes: [VecDeque<QueuedAlert>; Lane::ALL.len()],
     pushed: u64,
     is_closed: bool,
 }
@@ -54,12 +53,12 @@ impl Queue {
             return false;
         }
         state.pushed += 1;
-        let queued = Queued {
+        let queued = QueuedAlert {
             alert: Arc::clone(alert),
             lane,
             failed_at: None,
-            number: state.pushed,
-            at: Instant::now(),
+            sequence: state.pushed,
+            queued_at: Instant::now(),
         };
         state.lane(lane).push_back(queued);
         self.changed.notify_one();
@@ -67,7 +66,7 @@ impl Queue {
     }
 
     /// Waits for the next alert. Returns `None` when the queue is closed and empty.
-    pub(super) async fn pop(&self) -> Option<Queued> {
+    pub(super) async fn pop(&self) -> Option<QueuedAlert> {
         loop {
             let is_closed = self.is_closed();
             let next = self.state.lock().pop(Instant::now());
@@ -79,11 +78,11 @@ impl Queue {
     }
 
     /// Returns an alert to the head of its lane.
-    pub(super) fn put_back(&self, queued: Queued) {
+    pub(super) fn requeue(&self, queued: QueuedAlert) {
         self.state.lock().lane(queued.lane).push_front(queued);
     }
 
-    /// Returns whether a more urgent lane has an alert.
+    /// Returns whether any higher-priority lane has alerts.
     pub(super) fn has_alerts_above(&self, lane: Lane) -> bool {
         self.state.lock().lanes[..lane.index()]
             .iter()
@@ -109,15 +108,15 @@ impl Queue {
 }
 
 impl State {
-    fn lane(&mut self, lane: Lane) -> &mut VecDeque<Queued> {
+    fn lane(&mut self, lane: Lane) -> &mut VecDeque<QueuedAlert> {
         &mut self.lanes[lane.number() as usize]
     }
 
-    /// Removes the next alert: the most urgent one that has waited too long, or else the oldest.
-    fn pop(&mut self, now: Instant) -> Option<Queued> {
+    /// Pops the highest-priority overdue alert, or the oldest alert if none is overdue.
+    fn pop(&mut self, now: Instant) -> Option<QueuedAlert> {
         let heads = || self.lanes.iter().filter_map(VecDeque::front);
-        let overdue = heads().find(|head| now >= head.at + OVERTAKE_AFTER);
-        let next = overdue.or_else(|| heads().min_by_key(|head| head.number))?;
+        let overdue = heads().find(|head| now >= head.queued_at + OVERTAKE_AFTER);
+        let next = overdue.or_else(|| heads().min_by_key(|head| head.sequence))?;
         let lane = next.lane;
         self.lane(lane).pop_front()
     }
@@ -142,7 +141,7 @@ mod tests {
                 assert!(queue.push(&Arc::new(alert("line")), lane));
             }
             let now = delay.map_or(start, |delay| Instant::now() + delay);
-            std::iter::from_fn(|| Some(queue.state.lock().pop(now)?.number)).collect::<Vec<_>>()
+            std::iter::from_fn(|| Some(queue.state.lock().pop(now)?.sequence)).collect::<Vec<_>>()
         };
         assert_eq!(order(None), [1, 2, 3, 4, 5]);
         assert_eq!(order(Some(OVERTAKE_AFTER)), [3, 5, 2, 1, 4]);

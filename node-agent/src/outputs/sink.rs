@@ -1,4 +1,4 @@
-//! Stdout and files: outputs that lines are appended to.
+//! The stdout and file outputs.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -13,14 +13,13 @@ use tracing::info;
 
 use super::worker::{Failure, LineWriter};
 
-/// Writable by the owner, readable by the group: alerts contain command lines, which may contain
-/// secrets.
+/// Not world-readable, because alerts include command lines, which may contain secrets.
 const FILE_MODE: u32 = 0o640;
 
-/// Writes lines without a buffer.
+/// An unbuffered line writer.
 pub(super) struct Lines<W> {
     writer: W,
-    /// Whether a full disk has taken only a part of the last line.
+    /// Whether the last line was only partially written, as on a full disk.
     is_torn: bool,
 }
 
@@ -37,7 +36,7 @@ impl<W: Write + Send + 'static> LineWriter for Lines<W> {
     const IS_LOCAL: bool = true;
 
     async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
-        // After a torn line, a line break keeps this line apart from the fragment.
+        // Terminate a torn line so that it doesn't run into this one.
         let text = format!("{}{line}\n", if self.is_torn { "\n" } else { "" });
         let written = self.writer.write(text.as_bytes())?;
         self.is_torn = true;
@@ -47,20 +46,20 @@ impl<W: Write + Send + 'static> LineWriter for Lines<W> {
     }
 }
 
-/// The file that a path refers to now. It is opened again after it was moved, replaced or removed.
+/// A log file that is reopened when it is moved, replaced or removed.
 pub(super) struct LogFile {
     path: PathBuf,
     open: Option<OpenFile>,
-    /// Receives the path if the file was removed with alerts in it.
+    /// Receives the path when a non-empty file is removed.
     removals: SyncSender<PathBuf>,
 }
 
 struct OpenFile {
     lines: Lines<File>,
-    /// The device and the inode.
+    /// Device and inode numbers.
     identity: [u64; 2],
     /// The path that the kernel reported when the file was opened.
-    resolved: PathBuf,
+    resolved_path: PathBuf,
 }
 
 impl LogFile {
@@ -72,14 +71,16 @@ impl LogFile {
         }
     }
 
-    /// Returns the open file, after opening it again if the path refers to another file now.
+    /// Returns the open file, reopening it first if the path now refers to a different file.
     fn current(&mut self) -> io::Result<&mut Lines<File>> {
-        let at_path = fs::metadata(&self.path).ok().as_ref().map(identity);
-        if let Some(old) = self.open.take_if(|open| Some(open.identity) != at_path) {
-            info!(path = %self.path.display(), "output file was moved or removed, opening it again");
+        let path_identity = fs::metadata(&self.path).ok().as_ref().map(identity);
+        if let Some(old) = self
+            .open
+            .take_if(|open| Some(open.identity) != path_identity)
+        {
+            info!(path = %self.path.display(), "output file was moved or removed, reopening");
             if old.was_removed() {
-                // A full channel is ignored: it already holds a removal that has yet to be
-                // reported.
+                // A full channel is fine: a removal report is already pending.
                 _ = self.removals.try_send(self.path.clone());
             }
         }
@@ -108,7 +109,7 @@ impl OpenFile {
     fn new(path: &Path) -> io::Result<Self> {
         // Without `O_NONBLOCK`, opening a named pipe would block until it has a reader. The flag is
         // cleared below, because writes may block.
-        let flags = libc::O_NONBLOCK | link_flags(path)?;
+        let flags = libc::O_NONBLOCK | symlink_flags(path)?;
         let file = OpenOptions::new()
             .create(true)
             .append(true)
@@ -120,7 +121,7 @@ impl OpenFile {
         let identity = identity(&file.metadata()?);
         Ok(Self {
             identity,
-            resolved: resolved(&file),
+            resolved_path: resolve_path(&file),
             lines: Lines {
                 writer: file,
                 is_torn: false,
@@ -128,20 +129,22 @@ impl OpenFile {
         })
     }
 
-    /// Returns whether the file was removed under its own name. Log rotation renames it first.
+    /// Returns whether the file was deleted in place. Log rotation renames it first.
     fn was_removed(&self) -> bool {
         let file = &self.lines.writer;
-        let is_lost = file
+        let has_lost_alerts = file
             .metadata()
             .is_ok_and(|file| file.nlink() == 0 && file.len() > 0);
-        is_lost && resolved(file) == Path::new(&format!("{} (deleted)", self.resolved.display()))
+        has_lost_alerts
+            && resolve_path(file)
+                == Path::new(&format!("{} (deleted)", self.resolved_path.display()))
     }
 }
 
-/// Returns the flags that keep `open` from following a symbolic link, unless the link belongs to
-/// root or to the agent's user. Without this check, anyone who can write to the directory could
-/// redirect the alerts, which contain text that they control, into any file.
-fn link_flags(path: &Path) -> io::Result<i32> {
+/// Returns `open` flags that refuse to follow a symlink unless it is owned by root or the agent's
+/// user. Otherwise, anyone with write access to the directory could redirect alerts, which contain
+/// attacker-controlled text, into any file.
+fn symlink_flags(path: &Path) -> io::Result<i32> {
     let link = fs::symlink_metadata(path)
         .ok()
         .filter(fs::Metadata::is_symlink);
@@ -149,16 +152,16 @@ fn link_flags(path: &Path) -> io::Result<i32> {
         None => Ok(libc::O_NOFOLLOW),
         Some(owner) if owner == 0 || owner == geteuid().as_raw() => Ok(0),
         Some(owner) => Err(io::Error::other(format!(
-            "it is a symbolic link of user {owner}; remove the link"
+            "path is a symlink owned by user {owner}; remove the symlink"
         ))),
     }
 }
 
-fn identity(file: &fs::Metadata) -> [u64; 2] {
-    [file.dev(), file.ino()]
+fn identity(metadata: &fs::Metadata) -> [u64; 2] {
+    [metadata.dev(), metadata.ino()]
 }
 
-fn resolved(file: &File) -> PathBuf {
+fn resolve_path(file: &File) -> PathBuf {
     fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap_or_default()
 }
 
@@ -166,7 +169,7 @@ fn resolved(file: &File) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// A disk with some free bytes.
+    /// A fake disk with limited free space.
     struct Disk {
         content: Vec<u8>,
         free: usize,
@@ -174,12 +177,12 @@ mod tests {
 
     impl Write for Disk {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let taken = bytes.len().min(self.free);
-            self.free -= taken;
-            if taken == 0 {
+            let len = bytes.len().min(self.free);
+            self.free -= len;
+            if len == 0 {
                 Err(io::ErrorKind::StorageFull.into())
             } else {
-                self.content.write(&bytes[..taken])
+                self.content.write(&bytes[..len])
             }
         }
 
@@ -189,9 +192,9 @@ mod tests {
     }
 
     #[test]
-    fn link_of_another_user_is_not_followed() {
-        let folder = tempfile::tempdir().unwrap();
-        let link = folder.path().join("alerts.log");
+    fn does_not_follow_another_users_symlink() {
+        let dir = tempfile::tempdir().unwrap();
+        let link = dir.path().join("alerts.log");
         std::os::unix::fs::symlink("target", &link).unwrap();
         assert!(OpenFile::new(&link).is_ok());
         if std::os::unix::fs::lchown(&link, Some(4_711), None).is_err() {
@@ -201,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn line_that_a_full_disk_rejected_is_complete_after_the_retry() {
+    async fn retry_after_full_disk_writes_complete_line() {
         for (free, expected) in [(0, "line\n"), (2, "li\nline\n")] {
             let mut lines = Lines {
                 writer: Disk {

@@ -1,5 +1,4 @@
-//! Counts the written and failed alerts of each output, and logs only the first of several failures
-//! in a row.
+//! Counts written and failed alerts per output. Consecutive failures are logged only once.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -10,8 +9,8 @@ use tiercel_agent_host::health::report_problem;
 use tiercel_agent_host::metrics::{counter, counter_with};
 use tracing::{info, warn};
 
-/// Why an alert was not written. The counters exist from the start, so that the first failure is
-/// visible as an increase.
+/// Failure reasons. Their counters are initialized to zero so that the first failure shows up as an
+/// increase.
 const REASONS: [&str; 3] = ["queue_full", "write_failed", "delivery_failed"];
 
 /// Name and description of a metric.
@@ -21,19 +20,19 @@ struct Metric {
     description: &'static str,
 }
 
-/// The counters that a set of outputs shares.
+/// Counters shared by a set of outputs.
 #[derive(Debug, Clone)]
 pub(super) struct OutputCounters {
     written: Metric,
     failed: Metric,
-    /// Falco's counter of alerts that found the queue full.
+    /// Falco's counter for queue overflows.
     falco_dropped: Counter,
     completed: Arc<AtomicU64>,
 }
 
 impl OutputCounters {
-    /// Returns the counters of the outputs that receive every alert.
-    pub(super) fn of_all_alerts() -> Self {
+    /// Returns the counters for the regular outputs, which receive every alert.
+    pub(super) fn for_all_alerts() -> Self {
         Self {
             written: Metric {
                 name: "tiercel_agent_output_alerts_written_total",
@@ -45,13 +44,13 @@ impl OutputCounters {
             },
             falco_dropped: counter(
                 "falcosecurity_falco_outputs_queue_num_drops_total",
-                "Alerts dropped because the queue of a local output was full.",
+                "Alerts dropped because a local output's queue was full.",
             ),
             completed: Arc::default(),
         }
     }
 
-    pub(super) fn of_fallback() -> Self {
+    pub(super) fn for_fallback() -> Self {
         Self {
             written: Metric {
                 name: "tiercel_agent_fallback_alerts_total",
@@ -66,7 +65,7 @@ impl OutputCounters {
         }
     }
 
-    /// Returns the number of alerts that were written or have failed, summed over the outputs.
+    /// Returns the total number of written and failed alerts across all outputs.
     pub(super) fn completed(&self) -> u64 {
         self.completed.load(Ordering::Acquire)
     }
@@ -90,12 +89,12 @@ impl OutputCounters {
     }
 }
 
-/// The statistics of one output.
+/// Per-output statistics.
 #[derive(Clone)]
 pub(super) struct OutputStats {
     counters: OutputCounters,
     output: &'static str,
-    /// The file, socket or server, for the log.
+    /// The file, socket or server to name in log messages.
     target: String,
     is_failing: bool,
     written: Counter,
@@ -120,32 +119,31 @@ impl OutputStats {
         }
     }
 
-    /// Returns the name of the output in metrics.
+    /// Returns the output's metric label.
     pub(super) fn output(&self) -> &'static str {
         self.output
     }
 
-    /// Counts an alert that was written.
-    pub(super) fn written(&mut self) {
+    pub(super) fn record_success(&mut self) {
         self.written.increment(1);
         self.counters.completed.fetch_add(1, Ordering::Release);
-        self.recovered();
+        self.mark_recovered();
     }
 
-    /// Reports that the output works again, if it has been failing.
-    pub(super) fn recovered(&mut self) {
+    /// Reports a recovery if the output was failing.
+    pub(super) fn mark_recovered(&mut self) {
         if std::mem::take(&mut self.is_failing) {
             info!(
                 output = self.output,
                 target = self.target,
-                "output has recovered"
+                "output recovered"
             );
             report_problem(&format!("output/{}", self.output), None);
         }
     }
 
-    /// Counts and logs an alert that will not be written.
-    pub(super) fn failed(&mut self, reason: &'static str, error: &dyn Display) {
+    /// Counts and logs a dropped alert.
+    pub(super) fn record_failure(&mut self, reason: &'static str, error: &dyn Display) {
         self.count_failed(reason);
         self.log_failure(error);
     }
@@ -161,7 +159,7 @@ impl OutputStats {
         }
     }
 
-    /// Counts an alert that will not be written, without logging it.
+    /// Counts a dropped alert without logging it.
     pub(super) fn count_failed(&self, reason: &'static str) {
         self.counters.failed(self.output, reason).increment(1);
         self.counters

@@ -1,4 +1,4 @@
-//! The local system log: one datagram for each alert, as syslog(3) sends it.
+//! The syslog output, which sends one datagram per alert, like syslog(3).
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -10,16 +10,15 @@ use tiercel_alert::Alert;
 
 use super::worker::{Failure, LineWriter};
 
-/// How long one attempt waits for a log daemon that does not read.
+/// Per-attempt timeout, in case the log daemon stops reading.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// `LOG_USER`, the default facility of syslog(3).
+/// `LOG_USER`, the default syslog(3) facility.
 const FACILITY: u8 = 1;
 
-/// The tag of the log lines.
-const IDENTITY: &str = "tiercel-agent";
+const TAG: &str = "tiercel-agent";
 
-/// The socket of the system log.
+/// A client for the local syslog socket.
 pub(super) struct Syslog {
     socket: UnixDatagram,
     path: PathBuf,
@@ -43,8 +42,8 @@ impl LineWriter for Syslog {
         self.path.metadata().map(drop)
     }
 
-    /// Sends the datagram to the path. The socket is never connected, because a restarted log
-    /// daemon has a new socket at the same path.
+    /// Sends one datagram. The socket is left unconnected, because a restarted log daemon binds a
+    /// new socket at the same path.
     async fn deliver(&mut self, datagram: &str) -> Result<(), Failure> {
         match self.socket.send_to(datagram.as_bytes(), &self.path) {
             Ok(_) => Ok(()),
@@ -56,14 +55,14 @@ impl LineWriter for Syslog {
     }
 }
 
-/// Formats a message as in RFC 3164, without the host name, which local sockets omit. Falco's
-/// priorities have the numbers of the severities of syslog.
+/// Formats an RFC 3164 message without the hostname, which is omitted on local sockets. Falco's
+/// priority numbers match the syslog severities.
 pub(super) fn datagram(alert: &Alert, line: &str, process_id: u32, time_zone: &TimeZone) -> String {
     let timestamp =
         jiff::Timestamp::from_nanosecond(i128::from(alert.time.0)).unwrap_or(jiff::Timestamp::MAX);
     let time = jiff::ZonedDateTime::new(timestamp, time_zone.clone()).strftime("%b %e %H:%M:%S");
     format!(
-        "<{}>{time} {IDENTITY}[{process_id}]: {line}",
+        "<{}>{time} {TAG}[{process_id}]: {line}",
         FACILITY * 8 + alert.priority.number()
     )
 }
@@ -76,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn datagram_contains_facility_severity_time_and_sender() {
+    fn datagram_contains_facility_severity_time_and_tag() {
         let mut alert = alert("the line");
         for (priority, number) in [
             (Priority::Emergency, 8),

@@ -1,9 +1,8 @@
-//! The thread of one output, so that it delays neither detection nor other outputs.
+//! Runs each output on its own thread, so that it can't delay detection or other outputs.
 //!
-//! A failed attempt is repeated until it succeeds, so that no alert is lost while a directory is
-//! missing or a server restarts. Overflow policy: while a lane of the queue is full, new alerts of
-//! that lane are dropped, and so is its oldest alert if it fails again. All dropped alerts are
-//! counted.
+//! Failed deliveries are retried, so alerts survive a missing directory or a server restart.
+//! Overflow policy: a full lane drops new alerts, and also drops its oldest alert if delivery fails
+//! again. Every drop is counted.
 
 use std::future::Future;
 use std::io;
@@ -18,40 +17,40 @@ use tiercel_proto::Lane;
 use tokio::runtime::Builder;
 use tracing::{debug, warn};
 
-use super::queue::{Queue, Queued};
+use super::queue::{Queue, QueuedAlert};
 use super::stats::OutputStats;
 
-/// The rule name of the alert about dropped alerts.
-pub(super) const DROPPED: &str = "Tiercel internal: output dropped alerts";
+/// The rule name used to report dropped alerts.
+pub(super) const DROP_RULE: &str = "Tiercel internal: output dropped alerts";
 
-/// How often a destination is checked while there are no alerts.
+/// How often an idle destination is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often [`Worker::send`] checks whether a full queue has room again.
 const WAIT_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long one line is retried. A line that a server never accepts must not block the following
-/// ones forever.
+/// How long to keep retrying a line. A line that the server never accepts must not block the queue
+/// forever.
 const RETRY_TIME_MAX: Duration = Duration::from_hours(24);
 
-/// Delay after the first failed attempt. It doubles with each further one.
+/// Initial retry delay, doubled after each failure.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
 
-/// Longest delay between two attempts.
+/// Cap on the exponential backoff.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Delivers lines to one destination.
 pub(super) trait LineWriter: Send + 'static {
-    /// Whether the destination is a file or socket of this machine. A local destination is retried
-    /// without a growing delay, and not at all during shutdown.
+    /// Whether the destination is a local file or socket. Local destinations are retried without
+    /// backoff, and aren't retried during shutdown.
     const IS_LOCAL: bool = false;
 
-    /// Checks the destination at the start and while there are no alerts.
+    /// Checks the destination at startup and while idle.
     fn check(&mut self) -> io::Result<()> {
         Ok(())
     }
 
-    /// Makes one attempt to deliver the line. The implementation must limit how long that takes.
+    /// Makes one delivery attempt. Implementations must enforce their own timeout.
     fn deliver(&mut self, line: &str) -> impl Future<Output = Result<(), Failure>>;
 
     /// Closes the destination after the last line.
@@ -63,12 +62,12 @@ pub(super) trait LineWriter: Send + 'static {
 /// Why a line was not delivered.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// Another attempt may succeed, not before the delay that the destination asked for.
+    /// A retry may succeed. `delay` is the minimum wait requested by the destination.
     Retryable {
         error: anyhow::Error,
         delay: Duration,
     },
-    /// Every further attempt would fail as well.
+    /// Retrying won't help.
     Permanent(anyhow::Error),
 }
 
@@ -81,24 +80,23 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// The sending end of the queue. When it is dropped, the thread delivers the queued alerts and
-/// exits.
+/// The sending half of the queue. Dropping it makes the thread drain the queue and exit.
 pub(super) struct Worker {
     shared: Arc<Shared>,
 }
 
-/// The state that the [`Worker`] and its thread share.
+/// State shared between a [`Worker`] and its thread.
 struct Shared {
     queue: Queue,
     stats: OutputStats,
-    /// Whether the last attempt has failed.
+    /// Whether the last attempt failed.
     is_failing: AtomicBool,
-    /// Dropped alerts that were not reported yet.
+    /// Number of drops not yet reported.
     dropped: AtomicU64,
 }
 
 impl Worker {
-    /// Starts the thread and adds it to `threads`. `format` returns the line of an alert.
+    /// Starts the worker thread and adds it to `threads`.
     pub(super) fn start(
         writer: impl LineWriter,
         format: impl Fn(&Alert) -> String + Send + 'static,
@@ -123,19 +121,18 @@ impl Worker {
         Ok(Self { shared })
     }
 
-    /// Queues an alert by its priority, or drops it.
+    /// Queues an alert in its priority lane, or drops it if the lane is full.
     pub(super) fn try_send(&self, alert: &Arc<Alert>) {
-        // The report about a flood of alerts must not be dropped in that flood.
-        let lane = if *alert.rule == *DROPPED {
+        // Don't let the drop report get lost in the flood that caused it.
+        let lane = if *alert.rule == *DROP_RULE {
             Lane::Critical
         } else {
-            Lane::of(alert.priority)
+            Lane::for_priority(alert.priority)
         };
         self.push(alert, lane);
     }
 
-    /// Queues an alert after all earlier ones. Waits for a slow destination, but not for one that
-    /// fails.
+    /// Queues an alert in FIFO order. Blocks on a slow destination, but not on a failing one.
     pub(super) fn send(&self, alert: &Arc<Alert>) {
         while self.shared.queue.is_full(Lane::Rest)
             && !self.shared.is_failing.load(Ordering::Relaxed)
@@ -145,8 +142,7 @@ impl Worker {
         self.push(alert, Lane::Rest);
     }
 
-    /// Returns the name of the output and the number of alerts that it has dropped since the
-    /// previous call, if any.
+    /// Returns the output name and the number of drops since the last call, if there were any.
     pub(super) fn take_dropped(&self) -> Option<(&'static str, u64)> {
         let dropped = self.shared.dropped.swap(0, Ordering::Relaxed);
         (dropped > 0).then(|| (self.shared.stats.output(), dropped))
@@ -167,15 +163,15 @@ impl Drop for Worker {
 
 impl Shared {
     fn count_dropped(&self, alert: &Alert, reason: &'static str) {
-        // A dropped alert about dropped alerts is not reported again. Otherwise an output that
-        // rejects everything would cause such alerts forever.
+        // Losing a drop report doesn't trigger another one, or an output that rejects everything
+        // would generate reports forever.
         self.dropped
-            .fetch_add(u64::from(*alert.rule != *DROPPED), Ordering::Relaxed);
+            .fetch_add(u64::from(*alert.rule != *DROP_RULE), Ordering::Relaxed);
         self.stats.count_failed(reason);
     }
 }
 
-/// The receiving end of the queue.
+/// The receiving half of the queue.
 struct Delivery<W> {
     writer: W,
     stats: OutputStats,
@@ -209,13 +205,11 @@ impl<W: LineWriter> Delivery<W> {
         }
     }
 
-    /// Tries to deliver one line until that succeeds or the alert must be dropped. If a more urgent
-    /// alert arrives between two attempts, puts the alert back into the queue instead.
+    /// Retries one line until it is delivered or must be dropped. If a higher-priority alert
+    /// arrives between attempts, the current alert is requeued instead.
     ///
-    /// Returns `Break` if a local destination fails during shutdown, so that the thread must end.
-    async fn deliver(&mut self, line: &str, mut queued: Queued) -> ControlFlow<()> {
-        // The loop ends with the reason for dropping the alert. A local destination is a file or
-        // socket of this machine, and the queue is closed during shutdown.
+    /// Returns `Break` to stop the thread if a local destination fails during shutdown.
+    async fn deliver(&mut self, line: &str, mut queued: QueuedAlert) -> ControlFlow<()> {
         let mut retry_delay = RETRY_DELAY_MIN;
         let reason = loop {
             let is_last_attempt = W::IS_LOCAL && self.shared.queue.is_closed();
@@ -229,15 +223,15 @@ impl<W: LineWriter> Delivery<W> {
 
             let retried_for = queued.failed_at.get_or_insert_with(Instant::now).elapsed();
             let drop_reason = drop_reason(self.shared.queue.is_full(queued.lane), retried_for);
-            // The thread sleeps even if this alert will be dropped, so that the failing destination
-            // does not get the next line at once.
+            // Sleep even when dropping this alert, so the next line doesn't hit the failing
+            // destination immediately.
             tokio::time::sleep(delay).await;
             if let Some(reason) = drop_reason {
                 break reason;
             }
 
             if self.shared.queue.has_alerts_above(queued.lane) {
-                self.shared.queue.put_back(queued);
+                self.shared.queue.requeue(queued);
                 return ControlFlow::Continue(());
             }
             if !W::IS_LOCAL {
@@ -255,7 +249,7 @@ impl<W: LineWriter> Delivery<W> {
             .is_failing
             .store(result.is_err(), Ordering::Relaxed);
         match &result {
-            Ok(()) => self.stats.written(),
+            Ok(()) => self.stats.record_success(),
             Err(Failure::Permanent(error) | Failure::Retryable { error, .. }) => {
                 debug!(error = format!("{error:#}"), "failed to deliver alert");
                 self.stats.log_failure(&format_args!("{error:#}"));
@@ -265,7 +259,7 @@ impl<W: LineWriter> Delivery<W> {
     }
 }
 
-/// Returns why a line is dropped after a failed attempt; `None` if it is retried.
+/// Returns the reason to drop a line after a failed attempt, or `None` to retry.
 fn drop_reason(is_lane_full: bool, retried_for: Duration) -> Option<&'static str> {
     if is_lane_full {
         Some("queue_full")
@@ -290,22 +284,22 @@ mod tests {
     use super::*;
 
     /// Blocks until the other end of the channel sends or is dropped.
-    struct Stalled(std::sync::mpsc::Receiver<()>);
+    struct StalledWriter(std::sync::mpsc::Receiver<()>);
 
-    impl LineWriter for Stalled {
+    impl LineWriter for StalledWriter {
         async fn deliver(&mut self, _: &str) -> Result<(), Failure> {
             _ = self.0.recv();
             Ok(())
         }
     }
 
-    /// Never accepts the line `invalid`, and reports each attempt.
-    struct Picky {
+    /// Always rejects the line `invalid` and reports each attempt to write it.
+    struct RejectingWriter {
         attempts: SyncSender<()>,
         accepted: Arc<AtomicUsize>,
     }
 
-    impl LineWriter for Picky {
+    impl LineWriter for RejectingWriter {
         async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
             if line == "invalid" {
                 self.attempts.send(()).unwrap();
@@ -321,13 +315,13 @@ mod tests {
 
     #[test]
     fn alert_that_always_fails_is_retried_until_the_queue_is_full() {
-        let (attempts, attempted) = sync_channel(0);
+        let (attempts_tx, attempts_rx) = sync_channel(0);
         let accepted = Arc::new(AtomicUsize::new(0));
-        let counters = OutputCounters::of_all_alerts();
+        let counters = OutputCounters::for_all_alerts();
         let stats = OutputStats::new(&counters, "test", "nowhere");
         let mut threads = Vec::new();
-        let writer = Picky {
-            attempts,
+        let writer = RejectingWriter {
+            attempts: attempts_tx,
             accepted: Arc::clone(&accepted),
         };
         let worker = Worker::start(
@@ -338,14 +332,13 @@ mod tests {
         )
         .unwrap();
 
-        // The writer `Picky` never accepts this alert, and reports each attempt through
-        // `attempted`, where it waits for the test. The alert is tried twice.
+        // Let two attempts fail. The rendezvous channel keeps the writer in lockstep with the test.
         worker.try_send(&Arc::new(alert("invalid")));
-        (0..2).for_each(|_| attempted.recv().unwrap());
+        (0..2).for_each(|_| attempts_rx.recv().unwrap());
 
         // Valid alerts fill the queue, so the invalid alert is dropped after its third attempt.
         (0..LANE_ALERTS_MAX).for_each(|_| worker.try_send(&Arc::new(alert("valid"))));
-        attempted.recv().unwrap();
+        attempts_rx.recv().unwrap();
 
         // All valid alerts are written. The dropped alert counts as completed too.
         drop(worker);
@@ -354,10 +347,10 @@ mod tests {
         assert_eq!(counters.completed(), LANE_ALERTS_MAX as u64 + 1);
     }
 
-    /// Rejects the line `invalid` until it has accepted another one, and reports each attempt.
-    struct Recovering(bool, SyncSender<String>);
+    /// Rejects the line `invalid` until it has accepted a different line, and reports each attempt.
+    struct RecoveringWriter(bool, SyncSender<String>);
 
-    impl LineWriter for Recovering {
+    impl LineWriter for RecoveringWriter {
         async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
             self.0 |= line != "invalid";
             self.1
@@ -376,9 +369,9 @@ mod tests {
 
     #[test]
     fn failing_alert_does_not_block_a_more_urgent_one() {
-        let (attempts, attempted) = sync_channel(0);
-        let stats = OutputStats::new(&OutputCounters::of_all_alerts(), "test", "nowhere");
-        let writer = Recovering(false, attempts);
+        let (attempts_tx, attempts_rx) = sync_channel(0);
+        let stats = OutputStats::new(&OutputCounters::for_all_alerts(), "test", "nowhere");
+        let writer = RecoveringWriter(false, attempts_tx);
         let worker = Worker::start(
             writer,
             |alert| alert.output.to_string(),
@@ -387,9 +380,9 @@ mod tests {
         )
         .unwrap();
         worker.push(&Arc::new(alert("invalid")), Lane::Rest);
-        assert_eq!(attempted.recv().unwrap(), "invalid rejected");
+        assert_eq!(attempts_rx.recv().unwrap(), "invalid rejected");
         worker.push(&Arc::new(alert("urgent")), Lane::Critical);
-        let accepted: Vec<_> = attempted
+        let accepted: Vec<_> = attempts_rx
             .iter()
             .take(5)
             .filter(|line| line.ends_with("accepted"))
@@ -409,21 +402,21 @@ mod tests {
     }
 
     #[test]
-    fn alerts_above_the_queue_limit_are_counted() {
+    fn counts_alerts_dropped_on_overflow() {
         let recorder = PrometheusBuilder::new().build_recorder();
         let (resume, stalled) = std::sync::mpsc::sync_channel(1);
         metrics::with_local_recorder(&recorder, || {
-            let stats = OutputStats::new(&OutputCounters::of_all_alerts(), "test", "nowhere");
+            let stats = OutputStats::new(&OutputCounters::for_all_alerts(), "test", "nowhere");
             let mut threads = Vec::new();
             let worker = Worker::start(
-                Stalled(stalled),
+                StalledWriter(stalled),
                 |alert| alert.output.to_string(),
                 stats,
                 &mut threads,
             )
             .unwrap();
-            // The writer is stalled until `resume` is dropped, and gets 11 alerts more than the
-            // queue holds. It may have taken one alert out of the queue, so 10 or 11 are dropped.
+            // Overflow the queue by 11 alerts while the writer is stalled. One alert may already be
+            // in flight, so either 10 or 11 are dropped.
             (0..LANE_ALERTS_MAX + 11).for_each(|_| worker.try_send(&Arc::new(alert("line"))));
             drop(resume);
             drop(worker);
@@ -435,7 +428,7 @@ mod tests {
             "tiercel_agent_output_alerts_failed_total{reason=\"queue_full\",output=\"test\"} ";
         let failed = metrics
             .lines()
-            .find_map(|it| it.strip_prefix(line))
+            .find_map(|sample| sample.strip_prefix(line))
             .unwrap()
             .parse::<usize>()
             .unwrap();

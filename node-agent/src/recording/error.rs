@@ -1,4 +1,4 @@
-//! Errors of capture files.
+//! Capture file errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,23 +16,24 @@ pub enum RecordingError {
         source: io::Error,
     },
     /// The file does not start with the magic number.
-    #[error("failed to read capture file: it is not in the .tcap format")]
+    #[error("failed to read capture file: not a .tcap file")]
     NotARecording,
-    /// The file has a different format version.
+    /// The format version is unsupported.
     #[error(
-        "failed to read capture file: format version {found} is not supported, this agent reads versions {VERSION_MIN} to {VERSION}"
+        "failed to read capture file: unsupported format version {found}; this agent supports \
+         versions {VERSION_MIN} to {VERSION}"
     )]
     Version {
-        /// Version of the file.
+        /// The file's version.
         found: u16,
     },
     /// A frame is truncated or corrupt.
-    #[error("failed to read capture file: {damage} at byte {offset}")]
-    Damaged {
-        /// Position of the frame.
+    #[error("failed to read capture file: {corruption} at byte {offset}")]
+    Corrupt {
+        /// The frame's byte offset.
         offset: u64,
-        /// The kind of damage.
-        damage: Damage,
+        /// The kind of corruption.
+        corruption: Corruption,
     },
     /// Reading failed.
     #[error("failed to read capture file")]
@@ -45,22 +46,22 @@ pub enum RecordingError {
     Encode(#[source] postcard::Error),
 }
 
-/// Damage of a frame.
+/// The ways a frame can be corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
-    /// The file ends within the frame.
+pub enum Corruption {
+    /// The file ends mid-frame.
     #[error("truncated frame")]
-    Cut,
+    Truncated,
     /// The length exceeds the limit.
     #[error("invalid frame length")]
     Length,
-    /// The content was modified.
-    #[error("wrong checksum")]
+    /// The payload doesn't match its checksum.
+    #[error("checksum mismatch")]
     Checksum,
-    /// The content cannot be decoded.
-    #[error("undecodable frame")]
+    /// The payload cannot be decoded.
+    #[error("malformed frame")]
     Encoding,
     /// The first frame is not a snapshot, or the file has a second snapshot.
-    #[error("missing or repeated snapshot")]
+    #[error("missing or duplicate snapshot")]
     Order,
 }

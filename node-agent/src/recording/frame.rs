@@ -1,36 +1,36 @@
-//! Frames of a capture file: length, checksum and one value.
+//! Capture file framing. Each frame holds a length, a checksum and one value.
 
 use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_agent_capture::KernelEvent;
-use tiercel_agent_enrich::{Answer, Snapshot};
-use tiercel_read_buffer::{self, ReadBuffer, word};
+use tiercel_agent_enrich::{HostResponse, Snapshot};
+use tiercel_read_buffer::{self, ReadBuffer, read_u32_le};
 
-use super::{Damage, MAGIC, RecordingError, VERSION, VERSION_MIN};
+use super::{Corruption, MAGIC, RecordingError, VERSION, VERSION_MIN};
 
-/// Maximum length of a frame. The snapshot is the largest one: 10 KiB for each of 100,000
-/// processes.
+/// Maximum frame length. Sized for the largest frame, a snapshot of 100,000 processes at 10 KiB
+/// each.
 pub(super) const FRAME_BYTES_MAX: u32 = 1 << 30;
 
-/// Size of the length and the checksum that precede the payload of a frame.
-const HEAD_BYTES: usize = 8;
+/// Size of the length and checksum fields.
+const FRAME_HEADER_BYTES: usize = 8;
 
-/// The payload of a frame. Its first byte is the position of the variant.
+/// A frame payload. The first encoded byte is the variant index.
 #[derive(Serialize)]
 pub(super) enum FrameRef<'a> {
     Snapshot(&'a Snapshot),
     KernelEvent(&'a KernelEvent),
-    Answer(&'a Answer),
+    Lookup(&'a HostResponse),
 }
 
-/// The kind of value in a frame. It has the same variants as [`FrameRef`], without their data.
+/// The discriminant of a [`FrameRef`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Content {
+pub(super) enum FrameKind {
     Snapshot,
     KernelEvent,
-    Answer,
+    Lookup,
 }
 
 /// A frame that is not yet verified or decoded.
@@ -45,32 +45,32 @@ impl Frame<'_> {
         if crc32fast::hash(self.payload) == self.checksum {
             Ok(())
         } else {
-            Err(self.damaged(Damage::Checksum))
+            Err(self.corruption_error(Corruption::Checksum))
         }
     }
 
-    pub(super) fn content(&self) -> Result<Content, RecordingError> {
+    pub(super) fn kind(&self) -> Result<FrameKind, RecordingError> {
         match self.payload.first() {
-            Some(0) => Ok(Content::Snapshot),
-            Some(1) => Ok(Content::KernelEvent),
-            Some(2) => Ok(Content::Answer),
-            Some(_) | None => Err(self.damaged(Damage::Encoding)),
+            Some(0) => Ok(FrameKind::Snapshot),
+            Some(1) => Ok(FrameKind::KernelEvent),
+            Some(2) => Ok(FrameKind::Lookup),
+            Some(_) | None => Err(self.corruption_error(Corruption::Encoding)),
         }
     }
 
-    /// Decodes the value, which has the type that [`Self::content`] names.
+    /// Decodes the payload. `T` must match [`Self::kind`].
     #[inline]
     pub(super) fn decode<T: DeserializeOwned>(&self) -> Result<T, RecordingError> {
         match postcard::take_from_bytes(self.payload.get(1..).unwrap_or_default()) {
             Ok((value, [])) => Ok(value),
-            Ok(_) | Err(_) => Err(self.damaged(Damage::Encoding)),
+            Ok(_) | Err(_) => Err(self.corruption_error(Corruption::Encoding)),
         }
     }
 
-    pub(super) fn damaged(&self, damage: Damage) -> RecordingError {
-        RecordingError::Damaged {
+    pub(super) fn corruption_error(&self, corruption: Corruption) -> RecordingError {
+        RecordingError::Corrupt {
             offset: self.offset,
-            damage,
+            corruption,
         }
     }
 }
@@ -101,26 +101,30 @@ impl Frames {
         }
     }
 
-    /// Returns the next frame; `None` at the end of the file.
+    /// Returns the next frame, or `None` at EOF.
     #[inline]
     pub(super) fn next(&mut self) -> Result<Option<Frame<'_>>, RecordingError> {
         let offset = self.0.offset();
-        let damaged = |damage| Err(RecordingError::Damaged { offset, damage });
+        let corrupt = |corruption| Err(RecordingError::Corrupt { offset, corruption });
 
-        let head = self.0.take(HEAD_BYTES).map_err(RecordingError::Read)?;
-        if head.is_empty() {
+        let header = self
+            .0
+            .take(FRAME_HEADER_BYTES)
+            .map_err(RecordingError::Read)?;
+        if header.is_empty() {
             return Ok(None);
         }
-        let (Some(length), Some(checksum)) = (word(head, 0), word(head, 4)) else {
-            return damaged(Damage::Cut);
+        let (Some(length), Some(checksum)) = (read_u32_le(header, 0), read_u32_le(header, 4))
+        else {
+            return corrupt(Corruption::Truncated);
         };
         if length > FRAME_BYTES_MAX {
-            return damaged(Damage::Length);
+            return corrupt(Corruption::Length);
         }
 
         let payload = self.0.take(length as usize).map_err(RecordingError::Read)?;
         if payload.len() < length as usize {
-            return damaged(Damage::Cut);
+            return corrupt(Corruption::Truncated);
         }
         Ok(Some(Frame {
             offset,

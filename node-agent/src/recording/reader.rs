@@ -10,51 +10,50 @@ use tiercel_agent_capture::{
 };
 use tiercel_agent_enrich::{HostRecording, Snapshot};
 
-use super::frame::{Content, Frames};
-use super::{Damage, HEADER_BYTES, RecordingError};
+use super::frame::{FrameKind, Frames};
+use super::{Corruption, HEADER_BYTES, RecordingError};
 
-/// Limit of events in one batch, so that it fits into the cache of a core.
+/// Maximum number of events per batch, chosen so that a batch fits in one core's cache.
 const BATCH_MAX: usize = 512;
 
 /// A capture file whose checksums have been verified.
 #[derive(Debug)]
 pub struct Recording {
-    /// State of the host at the start of the capture.
+    /// The host's state when the capture started.
     pub snapshot: Snapshot,
-    /// Recorded answers of the host, which the enricher uses during the replay.
-    pub answers: HostRecording,
+    /// Recorded host lookups, served to the enricher during replay.
+    pub lookups: HostRecording,
     pub source: RecordingSource,
 }
 
 impl Recording {
-    /// Opens a capture file and verifies all of its frames. Events are decoded later, by the
-    /// source. The recorded host lookups are decoded now, because the file has each of them only
-    /// after the event that needs it.
+    /// Opens a capture file and verifies every frame. Events are decoded lazily by the source. Host
+    /// lookups are decoded up front, because each one is stored after the event that needs it.
     pub fn open(path: &Path) -> Result<Self, RecordingError> {
         let mut frames = Frames::open(path)?;
         let mut snapshot = None;
-        let mut answers = HostRecording::default();
+        let mut lookups = HostRecording::default();
 
-        // A file has exactly one snapshot of the host, which must be its first frame.
+        // There must be exactly one snapshot, in the first frame.
         while let Some(frame) = frames.next()? {
             frame.verify()?;
-            match (frame.content()?, &snapshot) {
-                (Content::Snapshot, None) => snapshot = Some(frame.decode()?),
-                (Content::Snapshot, Some(_)) | (_, None) => {
-                    return Err(frame.damaged(Damage::Order));
+            match (frame.kind()?, &snapshot) {
+                (FrameKind::Snapshot, None) => snapshot = Some(frame.decode()?),
+                (FrameKind::Snapshot, Some(_)) | (_, None) => {
+                    return Err(frame.corruption_error(Corruption::Order));
                 }
-                (Content::KernelEvent, Some(_)) => {}
-                (Content::Answer, Some(_)) => answers.add(frame.decode()?),
+                (FrameKind::KernelEvent, Some(_)) => {}
+                (FrameKind::Lookup, Some(_)) => lookups.add(frame.decode()?),
             }
         }
 
-        let snapshot = snapshot.ok_or(RecordingError::Damaged {
+        let snapshot = snapshot.ok_or(RecordingError::Corrupt {
             offset: HEADER_BYTES,
-            damage: Damage::Order,
+            corruption: Corruption::Order,
         })?;
         Ok(Self {
             snapshot,
-            answers,
+            lookups,
             source: RecordingSource::new(Frames::open(path)?),
         })
     }
@@ -87,35 +86,35 @@ impl RecordingSource {
             let Some(frame) = self.frames.next()? else {
                 return Ok(Progress::Finished);
             };
-            if frame.content()? == Content::KernelEvent {
+            if frame.kind()? == FrameKind::KernelEvent {
                 batch.push(frame.decode()?);
             }
         }
         Ok(Progress::More)
     }
 
-    /// Updates the drop counts with an event. A gap in the sequence numbers of a class on a CPU
-    /// means that events were dropped during the recording.
-    fn count(&mut self, event: &KernelEvent) {
+    /// Updates the drop counts. A gap in the per-class, per-CPU sequence numbers means that events
+    /// were dropped during recording.
+    fn track_drops(&mut self, event: &KernelEvent) {
         let KernelEvent {
             class,
             cpu,
             sequence,
             ..
         } = *event;
-        let known = self
+        let existing = self
             .drops
             .classes
             .iter_mut()
-            .find(|row| row.class == class && row.cpu == cpu);
+            .find(|counters| counters.class == class && counters.cpu == cpu);
 
-        // Sequence numbers start at 1, so `captured` is also the highest one so far. A step of 1
-        // means that no event is missing. Numbers before the first event do not count as dropped.
-        match known {
-            Some(row) => {
-                let step = sequence.saturating_sub(row.captured);
-                row.dropped += step.saturating_sub(1);
-                row.captured = row.captured.max(sequence);
+        // Sequence numbers start at 1, so `captured` doubles as the highest number seen. A gap
+        // before the first event doesn't count as a drop.
+        match existing {
+            Some(counters) => {
+                let step = sequence.saturating_sub(counters.captured);
+                counters.dropped += step.saturating_sub(1);
+                counters.captured = counters.captured.max(sequence);
             }
             None => self.drops.classes.push(ClassDrops {
                 class,
@@ -136,7 +135,7 @@ impl Source for RecordingSource {
             .map_err(|error| SourceError::Read(io::Error::other(error)))?;
 
         for event in &batch[before..] {
-            self.count(event);
+            self.track_drops(event);
         }
         Ok(ReadResult {
             events: batch.len() - before,

@@ -1,5 +1,4 @@
-//! Records the events of this machine to a file, with all data about the machine that a replay
-//! needs.
+//! Records live events to a file, along with the host data needed to replay them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,29 +13,28 @@ use tiercel_alert::Text;
 
 use super::Writer;
 
-/// What to record.
+/// Recording options.
 #[derive(Debug)]
 pub struct Recorder {
     /// The size of the largest ring buffer.
     pub ring_buffer_size: u32,
     /// The processes to record.
     pub scope: Scope,
-    /// Whether to record the environment of processes, up to 4 KiB per exec. It often contains
-    /// secrets.
+    /// Whether to record environment variables, up to 4 KiB per exec. They often contain secrets.
     pub environment: bool,
-    /// The paths in the rules. A replay recognises a file under another name only if its path was
-    /// looked up here.
+    /// Paths referenced by the rules. A replay can only recognize aliases of paths that were looked
+    /// up during recording.
     pub paths: BTreeSet<Text>,
-    /// The recording ends when the file has this size.
+    /// Recording stops when the file reaches this size.
     pub bytes_max: u64,
 }
 
-/// The content of a capture file.
+/// Statistics for a finished recording.
 #[derive(Debug, Clone)]
 pub struct Summary {
     /// The number of events.
     pub events: u64,
-    /// The size of the file.
+    /// The file size.
     pub bytes: u64,
     /// The events that were dropped.
     pub drops: DropReport,
@@ -60,7 +58,7 @@ impl Recorder {
             ..KernelOptions::default()
         };
         let mut source = KernelSource::open(&options)?;
-        if source.capabilities().lacks_essential_hook() {
+        if source.capabilities().is_missing_essential_hook() {
             let verdict = source.capabilities().verdict(std::time::Instant::now());
             anyhow::bail!("failed to start capture: {}", verdict.reason);
         }
@@ -77,14 +75,13 @@ impl Recorder {
         let mut host = host.with_runtimes(runtimes);
         let mut snapshot = host
             .snapshot()
-            .context("failed to read the processes of this host")?;
+            .context("failed to read running processes")?;
         limit_to_scope(&mut snapshot, &self.scope);
 
         let mut writer = Writer::create(file, &snapshot)?;
 
-        // The enricher makes the same lookups as it will in a replay, so that their answers can be
-        // recorded.
-        let (recorder, answers) = HostRecorder::new(Box::new(host));
+        // Run the enricher to trigger and record the lookups that a replay will make.
+        let (recorder, lookups) = HostRecorder::new(Box::new(host));
         let mut enricher = Enricher::new(
             &snapshot,
             Box::new(recorder),
@@ -94,14 +91,14 @@ impl Recorder {
 
         let mut batch = Vec::new();
         loop {
-            // After `is_finished` has returned true, the ring buffers are read one last time.
+            // Read the ring buffers one last time after `is_finished` returns true.
             let is_last = is_finished();
             let read = source.next_batch(&mut batch)?;
             for kernel_event in batch.drain(..) {
-                writer.event(&kernel_event)?;
+                writer.write_event(&kernel_event)?;
                 enricher.handle(&kernel_event);
-                for answer in answers.take() {
-                    writer.answer(&answer)?;
+                for lookup in lookups.take() {
+                    writer.write_lookup(&lookup)?;
                 }
             }
 
@@ -128,8 +125,8 @@ fn limit_to_scope(snapshot: &mut Snapshot, scope: &Scope) {
     match scope {
         Scope::Host => {}
         Scope::Cgroup(path) => snapshot.retain_scope(|process| {
-            let below_mount = process.cgroup.trim_start_matches('/');
-            !below_mount.is_empty() && path.ends_with(below_mount)
+            let relative_path = process.cgroup.trim_start_matches('/');
+            !relative_path.is_empty() && path.ends_with(relative_path)
         }),
         Scope::ProcessTree(pid) => snapshot.retain_scope(|process| process.pid == *pid),
     }

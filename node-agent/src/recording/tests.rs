@@ -1,10 +1,10 @@
-//! Round trips, and detection of damaged files.
+//! Round-trip and corruption tests.
 
 use proptest::prelude::*;
-use tiercel_agent_capture::kernel_event::{Entry, Exit, KernelEventData, Open};
+use tiercel_agent_capture::kernel_event::{EntryPoint, Exit, KernelEventData, Open};
 use tiercel_agent_capture::{Class, KernelEvent, Progress, ReadResult, Source};
 use tiercel_agent_enrich::containers::ContainerCandidate;
-use tiercel_agent_enrich::{Answer, Host, ScannedProcess, Snapshot};
+use tiercel_agent_enrich::{Host, HostResponse, ScannedProcess, Snapshot};
 
 use super::*;
 
@@ -48,17 +48,20 @@ fn kernel_event(sequence: u64) -> KernelEvent {
         started_boot_ns: 5,
         uid: 0,
         gid: 0,
-        entry: Entry::Syscall,
+        entry: EntryPoint::Syscall,
         data,
     }
 }
 
-fn recorded(sequences: &[u64]) -> Vec<u8> {
+fn record(sequences: &[u64]) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), &snapshot()).unwrap();
     for sequence in sequences {
-        writer.event(&kernel_event(*sequence)).unwrap();
+        writer.write_event(&kernel_event(*sequence)).unwrap();
         writer
-            .answer(&Answer::Process(u32::try_from(*sequence).unwrap(), None))
+            .write_lookup(&HostResponse::Process(
+                u32::try_from(*sequence).unwrap(),
+                None,
+            ))
             .unwrap();
     }
     let bytes = writer.bytes();
@@ -80,9 +83,9 @@ fn events(source: &mut RecordingSource) -> Vec<String> {
 }
 
 #[test]
-fn written_events_are_read_unchanged() {
+fn events_round_trip() {
     let sequences: Vec<u64> = (1..=10_000).collect();
-    let mut recording = open(&recorded(&sequences)).unwrap();
+    let mut recording = open(&record(&sequences)).unwrap();
     assert_eq!(recording.snapshot.hostname, "web-1");
     assert_eq!(recording.snapshot.processes, snapshot().processes);
     let expected: Vec<_> = sequences
@@ -102,7 +105,7 @@ fn written_events_are_read_unchanged() {
 }
 
 #[test]
-fn answers_are_replayed_in_order() {
+fn lookups_are_replayed_in_order() {
     let mut writer = Writer::new(Vec::new(), &snapshot()).unwrap();
     let candidate = ContainerCandidate {
         cgroup: "/web".into(),
@@ -110,26 +113,25 @@ fn answers_are_replayed_in_order() {
         namespace: None,
     };
 
-    // An answer is the recorded result of a query to the host. This records two answers to the same
-    // query, for process 7, whose `pid` fields tell them apart. The answers about the container say
-    // that it was not found.
+    // Record two different results for process 7, distinguished by their `pid` fields. The
+    // container lookups find nothing.
     for pid in [7, 8] {
-        let found = ScannedProcess {
+        let process = ScannedProcess {
             pid,
             start_ticks: u64::from(pid),
             ..ScannedProcess::default()
         };
         writer
-            .answer(&Answer::Process(7, Some(Box::new(found))))
+            .write_lookup(&HostResponse::Process(7, Some(Box::new(process))))
             .unwrap();
         writer
-            .answer(&Answer::Container(candidate.clone(), None))
+            .write_lookup(&HostResponse::Container(candidate.clone(), None))
             .unwrap();
     }
 
-    // Each answer is replayed once, in its order. A query without a remaining answer finds nothing.
+    // Results are replayed once each, in order. Once they run out, lookups return `None`.
     let mut recording = open(&writer.finish().unwrap()).unwrap();
-    let host = &mut recording.answers;
+    let host = &mut recording.lookups;
     assert_eq!(host.container(&candidate), None);
     assert_eq!(
         [
@@ -144,8 +146,8 @@ fn answers_are_replayed_in_order() {
 }
 
 #[test]
-fn sequence_gaps_are_dropped_events() {
-    let mut recording = open(&recorded(&[3, 4, 7, 8])).unwrap();
+fn sequence_gaps_count_as_drops() {
+    let mut recording = open(&record(&[3, 4, 7, 8])).unwrap();
     events(&mut recording.source);
     let drops = recording.source.drops();
     assert_eq!((drops.captured(), drops.dropped()), (8, 2));
@@ -154,36 +156,36 @@ fn sequence_gaps_are_dropped_events() {
 #[test]
 fn other_formats_and_versions_are_rejected() {
     let error = |bytes: &[u8]| open(bytes).unwrap_err().to_string();
-    let foreign = "failed to read capture file: it is not in the .tcap format";
-    assert_eq!(error(b""), foreign);
-    assert_eq!(error(b"\x7fELF\x02\x01\x01\x00\x00\x00"), foreign);
-    let mut newer = recorded(&[]);
+    let wrong_format = "failed to read capture file: not a .tcap file";
+    assert_eq!(error(b""), wrong_format);
+    assert_eq!(error(b"\x7fELF\x02\x01\x01\x00\x00\x00"), wrong_format);
+    let mut newer = record(&[]);
     newer[8] = 9;
     assert_eq!(
         error(&newer),
-        "failed to read capture file: format version 9 is not supported, this agent reads versions 4 to 8"
+        "failed to read capture file: unsupported format version 9; this agent supports versions 4 to 8"
     );
     assert_eq!(
-        error(&recorded(&[])[..10]),
-        "failed to read capture file: missing or repeated snapshot at byte 10"
+        error(&record(&[])[..10]),
+        "failed to read capture file: missing or duplicate snapshot at byte 10"
     );
 }
 
 #[test]
-fn damage_is_reported_with_its_position() {
-    let whole = recorded(&[]);
-    let mut longer = recorded(&[1]);
-    longer[whole.len() + 9] ^= 1;
-    let position = whole.len();
+fn reports_corruption_offset() {
+    let snapshot_only = record(&[]);
+    let mut corrupt = record(&[1]);
+    corrupt[snapshot_only.len() + 9] ^= 1;
+    let position = snapshot_only.len();
     assert_eq!(
-        open(&longer).unwrap_err().to_string(),
-        format!("failed to read capture file: wrong checksum at byte {position}")
+        open(&corrupt).unwrap_err().to_string(),
+        format!("failed to read capture file: checksum mismatch at byte {position}")
     );
 }
 
 #[test]
-fn flipped_bit_is_detected_unless_it_names_another_readable_version() {
-    let intact = recorded(&[1, 2, 3]);
+fn detects_bit_flips_outside_version_field() {
+    let intact = record(&[1, 2, 3]);
     for bit in 0..intact.len() * 8 {
         let mut bytes = intact.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -200,18 +202,18 @@ fn flipped_bit_is_detected_unless_it_names_another_readable_version() {
 proptest! {
     #[test]
     fn truncated_file_is_an_error_or_shorter(cut in 0usize..4096) {
-        let bytes = recorded(&[1, 2, 3, 4, 5]);
+        let bytes = record(&[1, 2, 3, 4, 5]);
         let cut = cut % bytes.len();
         match open(&bytes[..cut]) {
             Ok(mut recording) => prop_assert!(events(&mut recording.source).len() <= 5),
-            Err(RecordingError::Damaged { offset, .. }) => prop_assert!(offset <= cut as u64),
+            Err(RecordingError::Corrupt { offset, .. }) => prop_assert!(offset <= cut as u64),
             Err(error) => prop_assert!(matches!(error, RecordingError::NotARecording), "{error}"),
         }
     }
 
     #[test]
     fn appended_bytes_are_an_error(tail in prop::collection::vec(any::<u8>(), 0..256)) {
-        let mut bytes = recorded(&[1]);
+        let mut bytes = record(&[1]);
         bytes.extend(tail.iter());
         prop_assert_eq!(open(&bytes).is_ok(), tail.is_empty());
     }

@@ -5,12 +5,12 @@ use std::io::{BufWriter, Write};
 use std::path::Path;
 
 use tiercel_agent_capture::KernelEvent;
-use tiercel_agent_enrich::{Answer, Snapshot};
+use tiercel_agent_enrich::{HostResponse, Snapshot};
 
 use super::frame::{FRAME_BYTES_MAX, FrameRef};
 use super::{HEADER_BYTES, MAGIC, RecordingError, VERSION};
 
-/// Writes a capture file.
+/// Appends frames to a capture file, counting the events and bytes written.
 #[derive(Debug)]
 pub struct Writer<W: Write> {
     output: W,
@@ -19,8 +19,8 @@ pub struct Writer<W: Write> {
 }
 
 impl Writer<BufWriter<File>> {
-    /// Creates or replaces the file. Only its owner can read it, because arguments of programs may
-    /// contain secrets.
+    /// Creates or replaces the file. Only the owner can read it, because command lines may contain
+    /// secrets.
     pub fn create(path: &Path, snapshot: &Snapshot) -> Result<Self, RecordingError> {
         use std::os::unix::fs::OpenOptionsExt;
         let file = File::options()
@@ -38,7 +38,7 @@ impl Writer<BufWriter<File>> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes the header and the snapshot of the host.
+    /// Writes the header and the host snapshot.
     pub fn new(mut output: W, snapshot: &Snapshot) -> Result<Self, RecordingError> {
         output.write_all(&MAGIC).map_err(RecordingError::Write)?;
         output
@@ -50,19 +50,19 @@ impl<W: Write> Writer<W> {
             events: 0,
             bytes: HEADER_BYTES,
         };
-        writer.frame(&FrameRef::Snapshot(snapshot))?;
+        writer.write_frame(&FrameRef::Snapshot(snapshot))?;
         Ok(writer)
     }
 
     /// Appends an event.
-    pub fn event(&mut self, event: &KernelEvent) -> Result<(), RecordingError> {
+    pub fn write_event(&mut self, event: &KernelEvent) -> Result<(), RecordingError> {
         self.events += 1;
-        self.frame(&FrameRef::KernelEvent(event))
+        self.write_frame(&FrameRef::KernelEvent(event))
     }
 
-    /// Appends an answer of the host.
-    pub fn answer(&mut self, answer: &Answer) -> Result<(), RecordingError> {
-        self.frame(&FrameRef::Answer(answer))
+    /// Appends the result of a host lookup.
+    pub fn write_lookup(&mut self, response: &HostResponse) -> Result<(), RecordingError> {
+        self.write_frame(&FrameRef::Lookup(response))
     }
 
     /// Returns the number of events written.
@@ -81,24 +81,24 @@ impl<W: Write> Writer<W> {
         Ok(self.output)
     }
 
-    fn frame(&mut self, frame: &FrameRef<'_>) -> Result<(), RecordingError> {
+    fn write_frame(&mut self, frame: &FrameRef<'_>) -> Result<(), RecordingError> {
         let payload = postcard::to_stdvec(frame).map_err(RecordingError::Encode)?;
         let length = u32::try_from(payload.len())
             .ok()
             .filter(|length| *length <= FRAME_BYTES_MAX);
         let length = length.ok_or(RecordingError::Encode(postcard::Error::SerializeBufferFull))?;
 
-        let mut head = [0; 8];
-        head[..4].copy_from_slice(&length.to_le_bytes());
-        head[4..].copy_from_slice(&crc32fast::hash(&payload).to_le_bytes());
+        let mut header = [0; 8];
+        header[..4].copy_from_slice(&length.to_le_bytes());
+        header[4..].copy_from_slice(&crc32fast::hash(&payload).to_le_bytes());
         self.output
-            .write_all(&head)
+            .write_all(&header)
             .map_err(RecordingError::Write)?;
         self.output
             .write_all(&payload)
             .map_err(RecordingError::Write)?;
 
-        self.bytes += head.len() as u64 + u64::from(length);
+        self.bytes += header.len() as u64 + u64::from(length);
         Ok(())
     }
 }

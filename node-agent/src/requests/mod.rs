@@ -1,8 +1,9 @@
-//! Answers the requests of the cluster: searches of the journal, lists of running processes, and the
-//! responses of people.
+//! Handles requests from the cluster: journal searches, process listings and manual response
+//! actions.
 //!
-//! The uplink runs each request on a thread where it may block. The answers are masked like alerts. Only
-//! the responder can change anything, and only as far as the node permits.
+//! The uplink runs each request on a blocking thread. Results are redacted like alerts. All
+//! requests are read-only except those handled by the responder, which performs only the actions
+//! that the node's configuration allows.
 
 mod processes;
 
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use actix::Recipient;
 use tiercel_agent_capture::Scope;
-use tiercel_agent_host::time_debt::TimeDebt;
+use tiercel_agent_host::time_budget::TimeBudget;
 use tiercel_agent_journal::Reader;
 use tiercel_agent_response::{ResponderHandle, ResponseError};
 use tiercel_agent_uplink::RequestHandler;
@@ -26,46 +27,46 @@ use tokio::time::timeout_at;
 use crate::config::{Config, ResponseSection};
 use crate::detect::actor::ListProcesses;
 
-/// Limit for one search. The default size of the journal takes about as long on a slow machine.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
+/// Scanning a default-sized journal takes about this long on a slow machine.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Each search adds this multiple of its duration to the debt, so searches take at most a tenth of a
-/// core in the long run.
-const DEBT_FACTOR: u32 = 10;
-const DEBT_MAX: Duration = Duration::from_mins(5);
+/// Each search is charged this multiple of its duration, which limits searches to a tenth of a core
+/// on average.
+const SEARCH_COST_FACTOR: u32 = 10;
+const SEARCH_BUDGET: Duration = Duration::from_mins(5);
 
-/// Why a request has no answer. Users see the message after the name of the node.
+/// Why a request failed. The message is shown to users after the node name.
 #[derive(Debug, thiserror::Error)]
 enum RequestError {
-    #[error("its journal is disabled")]
+    #[error("journal is disabled")]
     JournalDisabled,
-    #[error("it is still busy with an earlier search")]
+    #[error("another search is still running")]
     SearchInProgress,
-    #[error("it has searched too much; try again in a minute")]
+    #[error("too many searches; try again in a minute")]
     SearchBudget,
-    #[error("it cannot read its journal: {0}")]
+    #[error("failed to read journal: {0}")]
     Journal(io::Error),
-    #[error("it is too busy with events")]
+    #[error("agent is too busy processing events")]
     Busy,
-    #[error("response is off on this node")]
-    ResponseOff,
+    #[error("response is disabled on this node")]
+    ResponseDisabled,
     #[error(transparent)]
     Response(#[from] ResponseError),
 }
 
-/// The parts of the agent that requests read.
+/// The agent state needed to serve requests.
 #[derive(Debug)]
 pub struct Requests {
     /// `None` if the journal is disabled.
     journal: Option<Reader>,
-    /// A search holds the lock, so searches take turns.
-    debt: Mutex<TimeDebt>,
+    /// Locked for the duration of a search, so only one runs at a time.
+    search_budget: Mutex<TimeBudget>,
     detect: Recipient<ListProcesses>,
     scope: Scope,
     redactor: Option<Redactor>,
     responder: Option<ResponderHandle>,
-    /// Whether the node has a section `response`, even if no responder runs.
-    wants_response: bool,
+    /// Whether the config has a `response` section, even if the responder isn't running.
+    is_response_configured: bool,
 }
 
 impl Requests {
@@ -76,107 +77,111 @@ impl Requests {
     ) -> Self {
         Self {
             journal: config.active_journal().map(Reader::new),
-            debt: Mutex::default(),
+            search_budget: Mutex::default(),
             detect,
             scope: config.capture.scope.clone(),
             redactor: config.redactor.clone(),
             responder,
-            wants_response: config.response != ResponseSection::Off,
+            is_response_configured: config.response != ResponseSection::Off,
         }
     }
 
     fn search(&self, text: &str, deadline: Instant) -> Result<v1::JournalMatches, RequestError> {
         let reader = self.journal.as_ref().ok_or(RequestError::JournalDisabled)?;
 
-        // A search on a disk that hangs must not keep further requests waiting.
-        let turn = async { timeout_at(deadline.into(), self.debt.lock()).await };
-        let Ok(mut debt) = Handle::current().block_on(turn) else {
+        // A search stuck on a hung disk must not block later requests past their deadline.
+        let acquire = async { timeout_at(deadline.into(), self.search_budget.lock()).await };
+        let Ok(mut budget) = Handle::current().block_on(acquire) else {
             return Err(RequestError::SearchInProgress);
         };
 
         let started = Instant::now();
-        if debt.amount(started) > DEBT_MAX {
+        if budget.debt(started) > SEARCH_BUDGET {
             return Err(RequestError::SearchBudget);
         }
 
-        let found =
-            tiercel_agent_journal::search(reader, text, deadline.min(started + SEARCH_TIME_MAX));
-        debt.add(started.elapsed() * DEBT_FACTOR, started);
-        found.map_err(RequestError::Journal)
+        let result =
+            tiercel_agent_journal::search(reader, text, deadline.min(started + SEARCH_TIMEOUT));
+        budget.charge(started.elapsed() * SEARCH_COST_FACTOR, started);
+        result.map_err(RequestError::Journal)
     }
 
     fn process_table(&self, deadline: Instant) -> Result<Vec<Arc<Process>>, RequestError> {
-        let asking = async {
+        let query = async {
             let table = self.detect.send(ListProcesses);
             timeout_at(deadline.into(), table).await
         };
-        let Ok(Ok(mut table)) = Handle::current().block_on(asking) else {
+        let Ok(Ok(mut table)) = Handle::current().block_on(query) else {
             return Err(RequestError::Busy);
         };
 
-        table.retain(|process| self.scope.permits_cgroup(&process.cgroup));
+        table.retain(|process| self.scope.may_include_cgroup(&process.cgroup));
         Ok(table)
     }
 
     fn list_processes(
         &self,
-        wanted: &v1::ListProcesses,
+        request: &v1::ListProcesses,
         deadline: Instant,
     ) -> Result<v1::RunningProcesses, RequestError> {
         let table = self.process_table(deadline)?;
         let responder = self.responder.as_ref();
-        let mut answer =
-            processes::list(table, wanted, self.redactor.as_ref(), responder, deadline);
+        let mut listing =
+            processes::list(table, request, self.redactor.as_ref(), responder, deadline);
 
-        if responder.is_none() && self.wants_response {
-            let error = "response has failed to start; see the health of the agent".to_owned();
-            answer.response = Some(v1::ResponseCapabilities {
+        if responder.is_none() && self.is_response_configured {
+            let error = "responder failed to start; check the agent's health".to_owned();
+            listing.response = Some(v1::ResponseCapabilities {
                 error,
                 ..Default::default()
             });
         }
-        Ok(answer)
+        Ok(listing)
     }
 
     fn responder(&self) -> Result<&ResponderHandle, RequestError> {
-        self.responder.as_ref().ok_or(RequestError::ResponseOff)
+        self.responder
+            .as_ref()
+            .ok_or(RequestError::ResponseDisabled)
     }
 
     fn respond(
         &self,
-        wanted: v1::Respond,
+        request: v1::Respond,
         deadline: Instant,
     ) -> Result<v1::ResponseResult, RequestError> {
         let responder = self.responder()?;
         let table = self.process_table(deadline)?;
-        Ok(responder.respond(wanted, &table, self.redactor.as_ref(), deadline)?)
+        Ok(responder.respond(request, &table, self.redactor.as_ref(), deadline)?)
     }
 }
 
 impl RequestHandler for Requests {
     fn handle(&self, request: agent_request::Kind, deadline: Instant) -> agent_response::Kind {
-        let answer = match request {
-            agent_request::Kind::SearchJournal(wanted) => self
-                .search(&wanted.text, deadline)
+        let result = match request {
+            agent_request::Kind::SearchJournal(request) => self
+                .search(&request.text, deadline)
                 .map(agent_response::Kind::JournalMatches),
-            agent_request::Kind::ListProcesses(wanted) => self
-                .list_processes(&wanted, deadline)
+            agent_request::Kind::ListProcesses(request) => self
+                .list_processes(&request, deadline)
                 .map(agent_response::Kind::RunningProcesses),
-            agent_request::Kind::Respond(wanted) => self
-                .respond(wanted, deadline)
+            agent_request::Kind::Respond(request) => self
+                .respond(request, deadline)
                 .map(agent_response::Kind::ResponseResult),
-            agent_request::Kind::Undo(wanted) => self
+            agent_request::Kind::Undo(request) => self
                 .responder()
-                .and_then(|responder| Ok(responder.undo(wanted, deadline)?))
+                .and_then(|responder| Ok(responder.undo(request, deadline)?))
                 .map(agent_response::Kind::ResponseResult),
-            // A node without a responder is as good as suspended.
-            agent_request::Kind::SuspendResponse(wanted) => self
+            // A node without a responder is effectively suspended already.
+            agent_request::Kind::SuspendResponse(request) => self
                 .responder
                 .as_ref()
-                .map_or(Ok(()), |it| it.suspend(wanted.is_suspended, deadline))
-                .map(|()| agent_response::Kind::Suspension(wanted))
+                .map_or(Ok(()), |responder| {
+                    responder.suspend(request.is_suspended, deadline)
+                })
+                .map(|()| agent_response::Kind::Suspension(request))
                 .map_err(RequestError::from),
         };
-        answer.unwrap_or_else(|error| agent_response::Kind::Error(error.to_string()))
+        result.unwrap_or_else(|error| agent_response::Kind::Error(error.to_string()))
     }
 }

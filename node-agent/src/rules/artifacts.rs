@@ -1,4 +1,4 @@
-//! Pulls rules from OCI registries, and keeps a copy on the node.
+//! Pulls rules from OCI registries and caches them on the node.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,75 +15,81 @@ use tiercel_oci::{Artifact, Reference, Registry};
 use tokio::sync::watch;
 use tracing::info;
 
-use super::files::{self, Pulled, one_line};
+use super::files::{self, PulledRules, one_line};
 use crate::config::PullConfig;
 
 const COMPONENT: &str = "rule_artifacts";
 
-/// The file with the copies, in the state directory. The number is the version of its format.
+/// The cache file in the state directory. The number is the format version.
 const FILE_NAME: &str = "artifacts-1.json";
 
-/// The directory with the rule files that an image for air-gapped networks brings along. These
-/// files are used as long as nothing has been pulled.
-const PREINSTALLED: &str = "/usr/share/tiercel/rules";
+/// Rule files shipped in images for air-gapped networks. Used until the first successful pull.
+const PREINSTALLED_DIRECTORY: &str = "/usr/share/tiercel/rules";
 
-/// The pause after a failed pull starts at this time, and doubles up to [`RETRY_MAX`].
-const RETRY_MIN: Duration = Duration::from_secs(2);
-const RETRY_MAX: Duration = Duration::from_mins(10);
+/// Initial delay after a failed pull. Doubles up to [`RETRY_DELAY_MAX`].
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(2);
+const RETRY_DELAY_MAX: Duration = Duration::from_mins(10);
 
-/// All agents check for updates within this time, so that their rules do not differ for long.
-const SPREAD: Duration = Duration::from_mins(1);
+/// Maximum jitter for update checks. Kept short so that all agents converge on the same rules
+/// quickly.
+const JITTER_MAX: Duration = Duration::from_mins(1);
 
-/// The configured artifacts with their copies.
+/// The configured artifacts and their cached copies.
 #[derive(Debug, Clone)]
 pub struct Artifacts {
     config: PullConfig,
-    /// The state directory. Without one, the copies are kept only in memory.
+    /// The state directory, or `None` to cache in memory only.
     directory: Option<PathBuf>,
-    /// The copies by repository, each with the tag or digest that was requested.
-    copies: BTreeMap<String, (String, Artifact)>,
-    /// Whether the copies in memory are newer than those in the state directory.
-    is_unsaved: bool,
+    /// Maps each repository to the requested tag or digest and the pulled artifact.
+    cache: BTreeMap<String, (String, Artifact)>,
+    /// Whether the cache has changes that aren't on disk yet.
+    is_dirty: bool,
 }
 
 impl Artifacts {
-    /// Reads the copies in the state directory.
+    /// Loads the cache from the state directory.
     pub fn open(config: PullConfig, directory: Option<PathBuf>) -> Self {
         let saved = directory
             .as_ref()
             .and_then(|directory| fs::read(directory.join(FILE_NAME)).ok());
-        let copies = saved
+        let cache = saved
             .and_then(|bytes| serde_json::from_slice(&bytes).ok())
             .unwrap_or_default();
         Self {
             config,
             directory,
-            copies,
-            is_unsaved: false,
+            cache,
+            is_dirty: false,
         }
     }
 
-    /// Returns the rule files of the local copies. Without copies, blocks to pull them first, but
-    /// does not save them. The second value is an error if files are missing.
-    pub fn get(mut self) -> (Pulled, anyhow::Result<()>) {
+    /// Returns the cached rule files. On a cache miss, blocks to pull them without saving them to
+    /// disk. The second value is an error if any files are missing.
+    pub fn get(mut self) -> (PulledRules, anyhow::Result<()>) {
         let pulled = if self.files().is_none() {
             self.pull_blocking()
         } else {
             Ok(())
         };
         let result = pulled.and(self.check_files());
-        (self.files().map_or(Pulled::Missing, Pulled::Files), result)
+        (
+            self.files()
+                .map_or(PulledRules::Missing, PulledRules::Files),
+            result,
+        )
     }
 
     fn pull_blocking(&mut self) -> anyhow::Result<()> {
         runtime()?.block_on(self.pull())
     }
 
-    /// Starts a thread that pulls the artifacts. The returned receiver holds the files of the
-    /// copies, and is notified after each attempt.
-    pub fn start(self) -> io::Result<watch::Receiver<Pulled>> {
-        let (sender, receiver) =
-            watch::channel(self.files().map_or(Pulled::Pending, Pulled::Files));
+    /// Starts a thread that pulls the artifacts. The returned receiver holds the cached files and
+    /// is notified after each attempt.
+    pub fn start(self) -> io::Result<watch::Receiver<PulledRules>> {
+        let (sender, receiver) = watch::channel(
+            self.files()
+                .map_or(PulledRules::Pending, PulledRules::Files),
+        );
         let problem = self
             .files()
             .is_none()
@@ -98,18 +104,18 @@ impl Artifacts {
     }
 
     /// Pulls until an attempt succeeds, and then at the configured interval, if there is one.
-    async fn run(mut self, sender: watch::Sender<Pulled>) {
-        // The first round pulls only if that is configured or the node lacks rules; otherwise it
-        // just publishes the existing copies.
+    async fn run(mut self, sender: watch::Sender<PulledRules>) {
+        // Pull on startup only if configured to or if rules are missing. Otherwise, just publish
+        // the cached files.
         let mut is_due = self.config.on_startup || !self.is_complete();
-        let mut retry_delay = RETRY_MIN;
+        let mut retry_delay = RETRY_DELAY_MIN;
         loop {
             let result = if is_due { self.pull().await } else { Ok(()) };
             let result = result.and(self.save()).and(self.check_files());
 
             let files = self.files();
             let active_rules = if files.is_some() {
-                "the last copy is"
+                "the cached rules are"
             } else {
                 "the built-in rules are"
             };
@@ -118,25 +124,25 @@ impl Artifacts {
                 .err()
                 .map(|error| format!("{active_rules} active: {error:#}"));
             report_problem(COMPONENT, problem);
-            sender.send_replace(files.map_or(Pulled::Missing, Pulled::Files));
+            sender.send_replace(files.map_or(PulledRules::Missing, PulledRules::Files));
 
-            let pause = if result.is_err() {
-                let pause = retry_delay;
-                retry_delay = (retry_delay * 2).min(RETRY_MAX);
-                pause
+            let delay = if result.is_err() {
+                let delay = retry_delay;
+                retry_delay = (retry_delay * 2).min(RETRY_DELAY_MAX);
+                delay
             } else if let Some(interval) = self.config.interval {
-                retry_delay = RETRY_MIN;
-                until_next(interval)
+                retry_delay = RETRY_DELAY_MIN;
+                next_pull_delay(interval)
             } else {
                 return;
             };
             is_due = true;
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
         }
     }
 
-    fn copy(&self, reference: &Reference) -> Option<&(String, Artifact)> {
-        self.copies.get(&repository(reference))
+    fn cached(&self, reference: &Reference) -> Option<&(String, Artifact)> {
+        self.cache.get(&repository(reference))
     }
 
     /// Returns whether nothing needs to be pulled: the node has the configured version of each
@@ -144,15 +150,16 @@ impl Artifacts {
     fn is_complete(&self) -> bool {
         let mut artifacts = self.config.artifacts.iter();
         self.files().is_some()
-            && (self.copies.is_empty() || artifacts.all(|reference| self.has_version(reference)))
+            && (self.cache.is_empty() || artifacts.all(|reference| self.has_version(reference)))
     }
 
     fn has_version(&self, reference: &Reference) -> bool {
-        self.copy(reference)
+        self.cached(reference)
             .is_some_and(|(version, _)| *version == reference.version)
     }
 
-    /// Returns the files that `rules.pull.files` selects, in its order; `None` if there are none.
+    /// Returns the files selected by `rules.pull.files` in the configured order, or `None` if there
+    /// are none.
     fn files(&self) -> Option<Vec<RuleFile>> {
         let mut all = self.all_files()?;
 
@@ -175,12 +182,12 @@ impl Artifacts {
         Some(files.collect())
     }
 
-    /// Returns the name and the text of each file in the copies. As long as there is no copy of the
-    /// first artifact, returns the preinstalled files instead.
+    /// Returns the name and contents of each cached file. Falls back to the preinstalled files
+    /// until the first artifact is cached.
     fn all_files(&self) -> Option<Vec<(String, String)>> {
         let artifacts = &self.config.artifacts;
-        if self.copy(artifacts.first()?).is_none() {
-            let preinstalled = files::read(&[PREINSTALLED.into()]).ok()?;
+        if self.cached(artifacts.first()?).is_none() {
+            let preinstalled = files::read(&[PREINSTALLED_DIRECTORY.into()]).ok()?;
             return Some(
                 preinstalled
                     .into_iter()
@@ -191,7 +198,7 @@ impl Artifacts {
 
         let copies = artifacts
             .iter()
-            .filter_map(|reference| self.copy(reference));
+            .filter_map(|reference| self.cached(reference));
         Some(
             copies
                 .flat_map(|(_, artifact)| artifact.files.clone())
@@ -199,11 +206,11 @@ impl Artifacts {
         )
     }
 
-    /// Replaces the copies of the artifacts that can be pulled. Returns the first error.
+    /// Pulls every artifact and caches the ones that succeed. Returns the first error.
     async fn pull(&mut self) -> anyhow::Result<()> {
-        // The new copies are collected separately, and replace the current ones only after a check.
-        let mut new = Self {
-            copies: BTreeMap::new(),
+        // Stage the new cache so that it can be validated before it replaces the current one.
+        let mut staged = Self {
+            cache: BTreeMap::new(),
             ..self.clone()
         };
         let mut result = Ok(());
@@ -211,9 +218,9 @@ impl Artifacts {
             let pulled = self.pull_one(reference).await;
             let pulled = pulled.map(|artifact| (reference.version.clone(), artifact));
 
-            // An artifact that cannot be pulled keeps its previous copy.
-            if let Some(copy) = pulled.as_ref().ok().or(self.copy(reference)) {
-                new.copies.insert(repository(reference), copy.clone());
+            // If a pull fails, keep the cached copy.
+            if let Some(copy) = pulled.as_ref().ok().or(self.cached(reference)) {
+                staged.cache.insert(repository(reference), copy.clone());
             }
             let outcome = pulled
                 .map(drop)
@@ -221,14 +228,13 @@ impl Artifacts {
             result = result.and(outcome);
         }
 
-        // `check` rejects new copies whose rules have errors.
-        if new.copies != self.copies {
-            self.check(&new)?;
+        if staged.cache != self.cache {
+            self.validate_rules(&staged)?;
             *self = Self {
-                is_unsaved: true,
-                ..new
+                is_dirty: true,
+                ..staged
             };
-            for (repository, (version, artifact)) in &self.copies {
+            for (repository, (version, artifact)) in &self.cache {
                 info!(
                     repository,
                     version,
@@ -244,7 +250,7 @@ impl Artifacts {
         tiercel_oci::pull(reference, &self.registry(&reference.host)?).await
     }
 
-    /// Checks that the copies contain each selected file, and at least one file.
+    /// Checks that every selected file is present and that there is at least one file.
     fn check_files(&self) -> anyhow::Result<()> {
         let files = self.files().unwrap_or_default();
         for name in &self.config.files {
@@ -255,14 +261,15 @@ impl Artifacts {
                 "no artifact contains {name}"
             );
         }
-        ensure!(!files.is_empty(), "the artifacts contain no rule file");
+        ensure!(!files.is_empty(), "the artifacts contain no rule files");
         Ok(())
     }
 
-    /// Rejects new copies whose rules have errors, such as rules for a newer engine. They are
-    /// accepted nevertheless if some of their rules are enabled and the node has no files yet.
-    fn check(&self, new: &Self) -> anyhow::Result<()> {
-        let (_, report) = RuleSet::load(&new.files().unwrap_or_default(), &LoadOptions::default());
+    /// Rejects pulled rules that have errors, such as rules written for a newer engine. Errors are
+    /// tolerated if the node has no files yet and at least one rule is enabled.
+    fn validate_rules(&self, staged: &Self) -> anyhow::Result<()> {
+        let (_, report) =
+            RuleSet::load(&staged.files().unwrap_or_default(), &LoadOptions::default());
         let is_better_than_nothing = report.rules_enabled > 0 && self.files().is_none();
         if let Some(error) = report.errors().next()
             && !is_better_than_nothing
@@ -273,20 +280,20 @@ impl Artifacts {
     }
 
     fn save(&mut self) -> anyhow::Result<()> {
-        let Some(directory) = self.directory.as_ref().filter(|_| self.is_unsaved) else {
+        let Some(directory) = self.directory.as_ref().filter(|_| self.is_dirty) else {
             return Ok(());
         };
 
         let path = directory.join(FILE_NAME);
-        let bytes = serde_json::to_vec(&self.copies)?;
-        let written = fs::create_dir_all(directory)
+        let bytes = serde_json::to_vec(&self.cache)?;
+        let result = fs::create_dir_all(directory)
             .and_then(|()| write_atomically(&path, &bytes, Durability::Synced));
-        self.is_unsaved = written.is_err();
-        written.with_context(|| format!("failed to write {} for the next start", path.display()))
+        self.is_dirty = result.is_err();
+        result.with_context(|| format!("failed to write rule cache {}", path.display()))
     }
 
-    /// Returns the settings for a registry. The credentials are read for each attempt, because they
-    /// can expire.
+    /// Returns the settings for a registry. Credentials can expire, so they are reread on every
+    /// attempt.
     fn registry(&self, host: &str) -> anyhow::Result<Registry> {
         let text = match &self.config.credentials_file {
             Some(file) => fs::read_to_string(file)
@@ -321,19 +328,19 @@ fn runtime() -> io::Result<tokio::runtime::Runtime> {
         .build()
 }
 
-/// Returns the time until the wall clock is a multiple of the interval, which is the same moment on
-/// all nodes, plus a random delay of at most [`SPREAD`].
-fn until_next(interval: Duration) -> Duration {
+/// Returns the time until the wall clock reaches the next multiple of `interval`, which keeps all
+/// nodes aligned, plus up to [`JITTER_MAX`] of jitter.
+fn next_pull_delay(interval: Duration) -> Duration {
     let now = SystemTime::UNIX_EPOCH
         .elapsed()
         .unwrap_or_default()
         .as_secs_f64();
     let elapsed = Duration::from_secs_f64(now % interval.as_secs_f64());
-    interval.saturating_sub(elapsed) + SPREAD.min(interval / 2).mul_f64(rand::random())
+    interval.saturating_sub(elapsed) + JITTER_MAX.min(interval / 2).mul_f64(rand::random())
 }
 
-/// Finds user and password for a host in Docker's `config.json`, or in falcoctl's
-/// `HOST,USER,PASSWORD;...`.
+/// Looks up the username and password for `host` in Docker's `config.json` or falcoctl's
+/// `HOST,USER,PASSWORD;...` format.
 fn credentials(text: &str, host: &str) -> Option<(String, String)> {
     match serde_json::from_str::<Value>(text) {
         Ok(config) => docker_credentials(&config, host),
@@ -359,7 +366,7 @@ fn docker_credentials(config: &Value, host: &str) -> Option<(String, String)> {
     split_login(std::str::from_utf8(&login).ok()?, ':')
 }
 
-/// Returns the host of a key in Docker's `auths`, such as `https://index.docker.io/v1/`.
+/// Extracts the host from a Docker `auths` key such as `https://index.docker.io/v1/`.
 fn docker_host(key: &str) -> Option<&str> {
     let address = key
         .trim_start_matches("https://")
@@ -367,7 +374,7 @@ fn docker_host(key: &str) -> Option<&str> {
     address.split('/').next()
 }
 
-/// Splits a text into user and password.
+/// Splits a login into username and password.
 fn split_login(login: &str, separator: char) -> Option<(String, String)> {
     let (user, password) = login.split_once(separator)?;
     Some((user.to_owned(), password.to_owned()))
@@ -379,7 +386,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn credentials_are_those_of_the_host() {
+    fn selects_credentials_by_host() {
         for text in [
             "docker.io.example.org,eve,x;docker.io,ann,a:b,c\n",
             r#"{"auths": {"quay.io": {"auth": "eDp5"}, "https://index.docker.io/v1/": {"auth": "YW5uOmE6Yixj"}}}"#,
@@ -395,9 +402,9 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_saved_as_soon_as_the_disk_allows() {
-        let scratch = tempfile::tempdir().unwrap();
-        let directory = scratch.path().join("state");
+    fn retries_saving_cache_after_write_error() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let directory = temp_dir.path().join("state");
         let config = Config::parse(
             "agent.yaml",
             "rules: {pull: {artifacts: ['falco-rules:5']}}",
@@ -406,7 +413,7 @@ mod tests {
         )
         .unwrap();
         let mut artifacts = Artifacts::open(config.rules.pull.unwrap(), Some(directory.clone()));
-        artifacts.is_unsaved = true;
+        artifacts.is_dirty = true;
         fs::write(&directory, "").unwrap();
         assert!(
             artifacts

@@ -1,24 +1,24 @@
-//! The default rules, which are part of the binary.
+//! The built-in rules, embedded in the binary.
 
 use tiercel_detection::RuleFile;
 use tiercel_detection::rule::BUILTIN_DIRECTORY;
 
-/// File names and texts, in the order of loading.
+/// File names and contents, in load order.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/builtin_rules.rs"));
 
 /// The rules for Kubernetes audit events, which are needed only with an audit input.
-const AUDIT: &str = "kubernetes_audit.yaml";
+const AUDIT_FILE: &str = "kubernetes_audit.yaml";
 
-/// Returns the default rules for system calls.
+/// Returns the built-in syscall rules.
 pub fn files() -> Vec<RuleFile> {
     FILES
         .iter()
-        .filter(|(name, _)| *name != AUDIT)
+        .filter(|(name, _)| *name != AUDIT_FILE)
         .map(file)
         .collect()
 }
 
-/// Returns all default rules, including those for Kubernetes audit events.
+/// Returns all built-in rules, including the Kubernetes audit rules.
 pub fn with_audit() -> Vec<RuleFile> {
     FILES.iter().map(file).collect()
 }

@@ -1,31 +1,31 @@
-//! Requests that overtake the events in the mailbox of detection. If a rollback waited in the
-//! mailbox, a wrong rule could first raise an alert for each of some 100,000 events.
+//! An express lane for requests that must bypass the detection actor's mailbox. If a rollback had
+//! to queue behind events, a bad rule could alert on about 100,000 of them before being rolled
+//! back.
 
 use tokio::sync::{mpsc, oneshot};
 
 use super::files::LoadedRules;
 use super::usage::Usage;
 
-/// What detection does at its next tick.
+/// A request for the detection actor to handle on its next tick.
 #[derive(Debug)]
 pub(crate) enum Request {
     TakeUsage(oneshot::Sender<Usage>),
     ReplaceRules(Box<LoadedRules>, oneshot::Sender<()>),
 }
 
-/// Sends requests, which are handled in their order.
+/// The sending half of the express lane. Requests are handled in order.
 #[derive(Debug, Clone)]
-pub struct Express(mpsc::Sender<Request>);
+pub struct ExpressLane(mpsc::Sender<Request>);
 
-impl Express {
-    /// Creates a queue for one request. The sender waits while it is full.
+impl ExpressLane {
+    /// Creates a channel with a capacity of one. Senders wait while it is full.
     pub(crate) fn new() -> (Self, mpsc::Receiver<Request>) {
         let (sender, receiver) = mpsc::channel(1);
         (Self(sender), receiver)
     }
 
-    /// Returns the usage since the previous call or change of the rules; `None` if detection has
-    /// stopped.
+    /// Returns the usage since the last call or rule change, or `None` if detection has stopped.
     pub(crate) async fn take_usage(&self) -> Option<Usage> {
         let (sender, usage) = oneshot::channel();
         self.0.send(Request::TakeUsage(sender)).await.ok()?;

@@ -21,17 +21,16 @@ use tiercel_detection::{LoadOptions, LoadReport, Matching, RuleFile, RuleSet};
 use super::builtin;
 use crate::config::{CaptureSource, RulesConfig};
 
-/// Largest rule file. All official files together have 140 kB, a list of a million hashes has 70
-/// MB.
+/// Maximum rule file size. Falco's official rule files total 140 kB, and a list of a million hashes
+/// takes 70 MB.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-/// Paths whose absence is not reported: Falco lists them by default, but most installations do not
-/// have them.
-const OPTIONAL: [&str; 2] = ["/etc/falco/falco_rules.local.yaml", "/etc/falco/rules.d"];
+/// Paths that are silently skipped if missing. Falco lists them by default, but most installations
+/// don't have them.
+const OPTIONAL_PATHS: [&str; 2] = ["/etc/falco/falco_rules.local.yaml", "/etc/falco/rules.d"];
 
-/// The longest expanded condition that is sent to the cluster. Longer conditions contain a threat
-/// feed.
-const DESCRIBED_BYTES_MAX: usize = 128 << 10;
+/// Maximum size of an expanded condition sent to the cluster. Only threat feeds exceed it.
+const CONDITION_BYTES_MAX: usize = 128 << 10;
 
 /// The result of loading rule files.
 #[derive(Debug)]
@@ -40,21 +39,20 @@ pub struct LoadedRules {
     /// The errors and warnings.
     pub report: LoadReport,
     pub digests: Vec<FileDigest>,
-    /// A digest of all files and of the options that select rules. The cluster uses it to compare
-    /// the nodes.
+    /// A digest of all files and rule selection options. The cluster uses it to compare nodes.
     pub sha256: String,
-    /// A message for each override that selects no rule, and one if the Sigma files have no usable
-    /// rule.
+    /// Warnings for overrides that match no rules, plus one if the Sigma files contain no usable
+    /// rules.
     pub unused_overrides: Vec<String>,
 }
 
 impl LoadedRules {
-    /// Returns the reasons why the rules, although valid, detect less than the configuration
-    /// suggests.
+    /// Returns warnings for a valid rule set that detects less than its configuration suggests.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
-        let none = (self.report.rules_enabled == 0)
-            .then_some("no rule is enabled, so nothing is detected without a rule bundle");
-        none.into_iter()
+        let no_rules = (self.report.rules_enabled == 0)
+            .then_some("no rules are enabled; nothing will be detected without a rule bundle");
+        no_rules
+            .into_iter()
             .chain(self.unused_overrides.iter().map(String::as_str))
     }
 
@@ -67,9 +65,10 @@ impl LoadedRules {
             }
         }
 
-        let described = document["rules"].as_array_mut().into_iter().flatten();
-        for (described, rule) in described.zip(self.rules.rules()) {
-            described["position"] = json!({"file": rule.position.file, "line": rule.position.line});
+        let descriptions = document["rules"].as_array_mut().into_iter().flatten();
+        for (description, rule) in descriptions.zip(self.rules.rules()) {
+            description["position"] =
+                json!({"file": rule.position.file, "line": rule.position.line});
         }
 
         let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
@@ -80,11 +79,11 @@ impl LoadedRules {
     }
 }
 
-/// Replaces a very long condition with its digest, so that the cluster still shows whether nodes
-/// differ.
+/// Replaces an oversized condition with its digest, which still lets the cluster spot differences
+/// between nodes.
 fn shorten_condition(item: &mut Value) {
     if let Value::String(condition) = &mut item["details"]["condition_compiled"]
-        && condition.len() > DESCRIBED_BYTES_MAX
+        && condition.len() > CONDITION_BYTES_MAX
     {
         *condition = format!(
             "({} bytes, SHA-256 {})",
@@ -98,35 +97,35 @@ fn shorten_condition(item: &mut Value) {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileDigest {
     pub name: String,
-    /// The SHA-256 of its text, in hexadecimal.
+    /// The hex-encoded SHA-256 of the contents.
     pub sha256: String,
 }
 
-/// The rule files from registries.
+/// Rule files pulled from registries.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub enum Pulled {
+pub enum PulledRules {
     /// No artifacts are configured.
     #[default]
-    Unused,
-    /// The node has no copy, and the first attempt has not ended.
+    NotConfigured,
+    /// Nothing is cached, and the first pull is still in progress.
     Pending,
-    /// The node has no copy.
+    /// Nothing is cached, and the pull failed.
     Missing,
     Files(Vec<RuleFile>),
 }
 
-/// Which files a directory stands for.
+/// How deep to search a directory for rule files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
     /// Only the files directly in the directory, as in Falco.
     Top,
-    /// The files in all subdirectories too.
-    Any,
+    /// Include all subdirectories.
+    Recursive,
 }
 
-/// A rule file cannot be read.
+/// An error reading a rule file.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to read rules {}", .path.display())]
+#[error("failed to read rules from {}", .path.display())]
 pub struct ReadError {
     /// The file or directory.
     pub path: PathBuf,
@@ -139,30 +138,31 @@ pub struct ReadError {
 /// # Errors
 /// If a file or directory cannot be read. Errors in the rules are in the report.
 pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
-    load_for(config, &Pulled::Unused, None)
+    load_for(config, &PulledRules::NotConfigured, None)
 }
 
-/// Reads and loads the configured rules, with a warning for each rule that needs other events than
-/// the `recorded` ones. `None` disables the warnings, for sources such as capture files.
+/// Reads and loads the configured rules, warning about any that need events outside
+/// `captured_kinds`. Pass `None` to disable these warnings, for example when replaying a capture
+/// file.
 ///
 /// # Errors
 /// If a file or directory cannot be read. Errors in the rules are in the report.
 pub fn load_for(
     config: &RulesConfig,
-    pulled: &Pulled,
-    recorded: Option<KindSet>,
+    pulled: &PulledRules,
+    captured_kinds: Option<KindSet>,
 ) -> Result<LoadedRules, ReadError> {
     let mut files = base_files(config, pulled);
-    for file in read_each(&config.sigma_files, Depth::Any, open) {
+    for file in read_each(&config.sigma_files, Depth::Recursive, open) {
         files.push(file?);
     }
-    files.extend(read(&configured(config))?);
-    Ok(compile(&files, config, recorded))
+    files.extend(read(&configured_paths(config))?);
+    Ok(compile(&files, config, captured_kinds))
 }
 
-/// Returns the paths of `rules.files`. With `skip_missing`, leaves out the paths that do not exist,
-/// and reports them as a health problem.
-pub(super) fn configured(config: &RulesConfig) -> Vec<PathBuf> {
+/// Returns the paths in `rules.files`. With `skip_missing`, missing paths are omitted and reported
+/// as a health problem.
+pub(super) fn configured_paths(config: &RulesConfig) -> Vec<PathBuf> {
     if !config.skip_missing {
         return config.files.clone();
     }
@@ -175,32 +175,31 @@ pub(super) fn configured(config: &RulesConfig) -> Vec<PathBuf> {
 
     let missing: Vec<_> = missing
         .iter()
-        .filter(|path| !OPTIONAL.map(Path::new).contains(&path.as_path()))
+        .filter(|path| !OPTIONAL_PATHS.map(Path::new).contains(&path.as_path()))
         .map(|path| path.display().to_string())
         .collect();
     let missing = missing.join(", ");
     report_problem(
         "rule_files",
-        (!missing.is_empty()).then(|| format!("skipped rules that do not exist: {missing}")),
+        (!missing.is_empty()).then(|| format!("skipped missing rule files: {missing}")),
     );
     present
 }
 
-/// Returns the kinds of events that the source records; `None` unless the source is the kernel.
-pub fn recorded_by(source: &CaptureSource) -> Option<KindSet> {
+/// Returns the event kinds that a kernel source captures, or `None` for other sources.
+pub fn kinds_captured_by(source: &CaptureSource) -> Option<KindSet> {
     match source {
         CaptureSource::Kernel { .. } => Some(recorded_kinds()),
-        CaptureSource::Recording(_) | CaptureSource::Nothing => None,
+        CaptureSource::Recording(_) | CaptureSource::Disabled => None,
     }
 }
 
-/// Returns the files that are loaded before the configured ones: the built-in rules, those from
-/// registries, or both.
-pub(super) fn base_files(config: &RulesConfig, pulled: &Pulled) -> Vec<RuleFile> {
+/// Returns the files loaded ahead of the configured ones: built-in rules, pulled rules, or both.
+pub(super) fn base_files(config: &RulesConfig, pulled: &PulledRules) -> Vec<RuleFile> {
     let (needs_builtin, pulled) = match pulled {
-        Pulled::Unused => (config.files.is_empty(), &[][..]),
-        Pulled::Pending | Pulled::Missing => (true, &[][..]),
-        Pulled::Files(files) => (false, &files[..]),
+        PulledRules::NotConfigured => (config.files.is_empty(), &[][..]),
+        PulledRules::Pending | PulledRules::Missing => (true, &[][..]),
+        PulledRules::Files(files) => (false, &files[..]),
     };
 
     let mut files = Vec::new();
@@ -219,23 +218,21 @@ pub(super) fn builtin_files(config: &RulesConfig) -> Vec<RuleFile> {
     }
 }
 
-/// Loads rules from the text of files. `recorded` has the event types that the agent captures, so
-/// that rules for other types cause a warning; it is `None` for capture files.
+/// Compiles rule files, warning about rules that need events outside `captured_kinds`. Pass `None`
+/// for capture files.
 pub(super) fn compile(
     files: &[RuleFile],
     config: &RulesConfig,
-    recorded: Option<KindSet>,
+    captured_kinds: Option<KindSet>,
 ) -> LoadedRules {
     let options = LoadOptions {
-        recorded,
+        captured_kinds,
         ..config.options.clone()
     };
     let (rules, report) = RuleSet::load(files, &options);
     let digests = digests(files);
     let sha256 = combined_digest(&digests, &options, &report);
 
-    // An override enables or disables rules. This list has a message for each override that selects no
-    // rule, and also takes the message about Sigma files without a usable rule.
     let mut unused_overrides = unused_overrides(&rules, &options);
     if !config.sigma_files.is_empty() && report.sigma.loaded == 0 {
         unused_overrides.push(format!("rules.sigma.files has no effect. {}", report.sigma));
@@ -250,7 +247,7 @@ pub(super) fn compile(
     }
 }
 
-/// Returns one digest of all files, and of the options that change which rules can match.
+/// Hashes all files together with the options that affect which rules can match.
 fn combined_digest(digests: &[FileDigest], options: &LoadOptions, report: &LoadReport) -> String {
     let mut parts: Vec<_> = digests
         .iter()
@@ -276,7 +273,7 @@ fn combined_digest(digests: &[FileDigest], options: &LoadOptions, report: &LoadR
     sha256(parts.concat().as_bytes())
 }
 
-/// Returns a message for each override that selects no rule.
+/// Returns a warning for each override that matches no rules.
 fn unused_overrides(rules: &RuleSet, options: &LoadOptions) -> Vec<String> {
     let mut messages = Vec::new();
     for rule_override in &options.overrides {
@@ -289,8 +286,8 @@ fn unused_overrides(rules: &RuleSet, options: &LoadOptions) -> Vec<String> {
             continue;
         }
         messages.push(match selector {
-            Selector::Name(name) => format!("an override has no effect: no rule is named `{name}`"),
-            Selector::Tag(tag) => format!("an override has no effect: no rule has the tag `{tag}`"),
+            Selector::Name(name) => format!("override has no effect: no rule is named `{name}`"),
+            Selector::Tag(tag) => format!("override has no effect: no rule has the tag `{tag}`"),
         });
     }
     messages
@@ -306,7 +303,8 @@ pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {
         .collect()
 }
 
-/// Reads files. A directory stands for its `*.yaml` and `*.yml` files in alphabetical order.
+/// Reads rule files, expanding each directory to its `*.yaml` and `*.yml` files in alphabetical
+/// order.
 ///
 /// # Errors
 /// If a file or directory cannot be read.
@@ -314,14 +312,14 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
     read_each(paths, Depth::Top, open).into_iter().collect()
 }
 
-/// Reads the files that a command-line tool is given: first the Sigma files in all subdirectories,
-/// then the files that [`read`] finds.
+/// Reads paths given on the command line: first the Sigma files in all subdirectories, then the
+/// files that [`read`] finds.
 ///
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read_with_sigma(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
     let top = expand_all(paths, Depth::Top)?;
-    let mut nested = expand_all(paths, Depth::Any)?;
+    let mut nested = expand_all(paths, Depth::Recursive)?;
     nested.retain(|file| !top.contains(file));
 
     let mut files = read(&nested)?;
@@ -334,7 +332,7 @@ fn open(path: &Path) -> io::Result<fs::File> {
     fs::File::open(path)
 }
 
-/// Reads files as [`read`] does, but continues after an error.
+/// Like [`read`], but continues after an error.
 pub(super) fn read_each(
     paths: &[PathBuf],
     depth: Depth,
@@ -361,10 +359,13 @@ fn read_file(path: &Path, open: fn(&Path) -> io::Result<fs::File>) -> Result<Rul
     })
 }
 
-/// Returns the configured paths, and the rule files in those that are directories.
-pub(crate) fn with_contents(config: &RulesConfig) -> Vec<PathBuf> {
+/// Returns the configured paths, plus the rule files inside any directories among them.
+pub(crate) fn expanded_paths(config: &RulesConfig) -> Vec<PathBuf> {
     let rule_paths = config.files.iter().map(|path| (path, Depth::Top));
-    let sigma_paths = config.sigma_files.iter().map(|path| (path, Depth::Any));
+    let sigma_paths = config
+        .sigma_files
+        .iter()
+        .map(|path| (path, Depth::Recursive));
     let paths = rule_paths.chain(sigma_paths);
 
     let contents = paths
@@ -407,13 +408,13 @@ fn expand_all(paths: &[PathBuf], depth: Depth) -> Result<Vec<PathBuf>, ReadError
     Ok(files)
 }
 
-/// Returns the YAML files of a directory in alphabetical order, or the path itself if it is a file.
+/// Returns a directory's YAML files in alphabetical order, or the path itself if it is a file.
 fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
-    let failed = |source| ReadError {
+    let read_error = |source| ReadError {
         path: path.to_owned(),
         source,
     };
-    if !fs::metadata(path).map_err(failed)?.is_dir() {
+    if !fs::metadata(path).map_err(read_error)?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
 
@@ -421,9 +422,9 @@ fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
         Depth::Top => {
             fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
         }
-        Depth::Any => sigma::find(path),
+        Depth::Recursive => sigma::find(path),
     }
-    .map_err(failed)?;
+    .map_err(read_error)?;
 
     files.retain(|file| {
         let is_yaml = file
@@ -435,15 +436,17 @@ fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
     Ok(files)
 }
 
-/// Opens a rule file for the daemon, and rejects a named pipe. A blocking read of a pipe or a
-/// terminal would prevent all later reloads.
+/// Opens a rule file for the daemon, rejecting named pipes. Blocking on a pipe or terminal would
+/// stall all future reloads.
 pub(super) fn open_without_blocking(path: &Path) -> io::Result<fs::File> {
     let file = fs::File::options()
         .read(true)
         .custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY)
         .open(path)?;
     if file.metadata()?.file_type().is_fifo() {
-        Err(io::Error::other("it is a pipe; use a file"))
+        Err(io::Error::other(
+            "named pipes are not supported; use a regular file",
+        ))
     } else {
         Ok(file)
     }
@@ -462,7 +465,7 @@ fn read_text(file: fs::File) -> io::Result<String> {
         return Err(too_large());
     }
 
-    // The read has a limit too: devices and files in /proc have more content than their size says.
+    // Limit the read as well, since devices and /proc files underreport their size.
     let mut text = String::with_capacity(size.try_into().unwrap_or(0));
     let read = file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
     if read as u64 > FILE_BYTES_MAX {
@@ -472,7 +475,7 @@ fn read_text(file: fs::File) -> io::Result<String> {
     }
 }
 
-/// Returns the SHA-256 in hexadecimal.
+/// Returns the hex-encoded SHA-256 of `bytes`.
 pub(super) fn sha256(bytes: &[u8]) -> String {
     hex::encode(digest(&SHA256, bytes))
 }
@@ -485,18 +488,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directory_stands_for_its_yaml_files_in_alphabetical_order() {
-        let folder = tempfile::tempdir().unwrap();
+    fn expands_directory_to_sorted_yaml_files() {
+        let dir = tempfile::tempdir().unwrap();
         for name in ["b.yaml", "a.yml", "note.txt", "c.yaml.bak"] {
-            fs::write(folder.path().join(name), name).unwrap();
+            fs::write(dir.path().join(name), name).unwrap();
         }
-        fs::create_dir(folder.path().join("d.yaml")).unwrap();
-        let texts: Vec<_> = read(&[folder.path().to_owned()])
+        fs::create_dir(dir.path().join("d.yaml")).unwrap();
+        let contents: Vec<_> = read(&[dir.path().to_owned()])
             .unwrap()
             .into_iter()
             .map(|file| file.text)
             .collect();
-        assert_eq!(texts, ["a.yml", "b.yaml"]);
+        assert_eq!(contents, ["a.yml", "b.yaml"]);
     }
 
     #[test]
@@ -504,7 +507,7 @@ mod tests {
         let error = read(&["/nowhere/rules.yaml".into()]).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "failed to read rules /nowhere/rules.yaml"
+            "failed to read rules from /nowhere/rules.yaml"
         );
     }
 
@@ -529,16 +532,15 @@ mod tests {
         assert!(!check(false));
     }
 
-    /// Rules with four lists of 65,536 items each load and match. Together the lists have more
-    /// items than the YAML parser accepts by default.
+    /// Four lists of 65,536 items each exceed the YAML parser's default limit, but must still load
+    /// and match.
     #[test]
     fn threat_feeds_are_loaded_and_described() {
         let mut text = String::new();
 
-        // A case is `(field, pattern, more, fires, quiet)`. Its list has the items of `pattern`,
-        // with `#` replaced by `0.0` to `255.255`, and the items in `more`. Its rule must match the
-        // value `fires`, and must not match the value `quiet`.
-        for (field, pattern, more, fires, quiet) in [
+        // Each list holds `extra_items` plus `pattern` with `#` expanded to `0.0` through
+        // `255.255`.
+        for (field, pattern, extra_items, fires, quiet) in [
             ("fd.sip", "10.#.7", "'::1'", "10.200.3.7", "10.200.3.8"),
             (
                 "fd.snet",
@@ -555,7 +557,7 @@ mod tests {
             let items = (0..1 << 16).map(item).collect::<Vec<_>>().join(", ");
             let example = |value| format!("[{{evt.type: connect, {field}: {value}}}]");
             text += &format!(
-                "- list: {field}s\n  items: [{items}, {more}]\n\
+                "- list: {field}s\n  items: [{items}, {extra_items}]\n\
                  - {{rule: {field}, desc: d, condition: evt.type = connect and {field} in ({field}s), output: o, \
                  priority: INFO, examples: {{fires: {}, quiet: {}}}}}\n",
                 example(fires),
@@ -563,8 +565,8 @@ mod tests {
             );
         }
 
-        // The rules load, and their description for the cluster stays within its limit. The paths
-        // of so large a list are not among those whose files the agent recognises by inode.
+        // The description stays within its size limit, and paths from such large lists aren't
+        // tracked by inode.
         let config = crate::config::Config::parse("", "", [], "host")
             .unwrap()
             .rules;
@@ -580,10 +582,10 @@ mod tests {
         assert!(loaded.description().len() < tiercel_proto::RULES_BYTES_MAX);
         assert!(
             loaded.rules.literal_paths().is_empty(),
-            "they would displace the paths of other rules"
+            "feed paths would crowd out other rules' paths"
         );
 
-        // All eight examples, two for each rule, run without a failure.
+        // All eight examples, two per rule, pass.
         let context = OutputContext::new("".into(), TimeZone::UTC);
         assert_eq!(
             Engine::new(loaded.rules, context).check_examples(),
@@ -592,20 +594,20 @@ mod tests {
     }
 
     #[test]
-    fn default_rules_load_without_errors() {
+    fn builtin_rules_load_without_errors() {
         let (_, report) = RuleSet::load(&builtin::files(), &LoadOptions::default());
         assert!(report.is_ok(), "{report}");
         assert!(report.rules_enabled >= 20, "{report}");
     }
 
     #[test]
-    fn default_and_official_rules_need_only_recorded_events() {
+    fn builtin_and_falco_rules_need_only_captured_events() {
         let options = LoadOptions {
-            recorded: Some(recorded_kinds()),
+            captured_kinds: Some(recorded_kinds()),
             ..LoadOptions::default()
         };
 
-        // A rule that needs an event which the agent does not record causes a `LINT` warning.
+        // Rules that need events the agent doesn't capture produce a `LINT` warning.
         let check = |files: &[RuleFile]| {
             let (_, report) = RuleSet::load(files, &options);
             assert!(
@@ -618,9 +620,8 @@ mod tests {
         check(&builtin::files());
 
         // Falco's official rules are checked too, including those that are disabled by default.
-        let folder =
-            std::env::var_os("TIERCEL_COMPAT_DIR").map(|folder| Path::new(&folder).join("rules"));
-        let Some(folder) = folder.filter(|folder| folder.is_dir()) else {
+        let dir = std::env::var_os("TIERCEL_COMPAT_DIR").map(|dir| Path::new(&dir).join("rules"));
+        let Some(dir) = dir.filter(|dir| dir.is_dir()) else {
             return tiercel_skip::skip("TIERCEL_COMPAT_DIR has no rules; run `make compat-data`");
         };
         let names = [
@@ -628,7 +629,7 @@ mod tests {
             "falco-incubating_rules.yaml",
             "falco-sandbox_rules.yaml",
         ];
-        let mut files = read(&names.map(|name| folder.join(name))).unwrap();
+        let mut files = read(&names.map(|name| dir.join(name))).unwrap();
         for file in &mut files {
             file.text = file.text.replace("\n  enabled: false", "");
         }

@@ -1,4 +1,4 @@
-//! Which rules are active, why the others are not, and how two sets of rules differ.
+//! Tracks which rules are active and why the rest aren't, and diffs rule sets.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use tiercel_detection::rule::{Code, Diagnostic, Rule};
 
 use super::files::{LoadedRules, sha256};
 
-/// The limit for the rule names in one field of an alert. The field `n_...` has the full number.
+/// Maximum number of rule names per alert field. The matching `n_...` field holds the full count.
 const NAMES_MAX: usize = 30;
 
-/// Why a rule in the files cannot match.
+/// Why a rule can never match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum InactiveReason {
@@ -23,14 +23,14 @@ pub(super) enum InactiveReason {
     Invalid,
     /// The rule has `skip-if-unknown-filter` and uses an unknown field.
     UnknownField,
-    /// The source of the rule is unknown or not configured.
+    /// The rule's source is unknown or not configured.
     NoSource,
-    /// The agent captures none of the event types of the rule.
+    /// The agent doesn't capture any of the rule's event types.
     NotCaptured,
 }
 
 impl InactiveReason {
-    /// All reasons with their names in metrics.
+    /// Every reason and its metric label.
     pub(super) const ALL: [(Self, &str); 5] = [
         (Self::Disabled, "disabled"),
         (Self::Invalid, "invalid"),
@@ -40,26 +40,30 @@ impl InactiveReason {
     ];
 }
 
-/// The rules of the agent by name.
+/// The agent's rules, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Inventory {
-    /// The digest that the cluster gets.
+    /// The digest reported to the cluster.
     pub(super) sha256: String,
-    /// The rules that can match, in their order, each with a digest of its meaning.
+    /// Rules that can match, in evaluation order, each with a digest of its behavior.
     pub(super) active: Vec<(Text, String)>,
-    /// The rules that cannot match, each with the reason.
+    /// Rules that can't match, and why.
     pub(super) inactive: BTreeMap<Text, InactiveReason>,
 }
 
 impl Inventory {
-    /// Lists the rules of an agent that gets the `recorded` system calls, and Kubernetes audit
-    /// events if `with_audit`.
-    pub(super) fn of(loaded: &LoadedRules, recorded: Option<KindSet>, with_audit: bool) -> Self {
+    /// Builds the inventory for an agent that captures `captured_kinds`, plus Kubernetes audit
+    /// events if `with_audit` is set.
+    pub(super) fn new(
+        loaded: &LoadedRules,
+        captured_kinds: Option<KindSet>,
+        with_audit: bool,
+    ) -> Self {
         let diagnostics = loaded.report.errors().chain(loaded.report.warnings());
         let mut inactive: BTreeMap<_, _> = diagnostics.filter_map(omitted_rule).collect();
         let mut active = Vec::new();
         for rule in loaded.rules.rules() {
-            if let Some(reason) = inactive_reason(rule, recorded, with_audit) {
+            if let Some(reason) = inactive_reason(rule, captured_kinds, with_audit) {
                 inactive.insert(rule.name.clone(), reason);
             } else {
                 // An invalid override does not disable the original rule.
@@ -74,7 +78,7 @@ impl Inventory {
         }
     }
 
-    /// Compares with earlier rules. Returns `None` if they detect the same.
+    /// Diffs against an earlier inventory. Returns `None` if the two are equivalent.
     pub(super) fn changes_since(&self, old: &Self) -> Option<RuleChanges> {
         let before: BTreeMap<_, _> = old.active.iter().cloned().collect();
         let after: BTreeMap<_, _> = self.active.iter().cloned().collect();
@@ -82,15 +86,14 @@ impl Inventory {
         let (kept_before, removed): (Vec<_>, _) =
             old.names().partition(|name| after.contains_key(name));
 
-        // `kept` and `kept_before` have the same rules, in the new and in the old order. A rule has
-        // changed if its position or its digest differs. The position counts because the order
-        // decides which rule matches first.
+        // A rule counts as changed if its digest or relative position differs. Position matters
+        // because it determines which rule matches first.
         let changed = kept
             .into_iter()
             .zip(kept_before)
             .filter(|(name, old_name)| name != old_name || before[name] != after[name]);
 
-        // Finds the rules that have become inactive for another reason than being disabled.
+        // Find newly inactive rules, other than those that were explicitly disabled.
         let inactive = self.inactive.iter().filter(|(name, reason)| {
             **reason != InactiveReason::Disabled && old.inactive.get(*name) != Some(reason)
         });
@@ -118,15 +121,15 @@ pub(super) struct RuleChanges {
     added: Vec<Text>,
     removed: Vec<Text>,
     changed: Vec<Text>,
-    /// Rules that are enabled but cannot match, unless they had the same problem before.
+    /// Enabled rules that can't match, excluding those already inactive for the same reason.
     inactive: Vec<Text>,
     old_sha256: String,
     new_sha256: String,
 }
 
 impl RuleChanges {
-    /// Returns the priority of the alert about these changes. Even added rules are a warning,
-    /// because a new rule can match first and so hide the rules after it.
+    /// Returns the alert priority for these changes. Even additions warrant a warning, because a
+    /// new rule can shadow later ones.
     pub(super) fn priority(&self) -> Priority {
         if self.removed.is_empty() {
             Priority::Warning
@@ -135,14 +138,14 @@ impl RuleChanges {
         }
     }
 
-    /// Returns these changes without the removed rules; `None` if no change remains.
+    /// Discards the removals. Returns `None` if no changes remain.
     pub(super) fn without_removals(mut self) -> Option<Self> {
         self.removed.clear();
         let has_changes = self.lists().next().is_some();
         has_changes.then_some(self)
     }
 
-    /// Returns the numbers, such as `1 added, 25 removed`.
+    /// Returns the counts, such as `1 added, 25 removed`.
     pub(super) fn summary(&self) -> String {
         self.lists()
             .map(|(kind, names)| format!("{} {kind}", names.len()))
@@ -163,7 +166,7 @@ impl RuleChanges {
         fields
     }
 
-    /// Returns the kinds of changes that have occurred, with their rules.
+    /// Returns the affected rules by change kind, skipping empty lists.
     pub(super) fn lists(&self) -> impl Iterator<Item = (&'static str, &Vec<Text>)> {
         let lists = [&self.added, &self.removed, &self.changed, &self.inactive];
         CHANGE_KINDS
@@ -173,10 +176,10 @@ impl RuleChanges {
     }
 }
 
-/// The kinds of changes in alerts and metrics.
+/// Change kinds, as named in alerts and metrics.
 pub(super) const CHANGE_KINDS: [&str; 4] = ["added", "removed", "changed", "inactive"];
 
-/// Returns the rule that is not loaded because of this error or warning.
+/// Returns the rule that was skipped because of `diagnostic`, if any.
 fn omitted_rule(diagnostic: &Diagnostic) -> Option<(Text, InactiveReason)> {
     let reason = if diagnostic.code == Code::UnknownSource {
         InactiveReason::NoSource
@@ -197,7 +200,7 @@ fn omitted_rule(diagnostic: &Diagnostic) -> Option<(Text, InactiveReason)> {
 
 fn inactive_reason(
     rule: &Rule,
-    recorded: Option<KindSet>,
+    captured_kinds: Option<KindSet>,
     with_audit: bool,
 ) -> Option<InactiveReason> {
     if !rule.enabled {
@@ -205,15 +208,16 @@ fn inactive_reason(
     } else if *rule.source == *EventSource::KubernetesAudit.name() {
         (!with_audit).then_some(InactiveReason::NoSource)
     } else {
-        recorded?
+        captured_kinds?
             .intersection(rule.kinds)
             .is_empty()
             .then_some(InactiveReason::NotCaptured)
     }
 }
 
-/// Returns a digest of all that decides what a rule detects and where its alerts go. The condition
-/// already contains the lists, macros and exceptions. The tags count because routes can use them.
+/// Hashes everything that affects what a rule detects or where its alerts go. Lists, macros and
+/// exceptions are already expanded in the condition. Tags are included because routes can match on
+/// them.
 fn digest(rule: &Rule, matching: Matching) -> String {
     let Rule {
         condition,

@@ -1,8 +1,8 @@
 //! Decides which rule files become active.
 //!
-//! A reload takes all files or none. At the start there are no rules to keep, so an invalid file is
-//! replaced with its last valid version. If no such version is saved, the valid rules of the file
-//! are loaded. A rule bundle replaces all configured files.
+//! Reloads are all-or-nothing. At startup there are no active rules to keep, so an invalid file
+//! falls back to its last valid version or, failing that, to whichever of its rules are valid. A
+//! rule bundle replaces all configured files.
 
 use std::path::{Path, PathBuf};
 
@@ -14,19 +14,19 @@ use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile};
 use tiercel_proto::v1::Bundle;
 use tracing::{info, warn};
 
-use super::files::{self, Depth, LoadedRules, Pulled, ReadError, one_line};
+use super::files::{self, Depth, LoadedRules, PulledRules, ReadError, one_line};
 use super::inventory::{Inventory, RuleChanges};
 use super::saved_rules::SavedRules;
 use super::state::{FileErrors, RulesStatus};
 use crate::config::RulesConfig;
 
-/// Loads the configured rules, and knows the active ones.
+/// Loads the configured rules and tracks which are active.
 #[derive(Debug)]
 pub struct RuleLoader {
     config: RulesConfig,
-    recorded: Option<KindSet>,
-    lacks_kubernetes_api: bool,
-    pulled: Pulled,
+    captured_kinds: Option<KindSet>,
+    is_kubernetes_api_disabled: bool,
+    pulled: PulledRules,
     state_directory: Option<PathBuf>,
     status: RulesStatus,
     changes: Option<RuleChanges>,
@@ -43,29 +43,29 @@ pub(super) enum Outcome {
     Unchanged,
     /// The files have no errors and replace the active ones.
     Loaded(Box<LoadedRules>),
-    /// The active rules stay. The status contains the errors.
+    /// The active rules are unchanged. The errors are recorded in the status.
     Failed,
 }
 
-/// Rule files with their compiled rules, which are not active yet.
+/// Rule files that are compiled but not yet active.
 struct Candidate {
     files: Vec<RuleFile>,
     loaded: LoadedRules,
 }
 
 impl RuleLoader {
-    /// Creates a loader. `recorded` are the events of the source; `None` for capture files. Without
-    /// a state directory, the loader knows nothing about earlier runs.
+    /// Creates a loader. `captured_kinds` is `None` for capture files. Without a state directory,
+    /// nothing persists across restarts.
     pub fn new(
         config: RulesConfig,
-        recorded: Option<KindSet>,
+        captured_kinds: Option<KindSet>,
         state_directory: Option<PathBuf>,
     ) -> Self {
         Self {
             config,
-            recorded,
-            lacks_kubernetes_api: false,
-            pulled: Pulled::Unused,
+            captured_kinds,
+            is_kubernetes_api_disabled: false,
+            pulled: PulledRules::NotConfigured,
             state_directory,
             status: RulesStatus::default(),
             changes: None,
@@ -80,18 +80,18 @@ impl RuleLoader {
     #[must_use]
     pub fn with_kubernetes_api(self, is_used: bool) -> Self {
         Self {
-            lacks_kubernetes_api: !is_used,
+            is_kubernetes_api_disabled: !is_used,
             ..self
         }
     }
 
-    /// Sets the rule files from registries for the start.
+    /// Sets the pulled rule files to load at startup.
     #[must_use]
-    pub fn with_pulled(self, pulled: Pulled) -> Self {
+    pub fn with_pulled(self, pulled: PulledRules) -> Self {
         Self { pulled, ..self }
     }
 
-    /// Loads the configured rules: at the start, and when the agent no longer has a bundle.
+    /// Loads the configured rules, either at startup or when the agent stops using a bundle.
     ///
     /// # Errors
     /// If a file or directory cannot be read and has no saved version.
@@ -104,7 +104,7 @@ impl RuleLoader {
             match file {
                 Ok(file) => files.push(file),
                 Err(error) => {
-                    // A file that cannot be read is replaced with its saved version.
+                    // Fall back to the saved version.
                     let previous = saved.as_ref().map(|saved| saved.files_at(&error.path));
                     let previous = previous.unwrap_or_default();
                     if previous.is_empty() {
@@ -128,7 +128,7 @@ impl RuleLoader {
         Ok(self.activate(candidate, errors, saved.map(|saved| saved.inventory)))
     }
 
-    /// Loads the rules of a bundle if they are valid and their examples pass.
+    /// Loads a bundle's rules if they are valid and their examples pass.
     pub(super) fn load_bundle(&mut self, bundle: &Bundle) -> anyhow::Result<LoadedRules> {
         let mut files = Vec::new();
         if bundle.builtin {
@@ -145,7 +145,7 @@ impl RuleLoader {
         let (inventory, configured) = saved.map(|saved| (saved.inventory, saved.files)).unzip();
         let loaded = self.activate(candidate, FileErrors::new(), inventory);
 
-        // The saved versions of the configured files are kept for the time after the bundle.
+        // Keep the saved configured files in case the agent reverts to them.
         self.unsaved = Some(SavedRules {
             inventory: self.status.inventory.clone(),
             files: configured.unwrap_or_default(),
@@ -154,7 +154,7 @@ impl RuleLoader {
         Ok(loaded)
     }
 
-    /// Reads the files again.
+    /// Reloads the files from disk.
     pub(super) fn reload(&mut self) -> Outcome {
         if self.uses_bundle {
             return Outcome::Unchanged;
@@ -176,26 +176,26 @@ impl RuleLoader {
         Outcome::Loaded(Box::new(self.activate(candidate, FileErrors::new(), None)))
     }
 
-    /// Uses new rule files from registries. The first pulled files are activated even if the
-    /// configured files have errors, as at the start. That is better than keeping the built-in
-    /// rules, which have stood in until now.
-    pub(super) fn use_pulled(&mut self, pulled: Pulled) -> Outcome {
+    /// Applies newly pulled rule files. As at startup, the first pull is activated even if the
+    /// configured files have errors, since that is better than staying on the built-in fallback
+    /// rules.
+    pub(super) fn use_pulled(&mut self, pulled: PulledRules) -> Outcome {
         let previous = std::mem::replace(&mut self.pulled, pulled);
         if self.uses_bundle || previous == self.pulled {
             return Outcome::Unchanged;
         }
 
         match previous {
-            Pulled::Unused | Pulled::Files(_) => return self.reload(),
-            // Changes are reported against the previous run, not against the stand-in rules.
-            Pulled::Pending => self.status.inventory = Inventory::default(),
-            // The stand-in rules are in the reported inventory. Their removal is expected, so it is
-            // left out of the changes below.
-            Pulled::Missing => {}
+            PulledRules::NotConfigured | PulledRules::Files(_) => return self.reload(),
+            // Report changes relative to the previous run, not the fallback rules.
+            PulledRules::Pending => self.status.inventory = Inventory::default(),
+            // The fallback rules were already reported as active. Their removal is expected, so it
+            // is filtered out below.
+            PulledRules::Missing => {}
         }
         match self.start() {
             Ok(loaded) => {
-                if previous == Pulled::Missing {
+                if previous == PulledRules::Missing {
                     self.changes = self.changes.take().and_then(RuleChanges::without_removals);
                 }
                 Outcome::Loaded(Box::new(loaded))
@@ -204,7 +204,6 @@ impl RuleLoader {
         }
     }
 
-    /// Returns which rules to load.
     pub(super) fn config(&self) -> &RulesConfig {
         &self.config
     }
@@ -220,33 +219,33 @@ impl RuleLoader {
         &self.status
     }
 
-    /// Returns how the last load has changed the active rules. A second call returns `None`.
+    /// Takes the changes made by the last load.
     pub(super) fn take_changes(&mut self) -> Option<RuleChanges> {
         self.changes.take()
     }
 
-    /// Saves the active rules. Called after the changes were reported, so that a start that fails
-    /// cannot hide them.
+    /// Saves the active rules. Call this only after reporting the changes, so that a failed startup
+    /// can't hide them.
     pub(super) fn save(&mut self) {
         if let (Some(rules), Some(directory)) = (self.unsaved.take(), &self.state_directory)
             && let Err(error) = rules.write(directory)
         {
-            warn!(%error, directory = %directory.display(), "failed to save the rules for the next start");
+            warn!(%error, directory = %directory.display(), "failed to save the active rules");
         }
     }
 
-    /// Returns all files in the order of loading. Until the first pull has ended, the configured
-    /// files are left out, because they may need macros of the pulled files.
+    /// Returns all files in load order. The configured files are skipped until the first pull
+    /// finishes, because they may depend on pulled macros.
     fn read(&self) -> Vec<Result<RuleFile, ReadError>> {
-        let configured = if self.pulled == Pulled::Pending {
+        let configured = if self.pulled == PulledRules::Pending {
             Vec::new()
         } else {
-            files::configured(&self.config)
+            files::configured_paths(&self.config)
         };
         let configured = files::read_each(&configured, Depth::Top, files::open_without_blocking);
         let sigma = files::read_each(
             &self.config.sigma_files,
-            Depth::Any,
+            Depth::Recursive,
             files::open_without_blocking,
         );
         self.base_files()
@@ -265,17 +264,17 @@ impl RuleLoader {
 
     fn compile(&self, files: Vec<RuleFile>) -> Candidate {
         let mut config = self.config.clone();
-        config.options.lacks_kubernetes_api = self.lacks_kubernetes_api;
+        config.options.kubernetes_api_disabled = self.is_kubernetes_api_disabled;
         Candidate {
-            loaded: files::compile(&files, &config, self.recorded),
+            loaded: files::compile(&files, &config, self.captured_kinds),
             files,
         }
     }
 
-    /// Replaces the invalid files with their saved versions.
+    /// Replaces invalid files with their saved versions.
     ///
-    /// If a saved version is invalid now too, the cause is in another file, such as a macro that
-    /// was removed. Then all files are replaced with their saved versions.
+    /// If a saved version no longer compiles either, the cause must be in another file, such as a
+    /// removed macro. In that case, all files are restored.
     fn restore(&self, invalid: Candidate, saved: &SavedRules) -> Candidate {
         let mut files = Vec::new();
         for (file, report) in invalid.files.into_iter().zip(&invalid.loaded.report.files) {
@@ -288,8 +287,8 @@ impl RuleLoader {
         }
         let restored = self.compile(files);
 
-        // The second attempt uses the saved versions of all files. It can help only if one of the
-        // files that are still invalid has a saved version.
+        // Try restoring all files. This can only help if a file that is still invalid has a saved
+        // version.
         let mut previous = self.base_files();
         for path in self.config.sigma_files.iter().chain(&self.config.files) {
             previous.extend(saved.files_at(path));
@@ -312,11 +311,11 @@ impl RuleLoader {
         Outcome::Failed
     }
 
-    /// Makes the candidate the active rules: updates the status, finds the changes, and prepares
-    /// what [`Self::save`] writes.
+    /// Activates the candidate: updates the status, computes the changes and stages the data for
+    /// [`Self::save`].
     ///
-    /// The first load is compared with the `saved` rules of the previous run, all later loads with
-    /// the active rules.
+    /// The first load is diffed against the rules `saved` by the previous run, and later loads
+    /// against the active rules.
     fn activate(
         &mut self,
         candidate: Candidate,
@@ -334,12 +333,12 @@ impl RuleLoader {
 
         log_report(&loaded.report);
 
-        let inventory = Inventory::of(&loaded, self.recorded, self.config.with_audit);
+        let inventory = Inventory::new(&loaded, self.captured_kinds, self.config.with_audit);
         self.changes = previous.and_then(|previous| inventory.changes_since(&previous));
 
-        // `errors` is about the files on disk. `active_errors` has only the errors that remain
-        // after files were replaced with their saved versions. Of the files, only the valid
-        // configured ones are saved; the built-in and pulled files come before them in the list.
+        // `errors` covers the files on disk, while `active_errors` covers what remains after
+        // restoring saved versions. Save only the valid configured files, which follow the built-in
+        // and pulled files in the list.
         let active_errors = load_errors(&loaded.report);
         let configured = files.into_iter().skip(self.base_files().len());
         let valid = configured.filter(|file| !active_errors.contains_key(&file.name));
@@ -348,21 +347,22 @@ impl RuleLoader {
             files: valid.map(|file| (file.name, file.text)).collect(),
         });
 
-        // Until the first pull from a registry has ended, the built-in rules stand in. They are
-        // neither reported as a change nor saved.
-        if self.pulled == Pulled::Pending {
+        // The built-in rules are only a stopgap until the first pull finishes, so don't report or
+        // save them.
+        if self.pulled == PulledRules::Pending {
             self.changes = None;
             self.unsaved = None;
         }
 
-        // Unused overrides are not reported while there are no pulled rules, because they may refer
-        // to those rules.
-        let unused_overrides = if matches!(self.pulled, Pulled::Pending | Pulled::Missing) {
+        // Overrides may target pulled rules, so don't report them as unused until those rules
+        // arrive.
+        let unused_overrides = if matches!(self.pulled, PulledRules::Pending | PulledRules::Missing)
+        {
             Vec::new()
         } else {
             loaded.unused_overrides.clone()
         };
-        let lacks_owners = loaded
+        let is_pod_metadata_missing = loaded
             .report
             .warnings()
             .any(|warning| warning.code == Code::NoKubernetesApi);
@@ -372,8 +372,8 @@ impl RuleLoader {
             active_errors,
             enabled: loaded.report.rules_enabled,
             inventory,
-            without_plugin: loaded.report.files.iter().map(rules_without_plugin).sum(),
-            lacks_owners,
+            rules_without_plugin: loaded.report.files.iter().map(rules_without_plugin).sum(),
+            is_pod_metadata_missing,
             unused_overrides,
         };
         loaded
@@ -389,13 +389,13 @@ fn log_report(report: &LoadReport) {
     }
 }
 
-/// Checks the rules of a bundle and their examples. Returns only the first error: the aggregator
-/// has already reported all errors that do not depend on this node.
+/// Validates a bundle's rules and examples. Returns only the first error, since the aggregator
+/// already reported any that aren't specific to this node.
 fn check_bundle(loaded: &LoadedRules) -> anyhow::Result<()> {
     if let Some(error) = loaded.report.errors().next() {
         bail!(one_line(error));
     }
-    ensure!(loaded.report.rules_enabled > 0, "no rule is enabled");
+    ensure!(loaded.report.rules_enabled > 0, "no rules are enabled");
 
     let context = OutputContext::new("".into(), TimeZone::UTC);
     let (_, failures) = Engine::new(loaded.rules.clone(), context).check_examples();
@@ -405,8 +405,8 @@ fn check_bundle(loaded: &LoadedRules) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Counts the rules of a file that lack their plugin: the rules of unknown sources and, if the file
-/// requires an unknown plugin, the rules with unknown fields.
+/// Counts the rules in a file that need a missing plugin: rules with an unknown source and, if the
+/// file requires an unknown plugin, rules with unknown fields.
 fn rules_without_plugin(file: &FileReport) -> usize {
     let count = |code| {
         file.warnings

@@ -1,4 +1,4 @@
-//! Rule files change while the agent runs, and between two runs.
+//! Tests for rule file changes at runtime and across restarts.
 
 use std::fs;
 use std::process::Command;
@@ -8,31 +8,31 @@ use tiercel_agent_capture::recorded_kinds;
 use tiercel_alert::Priority;
 use tiercel_detection::RuleFile;
 
-use super::files::Pulled;
+use super::files::PulledRules;
 use super::loader::{Outcome, RuleLoader};
 use crate::config::{Config, RulesConfig};
 
 /// Defines `rule NAME CONDITION [KEYS]` for the shell commands that change the files.
-const FUNCTIONS: &str =
+const SHELL_FUNCTIONS: &str =
     r#"rule() { echo "- {rule: $1, desc: d, condition: '$2', output: o, priority: INFO, $3}"; }"#;
 
-/// The directory `rules` with `a.yaml` and `b.yaml`, and a state directory.
+/// A fixture with `rules/a.yaml`, `rules/b.yaml` and a state directory.
 struct Node {
-    folder: TempDir,
+    dir: TempDir,
     config: RulesConfig,
 }
 
 impl Node {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let rules = folder.path().join("rules");
+        let dir = tempfile::tempdir().unwrap();
+        let rules = dir.path().join("rules");
         fs::create_dir(&rules).unwrap();
         let config = RulesConfig {
             files: vec![rules],
             builtin: false,
             ..Config::parse("", "", [], "host").unwrap().rules
         };
-        let node = Self { folder, config };
+        let node = Self { dir, config };
         node.run(
             "(echo '- {list: shells, items: [sh]}'; echo '- {macro: exec, condition: evt.type = execve}'
               rule A1 'exec and proc.name in (shells)'; rule A2 'evt.type = open') >a.yaml
@@ -44,7 +44,7 @@ impl Node {
     fn run(&self, commands: &str) {
         let mut shell = Command::new("sh");
         shell
-            .args(["-ec", &format!("{FUNCTIONS}\n{commands}")])
+            .args(["-ec", &format!("{SHELL_FUNCTIONS}\n{commands}")])
             .current_dir(&self.config.files[0]);
         assert!(shell.status().unwrap().success());
     }
@@ -53,7 +53,7 @@ impl Node {
         RuleLoader::new(
             self.config.clone(),
             Some(recorded_kinds()),
-            Some(self.folder.path().join("state")),
+            Some(self.dir.path().join("state")),
         )
     }
 
@@ -105,12 +105,8 @@ fn changes(loader: &mut RuleLoader) -> String {
 fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
     const ALL: &str = "rules=previous_version a.yaml=previous_version b.yaml=previous_version";
 
-    // `a.yaml` has the rules A1 and A2, and `b.yaml` has the rule B, which uses a macro of
-    // `a.yaml`. Each case has a shell command that damages the files, and the states of the files
-    // that can no longer be loaded. `NAME=previous_version` means that the last valid version of
-    // that file is in use, and `rules` is the directory. Without the macro of `a.yaml`, `b.yaml` is
-    // invalid too.
-    for (damage, expected) in [
+    // `b.yaml` uses a macro from `a.yaml`, so losing that macro invalidates both files.
+    for (command, expected) in [
         (
             "echo '   x: [' >>a.yaml",
             "a.yaml=previous_version b.yaml=previous_version",
@@ -127,21 +123,20 @@ fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
     ] {
         let node = Node::new();
         let mut running = node.start();
-        node.run(damage);
-        assert!(matches!(running.reload(), Outcome::Failed), "{damage}");
+        node.run(command);
+        assert!(matches!(running.reload(), Outcome::Failed), "{command}");
 
-        // All three rules stay active and unchanged: in the running agent, and after two restarts.
-        // `state` lists the active rules and then the states of the files. `changes` is empty if no
-        // change of the rules is reported.
+        // All three rules stay active and unchanged, both in the running agent and after two
+        // restarts.
         for mut loader in [running, node.start(), node.start()] {
-            assert_eq!(state(&loader), format!("A1 A2 B {expected}"), "{damage}");
-            assert_eq!(changes(&mut loader), "", "{damage}");
+            assert_eq!(state(&loader), format!("A1 A2 B {expected}"), "{command}");
+            assert_eq!(changes(&mut loader), "", "{command}");
         }
     }
 }
 
 #[test]
-fn valid_files_are_loaded_at_the_start_beside_invalid_ones() {
+fn startup_loads_valid_files_despite_invalid_ones() {
     let node = Node::new();
     node.start();
     node.run("echo '[' >b.yaml; rule C exec >c.yaml; (rule D1 exec; rule D2 typo) >d.yaml");
@@ -152,7 +147,7 @@ fn valid_files_are_loaded_at_the_start_beside_invalid_ones() {
 }
 
 #[test]
-fn errors_end_when_the_file_is_restored() {
+fn restoring_file_clears_errors() {
     let node = Node::new();
     let mut loader = node.start();
     node.run("mv b.yaml b; echo '[' >b.yaml");
@@ -163,15 +158,15 @@ fn errors_end_when_the_file_is_restored() {
 }
 
 #[test]
-fn missing_file_without_a_saved_version_prevents_the_start() {
+fn missing_file_without_saved_version_fails_startup() {
     let node = Node::new();
     node.start();
-    node.run("echo damaged >../state/rules-1.json; rm -r ../rules");
+    node.run("echo corrupt >../state/rules-1.json; rm -r ../rules");
     assert!(node.loader().start().is_err());
 }
 
 #[test]
-fn skipped_files_are_reported_except_for_the_defaults_of_falco() {
+fn reports_skipped_files_except_falco_defaults() {
     let mut node = Node::new();
     node.config.skip_missing = true;
     node.config.files.extend([
@@ -179,14 +174,14 @@ fn skipped_files_are_reported_except_for_the_defaults_of_falco() {
         "/etc/falco/falco_rules.local.yaml".into(),
     ]);
     assert_eq!(state(&node.start()), state(&Node::new().start()));
-    let reported = tiercel_agent_host::health::components()
+    let component = tiercel_agent_host::health::components()
         .all()
         .into_iter()
-        .find(|it| it.name == "rule_files")
+        .find(|component| component.name == "rule_files")
         .unwrap();
     assert_eq!(
-        reported.reason,
-        "skipped rules that do not exist: /no/such.yaml"
+        component.reason,
+        "skipped missing rule files: /no/such.yaml"
     );
 }
 
@@ -204,12 +199,9 @@ fn inactive_rules_have_a_reason() {
 }
 
 #[test]
-fn each_change_is_reported_after_a_reload_and_after_a_restart() {
-    // `a.yaml` has the list `shells`, the macro `exec`, the rule A1, which uses both, and the rule
-    // A2. `b.yaml` has the rule B, which uses `exec`. Each case has a shell command that changes
-    // the files, and the priority and content of the report, as `changes` returns them. The loss of
-    // a rule is critical, and any other change a warning. The shell function `rule NAME CONDITION`
-    // prints a rule.
+fn reports_changes_on_reload_and_restart() {
+    // A1 uses the `shells` list, and A1 and B both use the `exec` macro. Losing a rule is critical;
+    // any other change is a warning.
     for (change, expected) in [
         (
             "rule Harmless exec >b.yaml",
@@ -239,7 +231,7 @@ fn each_change_is_reported_after_a_reload_and_after_a_restart() {
             "Warning: changed B",
         ),
         ("sed -i s/INFO/DEBUG/ b.yaml", "Warning: changed B"),
-        // The new name changes the order of the rules, which decides the first match.
+        // Renaming the file reorders the rules, which affects the first match.
         ("mv b.yaml 0.yaml", "Warning: changed B A1 A2"),
         ("echo '# comment' >>a.yaml", ""),
     ] {
@@ -250,15 +242,15 @@ fn each_change_is_reported_after_a_reload_and_after_a_restart() {
         assert!(matches!(running.reload(), Outcome::Loaded(_)), "{change}");
         assert_eq!(changes(&mut running), expected, "{change}");
 
-        // The reload was not saved, so the first restart reports the change too, and the second
-        // does not.
+        // The reload wasn't saved, so the first restart reports the change again. The second
+        // doesn't.
         assert_eq!(changes(&mut node.start()), expected, "{change}");
         assert_eq!(changes(&mut node.start()), "", "{change}");
     }
 }
 
 #[test]
-fn configuration_that_omits_rules_is_a_change() {
+fn reports_rules_removed_by_config_change() {
     let mut node = Node::new();
     let before = node.start();
     node.config.options.minimum_priority = Priority::Critical;
@@ -271,10 +263,10 @@ fn configuration_that_omits_rules_is_a_change() {
 }
 
 #[test]
-fn first_pull_after_a_failed_one_is_no_loss_of_rules() {
+fn replacing_fallback_rules_is_not_reported_as_removal() {
     let node = Node::new();
     node.run("rule A 'evt.type = open' >a.yaml; rm b.yaml");
-    let mut loader = node.loader().with_pulled(Pulled::Missing);
+    let mut loader = node.loader().with_pulled(PulledRules::Missing);
     loader.start().unwrap();
 
     let text = "- {rule: Pulled, desc: d, condition: evt.type = execve, output: o, priority: INFO}";
@@ -282,6 +274,6 @@ fn first_pull_after_a_failed_one_is_no_loss_of_rules() {
         name: "pulled.yaml".into(),
         text: text.into(),
     };
-    loader.use_pulled(Pulled::Files(vec![pulled]));
+    loader.use_pulled(PulledRules::Files(vec![pulled]));
     assert_eq!(changes(&mut loader), "Warning: added Pulled");
 }

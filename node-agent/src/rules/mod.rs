@@ -1,5 +1,5 @@
-//! Which rules are active: reads, reloads and reports rule files, artifacts of registries, and the
-//! rule bundles of the cluster.
+//! Loads, reloads and reports on the active rules, which come from local files, OCI registries or
+//! the cluster's rule bundles.
 
 mod artifacts;
 pub mod builtin;
@@ -19,11 +19,12 @@ mod watch;
 
 pub use artifacts::Artifacts;
 pub use bundles::Bundles;
-pub use express::Express;
+pub use express::ExpressLane;
 pub(crate) use express::Request;
-pub(crate) use files::with_contents;
+pub(crate) use files::expanded_paths;
 pub use files::{
-    FileDigest, LoadedRules, Pulled, ReadError, load, load_for, read, read_with_sigma, recorded_by,
+    FileDigest, LoadedRules, PulledRules, ReadError, kinds_captured_by, load, load_for, read,
+    read_with_sigma,
 };
 pub use loader::RuleLoader;
 pub use reloader::{Reloader, ReplaceRules, RuleWriter, TakeRuleWriter};

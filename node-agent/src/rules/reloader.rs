@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use actix::{Message, Recipient};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::internal_alert::{self, number, text};
-use tiercel_agent_host::memory::release_free;
+use tiercel_agent_host::memory::trim_heap;
 use tiercel_agent_host::metrics::{counter, counter_with, gauge};
 use tiercel_agent_uplink::BundleExchange;
 use tiercel_alert::{FieldValue, Priority, Text};
@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tracing::{debug, error, info};
 
 use super::bundles::{Bundles, Step};
-use super::express::Express;
-use super::files::{LoadedRules, Pulled, with_contents};
+use super::express::ExpressLane;
+use super::files::{LoadedRules, PulledRules, expanded_paths};
 use super::inventory::{CHANGE_KINDS, RuleChanges};
 use super::loader::{Outcome, RuleLoader};
 use super::state::RulesState;
@@ -31,31 +31,31 @@ const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
 const PLUGIN_MISSING: &str = "Tiercel internal: plugin not supported";
 const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
 
-/// How often the limits of a canary period are checked, and so about how long a wrong rule can raise
-/// alerts.
+/// How often canary limits are checked, which roughly bounds how long a bad rule can cause an alert
+/// flood.
 const BUNDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The limit for the errors in one alert. The log contains all errors.
+/// Maximum number of errors in one alert. All errors are logged.
 const ERRORS_IN_ALERT_MAX: usize = 5;
 
-/// How long a reload waits for self-protection, which an attacker can keep busy.
+/// Timeout for querying self-protection, which an attacker could keep busy.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Makes detection use these rules from now on.
+/// Replaces the detection actor's rules.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ReplaceRules(pub Box<LoadedRules>);
 
-/// Asks self-protection for the last process that has changed a rule file since the previous
-/// request. The paths are the files to watch from now on.
+/// Requests the last process to modify a rule file since the previous request, and replaces the set
+/// of watched paths.
 #[derive(Debug, Message)]
 #[rtype(result = "Option<RuleWriter>")]
 pub struct TakeRuleWriter(pub Vec<PathBuf>);
 
-/// A process that has changed a rule file.
+/// A process that modified a rule file.
 #[derive(Debug)]
 pub struct RuleWriter {
-    /// A description of the process, for the text of an alert.
+    /// A description of the process for the alert message.
     pub description: String,
     pub fields: Vec<(Text, FieldValue)>,
 }
@@ -63,37 +63,36 @@ pub struct RuleWriter {
 /// Reloads the rules.
 #[derive(Debug)]
 pub struct Reloader {
-    /// The configuration, which is read again on SIGHUP.
+    /// Reread on SIGHUP.
     pub config_source: Box<dyn ConfigSource>,
-    /// The loader that has loaded the first rules.
+    /// The loader used for the initial load.
     pub loader: RuleLoader,
-    /// Rules from the cluster and the connection to it, if the agent accepts them.
+    /// Bundle state and the cluster connection, if the agent accepts bundles.
     pub bundles: Option<(Bundles, BundleExchange)>,
     /// The rules from registries. The channel is closed when no more rules will be pulled.
-    pub pulled: watch::Receiver<Pulled>,
-    /// Watches the rule files. It was started before the first load, so that no change is missed.
+    pub pulled: watch::Receiver<PulledRules>,
+    /// Watches the rule files. Must be started before the initial load so that no change is missed.
     pub watch: RuleWatch,
     pub context: OutputContext,
     /// Receives the status after each load.
     pub state: RulesState,
-    /// The detection actor, as the recipient of new rules.
+    /// Sends new rules to the detection actor.
     pub detect: Recipient<ReplaceRules>,
-    /// The detection actor, as the recipient of alerts.
+    /// Sends alerts to the detection actor.
     pub alerts: Recipient<InternalAlert>,
-    /// Passes the rules of bundles to detection, ahead of the events in its mailbox.
-    pub express: Express,
-    /// The self-protection actor, which knows who changed a rule file; `None` if it does not run.
+    /// Sends bundle rules to the detection actor, ahead of any queued events.
+    pub express: ExpressLane,
+    /// The self-protection actor, if running. It tracks who modifies rule files.
     pub writers: Option<Recipient<TakeRuleWriter>>,
 }
 
 impl Reloader {
-    /// Reports the first load. Then starts waiting for SIGHUP and, if configured, for changes of
-    /// the files.
+    /// Reports the initial load, then listens for SIGHUP and, if configured, file changes.
     ///
     /// # Errors
     /// If a thread cannot be started.
     pub async fn start(mut self, hangup: Signal) -> anyhow::Result<()> {
-        // The counters exist from the start, so that the first failure is visible as an increase.
+        // Initialize the counters to zero so that the first failure shows up as an increase.
         for result in ["loaded", "failed"] {
             count_reload(result, 0);
         }
@@ -101,13 +100,12 @@ impl Reloader {
             count_changes(kind, 0);
         }
 
-        // `writer` is the process that self-protection has seen changing the rule files, if any.
         let writer = self.take_writer().await;
         let is_complete = self.loader.status().active_errors.is_empty();
         let consequence = if is_complete {
-            "The last valid files are active."
+            "Using the last valid rule files."
         } else {
-            "Rules are missing."
+            "Some rules were not loaded."
         };
         self.report_errors(LOAD_FAILED, consequence).await;
         self.report_load("start", writer).await;
@@ -122,12 +120,12 @@ impl Reloader {
         Ok(())
     }
 
-    /// Waits for reasons to reload: bundles, pulled rules, SIGHUP and changed files.
+    /// Waits for reload triggers: bundles, pulled rules, SIGHUP and file changes.
     async fn run(mut self, mut hangup: Signal) {
         let mut bundle_ticks = tokio::time::interval(BUNDLE_INTERVAL);
         bundle_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            let watches = self.loader.config().watch && !self.loader.config().files.is_empty();
+            let is_watching = self.loader.config().watch && !self.loader.config().files.is_empty();
             tokio::select! {
                 _ = bundle_ticks.tick(), if self.bundles.is_some() => self.update_bundle().await,
                 Ok(()) = self.pulled.changed() => self.use_pulled().await,
@@ -135,11 +133,11 @@ impl Reloader {
                     self.reload_settings().await;
                     self.reload("SIGHUP").await;
                 }
-                () = tokio::time::sleep(RuleWatch::INTERVAL), if watches => {}
+                () = tokio::time::sleep(RuleWatch::INTERVAL), if is_watching => {}
                 else => return,
             }
 
-            if watches && self.watch.take_change(Instant::now()) {
+            if is_watching && self.watch.take_change(Instant::now()) {
                 if !self.loader.config().settings_files.is_empty() {
                     self.reload_settings().await;
                 }
@@ -148,11 +146,11 @@ impl Reloader {
         }
     }
 
-    /// Reads the configuration again, and uses its settings of the rules for the next reload.
+    /// Rereads the configuration and applies its rule settings to the next reload.
     async fn reload_settings(&mut self) {
         match self.config_source.reload() {
             Ok(Some(config)) if config != *self.loader.config() => {
-                self.watch = RuleWatch::of(&config);
+                self.watch = RuleWatch::new(&config);
                 self.loader.set_config(config);
             }
             Ok(_) => {}
@@ -160,14 +158,15 @@ impl Reloader {
                 let reason = format!("{error:#}");
                 error!(
                     reason,
-                    "configuration is invalid: keeping the previous one, but the next start will fail"
+                    "invalid configuration; keeping the previous one, but the agent will fail to \
+                     restart"
                 );
                 count_reload("failed", 1);
                 let fields = vec![number("errors", 1_u64), text("reason", &reason)];
                 self.alert(
                     RELOAD_FAILED,
                     Priority::Critical,
-                    "The previous configuration stays active.",
+                    "The previous configuration is still active.",
                     fields,
                 )
                 .await;
@@ -197,24 +196,22 @@ impl Reloader {
                 }
                 count_reload("loaded", 1);
                 self.report_load(trigger, writer).await;
-                self.report_errors(LOAD_FAILED, "Rules are missing or outdated.")
+                self.report_errors(LOAD_FAILED, "Some rules are missing or outdated.")
                     .await;
             }
             Outcome::Failed => {
                 count_reload("failed", 1);
-                self.report_errors(RELOAD_FAILED, "The previous rules stay active.")
+                self.report_errors(RELOAD_FAILED, "The previous rules are still active.")
                     .await;
             }
         }
 
         self.state.replace(self.loader.status());
-        release_free();
+        trim_heap();
     }
 
-    /// Advances the canary period of a bundle, and applies the bundle that the cluster wants.
+    /// Advances the canary period and applies the bundle requested by the cluster.
     async fn update_bundle(&mut self) {
-        // `express` sends requests to detection, which fail only if it has stopped. The usage is
-        // the alerts, CPU time and dropped events since the previous call, and decides the canary period.
         let Some(usage) = self.express.take_usage().await else {
             return;
         };
@@ -222,10 +219,11 @@ impl Reloader {
             return;
         };
 
-        let Step { rules, failure } = bundles.step(usage, uplink.wanted(), &mut self.loader);
+        let Step { rules, failure } = bundles.step(usage, uplink.requested(), &mut self.loader);
         let status = bundles.status();
 
-        // The rules come first, so that no heartbeat has the new version with the previous rules.
+        // Replace the rules first, so that a heartbeat never pairs the new version with the old
+        // rules.
         let is_replaced = match rules {
             Some(rules) => self.express.replace_rules(rules).await,
             None => false,
@@ -236,15 +234,15 @@ impl Reloader {
         if is_replaced {
             count_reload("loaded", 1);
             self.report_load("bundle", None).await;
-            // Errors are possible only after a return from a bundle to the configured files.
+            // Errors are only possible after reverting from a bundle to the configured files.
             self.report_errors(
                 LOAD_FAILED,
-                "The agent has no bundle and needs its configured files.",
+                "The agent has no bundle and is relying on its configured rule files.",
             )
             .await;
 
-            // Loading has needed memory that the allocator would otherwise keep.
-            release_free();
+            // Release the memory used for loading, which the allocator would otherwise retain.
+            trim_heap();
         }
 
         if let Some((version, reason)) = failure {
@@ -260,7 +258,7 @@ impl Reloader {
     }
 
     async fn take_writer(&self) -> Option<RuleWriter> {
-        let paths = with_contents(self.loader.config());
+        let paths = expanded_paths(self.loader.config());
         self.writers
             .as_ref()?
             .send(TakeRuleWriter(paths))
@@ -269,7 +267,7 @@ impl Reloader {
             .ok()?
     }
 
-    /// Reports the errors in the files, if there are any.
+    /// Reports any errors in the rule files.
     async fn report_errors(&self, rule: &str, consequence: &str) {
         let errors: Vec<&str> = self
             .loader
@@ -295,8 +293,8 @@ impl Reloader {
             .await;
     }
 
-    /// Reports and saves the rules that have become active. `trigger` says what caused the load,
-    /// and `writer` is the process that has changed the files, if it is known.
+    /// Reports and saves the newly activated rules. `writer` is the process that modified the
+    /// files, if known.
     async fn report_load(&mut self, trigger: &'static str, writer: Option<RuleWriter>) {
         let status = self.loader.status();
         self.state.replace(status);
@@ -307,16 +305,17 @@ impl Reloader {
             "loaded rules"
         );
         if status.enabled == 0 {
-            error!("no rule is enabled: nothing will be detected");
+            error!("no rules are enabled; nothing will be detected");
         }
 
-        if status.without_plugin > 0 || self.loader.config().options.lacks_plugins {
-            let message = "Rules that need a plugin which is not built in or not loaded cannot match. The log names them.";
+        if status.rules_without_plugin > 0 || self.loader.config().options.plugins_missing {
+            let message = "Some rules cannot match because they need a plugin that is not built in or not \
+                 loaded. See the agent log for details.";
             self.alert(
                 PLUGIN_MISSING,
                 Priority::Error,
                 message,
-                vec![number("rules", status.without_plugin as u64)],
+                vec![number("rules", status.rules_without_plugin as u64)],
             )
             .await;
         }
@@ -328,7 +327,7 @@ impl Reloader {
         self.loader.save();
     }
 
-    /// Counts the changes of the rules, and sends an alert about them.
+    /// Updates the rule change metrics and sends an alert.
     async fn report_changes(
         &self,
         changes: &RuleChanges,
@@ -343,10 +342,7 @@ impl Reloader {
         let mut fields = changes.fields();
         fields.push(text("trigger", trigger));
         if let Some(writer) = writer {
-            message = format!(
-                "{message} The last change of a file was by {}.",
-                writer.description
-            );
+            message = format!("{message} Last modified by {}.", writer.description);
             fields.extend(writer.fields);
         }
         self.alert(CHANGED, changes.priority(), &message, fields)
@@ -391,18 +387,18 @@ fn count_changes(kind: &'static str, rules: u64) {
     let labels = [("kind", kind)];
     counter_with(
         "tiercel_agent_rule_changes_total",
-        "Changes of single rules, by kind.",
+        "Changes to individual rules, by kind.",
         &labels,
     )
     .increment(rules);
 }
 
-fn count_reload(result: &'static str, times: u64) {
+fn count_reload(result: &'static str, count: u64) {
     let labels = [("result", result)];
     counter_with(
         "tiercel_agent_rule_reloads_total",
         "Reloads of changed rules, by result.",
         &labels,
     )
-    .increment(times);
+    .increment(count);
 }

@@ -1,5 +1,5 @@
-//! Keeps on disk what the cluster has sent, so that it is in force from the next start on, even if
-//! the cluster cannot be reached then.
+//! Persists data from the cluster so that it still applies after a restart, even if the cluster is
+//! unreachable.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -8,8 +8,8 @@ use tiercel_agent_host::health::report_problem;
 use tiercel_disk::{Durability, write_atomically};
 use tracing::warn;
 
-/// A file whose failed write does not stop the agent. The health component `saved/NAME` is degraded
-/// until [`Self::retry`] has succeeded.
+/// A file whose write errors aren't fatal. The `saved/NAME` health component is degraded until
+/// [`Self::retry`] succeeds.
 #[derive(Debug)]
 pub(super) struct SavedFile {
     path: PathBuf,
@@ -36,11 +36,11 @@ impl SavedFile {
         &self.path
     }
 
-    /// Replaces the file or, without `bytes`, removes it.
+    /// Replaces the file, or removes it if `bytes` is `None`.
     pub(super) fn save(&mut self, bytes: Option<Vec<u8>>) {
         let problem = store(&self.path, bytes.as_deref()).err().map(|error| {
             let path = self.path.display();
-            format!("cannot save {path}, so a restart would lose the last change: {error}")
+            format!("failed to save {path}, so the last change will be lost on restart: {error}")
         });
 
         let has_failed_before = self.unsaved.is_some();
@@ -51,7 +51,7 @@ impl SavedFile {
         report_problem(&self.component, problem);
     }
 
-    /// Repeats the last [`Self::save`] if it has failed.
+    /// Retries the last [`Self::save`] if it failed.
     pub(super) fn retry(&mut self) {
         if let Some(unsaved) = &mut self.unsaved {
             let bytes = unsaved.bytes.take();
@@ -60,7 +60,7 @@ impl SavedFile {
     }
 }
 
-/// Replaces a file or, without `bytes`, removes it if it exists.
+/// Replaces a file, or removes it if `bytes` is `None`. A missing file is not an error.
 pub(super) fn store(path: &Path, bytes: Option<&[u8]>) -> io::Result<()> {
     match bytes {
         Some(bytes) => write_atomically(path, bytes, Durability::Synced),
@@ -79,13 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_write_is_shown_until_a_retry_succeeds() {
+    fn failed_write_degrades_health_until_retry_succeeds() {
         let parent = tempfile::tempdir().unwrap();
         let directory = parent.path().join("missing");
         let mut file = SavedFile::new(&directory, "example");
         let state = || {
             let mut all = components().all().into_iter();
-            all.find(|it| it.name == "saved/example").map(|it| it.state)
+            all.find(|component| component.name == "saved/example")
+                .map(|component| component.state)
         };
 
         file.save(Some(b"first".to_vec()));

@@ -1,4 +1,4 @@
-//! What the agent keeps on disk about its rules for the next start.
+//! Rule state that persists across restarts.
 
 use std::fs;
 use std::io;
@@ -11,28 +11,27 @@ use tracing::warn;
 
 use super::inventory::Inventory;
 
-/// The file in the state directory. The number is the version of its format.
+/// The file name in the state directory. The number is the format version.
 const FILE_NAME: &str = "rules-1.json";
 
-/// The rules that were active last.
+/// The most recently active rules.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SavedRules {
-    /// The rules by name, so that the next start can report what has changed meanwhile.
+    /// Lets the next run report what changed while the agent was down.
     pub(super) inventory: Inventory,
-    /// Names and texts of the configured files that had no errors.
+    /// Names and contents of the configured files that had no errors.
     pub(super) files: Vec<(String, String)>,
 }
 
 impl SavedRules {
-    /// Reads the rules of the previous run. Returns `None` at the first start, or if the file is
-    /// damaged.
+    /// Reads the previous run's rules. Returns `None` on the first run or if the file is corrupt.
     pub(super) fn read(directory: &Path) -> Option<Self> {
         let path = directory.join(FILE_NAME);
         let saved = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
         if let Err(error) = &saved
             && error.kind() != io::ErrorKind::NotFound
         {
-            warn!(%error, path = %path.display(), "failed to read the rules of the previous run");
+            warn!(%error, path = %path.display(), "failed to read saved rules");
         }
         saved.ok()
     }
@@ -47,10 +46,13 @@ impl SavedRules {
         )
     }
 
-    /// Returns the saved version of a file, or those of the files in a directory.
+    /// Returns the saved files at or under `path`.
     pub(super) fn files_at(&self, path: &Path) -> Vec<RuleFile> {
-        let is_at = |file: &Path| file.starts_with(path);
-        let files = self.files.iter().filter(|(name, _)| is_at(Path::new(name)));
+        let is_under_path = |file: &Path| file.starts_with(path);
+        let files = self
+            .files
+            .iter()
+            .filter(|(name, _)| is_under_path(Path::new(name)));
         files
             .cloned()
             .map(|(name, text)| RuleFile { name, text })

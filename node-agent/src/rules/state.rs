@@ -1,4 +1,4 @@
-//! The state of the rule files and rules, for `/rules`, `/readyz` and the metrics.
+//! Rule and rule file status, for `/rules`, `/readyz` and metrics.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use tiercel_health::State;
 use super::files::FileDigest;
 use super::inventory::{InactiveReason, Inventory};
 
-/// The file is active as it is on disk.
+/// The version on disk is active.
 const LOADED: &str = "loaded";
 /// The file is invalid or cannot be read. An earlier version is active.
 const PREVIOUS_VERSION: &str = "previous_version";
@@ -24,15 +24,15 @@ const REJECTED: &str = "rejected";
 /// Error messages by file or directory.
 pub(super) type FileErrors = BTreeMap<String, Vec<String>>;
 
-/// What is configured, and what is active.
+/// The status of the configured and active rules.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RulesStatus {
     /// The active files.
     pub(super) files: Vec<FileDigest>,
     /// The errors in the files on disk.
     pub(super) errors: FileErrors,
-    /// The errors in the active files. Only the start activates files with errors; a reload does
-    /// not.
+    /// The errors in the active files. Files with errors can be activated at startup, but never by
+    /// a reload.
     pub(super) active_errors: FileErrors,
     /// The number of enabled rules.
     pub(super) enabled: usize,
@@ -40,11 +40,10 @@ pub(super) struct RulesStatus {
     pub(super) inventory: Inventory,
     /// The number of rules that are omitted because they need a plugin that is not built in or not
     /// configured.
-    pub(super) without_plugin: usize,
-    /// Whether rules use owners or namespaces of pods, although the agent does not ask the
-    /// Kubernetes API for them.
-    pub(super) lacks_owners: bool,
-    /// A message for each override that selects no rule.
+    pub(super) rules_without_plugin: usize,
+    /// Whether rules need pod owner or namespace metadata while the Kubernetes API is disabled.
+    pub(super) is_pod_metadata_missing: bool,
+    /// Warnings for overrides that match no rules.
     pub(super) unused_overrides: Vec<String>,
 }
 
@@ -81,14 +80,12 @@ impl RulesStatus {
         }
     }
 
-    /// Updates the health of the component `rules`. The component has failed if no rule is enabled,
-    /// or if rules are missing because of errors.
+    /// Updates the `rules` health component, which fails if no rules are enabled or if errors left
+    /// some rules unloaded.
     fn report_health(&self) {
-        // `errors` is about the files on disk. `active_errors` has only those that remain after
-        // invalid files were replaced with their last valid versions.
         let errors = self.errors.values().flatten().count();
         let mut parts = vec![format!(
-            "{} rules enabled, {errors} errors at the last load",
+            "rules enabled: {}, errors in the last load: {errors}",
             self.enabled
         )];
         for (name, state) in self.file_states() {
@@ -96,23 +93,28 @@ impl RulesStatus {
                 parts.push(format!("{name}: {state}"));
             }
         }
-        if self.without_plugin > 0 {
-            parts.push(format!("{} rules lack their plugin", self.without_plugin));
+        if self.rules_without_plugin > 0 {
+            parts.push(format!(
+                "rules that need a missing plugin: {}",
+                self.rules_without_plugin
+            ));
         }
-        // Missing pod owners (`k8smeta.*`) are a problem only in Kubernetes. Other hosts often use
-        // the same rule files, but have no pods for such rules to match.
-        let lacks_owners =
-            self.lacks_owners && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-        if lacks_owners {
-            parts.push("rules use k8smeta.*, so set containers.kubernetes_api.enabled".to_owned());
+        // Missing `k8smeta.*` fields only matter on Kubernetes. Other hosts often share the same
+        // rule files but have no pods to match.
+        let needs_kubernetes_api =
+            self.is_pod_metadata_missing && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+        if needs_kubernetes_api {
+            parts.push(
+                "rules use k8smeta.*, which requires containers.kubernetes_api.enabled".to_owned(),
+            );
         }
         parts.extend(self.unused_overrides.clone());
 
         let state = if self.enabled == 0 || !self.active_errors.is_empty() {
             State::Failed
         } else if errors > 0
-            || self.without_plugin > 0
-            || lacks_owners
+            || self.rules_without_plugin > 0
+            || needs_kubernetes_api
             || !self.unused_overrides.is_empty()
         {
             State::Degraded
@@ -122,7 +124,7 @@ impl RulesStatus {
         components().set("rules", state, &parts.join(", "));
     }
 
-    /// Updates the health and the metrics of the rules.
+    /// Publishes rule health and metrics.
     fn publish(&self) {
         self.report_health();
         gauge("tiercel_agent_rules_enabled", "Enabled rules.").set(self.enabled as f64);
@@ -189,7 +191,7 @@ impl RulesState {
 fn publish_files(loaded: &[FileDigest], previous: &[FileDigest]) {
     gauge(
         "falcosecurity_falco_reload_timestamp_nanoseconds",
-        "Time of the last load of the rules.",
+        "Timestamp of the last rule load.",
     )
     .set(now().0 as f64);
     for (files, value) in [(previous, 0.0), (loaded, 1.0)] {

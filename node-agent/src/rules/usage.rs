@@ -1,4 +1,4 @@
-//! Measures what the active rules cause: alerts, CPU time and dropped events.
+//! Measures the cost of the active rules in alerts, CPU time and dropped events.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,43 +6,43 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use tiercel_alert::{Alert, Text};
 
-/// What the rules have caused in a period.
+/// The cost of the rules over one period.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Usage {
     /// The length of the period.
     pub(crate) elapsed: Duration,
     /// Alerts by rule.
     pub(crate) alerts: BTreeMap<Text, u64>,
-    /// CPU time of the agent.
+    /// CPU time used by the agent.
     pub(crate) cpu: Duration,
     pub(crate) dropped: u64,
 }
 
-/// The counters at the start of the current period, and the alerts since.
+/// Measures [`Usage`] since the start of the current period.
 #[derive(Debug)]
 pub(crate) struct UsageMeter {
-    at: Instant,
+    started_at: Instant,
     cpu: Duration,
     dropped: u64,
     alerts: BTreeMap<Text, u64>,
 }
 
 impl UsageMeter {
-    /// Starts a period. `dropped` counts from the start of the agent.
+    /// Starts a period. `dropped` is cumulative since agent startup.
     pub(crate) fn start(dropped: u64) -> Self {
         let cpu = ClockId::CLOCK_PROCESS_CPUTIME_ID
             .now()
             .map(Duration::from)
             .unwrap_or_default();
         Self {
-            at: Instant::now(),
+            started_at: Instant::now(),
             cpu,
             dropped,
             alerts: BTreeMap::new(),
         }
     }
 
-    /// Counts the alerts of rules.
+    /// Counts alerts by rule, ignoring internal alerts.
     pub(crate) fn count(&mut self, alerts: &[Alert]) {
         for alert in alerts.iter().filter(|alert| &*alert.source != "internal") {
             *self.alerts.entry(alert.rule.clone()).or_default() += 1;
@@ -51,12 +51,12 @@ impl UsageMeter {
 
     /// Ends the period and starts the next one.
     pub(crate) fn take(&mut self, dropped: u64) -> Usage {
-        let start = std::mem::replace(self, Self::start(dropped));
+        let previous = std::mem::replace(self, Self::start(dropped));
         Usage {
-            elapsed: self.at.duration_since(start.at),
-            alerts: start.alerts,
-            cpu: self.cpu.saturating_sub(start.cpu),
-            dropped: dropped.saturating_sub(start.dropped),
+            elapsed: self.started_at.duration_since(previous.started_at),
+            alerts: previous.alerts,
+            cpu: self.cpu.saturating_sub(previous.cpu),
+            dropped: dropped.saturating_sub(previous.dropped),
         }
     }
 }

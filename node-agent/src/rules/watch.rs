@@ -1,36 +1,35 @@
-//! Detects changes of rule files by comparing their metadata.
+//! Detects rule file changes by polling their metadata.
 //!
-//! inotify watches inodes and not paths. So it misses links that are replaced, writes through a
-//! hard link in another directory, mounts, and changes on network file systems.
+//! inotify watches inodes rather than paths, so it would miss swapped symlinks, writes through a
+//! hard link in another directory, mounts, and changes on network filesystems.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::files::with_contents;
+use super::files::expanded_paths;
 use crate::config::RulesConfig;
 
-/// After this many checks, a change is reported although the files are still changing.
+/// After this many checks, a change is reported even if the files haven't settled.
 const UNSETTLED_CHECKS_MAX: u32 = 4;
 
-/// The time between checks grows by this much with each file, because a collection of Sigma rules
-/// has hundreds of files.
+/// The poll interval scales with the number of files, because a Sigma collection can have hundreds.
 const INTERVAL_PER_FILE: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-/// Watches files, and the rule files in directories. They need not exist.
+/// Watches rule files and directories, which don't have to exist yet.
 #[derive(Debug)]
 pub struct RuleWatch {
     config: RulesConfig,
     versions: Vec<Version>,
-    /// Checks that have found a change since the last report.
+    /// Number of checks that found a change since the last report.
     unsettled_checks: u32,
     checked_at: Instant,
 }
 
-/// The metadata that reveals every change of a file. It includes the change time (ctime), because
-/// unlike the modification time, a program cannot set it.
+/// Metadata that changes whenever a file does. Uses ctime because, unlike mtime, programs can't set
+/// it.
 #[derive(Debug, PartialEq, Eq)]
 struct Version {
     path: PathBuf,
@@ -40,11 +39,11 @@ struct Version {
 }
 
 impl RuleWatch {
-    /// Shortest time between two checks.
+    /// Minimum poll interval.
     pub const INTERVAL: Duration = Duration::from_millis(250);
 
-    /// Starts with the current state of the files.
-    pub fn of(config: &RulesConfig) -> Self {
+    /// Starts watching from the files' current state.
+    pub fn new(config: &RulesConfig) -> Self {
         Self {
             versions: versions(config),
             config: config.clone(),
@@ -53,8 +52,8 @@ impl RuleWatch {
         }
     }
 
-    /// Returns whether files have changed. A change is reported when it is over, because editors
-    /// write in several steps.
+    /// Returns whether any files changed. Changes are debounced, because editors save in several
+    /// steps.
     pub fn take_change(&mut self, now: Instant) -> bool {
         if now < self.checked_at + self.interval() {
             return false;
@@ -69,7 +68,7 @@ impl RuleWatch {
         std::mem::take(&mut self.unsettled_checks) > 0
     }
 
-    /// Returns the time between two checks, which is shortest while a change is in progress.
+    /// Returns the poll interval, which drops to the minimum while a change is in progress.
     fn interval(&self) -> Duration {
         if self.unsettled_checks > 0 {
             return Self::INTERVAL;
@@ -84,18 +83,18 @@ impl RuleWatch {
 impl Version {
     /// Returns `None` if the path is not a file.
     fn read(path: PathBuf) -> Option<Self> {
-        let file = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
+        let metadata = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
         Some(Self {
             path,
-            device_and_inode: [file.dev(), file.ino()],
-            bytes: file.len(),
-            changed_at: [file.ctime(), file.ctime_nsec()],
+            device_and_inode: [metadata.dev(), metadata.ino()],
+            bytes: metadata.len(),
+            changed_at: [metadata.ctime(), metadata.ctime_nsec()],
         })
     }
 }
 
 fn versions(config: &RulesConfig) -> Vec<Version> {
-    with_contents(config)
+    expanded_paths(config)
         .into_iter()
         .chain(config.settings_files.iter().cloned())
         .filter_map(Version::read)
@@ -108,15 +107,15 @@ mod tests {
 
     use super::*;
 
-    /// Watches `rules` after the first shell command, and returns whether a change is reported
-    /// after each further one.
-    fn reports(setup: &str, commands: &[&str]) -> Vec<bool> {
-        let folder = tempfile::tempdir().unwrap();
+    /// Runs `setup`, starts watching `rules`, and returns whether a change is reported after each
+    /// command.
+    fn poll_after_each(setup: &str, commands: &[&str]) -> Vec<bool> {
+        let dir = tempfile::tempdir().unwrap();
         let run = |script| {
             assert!(
                 Command::new("sh")
                     .args(["-ec", script])
-                    .current_dir(&folder)
+                    .current_dir(&dir)
                     .status()
                     .unwrap()
                     .success()
@@ -124,8 +123,8 @@ mod tests {
         };
         run("mkdir v1 v2; echo 1 >v1/a.yaml; echo 2 >v2/a.yaml");
         run(setup);
-        let mut watch = RuleWatch::of(&RulesConfig {
-            files: vec![folder.path().join("rules")],
+        let mut watch = RuleWatch::new(&RulesConfig {
+            files: vec![dir.path().join("rules")],
             ..RulesConfig::default()
         });
         let mut reports = Vec::new();
@@ -137,17 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn each_way_to_change_a_file_is_reported_once() {
-        // `v1/a.yaml` and `v2/a.yaml` exist. Each case has shell commands that create the watched
-        // path `rules`, and commands that change what it contains. `:` is the command that does
-        // nothing.
+    fn reports_every_kind_of_change_once() {
         for (setup, change) in [
             (
                 "mkdir rules; ln -s ../v1/a.yaml rules",
                 "echo more >>v1/a.yaml",
             ),
             ("ln -s v1 rules", "ln -sfn v2 rules"),
-            // Kubernetes updates a mounted ConfigMap in this way.
+            // This is how Kubernetes updates a mounted ConfigMap.
             (
                 "mkdir rules; ln -s ../v1 rules/..data; ln -s ..data/a.yaml rules",
                 "ln -sfn ../v2 rules/..data",
@@ -166,11 +162,10 @@ mod tests {
             ("mv v1 rules", "rm rules/a.yaml"),
             (":", "mv v1 rules"),
         ] {
-            // `reports` runs the setup and then each of the four commands, and returns whether the
-            // check after that command reports a change. The second check sees the change, and the
-            // third reports it, because the files have then stopped changing.
+            // The second poll sees the change, and the third reports it once the files have
+            // settled.
             assert_eq!(
-                reports(setup, &[":", change, ":", ":"]),
+                poll_after_each(setup, &[":", change, ":", ":"]),
                 [false, false, true, false],
                 "{setup}; {change}"
             );
@@ -180,7 +175,7 @@ mod tests {
     #[test]
     fn other_files_are_ignored() {
         assert_eq!(
-            reports("mv v1 rules", &["touch rules/.a.yaml.swp", ":"]),
+            poll_after_each("mv v1 rules", &["touch rules/.a.yaml.swp", ":"]),
             [false, false]
         );
     }
@@ -188,21 +183,21 @@ mod tests {
     #[test]
     fn file_that_keeps_changing_is_reported() {
         assert_eq!(
-            reports("touch rules", &["echo >>rules"; 5]),
+            poll_after_each("touch rules", &["echo >>rules"; 5]),
             [false, false, false, false, true]
         );
     }
 
     #[test]
     fn many_files_are_checked_less_often() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         (0..100)
-            .for_each(|number| fs::write(folder.path().join(format!("{number}.yml")), "").unwrap());
-        let mut watch = RuleWatch::of(&RulesConfig {
-            sigma_files: vec![folder.path().into()],
+            .for_each(|number| fs::write(dir.path().join(format!("{number}.yml")), "").unwrap());
+        let mut watch = RuleWatch::new(&RulesConfig {
+            sigma_files: vec![dir.path().into()],
             ..RulesConfig::default()
         });
-        fs::remove_file(folder.path().join("0.yml")).unwrap();
+        fs::remove_file(dir.path().join("0.yml")).unwrap();
         let started = watch.checked_at;
         let reports = [250, 500, 1_000, 1_250]
             .map(|ms| watch.take_change(started + Duration::from_millis(ms)));

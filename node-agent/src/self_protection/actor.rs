@@ -1,8 +1,8 @@
-//! The actor of self-protection, on its own arbiter: waits for events of the [`Monitor`] and sends
-//! alerts to detection.
+//! The self-protection actor. It runs on its own arbiter, waits for [`Monitor`] events and sends
+//! alerts to the detection actor.
 //!
-//! Overflow policy: while the mailbox of detection is full, alerts wait in a queue, with critical
-//! alerts first. Alerts beyond the limit of that queue are dropped, counted and reported.
+//! Overflow policy: while the detection actor's mailbox is full, alerts are queued, critical ones
+//! first. Alerts that overflow the queue are dropped, counted and reported.
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,15 +28,15 @@ use crate::rules::{RuleWriter, TakeRuleWriter};
 /// The mailbox receives only control messages.
 const MAILBOX_MAX: usize = 16;
 
-/// How often hooks and BPF maps are compared with their expected state. One comparison takes some
+/// How often hooks and BPF maps are checked against their expected state. Each check takes a few
 /// milliseconds.
 const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Limit of alerts that wait for detection: far more than one attack causes. An alert takes a few
-/// hundred bytes.
+/// Maximum number of queued alerts, far more than one attack produces. Each takes a few hundred
+/// bytes.
 const PENDING_MAX: usize = 1_024;
 
-/// A descriptor of the monitor is readable.
+/// One of the monitor's file descriptors became readable.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Wake;
@@ -46,7 +46,7 @@ struct Wake;
 #[rtype(result = "()")]
 pub struct StopSelfProtection;
 
-/// The actor around a [`Monitor`].
+/// An actor that drives a [`Monitor`].
 #[derive(Debug)]
 pub struct SelfProtectionActor {
     monitor: Monitor,
@@ -86,7 +86,7 @@ impl SelfProtectionActor {
         self.send(alerts);
     }
 
-    /// Queues alerts and sends as many as detection accepts. Drops what exceeds [`PENDING_MAX`].
+    /// Queues alerts, sends as many as possible, and drops any beyond [`PENDING_MAX`].
     fn send(&mut self, alerts: Vec<Alert>) {
         for alert in alerts {
             warn!(alert = &*alert.output, "self-protection alert");
@@ -104,7 +104,7 @@ impl SelfProtectionActor {
         self.unreported_drops += excess;
     }
 
-    /// Sends pending alerts until the mailbox of detection is full.
+    /// Sends pending alerts until the detection actor's mailbox is full.
     fn flush(&mut self) {
         while let Some(alert) = self.pending.pop_front() {
             match self.detect.try_send(InternalAlert(Box::new(alert))) {
@@ -139,15 +139,16 @@ impl SelfProtectionActor {
             Ok(alerts) => self.send(alerts),
             Err(error) => {
                 let error = format!("{:#}", anyhow::Error::new(error));
-                error!(error, "failed to check the BPF programs of self-protection");
+                error!(error, "failed to check self-protection BPF programs");
             }
         }
     }
 
-    /// Lets capture check and restore its hooks and BPF maps.
+    /// Requests that the capture actor verify and repair its hooks and BPF maps, and raises an
+    /// alert for each repair.
     fn inspect(&self, ctx: &mut Context<Self>) {
-        let inspected = self.capture.send(VerifyHooks).into_actor(self);
-        ctx.spawn(inspected.map(|repairs, actor, _| {
+        let inspection = self.capture.send(VerifyHooks).into_actor(self);
+        ctx.spawn(inspection.map(|repairs, actor, _| {
             // An error means that capture has stopped.
             let repairs = repairs.unwrap_or_default();
             let alerts = repairs
@@ -179,7 +180,7 @@ impl Actor for SelfProtectionActor {
 
         ctx.run_interval(HEARTBEAT, |actor, _| {
             Stage::SelfProtection.report_progress();
-            actor.monitor.beat();
+            actor.monitor.heartbeat();
             actor.read_events();
         });
         ctx.run_interval(INSPECT_INTERVAL, |actor, ctx| {

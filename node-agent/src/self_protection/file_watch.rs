@@ -1,7 +1,7 @@
-//! Detects changes of the agent's own files with fanotify.
+//! Uses fanotify to detect changes to the agent's own files.
 //!
-//! Editors and package managers replace files, so the directories of the files are watched. Each
-//! directory has its own fanotify group, so that the name in an event identifies the file.
+//! Editors and package managers replace files, so we watch the parent directories. Each directory
+//! gets its own fanotify group, which makes the file name in an event unambiguous.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -14,30 +14,29 @@ use nix::fcntl::AT_FDCWD;
 use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
 
 use crate::config::Config;
-use crate::rules::with_contents;
+use crate::rules::expanded_paths;
 
-/// Size of the read buffer: some hundred events.
+/// Read buffer size, enough for a few hundred events.
 pub(super) const READ_BYTES: usize = 16 << 10;
 
-/// Limit of watched directories with Sigma rules. Each needs a fanotify group, and the kernel
-/// allows a user 128 groups. SigmaHQ's `rules/linux` needs 15.
+/// Maximum number of watched Sigma directories. Each needs a fanotify group, and the kernel allows
+/// 128 per user. SigmaHQ's `rules/linux` needs 15.
 const SIGMA_DIRECTORIES_MAX: usize = 48;
 
 /// Size of `struct fanotify_event_metadata`.
 const EVENT_BYTES: usize = 24;
 
-/// Offset of the file handle in the information record, after the record's header and the file
-/// system ID.
+/// Offset of the file handle in an info record, after the header and the filesystem ID.
 const HANDLE_OFFSET: usize = 4 + 8;
 
-/// Size of the fields `handle_bytes` and `handle_type`, with which `struct file_handle` begins.
+/// Size of the `handle_bytes` and `handle_type` fields at the start of `struct file_handle`.
 const HANDLE_HEADER_BYTES: usize = 8;
 
-/// Which files of a directory belong to the agent.
+/// A directory and the files to watch in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Directory {
     path: PathBuf,
-    /// The names of the files; empty for all files.
+    /// File names to watch. Empty means all files.
     names: BTreeSet<PathBuf>,
     is_spool: bool,
 }
@@ -49,11 +48,11 @@ struct WatchedDirectory {
     directory: Directory,
 }
 
-/// A change of a file by another process.
+/// A file change made by another process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Change {
     pub(super) path: PathBuf,
-    /// What was done, as a verb for the alert.
+    /// A verb describing the change, for the alert message.
     pub(super) verb: &'static str,
     pub(super) pid: u32,
     pub(super) is_spool: bool,
@@ -64,9 +63,8 @@ pub(super) struct Change {
 pub struct FileWatch(Vec<WatchedDirectory>);
 
 impl FileWatch {
-    /// Opens the fanotify groups. Must be called while the agent has all privileges: otherwise the
-    /// kernel does not report process IDs. Kernels before 5.9 do not report file names, so no file
-    /// is watched there.
+    /// Opens the fanotify groups. Must be called before dropping privileges, or the kernel won't
+    /// report PIDs. Nothing is watched on kernels before 5.9, which don't report file names.
     pub fn open(config: &Config, config_files: &[PathBuf]) -> Self {
         let mut directories = Vec::new();
         for path in input_paths(config, config_files) {
@@ -90,28 +88,29 @@ impl FileWatch {
         match watched.collect() {
             Ok(watched) => Self(watched),
             Err(error) => {
-                tracing::warn!(%error, "failed to initialise fanotify: changes of the agent's files will not be reported");
+                tracing::warn!(%error, "failed to initialize fanotify: changes to the agent's files will not be \
+                     reported");
                 Self::default()
             }
         }
     }
 
-    /// Starts watching. Must be called when all directories exist.
+    /// Starts watching. All directories must exist by now.
     pub(super) fn start(&self) {
         for watched in &self.0 {
             if let Err(error) = watched.start() {
                 let directory = watched.directory.path.display();
-                tracing::warn!(%error, %directory, "failed to watch directory: changes of its files will not be reported");
+                tracing::warn!(%error, %directory, "failed to watch directory: changes to its files will not be reported");
             }
         }
     }
 
-    /// Returns the changes since the last call, without those by the agent itself.
+    /// Returns the changes since the last call, excluding the agent's own.
     pub(super) fn changes(&self) -> Vec<Change> {
         self.0.iter().flat_map(WatchedDirectory::changes).collect()
     }
 
-    /// Returns descriptors that are readable when there are changes, except for the spool.
+    /// Returns the file descriptors to poll for changes, excluding the spool's.
     pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.0
             .iter()
@@ -120,7 +119,7 @@ impl FileWatch {
     }
 }
 
-/// Returns the executable, the configuration files, and the files and directories with rules.
+/// Returns the executable, the configuration files, and the rule files and directories.
 fn input_paths(config: &Config, config_files: &[PathBuf]) -> impl Iterator<Item = PathBuf> + use<> {
     let rules = [&config.rules.files[..], &config.rules.sigma_files].concat();
     fs::read_link("/proc/self/exe")
@@ -129,9 +128,9 @@ fn input_paths(config: &Config, config_files: &[PathBuf]) -> impl Iterator<Item 
         .chain(rules)
 }
 
-/// Returns the directories below `rules.sigma.files` that contain rules.
+/// Returns the directories under `rules.sigma.files` that contain rules.
 fn sigma_directories(config: &Config) -> Vec<PathBuf> {
-    let files = with_contents(&config.rules);
+    let files = expanded_paths(&config.rules);
     let sigma_roots = &config.rules.sigma_files;
     let directories: BTreeSet<_> = files
         .iter()
@@ -147,7 +146,8 @@ fn sigma_directories(config: &Config) -> Vec<PathBuf> {
         tracing::warn!(
             found = directories.len(),
             limit = SIGMA_DIRECTORIES_MAX,
-            "too many directories with Sigma rules: only a reload reports changes in the last ones"
+            "too many Sigma rule directories: changes in those over the limit are only reported \
+             on reload"
         );
     }
 
@@ -158,8 +158,8 @@ fn sigma_directories(config: &Config) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Returns the existing files and directories that `self_protection.enforce` protects. The files of
-/// a rule directory are listed as well, because they can be links.
+/// Returns the existing paths that `self_protection.enforce` protects. Files in rule directories
+/// are listed individually, because they may be links.
 pub fn protected_paths(config: &Config, config_files: &[PathBuf]) -> Vec<PathBuf> {
     let rules = config
         .rules
@@ -177,15 +177,14 @@ pub fn protected_paths(config: &Config, config_files: &[PathBuf]) -> Vec<PathBuf
         .chain(rules.filter(|path| path.is_file()))
         .chain(spool);
 
-    // Devices are not protected: the configuration file can be /dev/null.
+    // Skip devices, since the configuration file may be /dev/null.
     paths
         .filter(|path| path.is_file() || path.is_dir())
         .collect()
 }
 
-/// Adds a path to the watched directories. A directory is watched with all its files; a single file
-/// is added to the names that are watched in its parent directory. An empty set of names means all
-/// files.
+/// Adds a path to the watch list. A directory is watched in full, and a file is watched by name
+/// through its parent.
 fn add(directories: &mut Vec<Directory>, path: &Path) {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     if path.is_dir() {
@@ -205,7 +204,7 @@ fn add(directories: &mut Vec<Directory>, path: &Path) {
         .iter_mut()
         .find(|directory| directory.path == parent)
     {
-        // All files are watched already.
+        // The whole directory is already watched.
         Some(directory) if directory.names.is_empty() => {}
         Some(directory) => {
             directory.names.insert(name.into());
@@ -254,10 +253,10 @@ impl WatchedDirectory {
         changes
     }
 
-    /// Converts an event to a change; `None` if the agent caused the event itself, or if the file
-    /// does not belong to the agent.
+    /// Converts an event to a change. Returns `None` for the agent's own events and for unrelated
+    /// files.
     fn change(&self, event: Event<'_>) -> Option<Change> {
-        // The ID is 0 if the kernel does not reveal the process.
+        // The PID is 0 if the kernel withholds it.
         if event.pid == std::process::id() || event.pid == 0 {
             return None;
         }
@@ -273,8 +272,8 @@ impl WatchedDirectory {
                 path.join(name),
                 watches_all_files || names.contains(Path::new(name)),
             ),
-            // The event is about the directory itself. A removal always matters, but a change of
-            // its attributes only if all its files belong to the agent.
+            // The event is for the directory itself. Removal always matters, but attribute changes
+            // matter only if the whole directory is watched.
             None => {
                 let is_gone = event
                     .mask
@@ -292,15 +291,15 @@ impl WatchedDirectory {
     }
 }
 
-/// Returns the verb for the most serious change in `mask`. A mask can have several changes, because
-/// the kernel merges the events of a file until they are read.
+/// Returns the verb for the most serious change in `mask`. Several bits may be set, because the
+/// kernel merges unread events for the same file.
 fn verb(mask: MaskFlags) -> &'static str {
     if mask.intersects(MaskFlags::FAN_DELETE | MaskFlags::FAN_DELETE_SELF) {
         "removed"
     } else if mask.intersects(MaskFlags::FAN_MOVED_TO) {
         "replaced"
     } else if mask.intersects(MaskFlags::FAN_MOVED_FROM | MaskFlags::FAN_MOVE_SELF) {
-        "moved away"
+        "moved"
     } else if mask.intersects(MaskFlags::FAN_MODIFY) {
         "wrote to"
     } else if mask.intersects(MaskFlags::FAN_CREATE) {
@@ -310,7 +309,7 @@ fn verb(mask: MaskFlags) -> &'static str {
     }
 }
 
-/// An event of fanotify.
+/// A fanotify event.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Event<'a> {
     mask: MaskFlags,
@@ -321,16 +320,16 @@ pub(super) struct Event<'a> {
 /// Parses the events in a buffer, as described in fanotify(7).
 pub(super) fn events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> {
     std::iter::from_fn(move || {
-        let length = number(bytes, 0, 4)?;
+        let length = read_uint(bytes, 0, 4)?;
         let event = bytes
             .get(..length)
             .filter(|event| event.len() >= EVENT_BYTES)?;
         bytes = &bytes[length..];
 
-        // The offsets are those of `mask`, `pid` and `metadata_len` in `fanotify_event_metadata`.
+        // These are the offsets of `mask`, `pid` and `metadata_len` in `fanotify_event_metadata`.
         let mask = MaskFlags::from_bits_retain(u64::from_ne_bytes(event[8..16].try_into().ok()?));
         let pid = u32::from_ne_bytes(event[20..24].try_into().ok()?);
-        let metadata_bytes = number(event, 6, 2)?.min(length);
+        let metadata_bytes = read_uint(event, 6, 2)?.min(length);
 
         Some(Event {
             mask,
@@ -340,18 +339,18 @@ pub(super) fn events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> {
     })
 }
 
-/// Returns the name in the first information record, after the handle of the directory.
-fn name(information: &[u8]) -> Option<&OsStr> {
-    let record_bytes = number(information, 2, 2)?;
-    let record = information.get(..record_bytes)?;
-    let handle_bytes = number(record, HANDLE_OFFSET, 4)?;
+/// Returns the file name that follows the directory handle in the first info record.
+fn name(info: &[u8]) -> Option<&OsStr> {
+    let record_bytes = read_uint(info, 2, 2)?;
+    let record = info.get(..record_bytes)?;
+    let handle_bytes = read_uint(record, HANDLE_OFFSET, 4)?;
     let name = record.get(HANDLE_OFFSET + HANDLE_HEADER_BYTES + handle_bytes..)?;
     name.split(|byte| *byte == 0).next().map(OsStr::from_bytes)
 }
 
-/// Reads a number of two or four bytes.
-fn number(bytes: &[u8], at: usize, size: usize) -> Option<usize> {
-    let bytes = bytes.get(at..at + size)?;
+/// Reads a native-endian `u16` or `u32`.
+fn read_uint(bytes: &[u8], offset: usize, size: usize) -> Option<usize> {
+    let bytes = bytes.get(offset..offset + size)?;
     let value = match size {
         2 => u32::from(u16::from_ne_bytes(bytes.try_into().ok()?)),
         _ => u32::from_ne_bytes(bytes.try_into().ok()?),
@@ -363,18 +362,18 @@ fn number(bytes: &[u8], at: usize, size: usize) -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// Returns an event as the kernel writes it, with a handle of eight bytes.
+    /// Encodes an event in the kernel's format, with an eight-byte handle.
     fn event(mask: MaskFlags, pid: u32, name: &str) -> Vec<u8> {
-        let mut information = vec![2, 0, 0, 0];
-        information.extend([7; 8]);
-        information.extend(8_u32.to_ne_bytes());
-        information.extend(1_u32.to_ne_bytes());
-        information.extend([9; 8]);
-        information.extend(name.as_bytes());
-        information.push(0);
-        information.resize(information.len().next_multiple_of(4), 0);
-        let length = u16::try_from(information.len()).unwrap();
-        information[2..4].copy_from_slice(&length.to_ne_bytes());
+        let mut info = vec![2, 0, 0, 0];
+        info.extend([7; 8]);
+        info.extend(8_u32.to_ne_bytes());
+        info.extend(1_u32.to_ne_bytes());
+        info.extend([9; 8]);
+        info.extend(name.as_bytes());
+        info.push(0);
+        info.resize(info.len().next_multiple_of(4), 0);
+        let length = u16::try_from(info.len()).unwrap();
+        info[2..4].copy_from_slice(&length.to_ne_bytes());
         let mut bytes = (u32::try_from(EVENT_BYTES).unwrap() + u32::from(length))
             .to_ne_bytes()
             .to_vec();
@@ -383,7 +382,7 @@ mod tests {
         bytes.extend(mask.bits().to_ne_bytes());
         bytes.extend((-1_i32).to_ne_bytes());
         bytes.extend(pid.to_ne_bytes());
-        bytes.extend(information);
+        bytes.extend(info);
         bytes
     }
 
@@ -391,14 +390,14 @@ mod tests {
     fn complete_events_are_parsed_with_their_names() {
         let mut bytes = event(MaskFlags::FAN_DELETE, 7, "rules.yaml");
         bytes.extend(event(MaskFlags::FAN_MODIFY, 8, "agent.yaml"));
-        let complete = bytes.len();
+        let complete_len = bytes.len();
         bytes.extend(event(MaskFlags::FAN_MODIFY, 9, "incomplete"));
-        bytes.truncate(complete + 30);
-        let found: Vec<_> = events(&bytes)
+        bytes.truncate(complete_len + 30);
+        let parsed: Vec<_> = events(&bytes)
             .map(|event| (event.pid, verb(event.mask), event.name.unwrap()))
             .collect();
         assert_eq!(
-            found,
+            parsed,
             [
                 (7, "removed", OsStr::new("rules.yaml")),
                 (8, "wrote to", OsStr::new("agent.yaml"))
@@ -408,8 +407,8 @@ mod tests {
 
     #[test]
     fn files_in_the_same_directory_share_a_group() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().canonicalize().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
         let directory = |names: &[&str]| Directory {
             path: root.clone(),
             names: names.iter().map(PathBuf::from).collect(),

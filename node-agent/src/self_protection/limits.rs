@@ -1,4 +1,4 @@
-//! The resource limits of the agent, to explain after a restart why the kernel has killed it.
+//! Tracks the agent's resource limits, so that the next run can explain why the kernel killed it.
 
 use std::fs;
 use std::path::Path;
@@ -6,23 +6,23 @@ use std::path::Path;
 use procfs::process::{LimitValue, Process};
 use serde::{Deserialize, Serialize};
 
-/// A run that was this close to its CPU limit at its last heartbeat has probably reached the limit:
-/// its threads can use this much CPU time between two heartbeats.
+/// A run that was this close to its CPU limit at its last heartbeat probably hit the limit, since
+/// its threads can use this much CPU time between heartbeats.
 const CPU_MARGIN_SECONDS: u64 = 8;
 
-/// cgroup v1 shows the absence of a memory limit as a number near 2^63, so values from this one
-/// upwards mean unlimited.
+/// cgroup v1 reports "no memory limit" as a number near 2^63, so anything this large means
+/// unlimited.
 const UNLIMITED_BYTES_MIN: u64 = 1 << 62;
 
-/// Limits and usage at one time.
+/// A snapshot of resource limits and usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Limits {
     cpu_seconds: u64,
     cpu_seconds_max: Option<u64>,
     memory_bytes_max: Option<u64>,
-    /// Number of processes on the whole host that the OOM killer has killed. The counter of the
-    /// agent's cgroup cannot be used, because that cgroup is gone after a restart.
+    /// Host-wide OOM kill count. The per-cgroup counter won't work, because the agent's cgroup is
+    /// gone after a restart.
     oom_kills: u64,
 }
 
@@ -50,28 +50,28 @@ impl Limits {
         })
     }
 
-    /// Describes which limit has probably ended an earlier run, and how to raise it. `self` has the
-    /// last values of that run, and `now` the current values.
-    pub(super) fn exceeded(&self, now: &Self) -> Option<String> {
+    /// Describes the limit that probably killed an earlier run, and how to raise it. `self` is that
+    /// run's last snapshot.
+    pub(super) fn probable_cause(&self, current: &Self) -> Option<String> {
         if let Some(limit) = self.cpu_seconds_max
             && self.cpu_seconds + CPU_MARGIN_SECONDS >= limit
         {
             return Some(format!(
-                "its CPU time limit of {limit} s; remove `LimitCPU` or `ulimit -t`"
+                "its CPU time limit of {limit}s; remove `LimitCPU` or `ulimit -t`"
             ));
         }
 
-        (now.oom_kills > self.oom_kills).then(|| match self.memory_bytes_max {
+        (current.oom_kills > self.oom_kills).then(|| match self.memory_bytes_max {
             Some(bytes) => format!(
                 "the OOM killer, with a memory limit of {} MiB; increase `MemoryMax` or `resources.limits.memory`",
                 bytes >> 20
             ),
-            None => "the OOM killer; check the memory of the host and the limit of the agent's container".to_owned(),
+            None => "the OOM killer; check the host's memory and the agent container's memory limit".to_owned(),
         })
     }
 }
 
-/// Returns the lowest memory limit of a cgroup and its parents.
+/// Returns the lowest memory limit across a cgroup and its ancestors.
 fn memory_limit(cgroup: &procfs::ProcessCGroup) -> Option<u64> {
     let (root, file) = match cgroup.controllers.concat().as_str() {
         "" if cgroup.hierarchy == 0 => ("/sys/fs/cgroup", "memory.max"),
@@ -95,10 +95,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_limit_that_was_reached_is_named() {
-        // `last` is what the killed run has recorded. The argument of `exceeded` is the state now.
-        // `exceeded` describes the limit that has probably killed the run, and is `None` if the run
-        // was far from its CPU limit and the count of OOM kills has not grown.
+    fn blames_only_limits_that_were_reached() {
+        // The killed run's last snapshot, well under its CPU limit.
         let last = Limits {
             cpu_seconds: 5,
             cpu_seconds_max: Some(60),
@@ -109,11 +107,11 @@ mod tests {
             oom_kills: 3,
             ..Limits::default()
         };
-        assert_eq!(last.exceeded(&last), None);
+        assert_eq!(last.probable_cause(&last), None);
 
-        // A new OOM kill is explained by the memory limit, or without a limit by the host's memory.
+        // A new OOM kill is blamed on the memory limit, or on host memory if there is no limit.
         assert!(
-            last.exceeded(&after_oom)
+            last.probable_cause(&after_oom)
                 .unwrap()
                 .contains("OOM killer, with a memory limit of 64 MiB")
         );
@@ -122,20 +120,20 @@ mod tests {
                 memory_bytes_max: None,
                 ..last
             }
-            .exceeded(&after_oom)
+            .probable_cause(&after_oom)
             .unwrap()
-            .contains("memory of the host")
+            .contains("host's memory")
         );
 
-        // A run that has used almost all of its CPU time has probably reached that limit.
+        // A run that had nearly used up its CPU time probably hit that limit.
         assert!(
             Limits {
                 cpu_seconds: 59,
                 ..last
             }
-            .exceeded(&last)
+            .probable_cause(&last)
             .unwrap()
-            .contains("CPU time limit of 60 s")
+            .contains("CPU time limit of 60s")
         );
     }
 }

@@ -1,10 +1,8 @@
-//! Self-protection: detects access to the agent, its BPF objects and its files, independently of
-//! the rules.
+//! Detects tampering with the agent's process, BPF objects and files, independently of the rules.
 
 pub mod actor;
+mod alert_limiter;
 mod file_watch;
-mod incident;
-mod incident_log;
 mod limits;
 mod monitor;
 mod offending_process;
@@ -12,6 +10,7 @@ pub mod privileges;
 mod repair;
 mod rule_writers;
 mod run_marker;
+mod tamper;
 
 pub use file_watch::{FileWatch, protected_paths};
 pub use monitor::{Monitor, MonitorOptions};

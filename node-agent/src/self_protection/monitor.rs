@@ -1,4 +1,4 @@
-//! Collects everything that the agent detects about itself, and converts it to alerts.
+//! Collects self-protection events from all sources and turns them into alerts.
 
 use std::fs;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -14,22 +14,22 @@ use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_agent_host::metrics::{counter, gauge};
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
-use tiercel_ebpf::self_protection::{TamperEvent, UNREPORTED_DROPPED, UNREPORTED_REPEATED};
+use tiercel_ebpf::self_protection::{TamperEvent, UNREPORTED_DROPPED, UNREPORTED_RATE_LIMITED};
 use tracing::{error, info, warn};
 
+use super::alert_limiter::AlertLimiter;
 use super::file_watch::{Change, FileWatch};
-use super::incident::{Incident, TamperAction};
-use super::incident_log::IncidentLog;
 use super::offending_process::OffendingProcess;
 use super::rule_writers::RuleWriters;
 use super::run_marker::RunMarker;
+use super::tamper::{TamperAction, TamperAttempt};
 use crate::rules::RuleWriter;
 
-/// The mount point of the BPF file system.
-const BPF_FILE_SYSTEM: &str = "/sys/fs/bpf";
+const BPFFS_MOUNT: &str = "/sys/fs/bpf";
 
-/// Limit of events in one read, so that a flood cannot delay the alerts for ever. No event is left
-/// behind: the ring buffer holds fewer events than this, and each new event wakes the reader again.
+/// Maximum number of events per read, so that a flood can't delay alerts forever. Nothing gets
+/// stranded: the ring buffer holds fewer events than this, and each new event wakes the reader
+/// again.
 const EVENTS_MAX: usize = 1_024;
 
 /// What to monitor.
@@ -38,28 +38,28 @@ pub struct MonitorOptions {
     /// The BPF programs, or why they could not be loaded.
     pub(crate) programs: Result<SelfProtectionPrograms, SelfProtectionError>,
     pub files: FileWatch,
-    /// Finds out which process changes the rule files.
+    /// Tracks which process modifies the rule files.
     pub rule_writers: RuleWriters,
-    /// If accesses are denied and not only reported: the files and directories to protect.
+    /// The paths to protect in enforcing mode, or `None` to only report tampering.
     pub enforce: Option<Vec<PathBuf>>,
-    /// The directory for the run marker. Without it, a killed agent is not detected.
+    /// The directory for the run marker. Without it, unclean shutdowns go undetected.
     pub state_directory: Option<PathBuf>,
 }
 
-/// The BPF programs and file watches of self-protection.
+/// Owns the self-protection BPF programs and file watches.
 #[derive(Debug)]
 pub struct Monitor {
     programs: SelfProtection,
     files: FileWatch,
     rule_writers: RuleWriters,
     rule_writer: Option<OffendingProcess>,
-    log: IncidentLog,
+    limiter: AlertLimiter,
     host: LinuxHost,
     marker: Option<RunMarker>,
     pinned_signal: Option<PathBuf>,
     own_parent: u32,
     dropped: u64,
-    /// The alert about an unclean shutdown of the previous run.
+    /// The pending alert, if the previous run didn't shut down cleanly.
     startup_alert: Option<Alert>,
 }
 
@@ -79,7 +79,7 @@ impl Monitor {
             files: options.files,
             rule_writers: options.rule_writers,
             rule_writer: None,
-            log: IncidentLog::default(),
+            limiter: AlertLimiter::default(),
             host: LinuxHost::without_environments(),
             marker: None,
             pinned_signal: None,
@@ -92,7 +92,7 @@ impl Monitor {
             monitor.create_marker(&directory, now, context);
         }
 
-        // Enforcement loads further BPF programs, which must be protected as the agent's own too.
+        // Enforcement loads additional BPF programs, which need protecting too.
         if let Some(paths) = options.enforce {
             monitor.enforce(&paths);
             monitor.programs.update_own_objects(&BpfObjects::read()?)?;
@@ -104,7 +104,7 @@ impl Monitor {
         let result = self.programs.enforce(paths);
         gauge(
             "tiercel_agent_self_protection_enforced",
-            "1 if accesses to the agent are denied, 0 if that has failed.",
+            "1 if self-protection is enforced, 0 if enforcement failed to start.",
         )
         .set(u8::from(result.is_ok()));
         match result {
@@ -112,7 +112,7 @@ impl Monitor {
                 "self-protection is enforced; stop the agent with its service manager to change its files"
             ),
             Err(error) => {
-                error!(%error, "failed to enforce self-protection, accesses are only reported")
+                error!(%error, "failed to enforce self-protection; tampering will be reported but not blocked")
             }
         }
     }
@@ -128,19 +128,20 @@ impl Monitor {
             }
         };
 
-        // A BPF map records the last signal to the agent. It is pinned in the BPF file system, so
-        // it outlives the agent and shows what ended the previous run. Its name includes the ID of
-        // the state directory, because several agents can run on one machine.
-        let pinned =
-            Path::new(BPF_FILE_SYSTEM).join(format!("tiercel_agent_{}", marker.directory_id()));
+        // A BPF map records the last signal sent to the agent. Pinning it in bpffs lets it outlive
+        // the agent and show what killed the previous run. The name includes the state directory's
+        // ID, because several agents can share a host.
+        let pin_path =
+            Path::new(BPFFS_MOUNT).join(format!("tiercel_agent_{}", marker.directory_id()));
         let boot_offset_ns = now.0.saturating_sub(boot_ns());
-        let signal = pinned_signal(&pinned).and_then(|event| self.incident(&event, boot_offset_ns));
+        let signal = pinned_signal(&pin_path)
+            .and_then(|event| self.attempt_from_event(&event, boot_offset_ns));
 
         self.marker = Some(marker);
-        // The map of this run takes the place of the previous run's.
-        drop(fs::remove_file(&pinned));
-        match self.programs.pin_last_signal(&pinned) {
-            Ok(()) => self.pinned_signal = Some(pinned),
+        // Replace the previous run's map.
+        drop(fs::remove_file(&pin_path));
+        match self.programs.pin_last_signal(&pin_path) {
+            Ok(()) => self.pinned_signal = Some(pin_path),
             Err(error) => {
                 let error = format!("{:#}", anyhow::Error::new(error));
                 info!(
@@ -163,28 +164,31 @@ impl Monitor {
             let Some(event) = self.programs.next_event() else {
                 break;
             };
-            if let Some(incident) = self.incident(&event, boot_offset_ns)
-                && !incident.is_orderly_stop()
+            if let Some(attempt) = self.attempt_from_event(&event, boot_offset_ns)
+                && !attempt.is_orderly_stop()
             {
-                alerts.extend(self.log.add(incident, context));
+                alerts.extend(self.limiter.add(attempt, context));
             }
         }
 
         self.update_rule_writer();
         for change in self.files.changes() {
-            let incident = self.file_incident(change, now);
-            alerts.extend(self.log.add(incident, context));
+            let attempt = self.attempt_from_file_change(change, now);
+            alerts.extend(self.limiter.add(attempt, context));
         }
         alerts
     }
 
-    /// Converts an event of the BPF programs. `boot_offset_ns` is the time of the boot, in
-    /// nanoseconds since the Unix epoch.
-    fn incident(&mut self, event: &TamperEvent, boot_offset_ns: u64) -> Option<Incident> {
+    /// Converts a BPF event. `boot_offset_ns` is the boot time in nanoseconds since the Unix epoch.
+    fn attempt_from_event(
+        &mut self,
+        event: &TamperEvent,
+        boot_offset_ns: u64,
+    ) -> Option<TamperAttempt> {
         let mut process = OffendingProcess::from_kernel(&event.actor);
         let from_manager = process.is_manager(self.own_parent);
-        process.complete(Some(event.actor.started_boot_ns), &mut self.host);
-        Some(Incident {
+        process.enrich(Some(event.actor.started_boot_ns), &mut self.host);
+        Some(TamperAttempt {
             time: Timestamp(boot_offset_ns + event.boot_ns),
             action: TamperAction::from_kernel(event, from_manager)?,
             process,
@@ -192,27 +196,26 @@ impl Monitor {
         })
     }
 
-    /// Describes the process with this ID. fanotify reports only the ID, and a short command has
-    /// exited by now. For that case, the BPF programs store the last program that each process
-    /// executed.
-    fn process_with_id(&mut self, pid: u32) -> OffendingProcess {
-        let executed = self.programs.executed(pid);
-        let mut process = executed.map_or_else(
+    /// Looks up a process by PID. fanotify reports only the PID, and a short-lived command will
+    /// have exited by now, so the BPF programs record each process's last exec.
+    fn process_by_pid(&mut self, pid: u32) -> OffendingProcess {
+        let last_exec = self.programs.last_exec(pid);
+        let mut process = last_exec.map_or_else(
             || OffendingProcess::unknown(pid),
             |actor| OffendingProcess::from_kernel(&actor),
         );
-        process.complete(None, &mut self.host);
+        process.enrich(None, &mut self.host);
         process
     }
 
     fn update_rule_writer(&mut self) {
-        if let Some(pid) = self.rule_writers.last() {
-            self.rule_writer = Some(self.process_with_id(pid));
+        if let Some(pid) = self.rule_writers.last_writer() {
+            self.rule_writer = Some(self.process_by_pid(pid));
         }
     }
 
-    /// Returns the last process that has changed a rule file since the previous call. From now on,
-    /// `paths` are watched.
+    /// Returns the last process to modify a rule file since the previous call, and switches to
+    /// watching `paths`.
     pub(super) fn take_rule_writer(&mut self, paths: &[PathBuf]) -> Option<RuleWriter> {
         self.rule_writers.watch(paths);
         self.update_rule_writer();
@@ -222,14 +225,14 @@ impl Monitor {
         })
     }
 
-    fn file_incident(&mut self, change: Change, now: Timestamp) -> Incident {
-        let process = self.process_with_id(change.pid);
+    fn attempt_from_file_change(&mut self, change: Change, now: Timestamp) -> TamperAttempt {
+        let process = self.process_by_pid(change.pid);
         let action = TamperAction::File {
             path: change.path,
             change: change.verb,
             is_spool: change.is_spool,
         };
-        Incident {
+        TamperAttempt {
             time: now,
             action,
             process,
@@ -238,28 +241,28 @@ impl Monitor {
     }
 
     /// Records a heartbeat in the run marker.
-    pub(super) fn beat(&self) {
-        if let Some(Err(error)) = self.marker.as_ref().map(RunMarker::beat) {
+    pub(super) fn heartbeat(&self) {
+        if let Some(Err(error)) = self.marker.as_ref().map(RunMarker::heartbeat) {
             warn!(%error, "failed to update run marker");
         }
     }
 
-    /// Registers new threads and BPF objects of the agent, and returns the alerts that are due.
+    /// Registers the agent's new threads and BPF objects, and returns any alerts that are due.
     pub(super) fn check(
         &mut self,
         now: Timestamp,
         context: &OutputContext,
     ) -> Result<Vec<Alert>, SelfProtectionError> {
         let mut alerts = self.read_events(now, context);
-        alerts.extend(self.log.expire(now, context));
+        alerts.extend(self.limiter.expire(now, context));
 
         let objects = BpfObjects::read()?;
         self.programs.update_own_objects(&objects)?;
-        let description = "Runs of BPF programs that the kernel skipped, because they had been interrupted on that CPU.";
+        let description = "BPF program runs that the kernel skipped because an interrupted run was still active \
+             on the same CPU.";
         counter("tiercel_agent_bpf_runs_skipped_total", description).absolute(objects.skipped_runs);
 
-        // The BPF programs count the events that they could not report, since the start. Only the
-        // increase since the previous check causes an alert.
+        // The BPF drop counter is cumulative, so alert only on the increase since the last check.
         let dropped = self.programs.unreported(UNREPORTED_DROPPED)?;
         if dropped > self.dropped {
             alerts.push(drop_alert(dropped - self.dropped, "events", now, context));
@@ -273,28 +276,28 @@ impl Monitor {
         .absolute(dropped);
         counter(
             "tiercel_agent_self_protection_events_repeated_total",
-            "Self-protection events not reported because the process had caused many similar ones.",
+            "Self-protection events suppressed because the same process caused many similar \
+             events.",
         )
-        .absolute(self.programs.unreported(UNREPORTED_REPEATED)?);
+        .absolute(self.programs.unreported(UNREPORTED_RATE_LIMITED)?);
         Ok(alerts)
     }
 
-    /// Removes the run marker, because this is a clean shutdown, and returns the remaining alerts.
+    /// Removes the run marker to record a clean shutdown, and returns the remaining alerts.
     pub(super) fn finish(&mut self, now: Timestamp, context: &OutputContext) -> Vec<Alert> {
         if let Some(Err(error)) = self.marker.take().map(RunMarker::remove) {
-            warn!(%error, "failed to remove run marker: the next start will report an unclean shutdown");
+            warn!(%error, "failed to remove run marker: the next run will report an unclean shutdown");
         }
-        if let Some(pinned) = self.pinned_signal.take() {
-            drop(fs::remove_file(pinned));
+        if let Some(pin_path) = self.pinned_signal.take() {
+            drop(fs::remove_file(pin_path));
         }
         let mut alerts = self.read_events(now, context);
-        alerts.extend(self.log.finish(context));
+        alerts.extend(self.limiter.finish(context));
         alerts
     }
 
-    /// Returns descriptors that are readable when there are events. The spool is not included,
-    /// because the agent itself writes to it all the time; its changes are read with each
-    /// heartbeat.
+    /// Returns the file descriptors to poll for events. The spool is excluded because the agent
+    /// writes to it constantly; its changes are read on each heartbeat instead.
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
         std::iter::once(self.programs.as_fd())
             .chain(self.files.descriptors())
@@ -302,11 +305,11 @@ impl Monitor {
     }
 }
 
-/// Returns the alert about dropped events or alerts of self-protection.
-pub(super) fn drop_alert(count: u64, what: &str, now: Timestamp, context: &OutputContext) -> Alert {
+/// Builds the alert for dropped self-protection events or alerts.
+pub(super) fn drop_alert(count: u64, noun: &str, now: Timestamp, context: &OutputContext) -> Alert {
     const RULE: &str = "Tiercel internal: self-protection overloaded";
     let message =
-        format!("{RULE}. So many processes accessed the agent that {count} {what} were dropped.");
+        format!("{RULE}. Dropped {count} {noun} because too many processes accessed the agent.");
     internal_alert::alert(
         context,
         RULE,
@@ -317,7 +320,7 @@ pub(super) fn drop_alert(count: u64, what: &str, now: Timestamp, context: &Outpu
     )
 }
 
-/// Returns the ID of the agent's parent on the host.
+/// Returns the host PID of the agent's parent.
 fn own_parent() -> u32 {
     let agent = LinuxHost::without_environments().process(own_host_pid());
     agent.map_or_else(std::os::unix::process::parent_id, |agent| agent.parent_pid)

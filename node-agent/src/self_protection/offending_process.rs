@@ -1,5 +1,5 @@
-//! The process that accessed the agent: data that the kernel copied at that time, completed from
-//! /proc.
+//! Identifies the process that accessed the agent, using data captured in the kernel and enriched
+//! from /proc.
 
 use tiercel_agent_enrich::containers::container_id_in_path;
 use tiercel_agent_enrich::{Host, LinuxHost, ScannedProcess};
@@ -10,11 +10,11 @@ use tiercel_ebpf::self_protection::Actor;
 /// A clock tick in /proc: USER_HZ is 100 on all supported architectures.
 const TICK_NS: u64 = 10_000_000;
 
-/// The init process of the host, which starts and stops services.
+/// The host's init process, which starts and stops services.
 const INIT_PID: u32 = 1;
 
-/// Container runtimes that stop a container with a process of their own, which is not the parent of
-/// the agent.
+/// Container runtimes that stop a container from a separate process instead of from the agent's
+/// parent.
 const CONTAINER_RUNTIMES: [&str; 2] = ["runc", "crun"];
 
 /// A process that accessed the agent.
@@ -29,13 +29,13 @@ pub(super) struct OffendingProcess {
     pub(super) command: Text,
     pub(super) uid: u32,
     pub(super) user: Text,
-    /// The audit user ID; `u32::MAX` if the process does not belong to a login.
+    /// The audit user ID, or `u32::MAX` outside a login session.
     pub(super) login_uid: u32,
     pub(super) container: Option<Text>,
 }
 
-/// Returns the text before the first zero byte.
-pub(super) fn zero_terminated(bytes: &[u8]) -> Text {
+/// Decodes a NUL-terminated string.
+pub(super) fn from_nul_terminated(bytes: &[u8]) -> Text {
     let end = bytes
         .iter()
         .position(|byte| *byte == 0)
@@ -44,7 +44,7 @@ pub(super) fn zero_terminated(bytes: &[u8]) -> Text {
 }
 
 impl OffendingProcess {
-    /// Converts the data of the BPF program.
+    /// Converts the data captured by the BPF program.
     pub(super) fn from_kernel(actor: &Actor) -> Self {
         let arguments = actor
             .arguments
@@ -54,9 +54,9 @@ impl OffendingProcess {
         Self {
             pid: actor.pid,
             parent_pid: actor.parent_pid,
-            program: zero_terminated(&actor.program),
-            name: zero_terminated(&actor.name),
-            parent_name: zero_terminated(&actor.parent_name),
+            program: from_nul_terminated(&actor.program),
+            name: from_nul_terminated(&actor.name),
+            parent_name: from_nul_terminated(&actor.parent_name),
             command: arguments.join(" ").into(),
             uid: actor.uid,
             login_uid: actor.login_uid,
@@ -64,7 +64,7 @@ impl OffendingProcess {
         }
     }
 
-    /// Returns a process of which only the ID is known.
+    /// Returns a process with only its PID filled in.
     pub(super) fn unknown(pid: u32) -> Self {
         Self {
             pid,
@@ -73,17 +73,17 @@ impl OffendingProcess {
         }
     }
 
-    /// Adds data from /proc if the process is still running. `started_boot_ns` guards against a
-    /// later process with the same ID; with `None`, any process with that ID is accepted.
-    pub(super) fn complete(&mut self, started_boot_ns: Option<u64>, host: &mut LinuxHost) {
-        let is_same = |process: &ScannedProcess| {
+    /// Adds data from /proc if the process is still running. `started_boot_ns` guards against PID
+    /// reuse; `None` skips that check.
+    pub(super) fn enrich(&mut self, started_boot_ns: Option<u64>, host: &mut LinuxHost) {
+        let is_same_process = |process: &ScannedProcess| {
             started_boot_ns.is_none_or(|started| started / TICK_NS == process.start_ticks)
         };
-        if let Some(process) = host.process(self.pid).filter(is_same) {
+        if let Some(process) = host.process(self.pid).filter(is_same_process) {
             self.update(process);
         }
 
-        // Without a name, nothing is known about the process, and `uid` is only a default.
+        // An empty name means the process is unknown and `uid` is just a placeholder.
         if self.name.is_empty() {
             return;
         }
@@ -108,8 +108,8 @@ impl OffendingProcess {
         self.login_uid = process.login_uid;
     }
 
-    /// Returns whether the process manages the agent: init, the parent, or the runtime of its
-    /// container.
+    /// Returns whether the process manages the agent: init, the agent's parent or its container
+    /// runtime.
     pub(super) fn is_manager(&self, own_parent: u32) -> bool {
         let program = self.program.rsplit('/').next().unwrap_or_default();
         let is_runtime = own_parent != INIT_PID
@@ -118,7 +118,7 @@ impl OffendingProcess {
         self.pid == INIT_PID || self.pid == own_parent || is_runtime
     }
 
-    /// Returns the alert fields, with Falco's names.
+    /// Returns the alert fields, using Falco's field names.
     pub(super) fn fields(&self) -> Vec<(Text, FieldValue)> {
         let mut fields = vec![number("proc.pid", self.pid)];
         if !self.name.is_empty() {
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runtime_is_recognised_while_it_exits() {
+    fn recognizes_exiting_runtime() {
         let shim_pid = 50;
         let mut runc = OffendingProcess {
             program: "runc".into(),

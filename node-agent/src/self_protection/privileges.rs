@@ -1,9 +1,9 @@
-//! Drops the privileges that the agent does not need after the start.
+//! Drops the privileges that the agent doesn't need after startup.
 //!
-//! Capabilities belong to a thread and are inherited by new threads, so they are dropped before the
-//! agent starts any thread. The agent keeps the capabilities for loading BPF programs, because
-//! changed rules may need other programs. Only the programs for DNS need more, and are attached by
-//! a [`PrivilegedThread`].
+//! Capabilities are per-thread and inherited by new threads, so they are dropped before the agent
+//! spawns any. The agent keeps the capabilities for loading BPF programs, because a rule change may
+//! require different programs. Only the DNS programs need more, so a [`PrivilegedThread`] attaches
+//! them.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
@@ -17,19 +17,18 @@ use rustix::thread::{
 
 use crate::config::{Config, GrpcOutput};
 
-/// The lowest port on which a process can listen without a capability.
-const UNPRIVILEGED_PORTS: u16 = 1024;
+/// The lowest port that can be bound without a capability.
+const UNPRIVILEGED_PORT_MIN: u16 = 1024;
 
-/// The capabilities for BPF programs, for data of other users' processes in /proc, and for files
-/// and sockets of other users.
-const NEEDED: CapabilitySet = CapabilitySet::BPF
+/// Needed to load BPF programs and to access other users' /proc entries, files and sockets.
+const BASE_CAPABILITIES: CapabilitySet = CapabilitySet::BPF
     .union(CapabilitySet::PERFMON)
     .union(CapabilitySet::SYS_PTRACE)
     .union(CapabilitySet::DAC_READ_SEARCH)
     .union(CapabilitySet::DAC_OVERRIDE);
 
-/// A thread that was started before the capabilities were dropped, and so still has all of them.
-/// It does one job and then exits.
+/// A thread spawned before capabilities are dropped, so it retains all of them. It runs one job and
+/// exits.
 #[derive(Debug)]
 pub struct PrivilegedThread {
     jobs: SyncSender<Box<dyn FnOnce() + Send>>,
@@ -40,12 +39,12 @@ impl PrivilegedThread {
     /// Starts the thread. Must be called before [`restrict`].
     ///
     /// # Errors
-    /// If no thread can be started.
+    /// If the thread cannot be spawned.
     pub fn start() -> std::io::Result<Self> {
-        let (jobs, received) = sync_channel::<Box<dyn FnOnce() + Send>>(1);
+        let (jobs, jobs_rx) = sync_channel::<Box<dyn FnOnce() + Send>>(1);
         let thread = std::thread::Builder::new().name("privileged".to_owned());
         let thread = thread.spawn(move || {
-            if let Ok(job) = received.recv() {
+            if let Ok(job) = jobs_rx.recv() {
                 job();
             }
         })?;
@@ -54,16 +53,18 @@ impl PrivilegedThread {
 
     /// Runs a job, and returns its result after the thread has exited.
     pub fn run<T: Send + 'static>(self, job: impl FnOnce() -> T + Send + 'static) -> T {
-        let (results, result) = sync_channel(1);
-        let job = Box::new(move || drop(results.send(job())));
-        self.jobs.send(job).expect("the thread waits for its job");
-        self.thread.join().expect("a panic ends the agent");
-        result.recv().expect("the job has sent its result")
+        let (result_tx, result_rx) = sync_channel(1);
+        let job = Box::new(move || drop(result_tx.send(job())));
+        self.jobs
+            .send(job)
+            .expect("thread should be waiting for its job");
+        self.thread.join().expect("panics abort the process");
+        result_rx.recv().expect("job should have sent its result")
     }
 }
 
 /// Returns the capabilities to keep with this configuration.
-fn kept(config: &Config) -> CapabilitySet {
+fn required_capabilities(config: &Config) -> CapabilitySet {
     let webhook = config
         .kubernetes_audit
         .webhook
@@ -80,54 +81,53 @@ fn kept(config: &Config) -> CapabilitySet {
     let has_low_port = grpc
         .chain(config.webserver_listen)
         .chain(webhook)
-        .any(|address| address.port() < UNPRIVILEGED_PORTS);
+        .any(|address| address.port() < UNPRIVILEGED_PORT_MIN);
 
     if has_low_port {
-        NEEDED | CapabilitySet::NET_BIND_SERVICE
+        BASE_CAPABILITIES | CapabilitySet::NET_BIND_SERVICE
     } else {
-        NEEDED
+        BASE_CAPABILITIES
     }
 }
 
-/// Drops the capabilities that the agent does not need, for this thread and all threads that it
-/// starts.
+/// Drops unneeded capabilities from this thread and any threads it spawns.
 ///
-/// An output program may need any capability, for example to block an address. If one is
-/// configured, programs that the agent starts keep the privileges of root.
+/// An output program might need any capability, for example to block an IP address. If one is
+/// configured, child processes keep full root privileges.
 ///
 /// # Errors
 /// If a capability cannot be dropped.
 pub fn restrict(config: &Config) -> anyhow::Result<()> {
-    let held = capabilities(None).context("failed to read the capabilities of the agent")?;
+    let current = capabilities(None).context("failed to read the agent's capabilities")?;
 
-    let mut kept = kept(config);
-    // Some container engines, such as Docker of Debian 12, cannot grant CAP_BPF and CAP_PERFMON.
-    // BPF programs then need CAP_SYS_ADMIN.
-    let has_bpf_capabilities = held
+    let mut required = required_capabilities(config);
+    // Some container engines, such as Docker on Debian 12, can't grant CAP_BPF and CAP_PERFMON.
+    // Fall back to CAP_SYS_ADMIN there.
+    let has_bpf_capabilities = current
         .permitted
         .contains(CapabilitySet::BPF | CapabilitySet::PERFMON);
-    kept.set(CapabilitySet::SYS_ADMIN, !has_bpf_capabilities);
+    required.set(CapabilitySet::SYS_ADMIN, !has_bpf_capabilities);
 
-    if !config.starts_programs() {
-        restrict_programs(kept, held.effective)?;
+    if !config.spawns_processes() {
+        restrict_children(required, current.effective)?;
     }
 
-    let own = held.permitted & kept;
+    let retained = current.permitted & required;
     let sets = CapabilitySets {
-        effective: own,
-        permitted: own,
+        effective: retained,
+        permitted: retained,
         inheritable: CapabilitySet::empty(),
     };
     set_capabilities(None, sets).context("failed to drop capabilities")?;
-    tracing::info!(capabilities = names(own), "dropped privileges");
+    tracing::info!(capabilities = names(retained), "dropped privileges");
     Ok(())
 }
 
-/// Restricts all programs that are started later to the capabilities of the agent.
-fn restrict_programs(kept: CapabilitySet, effective: CapabilitySet) -> anyhow::Result<()> {
+/// Limits future child processes to the agent's own capabilities.
+fn restrict_children(required: CapabilitySet, effective: CapabilitySet) -> anyhow::Result<()> {
     if effective.contains(CapabilitySet::SETPCAP) {
-        for capability in CapabilitySet::all().difference(kept).iter() {
-            // An older kernel does not know all capabilities.
+        for capability in CapabilitySet::all().difference(required).iter() {
+            // Older kernels don't support every capability.
             if capability_is_in_bounding_set(capability).unwrap_or(false) {
                 remove_capability_from_bounding_set(capability)
                     .with_context(|| format!("failed to drop {}", names(capability)))?;

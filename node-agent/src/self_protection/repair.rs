@@ -1,5 +1,5 @@
-//! Alerts that report that capture has restored a BPF object of the agent. The process that changed
-//! the object is named in a separate alert.
+//! Alerts raised when the capture stage restores one of the agent's BPF objects. A separate alert
+//! names the process that tampered with it.
 
 use tiercel_agent_capture::Repair;
 use tiercel_agent_host::internal_alert::{self, number, text};
@@ -12,15 +12,17 @@ pub(super) fn alert(repair: Repair, now: Timestamp, context: &OutputContext) -> 
     let (message, field) = match repair {
         Repair::Hook(hook) => (
             format!(
-                "{RULE}. Hook {hook} had been detached, so its events of the last seconds are missing."
+                "{RULE}. Hook {hook} was detached, so its events from the last few seconds were \
+                 lost."
             ),
             text("hook", hook),
         ),
-        Repair::Maps(rows) => (
+        Repair::Maps(entries) => (
             format!(
-                "{RULE}. {rows} entries of the BPF maps that select the captured events had been changed."
+                "{RULE}. {entries} entries were modified in the BPF maps that control event \
+                 capture."
             ),
-            number("entries", rows as u64),
+            number("entries", entries as u64),
         ),
     };
 

@@ -1,7 +1,6 @@
-//! Finds out which process has changed a rule file.
+//! Identifies the process that modified a rule file.
 //!
-//! The files themselves are watched as well as their directories, so that a write through a link is
-//! attributed too.
+//! Both the files and their directories are watched, so writes through a link are attributed too.
 
 use std::path::{Path, PathBuf};
 
@@ -11,13 +10,13 @@ use tiercel_agent_host::host_files::has_host_pids;
 
 use super::file_watch::{READ_BYTES, events};
 
-/// The events that are watched on a file or link.
-const OF_FILE: MaskFlags = MaskFlags::FAN_MODIFY
+/// Events to watch on a file or symlink.
+const FILE_EVENTS: MaskFlags = MaskFlags::FAN_MODIFY
     .union(MaskFlags::FAN_DELETE_SELF)
     .union(MaskFlags::FAN_MOVE_SELF);
 
-/// The events that are watched on a directory: changes of its entries.
-const OF_ENTRIES: MaskFlags = MaskFlags::FAN_CREATE
+/// Events for changes to a directory's entries.
+const DIRECTORY_EVENTS: MaskFlags = MaskFlags::FAN_CREATE
     .union(MaskFlags::FAN_DELETE)
     .union(MaskFlags::FAN_MOVE);
 
@@ -26,8 +25,8 @@ const OF_ENTRIES: MaskFlags = MaskFlags::FAN_CREATE
 pub struct RuleWriters(Option<Fanotify>);
 
 impl RuleWriters {
-    /// Opens the fanotify group, which needs all privileges. A failure is not logged here, because
-    /// [`FileWatch`](super::FileWatch) fails for the same reason and logs it.
+    /// Opens the fanotify group, which requires full privileges. Failures aren't logged here,
+    /// because [`FileWatch`](super::FileWatch) hits and logs the same error.
     pub fn open() -> Self {
         let flags = InitFlags::FAN_CLOEXEC
             | InitFlags::FAN_NONBLOCK
@@ -36,8 +35,7 @@ impl RuleWriters {
         Self(group.filter(|_| has_host_pids()))
     }
 
-    /// Replaces the watched files and directories. For a link, both the link and its target are
-    /// watched.
+    /// Replaces the set of watched paths. For a symlink, both the link and its target are watched.
     pub(super) fn watch(&self, paths: &[PathBuf]) {
         let Some(group) = &self.0 else { return };
 
@@ -51,27 +49,31 @@ impl RuleWriters {
 
         for path in paths {
             let add_link = MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_DONT_FOLLOW;
-            mark(group, add_link, OF_FILE, path);
+            mark(group, add_link, FILE_EVENTS, path);
 
-            let target_events = if path.is_dir() { OF_ENTRIES } else { OF_FILE };
+            let target_events = if path.is_dir() {
+                DIRECTORY_EVENTS
+            } else {
+                FILE_EVENTS
+            };
             mark(group, MarkFlags::FAN_MARK_ADD, target_events, path);
         }
     }
 
-    /// Returns the ID of the process that has made the last change since the previous call.
-    pub(super) fn last(&self) -> Option<u32> {
+    /// Returns the PID of the most recent writer since the previous call.
+    pub(super) fn last_writer(&self) -> Option<u32> {
         let mut last = None;
         let mut bytes = [0; READ_BYTES];
         while let Ok(length @ 1..) = nix::unistd::read(self.0.as_ref()?, &mut bytes) {
             last = events(&bytes[..length]).last().map(|event| event.pid);
         }
-        // The ID is 0 if the agent was started without CAP_SYS_ADMIN.
+        // The PID is 0 if the agent was started without CAP_SYS_ADMIN.
         last.filter(|pid| *pid != 0)
     }
 }
 
 fn mark(group: &Fanotify, flags: MarkFlags, mask: MaskFlags, path: &Path) {
     if let Err(error) = group.mark(flags, mask, AT_FDCWD, Some(path)) {
-        tracing::debug!(%error, path = %path.display(), "failed to watch who changes a rule file");
+        tracing::debug!(%error, path = %path.display(), "failed to watch rule file for writers");
     }
 }

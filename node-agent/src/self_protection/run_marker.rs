@@ -1,9 +1,8 @@
-//! Detects that the previous run of the agent was killed. An agent cannot report a SIGKILL before
-//! it is killed.
+//! Detects whether the previous run was killed, since the agent can't report its own SIGKILL.
 //!
-//! The run marker is a file in the state directory that exists while the agent runs; a clean
-//! shutdown removes it. Its modification time is the last heartbeat. Its first line is the boot ID,
-//! and its second line has the resource limits.
+//! The run marker is a file in the state directory that is created at startup and removed on clean
+//! shutdown. Its mtime is the last heartbeat. The first line holds the boot ID, and the second
+//! holds the resource limits and usage.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Write as _};
@@ -15,12 +14,12 @@ use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 
-use super::incident::Incident;
 use super::limits::Limits;
+use super::tamper::TamperAttempt;
 
 const FILE_NAME: &str = "running";
 
-/// The limits are padded to this length, so that one write replaces them.
+/// The limits are padded to this length so that a single write overwrites them.
 const LIMITS_BYTES: usize = 200;
 
 const RULE: &str = "Tiercel internal: monitoring gap";
@@ -32,22 +31,22 @@ pub(super) struct RunMarker {
     limits_offset: u64,
 }
 
-/// An earlier run without a clean shutdown.
+/// An earlier run that didn't shut down cleanly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct UncleanShutdown {
     last_heartbeat: Timestamp,
-    /// The machine has not rebooted since.
+    /// Whether the host has stayed up since that run.
     is_same_boot: bool,
-    /// The resource limit that the run has probably exceeded, as text for the alert.
+    /// A description of the resource limit that the run probably exceeded.
     limit: Option<String>,
 }
 
 impl RunMarker {
-    /// Writes the marker of this run. Also returns the marker of an earlier run that was not
-    /// removed.
+    /// Writes this run's marker. Also returns the details of an unclean shutdown if it finds a
+    /// stale marker.
     ///
     /// # Errors
-    /// If the directory cannot be written, or another agent uses it.
+    /// If the directory isn't writable or is in use by another agent.
     pub(super) fn create(
         directory: &Path,
         boot_id: &str,
@@ -62,19 +61,18 @@ impl RunMarker {
             .open(&path)?;
 
         file.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => io::Error::other("another agent uses this directory"),
+            TryLockError::WouldBlock => io::Error::other("directory is in use by another agent"),
             TryLockError::Error(error) => error,
         })?;
 
-        // The file is empty unless an earlier run has left it behind. Its first line is the boot
-        // ID, and its second line has the resource limits and usage at the last heartbeat.
+        // The file is empty unless an earlier run left it behind.
         let mut previous = Vec::new();
         file.read_to_end(&mut previous)?;
         let previous = String::from_utf8_lossy(&previous);
         let (previous_boot_id, limits) = previous.split_once('\n').unwrap_or_default();
         let is_same_boot = previous_boot_id == boot_id;
 
-        // The recorded usage can be compared with the current one only within the same boot.
+        // Usage counters are only comparable within the same boot.
         let previous_limits = serde_json::from_str::<Limits>(limits)
             .ok()
             .filter(|_| is_same_boot);
@@ -82,10 +80,9 @@ impl RunMarker {
         let unclean = (!previous.is_empty()).then(|| UncleanShutdown {
             last_heartbeat,
             is_same_boot,
-            limit: previous_limits.and_then(|limits| limits.exceeded(&Limits::read()?)),
+            limit: previous_limits.and_then(|limits| limits.probable_cause(&Limits::read()?)),
         });
 
-        // Writes the first line, unless the file already begins with the current boot ID.
         if !is_same_boot {
             file.set_len(0)?;
             io::Seek::rewind(&mut file)?;
@@ -93,14 +90,13 @@ impl RunMarker {
             file.sync_all()?;
         }
 
-        // Each heartbeat overwrites the second line, which begins after the boot ID and its
-        // newline.
+        // Each heartbeat overwrites the line after the boot ID.
         let marker = Self {
             file,
             path,
             limits_offset: boot_id.len() as u64 + 1,
         };
-        marker.beat()?;
+        marker.heartbeat()?;
         Ok((marker, unclean))
     }
 
@@ -113,7 +109,7 @@ impl RunMarker {
     }
 
     /// Records a heartbeat.
-    pub(super) fn beat(&self) -> io::Result<()> {
+    pub(super) fn heartbeat(&self) -> io::Result<()> {
         let limits = serde_json::to_string(&Limits::read())?;
         self.file.write_all_at(
             format!("{limits:LIMITS_BYTES$}").as_bytes(),
@@ -136,11 +132,11 @@ fn modified_at(file: &File) -> io::Result<Timestamp> {
 }
 
 impl UncleanShutdown {
-    /// Returns the alert about the unclean shutdown, which says for how long the host was not
-    /// monitored. `last_signal` is the last signal that the earlier run received.
+    /// Builds the alert that reports how long the host went unmonitored. `last_signal` is the last
+    /// signal that the earlier run received.
     pub(super) fn alert(
         &self,
-        last_signal: Option<&Incident>,
+        last_signal: Option<&TamperAttempt>,
         now: Timestamp,
         context: &OutputContext,
     ) -> Alert {
@@ -157,13 +153,13 @@ impl UncleanShutdown {
         let mut cause = match (signal, self.is_same_boot) {
             (Some(signal), _) => {
                 fields.extend(signal.fields());
-                format!("{}.", signal.sentence())
+                format!("{}.", signal.describe())
             }
             (None, true) => "The agent was killed or crashed.".to_owned(),
-            (None, false) => "The machine has rebooted.".to_owned(),
+            (None, false) => "The host rebooted.".to_owned(),
         };
 
-        // A resource limit is not the cause if a process has sent the signal.
+        // If another process sent the signal, a resource limit wasn't the cause.
         if let Some(limit) = &self.limit
             && signal.is_none_or(|signal| signal.action.is_signal_from_kernel())
         {
@@ -171,10 +167,10 @@ impl UncleanShutdown {
         }
 
         let message = format!(
-            "{RULE}. No events were captured for {seconds} s, without a clean shutdown. {cause}"
+            "{RULE}. No events were captured for {seconds}s after an unclean shutdown. {cause}"
         );
 
-        // An end within the same boot is critical, because it has hit only the agent.
+        // It's critical if the agent went down while the host stayed up.
         let priority = if self.is_same_boot {
             Priority::Critical
         } else {
@@ -190,38 +186,38 @@ mod tests {
 
     #[test]
     fn only_an_unclean_shutdown_leaves_the_marker() {
-        let folder = tempfile::tempdir().unwrap();
-        let (first, unclean) = RunMarker::create(folder.path(), "boot-1").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let (first, unclean) = RunMarker::create(dir.path(), "boot-1").unwrap();
         assert_eq!(unclean, None);
         assert!(
-            RunMarker::create(folder.path(), "boot-1")
+            RunMarker::create(dir.path(), "boot-1")
                 .unwrap_err()
                 .to_string()
                 .contains("another agent")
         );
         first.remove().unwrap();
 
-        let (second, unclean) = RunMarker::create(folder.path(), "boot-1").unwrap();
+        let (second, unclean) = RunMarker::create(dir.path(), "boot-1").unwrap();
         assert_eq!(unclean, None);
-        second.beat().unwrap();
+        second.heartbeat().unwrap();
         drop(second);
-        let (third, unclean) = RunMarker::create(folder.path(), "boot-1").unwrap();
+        let (third, unclean) = RunMarker::create(dir.path(), "boot-1").unwrap();
         assert!(unclean.unwrap().is_same_boot);
         drop(third);
-        let (_fourth, unclean) = RunMarker::create(folder.path(), "boot-2").unwrap();
+        let (_fourth, unclean) = RunMarker::create(dir.path(), "boot-2").unwrap();
         assert!(!unclean.unwrap().is_same_boot);
     }
 
     #[test]
-    fn damaged_marker_is_an_unclean_shutdown_and_is_replaced() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join(FILE_NAME), b"\xff\xfe").unwrap();
+    fn corrupt_marker_counts_as_unclean_shutdown_and_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(FILE_NAME), b"\xff\xfe").unwrap();
 
-        let (first, unclean) = RunMarker::create(folder.path(), "boot-1").unwrap();
+        let (first, unclean) = RunMarker::create(dir.path(), "boot-1").unwrap();
         assert!(!unclean.unwrap().is_same_boot);
         drop(first);
 
-        let (_second, unclean) = RunMarker::create(folder.path(), "boot-1").unwrap();
+        let (_second, unclean) = RunMarker::create(dir.path(), "boot-1").unwrap();
         assert!(unclean.unwrap().is_same_boot);
     }
 }

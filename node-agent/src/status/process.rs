@@ -1,4 +1,4 @@
-//! Metrics of the agent's own process, with Falco's names.
+//! Agent process metrics, using Falco's metric names.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
 use super::versions::{VERSION, kernel_release};
 use crate::exporter::REJECTIONS;
 
-/// Updates the metrics of rejected connections, memory, CPU time and uptime. Called for each
-/// scrape.
+/// Updates the rejected connection, memory, CPU and uptime metrics. Called on every scrape.
 pub(super) fn refresh() {
     for (reason, total) in REJECTIONS.totals() {
         counter_with(
             "tiercel_agent_connections_rejected_total",
-            "Connections and requests that the agent has ended because the TLS handshake failed or a limit was exceeded, by reason.",
+            "Connections and requests rejected because the TLS handshake failed or a limit was \
+             exceeded, by reason.",
             &[("reason", reason)],
         )
         .absolute(total);
@@ -35,30 +35,29 @@ pub(super) fn refresh() {
 
     counter(
         "falcosecurity_falco_duration_seconds_total",
-        "Uptime of the agent.",
+        "Agent uptime in seconds.",
     )
     .absolute(uptime.as_secs());
     gauge(
         "falcosecurity_falco_memory_rss_bytes",
-        "Resident memory of the agent.",
+        "Resident memory size in bytes.",
     )
     .set(stat.rss.saturating_mul(procfs::page_size()) as f64);
     gauge(
         "falcosecurity_falco_memory_vsz_bytes",
-        "Virtual memory of the agent.",
+        "Virtual memory size in bytes.",
     )
     .set(stat.vsize as f64);
     if !uptime.is_zero() {
         gauge(
             "falcosecurity_falco_cpu_usage_ratio",
-            "CPU time of the agent divided by its uptime.",
+            "Agent CPU time divided by uptime.",
         )
         .set(seconds(stat.utime.saturating_add(stat.stime)) / uptime.as_secs_f64());
     }
 }
 
-/// Publishes the metrics that stay the same until the agent stops, such as versions and the host
-/// name.
+/// Publishes the constant metrics, such as versions and the hostname.
 pub fn publish_identity(hostname: &str, engine_name: &'static str, boot_ns: u64) {
     // An info metric always has the value 1, and carries its content in its labels.
     let info = |name, description, labels: &[(&'static str, String)]| {
@@ -66,18 +65,18 @@ pub fn publish_identity(hostname: &str, engine_name: &'static str, boot_ns: u64)
     };
     info(
         "falcosecurity_falco_version_info",
-        "Version of the agent.",
+        "Agent version.",
         &[("version", VERSION.to_owned())],
     );
     let release = [("kernel_release", kernel_release())];
     info(
         "falcosecurity_falco_kernel_release_info",
-        "Release of the kernel.",
+        "Kernel release.",
         &release,
     );
     info(
         "falcosecurity_evt_hostname_info",
-        "Host name in alerts.",
+        "Hostname used in alerts.",
         &[("hostname", hostname.to_owned())],
     );
     let engine = [
@@ -86,18 +85,18 @@ pub fn publish_identity(hostname: &str, engine_name: &'static str, boot_ns: u64)
     ];
     info(
         "falcosecurity_scap_engine_name_info",
-        "Source of events.",
+        "Event source.",
         &engine,
     );
 
     gauge(
         "falcosecurity_falco_start_timestamp_nanoseconds",
-        "Start time of the agent.",
+        "Agent start time.",
     )
     .set(now().0 as f64);
     gauge(
         "falcosecurity_falco_host_boot_timestamp_nanoseconds",
-        "Boot time of the host.",
+        "Host boot time.",
     )
     .set(boot_ns as f64);
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);

@@ -33,7 +33,7 @@ const CONNECTIONS_MAX: usize = 64;
 
 const LIMITS: Limits = Limits {
     protocol: Protocol::Http {
-        cancels_requests: false,
+        cancel_on_disconnect: false,
     },
     anonymous_connections_max: CONNECTIONS_MAX,
     connections_per_certificate_max: CONNECTIONS_MAX,
@@ -47,21 +47,21 @@ const LIMITS: Limits = Limits {
 /// How often the recorder aggregates histogram samples, which otherwise accumulate between scrapes.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often an address is tried that is in use or does not exist yet.
-const BIND_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay between attempts to bind an address that is in use or not yet available.
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The data that the server reports.
 pub struct Status {
-    /// Brings the states of the components up to date.
+    /// Refreshes component health.
     pub probe: Arc<dyn Fn() + Send + Sync>,
     /// Whether a stage has been stalled for so long that only a restart can help.
     pub is_stuck: Arc<AtomicBool>,
     pub metrics: PrometheusHandle,
-    /// The source of events.
+    /// The name of the event source.
     pub engine_name: &'static str,
     /// Updates metrics before each scrape, so that their sums are consistent.
     pub refresh: Box<dyn Fn() + Send + Sync>,
-    /// Returns the state of the rules.
+    /// Returns the rule status.
     pub rules: Box<dyn Fn() -> serde_json::Value + Send + Sync>,
 }
 
@@ -73,12 +73,12 @@ impl std::fmt::Debug for Status {
     }
 }
 
-/// A server that runs, or waits for its address.
+/// A server that is running or still waiting to bind.
 #[derive(Debug, Default)]
 pub struct Server(Rc<OnceCell<RunningServer>>);
 
 impl Server {
-    /// Stops the server after it has answered open requests.
+    /// Stops the server after in-flight requests complete.
     pub async fn stop(&self) {
         if let Some(server) = self.0.get() {
             server.stop().await;
@@ -86,7 +86,7 @@ impl Server {
     }
 }
 
-/// Starts the server as soon as the address can be used. Detection does not depend on it.
+/// Starts the server as soon as the address can be bound. Detection doesn't wait for it.
 ///
 /// # Errors
 /// If the certificate cannot be loaded.
@@ -103,7 +103,7 @@ pub fn serve(
     if let Some(error) = tls.as_ref().and_then(tiercel_tls::HttpsFiles::error) {
         tracing::error!(
             error,
-            "the web server accepts no connection until its certificate is valid"
+            "web server will reject connections until its certificate is valid"
         );
     }
     let tls = tls.map(tiercel_tls::HttpsFiles::into_config);
@@ -118,19 +118,18 @@ pub fn serve(
         }
     });
 
-    // The first attempt is made here, so that clients can connect when this function returns.
-    let bound = tiercel_http_server::bind(listen);
+    // Make the first attempt synchronously, so that clients can connect as soon as this returns.
+    let first_attempt = tiercel_http_server::bind(listen);
     let router = router(options, status);
     let threads = options.workers;
 
-    // The returned `Server` is an empty cell at first. The task fills it when it has bound the
-    // address, which it retries if necessary.
+    // The task fills in the cell once it has bound the address.
     let server = Server::default();
     let running = Rc::clone(&server.0);
     actix_rt::spawn(async move {
-        let listener = match bound {
+        let listener = match first_attempt {
             Ok(listener) => listener,
-            Err(error) => bind_later(listen, &error).await,
+            Err(error) => retry_bind(listen, &error).await,
         };
         match start(listener, tls, router, threads) {
             Ok(started) => _ = running.set(started),
@@ -140,15 +139,15 @@ pub fn serve(
     Ok(server)
 }
 
-async fn bind_later(listen: SocketAddr, error: &io::Error) -> TcpListener {
-    let solution = if error.kind() == io::ErrorKind::AddrInUse {
-        "stop Falco or the other agent, or set another port in `webserver`"
+async fn retry_bind(listen: SocketAddr, error: &io::Error) -> TcpListener {
+    let hint = if error.kind() == io::ErrorKind::AddrInUse {
+        "stop Falco or the other agent, or set a different port in `webserver`"
     } else {
         "check the address in `webserver`"
     };
-    error!(%listen, %error, "failed to listen for probes and metrics, retrying while detection continues; {solution}");
+    error!(%listen, %error, "failed to listen for probes and metrics, retrying while detection continues; {hint}");
     loop {
-        tokio::time::sleep(BIND_INTERVAL).await;
+        tokio::time::sleep(BIND_RETRY_INTERVAL).await;
         if let Ok(listener) = tiercel_http_server::bind(listen) {
             return listener;
         }
@@ -170,7 +169,6 @@ fn start(
     Ok(server)
 }
 
-/// Returns the routes of the status server.
 fn router(options: &WebserverOptions, status: Status) -> Router {
     let mut routes = vec![
         ("/readyz", get(readyz)),
@@ -178,15 +176,14 @@ fn router(options: &WebserverOptions, status: Status) -> Router {
         ("/versions", get(versions)),
     ];
     if options.serves_metrics {
-        // Scrapes take turns, so that many of them cannot delay the liveness probe.
-        let turn = Arc::new(Mutex::new(()));
-        let handler = move |State(status)| render_metrics(status, Arc::clone(&turn));
+        // Serialize scrapes so that a burst of them can't delay the liveness probe.
+        let scrape_lock = Arc::new(Mutex::new(()));
+        let handler = move |State(status)| render_metrics(status, Arc::clone(&scrape_lock));
         routes.push(("/metrics", get(handler)));
     }
 
-    // The path of the liveness probe is configurable, and replaces a route with the same path. It
-    // is served by the fallback handler, because the router would reject some paths as invalid
-    // patterns.
+    // The configurable liveness path overrides any route with the same path. The fallback handler
+    // serves it, because the router would reject some paths as invalid patterns.
     let mut router = Router::new();
     for (path, handler) in routes {
         if path != options.health_path {
@@ -211,7 +208,7 @@ fn healthz(status: &Status) -> Response {
         return (StatusCode::SERVICE_UNAVAILABLE, body).into_response();
     }
 
-    // Falco writes exactly this text.
+    // Match Falco's response byte for byte.
     ([(CONTENT_TYPE, "application/json")], r#"{"status": "ok"}"#).into_response()
 }
 
@@ -219,7 +216,7 @@ async fn readyz(State(status): State<Arc<Status>>) -> impl IntoResponse {
     (status.probe)();
     let all = components().all();
 
-    let is_ready = all.iter().all(is_working);
+    let is_ready = all.iter().all(is_operational);
     let code = if is_ready {
         StatusCode::OK
     } else {
@@ -229,22 +226,22 @@ async fn readyz(State(status): State<Arc<Status>>) -> impl IntoResponse {
     (code, Json(json!({"ready": is_ready, "checks": checks})))
 }
 
-fn is_working(component: &Component) -> bool {
+fn is_operational(component: &Component) -> bool {
     component.state != tiercel_health::State::Failed
 }
 
 fn describe_check(component: &Component) -> Value {
     json!({
         "name": component.name,
-        "ok": is_working(component),
+        "ok": is_operational(component),
         "state": component.state,
         "detail": component.reason,
         "since_ms": component.since_ms,
     })
 }
 
-/// Shows the rules only to localhost. The port is often open to all pods, which must not learn what
-/// is not detected.
+/// Serves the rules to localhost only. The port is often reachable from every pod, and the rules
+/// would reveal gaps in detection.
 async fn rules(State(status): State<Arc<Status>>, request: Parts) -> Response {
     if remote_address(&request).ip().to_canonical().is_loopback() {
         Json((status.rules)()).into_response()
@@ -261,11 +258,11 @@ async fn versions(State(status): State<Arc<Status>>) -> impl IntoResponse {
     Json(versions::to_json(status.engine_name))
 }
 
-/// Renders the metrics, which takes much longer than any other request. Scrapes wait for their
-/// `turn`, and the thread serves all other requests in between. Otherwise a client that scrapes
-/// without pause would make the liveness probe fail.
-async fn render_metrics(status: Arc<Status>, turn: Arc<Mutex<()>>) -> impl IntoResponse {
-    let _turn = turn.lock().await;
+/// Renders the metrics, which is much slower than any other request. Scrapes run one at a time and
+/// yield to other requests, so that a client scraping in a tight loop can't starve the liveness
+/// probe.
+async fn render_metrics(status: Arc<Status>, scrape_lock: Arc<Mutex<()>>) -> impl IntoResponse {
+    let _guard = scrape_lock.lock().await;
     tokio::task::yield_now().await;
 
     process::refresh();

@@ -1,5 +1,4 @@
-//! Falco's metrics snapshots: at an interval, an alert or a line in a file with the metrics that
-//! Falco has too.
+//! Falco-compatible metrics snapshots, emitted periodically as alerts or appended to a file.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -20,8 +19,7 @@ use crate::messages::InternalAlert;
 
 const RULE: &str = "Falco internal: metrics snapshot";
 
-/// The metrics that snapshots contain: the name without the prefix `falcosecurity_`, and the key in
-/// a snapshot.
+/// Maps metric names, without the `falcosecurity_` prefix, to snapshot keys.
 const KEYS: [(&str, &str); 13] = [
     ("falco_cpu_usage_ratio", "falco.cpu_usage_perc"),
     ("falco_duration_seconds_total", "falco.duration_sec"),
@@ -76,7 +74,7 @@ fn take_snapshots(
         std::thread::sleep(config.interval);
 
         process::refresh();
-        let mut values = values(&metrics.render());
+        let mut values = parse_metrics(&metrics.render());
         add_rates(&mut values, &previous, config.interval.as_secs_f64());
         let alert = snapshot_alert(&values, config, context);
 
@@ -87,7 +85,7 @@ fn take_snapshots(
             problem = Some(format!("failed to write {}: {error}", file.display()));
         }
         if config.as_alert && alerts.try_send(InternalAlert(Box::new(alert))).is_err() {
-            problem = Some("a snapshot was dropped, because detection is busy".to_owned());
+            problem = Some("dropped a snapshot because detection is busy".to_owned());
         }
         report_problem("metrics_snapshots", problem);
         previous = values;
@@ -100,7 +98,7 @@ fn snapshot_alert(
     context: &OutputContext,
 ) -> Alert {
     let time = now();
-    let mut fields = selected(values, config);
+    let mut fields = select_fields(values, config);
     fields.extend([
         number("evt.time", time.0),
         text("evt.hostname", &context.hostname),
@@ -118,9 +116,8 @@ fn snapshot_alert(
     )
 }
 
-/// Reads a page of Prometheus metrics, and returns the values by their key in snapshots. Series
-/// that have the same key are added up.
-fn values(page: &str) -> BTreeMap<String, f64> {
+/// Parses Prometheus text output into values by snapshot key, summing series that share a key.
+fn parse_metrics(page: &str) -> BTreeMap<String, f64> {
     let samples = page
         .lines()
         .filter_map(|line| line.strip_prefix("falcosecurity_")?.rsplit_once(' '));
@@ -128,15 +125,15 @@ fn values(page: &str) -> BTreeMap<String, f64> {
     let mut values = BTreeMap::new();
     for (series, value) in samples {
         let value = value.parse::<f64>().unwrap_or_default();
-        for key in keys_of(series) {
+        for key in snapshot_keys(series) {
             *values.entry(key).or_default() += value;
         }
     }
     values
 }
 
-/// Returns the keys to which a series, such as `name{label="value"}`, is added.
-fn keys_of(series: &str) -> Vec<String> {
+/// Returns the snapshot keys that a series such as `name{label="value"}` contributes to.
+fn snapshot_keys(series: &str) -> Vec<String> {
     if let Some((_, rest)) = series.split_once("rule_name=\"") {
         let rule = rest.split("\",").next().unwrap_or_default();
         let words: Vec<_> = rule
@@ -156,7 +153,7 @@ fn keys_of(series: &str) -> Vec<String> {
     }
 }
 
-/// Adds the rates of events and drops since the previous snapshot, which was `seconds` ago.
+/// Adds the event and drop rates over the `seconds` since the previous snapshot.
 fn add_rates(values: &mut BTreeMap<String, f64>, previous: &BTreeMap<String, f64>, seconds: f64) {
     add_rate(values, previous, seconds, "falco.num_evts", "falco.evts");
     let events = add_rate(values, previous, seconds, "scap.n_evts", "scap.evts");
@@ -167,7 +164,7 @@ fn add_rates(values: &mut BTreeMap<String, f64>, previous: &BTreeMap<String, f64
     );
 }
 
-/// Adds the previous value and the rate of the counter `key`. Returns the increase of the counter.
+/// Adds a counter's previous value and rate, and returns its increase.
 fn add_rate(
     values: &mut BTreeMap<String, f64>,
     previous: &BTreeMap<String, f64>,
@@ -183,17 +180,20 @@ fn add_rate(
 }
 
 /// Returns the configured values, in Falco's units.
-fn selected(values: &BTreeMap<String, f64>, config: &SnapshotConfig) -> Vec<(Text, FieldValue)> {
-    let is_wanted = |key: &str| !config.omitted.iter().any(|prefix| key.starts_with(prefix));
-    let wanted = values
+fn select_fields(
+    values: &BTreeMap<String, f64>,
+    config: &SnapshotConfig,
+) -> Vec<(Text, FieldValue)> {
+    let is_included = |key: &str| !config.omitted.iter().any(|prefix| key.starts_with(prefix));
+    let entries = values
         .iter()
-        .filter(|(key, value)| is_wanted(key) && (config.with_zeros || **value != 0.0));
-    wanted
+        .filter(|(key, value)| is_included(key) && (config.include_zeros || **value != 0.0));
+    entries
         .map(|(key, value)| field(key, *value, config))
         .collect()
 }
 
-/// Converts a value to the unit and the precision that Falco uses for its key.
+/// Converts a value to the unit and precision that Falco uses for `key`.
 fn field(key: &str, value: f64, config: &SnapshotConfig) -> (Text, FieldValue) {
     let rounded = |value: f64| FieldValue::Float((value * 10.0).round() / 10.0);
     match key {

@@ -1,4 +1,4 @@
-//! Versions of the agent, with Falco's keys for tools that query Falco.
+//! Agent version information, using Falco's keys for compatibility with existing tools.
 
 use serde_json::{Value, json};
 use tiercel_detection::rule::ENGINE_VERSION;
@@ -22,6 +22,6 @@ pub(super) fn to_json(engine_name: &str) -> Value {
 /// Returns the output of `uname -r`.
 pub(super) fn kernel_release() -> String {
     nix::sys::utsname::uname()
-        .map(|names| names.release().to_string_lossy().into_owned())
+        .map(|uname| uname.release().to_string_lossy().into_owned())
         .unwrap_or_default()
 }

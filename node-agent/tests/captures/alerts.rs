@@ -1,29 +1,26 @@
-//! Alerts of the official Falco rules, compared with those of Falco.
+//! Compares our alerts with Falco's, using the official Falco rules.
 
 use tiercel_detection::RuleFile;
 
-use super::{Score, captures, each_event, engine, files, folder, part};
+use super::{Score, capture_dir, captures, engine, files, fixture, for_each_event};
 
-/// All alerts must be equal.
+/// Every alert must match.
 const FLOOR_PPM: u64 = 1_000_000;
 
 #[test]
 #[ignore = "needs private data"]
-fn alerts_are_identical_to_falco() {
-    // The test is skipped without the captures, Falco's alerts for them, or Falco's rules.
-    let Some(folder) = folder() else { return };
-    let captures = captures(&folder);
-    let Some(results) = part(&folder, "golden-falco-0.44.1") else {
+fn alerts_match_falco() {
+    let Some(dir) = capture_dir() else { return };
+    let captures = captures(&dir);
+    let Some(results) = fixture(&dir, "golden-falco-0.44.1") else {
         return;
     };
-    if part(&folder, "../rules").is_none() {
+    if fixture(&dir, "../rules").is_none() {
         return;
     }
 
-    // For each capture, compare the number of alerts, and then each alert with Falco's.
-    // `score.count` takes the capture, whether the results are equal, and two texts for a
-    // difference: its kind and an example.
-    let rules = falco_rules(&folder);
+    // For each capture, compare the alert count and then each alert.
+    let rules = falco_rules(&dir);
     let mut score = Score::default();
     for (name, path) in files(&results, ".ndjson") {
         let Some(capture) = captures.get(&name) else {
@@ -31,30 +28,29 @@ fn alerts_are_identical_to_falco() {
         };
         let mut engine = engine(&rules);
         let mut alerts = Vec::new();
-        each_event(capture, |event| engine.evaluate(event, &mut alerts));
+        for_each_event(capture, |event| engine.evaluate(event, &mut alerts));
         let expected = std::fs::read_to_string(path).unwrap();
         let expected: Vec<String> = expected.lines().map(normalize).collect();
-        let found: Vec<String> = alerts
+        let actual: Vec<String> = alerts
             .iter()
             .map(|alert| normalize(&alert.to_falco_json()))
             .collect();
         score.count(
             &name,
-            found.len() == expected.len(),
-            || format!("number of alerts of {name}"),
-            || format!("{} instead of {}; {found:?}", found.len(), expected.len()),
+            actual.len() == expected.len(),
+            || format!("alert count for {name}"),
+            || format!("{} instead of {}; {actual:?}", actual.len(), expected.len()),
         );
-        for (expected, found) in expected.iter().zip(&found) {
+        for (expected, actual) in expected.iter().zip(&actual) {
             score.count(
                 &name,
-                expected == found,
-                || format!("alert of {name}"),
-                || format!("\n{found}\ninstead of\n{expected}"),
+                expected == actual,
+                || format!("alert in {name}"),
+                || format!("\n{actual}\ninstead of\n{expected}"),
             );
         }
     }
 
-    // Fails if the share of equal results is below `FLOOR_PPM`.
     score.report("alerts", FLOOR_PPM);
 }
 
@@ -65,9 +61,9 @@ fn normalize(line: &str) -> String {
     value.to_string()
 }
 
-/// Reads the three rule files of Falco in its loading order.
-pub(super) fn falco_rules(folder: &std::path::Path) -> Vec<RuleFile> {
-    let rules = folder.join("../rules");
+/// Reads Falco's three rule files in load order.
+pub(super) fn falco_rules(dir: &std::path::Path) -> Vec<RuleFile> {
+    let rules = dir.join("../rules");
     let names = [
         "falco_rules.yaml",
         "falco-incubating_rules.yaml",

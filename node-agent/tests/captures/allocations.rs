@@ -1,33 +1,30 @@
-//! The evaluation of an event without an alert must not allocate memory.
+//! Evaluating an event must not allocate unless it raises an alert.
 
 use std::collections::BTreeMap;
 
 use tiercel_detection::Event;
 
 use super::alerts::falco_rules;
-use super::{captures, counting, each_event, engine, folder, part};
+use super::{capture_dir, captures, counting, engine, fixture, for_each_event};
 
 #[test]
 fn events_without_an_alert_allocate_nothing() {
-    // The test is skipped without the captures or Falco's rules.
-    let Some(folder) = folder() else { return };
-    if part(&folder, "../rules").is_none() {
+    let Some(dir) = capture_dir() else { return };
+    if fixture(&dir, "../rules").is_none() {
         return;
     }
-    let mut engine = engine(&falco_rules(&folder));
+    let mut engine = engine(&falco_rules(&dir));
     let mut events: Vec<Event> = Vec::new();
-    captures(&folder)
+    captures(&dir)
         .values()
-        .for_each(|capture| each_event(capture, |event| events.push(event.clone())));
+        .for_each(|capture| for_each_event(capture, |event| events.push(event.clone())));
     let mut alerts = Vec::new();
 
-    // The first pass allocates the buffers that all later ones reuse.
+    // Warm up, so that the reusable buffers are already allocated.
     events
         .iter()
         .for_each(|event| engine.evaluate(event, &mut alerts));
 
-    // The second pass measures each event. `counting` is the global allocator of this test program,
-    // which counts its allocations.
     let mut allocations_by_type: BTreeMap<&str, u64> = BTreeMap::new();
     let mut without_alert = 0;
     for event in &events {
@@ -43,7 +40,7 @@ fn events_without_an_alert_allocate_nothing() {
         }
     }
     println!("allocations: none for {without_alert} events without an alert");
-    assert!(without_alert > 0, "all events cause alerts");
+    assert!(without_alert > 0, "every event raised an alert");
     assert!(
         allocations_by_type.is_empty(),
         "allocations by event type: {allocations_by_type:?}"

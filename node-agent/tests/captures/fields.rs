@@ -1,4 +1,4 @@
-//! Field values of single events, compared with those of Falco.
+//! Compares per-event field values with Falco's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
@@ -8,24 +8,24 @@ use serde_json::{Map, Value};
 use tiercel_detection::RuleFile;
 use tiercel_detection::field::{FieldFlags, FieldRef};
 
-use super::{Score, captures, each_event, engine, files, folder, part};
+use super::{Score, capture_dir, captures, engine, files, fixture, for_each_event};
 
-/// Minimum share of values that must equal Falco's, in parts per million. The known differences
-/// arise where Falco prints uninitialised or stale memory: `proc.exe_ino.ctime_duration_*` without
-/// a value, and the data of reads that returned nothing.
+/// Minimum match rate, in parts per million. The known differences come from Falco printing
+/// uninitialized or stale memory: unset `proc.exe_ino.ctime_duration_*` fields, and the data of
+/// empty reads.
 const FLOOR_PPM: u64 = 993_200;
 
-/// Limit for the values in messages; buffers may be long.
+/// Printed values are truncated to this length, since buffers can be long.
 const SHOWN_CHARS_MAX: usize = 400;
 
 type FieldValues = BTreeMap<u64, Map<String, Value>>;
 
 #[test]
 #[ignore = "needs private data"]
-fn fields_have_the_same_values_as_in_falco() {
-    let Some(folder) = folder() else { return };
-    let captures = captures(&folder);
-    let Some(results) = part(&folder, "golden-falco-fields") else {
+fn field_values_match_falco() {
+    let Some(dir) = capture_dir() else { return };
+    let captures = captures(&dir);
+    let Some(results) = fixture(&dir, "golden-falco-fields") else {
         return;
     };
     let expected: Vec<(String, FieldValues)> = files(&results, ".ndjson.gz")
@@ -42,8 +42,7 @@ fn fields_have_the_same_values_as_in_falco() {
     score.report("fields", FLOOR_PPM);
 }
 
-/// Compares the fields in `names` with Falco's values for each event of one capture, and counts the
-/// results in `score`. `name` is the name of the capture, and `expected` has Falco's values by
+/// Scores the fields in `names` for every event in one capture. `expected` holds Falco's values by
 /// event number.
 fn compare(
     score: &mut Score,
@@ -55,7 +54,7 @@ fn compare(
     // The values are read from the alerts of a rule that matches every event and prints all fields.
     let mut engine = engine(&[rule(names)]);
     let mut compared_events = 0;
-    each_event(capture, |event| {
+    for_each_event(capture, |event| {
         let Some(expected) = expected.get(&event.number) else {
             return;
         };
@@ -63,27 +62,25 @@ fn compare(
         let mut alerts = Vec::new();
         engine.evaluate(event, &mut alerts);
         let alert = alerts.first().expect("the rule matches every event");
-        let found: Value = serde_json::from_str(&alert.to_falco_json()).unwrap();
+        let alert_json: Value = serde_json::from_str(&alert.to_falco_json()).unwrap();
         for field in names {
-            let found = found["output_fields"]
+            let actual = alert_json["output_fields"]
                 .get(field.as_str())
                 .filter(|value| !value.is_null());
             let expected = expected.get(field.as_str());
 
-            // `score.count` takes the capture, whether the results are equal, and two texts for a
-            // difference: its kind and an example.
-            if found.is_some() || expected.is_some() {
-                let same = found.map(normalize) == expected.map(normalize);
+            if actual.is_some() || expected.is_some() {
+                let is_match = actual.map(normalize) == expected.map(normalize);
                 score.count(
                     name,
-                    same,
+                    is_match,
                     || field.to_string(),
                     || {
                         format!(
                             "{} {}: {} instead of {}",
                             event.number,
                             event.kind.name(),
-                            show(found),
+                            show(actual),
                             show(expected)
                         )
                     },
@@ -92,7 +89,7 @@ fn compare(
         }
     });
 
-    // Each event that Falco has reported must also have been read here.
+    // We must see every event that Falco reported.
     score.count(
         name,
         compared_events == expected.len(),
@@ -107,7 +104,7 @@ fn show(value: Option<&Value>) -> String {
     })
 }
 
-/// Sorts the items of a list, because Falco prints them in the arbitrary order of a hash table.
+/// Sorts list items, because Falco prints them in hash table order.
 fn normalize(value: &Value) -> Value {
     let Value::Array(items) = value else {
         return value.clone();
@@ -119,8 +116,8 @@ fn normalize(value: &Value) -> Value {
 
 /// Returns a rule that matches every event and outputs every field.
 fn rule(names: &BTreeSet<&String>) -> RuleFile {
-    let printed = names.iter().filter(|name| is_printable(name));
-    let output: String = printed.map(|name| format!(" %{name}")).collect();
+    let printable = names.iter().filter(|name| is_printable(name));
+    let output: String = printable.map(|name| format!(" %{name}")).collect();
     let rule = serde_json::json!([{
         "rule": "fields", "desc": "all", "condition": "evt.num > 0", "output": output, "priority": "DEBUG",
     }]);
@@ -130,8 +127,8 @@ fn rule(names: &BTreeSet<&String>) -> RuleFile {
     }
 }
 
-/// Returns whether a field can be used in an output. Network fields are only for conditions: Falco
-/// prints their type instead of a value.
+/// Returns whether a field can be used in an output. Subnet fields such as `fd.net` are only for
+/// conditions: Falco prints their type instead of a value.
 fn is_printable(name: &str) -> bool {
     FieldRef::parse(name).is_ok_and(|field| !field.field().flags.has(FieldFlags::FILTER_ONLY))
 }

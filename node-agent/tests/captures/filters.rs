@@ -1,4 +1,4 @@
-//! Events matched by filters, compared with those of Falco.
+//! Checks that filters (rule conditions) match the same events as in Falco.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,11 @@ use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
-use super::{Score, captures, each_event, engine, folder, part};
+use super::{Score, capture_dir, captures, engine, fixture, for_each_event};
 
-/// Minimum share of results that must equal Falco's, in parts per million. There are two known
-/// differences. First, old captures store some system calls as generic events; Falco does not match
-/// these by name if the call now has its own event type. Second, one capture has cgroups that end
-/// with line feeds.
+/// Minimum match rate, in parts per million. There are two known differences. First, old captures
+/// store some syscalls as generic events, which Falco doesn't match by name if the syscall now has
+/// its own event type. Second, one capture has cgroup names with trailing newlines.
 const FLOOR_PPM: u64 = 998_900;
 
 #[derive(Deserialize)]
@@ -22,7 +21,8 @@ struct FalcoResults {
     invalid: BTreeMap<String, serde_json::Value>,
 }
 
-/// The events of one capture that a filter matched.
+/// The events that a filter matched in one capture: their count, a digest of their numbers, and the
+/// first few numbers.
 #[derive(Deserialize)]
 struct Matches {
     n: u64,
@@ -30,25 +30,20 @@ struct Matches {
     first: Vec<u64>,
 }
 
-/// A filter is the condition of a rule. `results` has, for each filter and capture, the number of
-/// events that Falco has matched and a digest of their event numbers. `same` compares both, and
-/// `loads` says whether Tiercel accepts a filter.
 #[test]
 #[ignore = "needs private data"]
 fn filters_match_the_same_events_as_falco() {
-    let Some(folder) = folder() else { return };
-    let Some(results) = part(&folder, "golden_filters.json") else {
+    let Some(dir) = capture_dir() else { return };
+    let Some(results) = fixture(&dir, "golden_filters.json") else {
         return;
     };
     let text = std::fs::read_to_string(results).unwrap();
     let results: FalcoResults = serde_json::from_str(&text).unwrap();
     let mut score = Score::default();
 
-    // A filter that Falco accepts but Tiercel rejects counts as a difference for each of its
-    // captures. `score.count` takes the capture, whether the results are equal, and two texts for a
-    // difference: its kind and an example.
+    // A filter that only Falco accepts counts as one difference per capture.
     let (filters, rejected): (Vec<&String>, Vec<&String>) =
-        results.filters.keys().partition(|filter| loads(filter));
+        results.filters.keys().partition(|filter| is_valid(filter));
     for (filter, capture) in rejected
         .iter()
         .flat_map(|filter| results.filters[*filter].keys().map(|name| (*filter, name)))
@@ -65,20 +60,19 @@ fn filters_match_the_same_events_as_falco() {
     for filter in results.invalid.keys() {
         score.count(
             "no capture",
-            !loads(filter),
+            !is_valid(filter),
             || filter.clone(),
             || "Falco rejects the filter".to_owned(),
         );
     }
 
-    // Each filter that loads must match the same events as in Falco. To test that, it becomes a
-    // rule that is named after its index in `filters`.
+    // The remaining filters must match the same events as in Falco.
     let rules = rules(&filters);
-    for (name, path) in captures(&folder) {
+    for (name, path) in captures(&dir) {
         let mut engine = engine(std::slice::from_ref(&rules));
         let mut event_numbers_by_filter: BTreeMap<usize, Vec<u64>> = BTreeMap::new();
         let mut alerts = Vec::new();
-        each_event(&path, |event| {
+        for_each_event(&path, |event| {
             engine.evaluate(event, &mut alerts);
             for alert in alerts.drain(..) {
                 event_numbers_by_filter
@@ -94,20 +88,19 @@ fn filters_match_the_same_events_as_falco() {
             let Some((_, expected)) = expected else {
                 continue;
             };
-            let found = event_numbers_by_filter
+            let actual = event_numbers_by_filter
                 .get(&index)
                 .map(Vec::as_slice)
                 .unwrap_or_default();
             score.count(
                 &name,
-                same(found, expected),
+                matches_falco(actual, expected),
                 || filter.to_string(),
                 || {
-                    // Shows the number of matching events and the first of them, for both sides.
-                    let first_five = &found[..found.len().min(5)];
+                    let first_five = &actual[..actual.len().min(5)];
                     format!(
                         "{} {first_five:?} instead of {} {:?}",
-                        found.len(),
+                        actual.len(),
                         expected.n,
                         expected.first
                     )
@@ -116,23 +109,22 @@ fn filters_match_the_same_events_as_falco() {
         }
     }
 
-    // Fails if the share of equal results is below `FLOOR_PPM`.
     score.report("filters", FLOOR_PPM);
 }
 
-fn same(found: &[u64], expected: &Matches) -> bool {
-    let lines: Vec<String> = found.iter().map(u64::to_string).collect();
+fn matches_falco(actual: &[u64], expected: &Matches) -> bool {
+    let lines: Vec<String> = actual.iter().map(u64::to_string).collect();
     let digest = hex::encode(&digest(&SHA256, lines.join("\n").as_bytes()).as_ref()[..8]);
-    found.len() as u64 == expected.n && digest == expected.sha256
+    actual.len() as u64 == expected.n && digest == expected.sha256
 }
 
-/// Returns whether a filter is valid as the condition of a rule.
-fn loads(filter: &String) -> bool {
+/// Returns whether a filter is a valid rule condition.
+fn is_valid(filter: &String) -> bool {
     let (_, report) = RuleSet::load(&[rules(&[filter])], &LoadOptions::default());
     report.is_ok()
 }
 
-/// Returns one rule for each filter, named after its position.
+/// Returns one rule per filter, named after its index.
 fn rules(filters: &[&String]) -> RuleFile {
     let rule = |(index, filter): (usize, &&String)| {
         serde_json::json!({

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use tiercel_detection::{Event, RuleFile};
 
 use super::alerts::falco_rules;
-use super::{captures, each_event, engine, folder, part};
+use super::{capture_dir, captures, engine, fixture, for_each_event};
 
-/// Numbers of events of one type.
+/// Counts for one event type.
 #[derive(Default)]
 struct Counts {
     total: u64,
@@ -19,14 +19,16 @@ struct Counts {
 /// any capture. Returns the total and filtered counts of each event type that the rules use.
 fn assert_no_alert_is_filtered(rules: &[RuleFile]) -> BTreeMap<&'static str, Counts> {
     let mut kinds: BTreeMap<&'static str, Counts> = BTreeMap::new();
-    let Some(folder) = folder() else { return kinds };
-    for (name, path) in captures(&folder) {
+    let Some(dir) = capture_dir() else {
+        return kinds;
+    };
+    for (name, path) in captures(&dir) {
         let mut engine = engine(rules);
         let filters = engine.rules().value_filters();
         let mut alerts = Vec::new();
         let mut evaluate = |event: &Event| {
             // No rule uses this event type.
-            if filters.of(event.kind).passes_none() {
+            if filters.for_kind(event.kind).passes_none() {
                 return;
             }
             alerts.clear();
@@ -34,31 +36,31 @@ fn assert_no_alert_is_filtered(rules: &[RuleFile]) -> BTreeMap<&'static str, Cou
             let passes = filters.passes(event);
             assert!(
                 passes || alerts.is_empty(),
-                "{name}: '{}' matches the filtered {event:?}",
+                "{name}: '{}' matches an event that was filtered out: {event:?}",
                 alerts[0].rule
             );
             let counts = kinds.entry(event.kind.name()).or_default();
             counts.total += 1;
             counts.filtered += u64::from(!passes);
         };
-        each_event(&path, &mut evaluate);
+        for_each_event(&path, &mut evaluate);
     }
     kinds
 }
 
 #[test]
 fn filters_keep_every_event_with_an_alert() {
-    let Some(folder) = folder() else { return };
-    if part(&folder, "../rules").is_none() {
+    let Some(dir) = capture_dir() else { return };
+    if fixture(&dir, "../rules").is_none() {
         return;
     }
 
-    // The first file of Falco's rules is tested alone, and then all files together.
-    let all = falco_rules(&folder);
+    // Test Falco's main rule file alone, then all files together.
+    let all = falco_rules(&dir);
     for rules in [&all[..1], &all[..]] {
         let kinds = assert_no_alert_is_filtered(rules);
 
-        // Prints how effective the filters are, for information only.
+        // Print the filter rates, for information only.
         println!(
             "{} official rule files: event type, events with rules, filtered events",
             rules.len()
@@ -78,6 +80,6 @@ fn filters_keep_every_event_with_an_alert() {
         );
 
         // Filters that let everything pass would make this test meaningless.
-        assert!(filtered > 0, "no event is filtered");
+        assert!(filtered > 0, "no events were filtered");
     }
 }

@@ -1,24 +1,24 @@
-//! Captures evaluated by Tiercel and by Falco 0.44.1: alerts of the official rules, field values
-//! and filter matches.
+//! Compares Tiercel with Falco 0.44.1 on the same captures: alerts from the official rules, field
+//! values and filter matches.
 //!
-//! The directory in `TIERCEL_COMPAT_DIR` holds the captures and the results of Falco. Without it,
-//! the tests are skipped.
+//! `TIERCEL_COMPAT_DIR` points to the captures and Falco's results. Without them, the tests are
+//! skipped.
 
 #![expect(clippy::unwrap_used, reason = "invalid test data fails the test")]
 #![expect(
     clippy::print_stdout,
-    reason = "the scores are the result of these tests"
+    reason = "these tests report their scores on stdout"
 )]
 
 mod alerts;
 mod allocations;
+mod corruption;
 #[path = "../../../detection/benches/counting.rs"]
 mod counting;
-mod damage;
+mod field_pruning;
 mod fields;
 mod filters;
 mod kernel_filter;
-mod needed;
 mod replay;
 mod synthetic;
 mod threads;
@@ -35,33 +35,33 @@ use tiercel_scap::CaptureState;
 use tiercel_scap::file::{Reader, ScapError};
 
 #[global_allocator]
-static ALLOCATOR: counting::Counting = counting::Counting;
+static ALLOCATOR: counting::CountingAllocator = counting::CountingAllocator;
 
 /// Number of captures that `make compat-data` provides. The minimum scores apply only to this set.
 const DEFAULT_CAPTURES: usize = 22;
 
-/// Number of differences in a report, most frequent first.
-const LISTED_MAX: usize = 20;
+/// Maximum number of differences to print, most frequent first.
+const DIFFERENCES_MAX: usize = 20;
 
-/// Returns the directory with captures. Reports the skipped test if there is none.
-fn folder() -> Option<PathBuf> {
+/// Returns the capture directory, or skips the test if it is missing.
+fn capture_dir() -> Option<PathBuf> {
     let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../.compat-data");
-    let folder = std::env::var_os("TIERCEL_COMPAT_DIR")
+    let dir = std::env::var_os("TIERCEL_COMPAT_DIR")
         .map_or_else(default, PathBuf::from)
         .join("scap");
-    if folder.is_dir() {
-        return Some(folder);
+    if dir.is_dir() {
+        return Some(dir);
     }
     tiercel_skip::skip(format!(
         "no captures in {}; set TIERCEL_COMPAT_DIR",
-        folder.display()
+        dir.display()
     ));
     None
 }
 
-/// Returns the path of optional test data. Reports the skipped test if it does not exist.
-fn part(folder: &Path, name: &str) -> Option<PathBuf> {
-    let path = folder.join(name);
+/// Returns the path to optional test data, or skips the test if it is missing.
+fn fixture(dir: &Path, name: &str) -> Option<PathBuf> {
+    let path = dir.join(name);
     if path.exists() {
         return Some(path);
     }
@@ -69,25 +69,25 @@ fn part(folder: &Path, name: &str) -> Option<PathBuf> {
     None
 }
 
-/// Returns the files with this suffix, by their name without the suffix.
-fn files(folder: &Path, ending: &str) -> BTreeMap<String, PathBuf> {
+/// Returns the files ending in `suffix`, keyed by name without the suffix.
+fn files(dir: &Path, suffix: &str) -> BTreeMap<String, PathBuf> {
     let entries =
-        std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+        std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let paths = entries.map(|entry| entry.unwrap().path());
-    let named = |path: PathBuf| {
+    let with_name = |path: PathBuf| {
         Some((
-            path.file_name()?.to_str()?.strip_suffix(ending)?.to_owned(),
+            path.file_name()?.to_str()?.strip_suffix(suffix)?.to_owned(),
             path,
         ))
     };
-    paths.filter_map(named).collect()
+    paths.filter_map(with_name).collect()
 }
 
-/// Returns all `.scap` files below `folder` by name. A name is the relative path without the
-/// extension and with `_` instead of `/`, as in the file names of Falco's results.
-fn captures(folder: &Path) -> BTreeMap<String, PathBuf> {
-    let mut found = BTreeMap::new();
-    let mut pending = vec![folder.to_owned()];
+/// Returns all `.scap` files under `dir`, named as in Falco's results: the relative path without
+/// its extension, with `/` replaced by `_`.
+fn captures(dir: &Path) -> BTreeMap<String, PathBuf> {
+    let mut paths_by_name = BTreeMap::new();
+    let mut pending = vec![dir.to_owned()];
     while let Some(directory) = pending.pop() {
         for path in std::fs::read_dir(&directory)
             .unwrap()
@@ -101,19 +101,20 @@ fn captures(folder: &Path) -> BTreeMap<String, PathBuf> {
             {
                 let name = path.with_extension("");
                 let name = name
-                    .strip_prefix(folder)
+                    .strip_prefix(dir)
                     .unwrap()
                     .to_str()
                     .unwrap()
                     .replace('/', "_");
-                found.insert(name, path);
+                paths_by_name.insert(name, path);
             }
         }
     }
-    found
+    paths_by_name
 }
 
-/// Creates an engine with the settings of the Falco results: all matching rules, times in ISO 8601.
+/// Creates an engine with the settings that produced Falco's results: all matching rules and ISO
+/// 8601 timestamps.
 fn engine(rules: &[RuleFile]) -> Engine {
     let options = LoadOptions {
         matching: Matching::All,
@@ -129,15 +130,15 @@ fn engine(rules: &[RuleFile]) -> Engine {
     Engine::new(rules, context)
 }
 
-/// Calls `evaluate` for each event of a capture. After a read error, which is reported, the
-/// remaining events count as missing.
-fn each_event(capture: &Path, evaluate: impl FnMut(&Event)) {
-    if let Err(error) = try_each_event(capture, evaluate) {
-        println!("DAMAGED: {}: {error}", capture.display());
+/// Calls `evaluate` for each event in a capture. A read error is printed, and the remaining events
+/// count as missing.
+fn for_each_event(capture: &Path, evaluate: impl FnMut(&Event)) {
+    if let Err(error) = try_for_each_event(capture, evaluate) {
+        println!("CORRUPT: {}: {error}", capture.display());
     }
 }
 
-fn try_each_event(capture: &Path, mut evaluate: impl FnMut(&Event)) -> Result<(), ScapError> {
+fn try_for_each_event(capture: &Path, mut evaluate: impl FnMut(&Event)) -> Result<(), ScapError> {
     let (mut reader, metadata) = Reader::open(capture)?;
     let mut state = CaptureState::new(&metadata);
     while let Some(captured) = reader.next_event()? {
@@ -148,15 +149,15 @@ fn try_each_event(capture: &Path, mut evaluate: impl FnMut(&Event)) -> Result<()
     Ok(())
 }
 
-/// Number of equal results, and the differences by frequency.
+/// Tallies how many results match Falco's, and how the rest differ.
 #[derive(Debug, Default)]
 struct Score {
-    agreed: u64,
+    matched: u64,
     total: u64,
-    /// Equal and total results by capture.
+    /// Matching and total results per capture.
     captures: BTreeMap<String, (u64, u64)>,
     /// The count and the first example of each kind of difference.
-    kinds: BTreeMap<String, (u64, String)>,
+    differences: BTreeMap<String, (u64, String)>,
 }
 
 impl Score {
@@ -165,65 +166,64 @@ impl Score {
     fn count(
         &mut self,
         capture: &str,
-        same: bool,
+        is_match: bool,
         kind: impl FnOnce() -> String,
         example: impl FnOnce() -> String,
     ) {
         if !self.captures.contains_key(capture) {
             self.captures.insert(capture.to_owned(), (0, 0));
         }
-        let of_capture = self.captures.get_mut(capture).unwrap();
-        of_capture.1 += 1;
+        let counts = self.captures.get_mut(capture).unwrap();
+        counts.1 += 1;
         self.total += 1;
-        if same {
-            of_capture.0 += 1;
-            self.agreed += 1;
+        if is_match {
+            counts.0 += 1;
+            self.matched += 1;
             return;
         }
-        self.kinds
+        self.differences
             .entry(kind())
             .or_insert_with(|| (0, format!("{capture}: {}", example())))
             .0 += 1;
     }
 
-    /// Prints the score and the most frequent differences. Fails if the share of equal results is
-    /// below `floor_ppm` (parts per million); that limit applies only to the default set of
-    /// captures.
+    /// Prints the score and the most frequent differences. With the default capture set, fails if
+    /// the match rate is below `floor_ppm` parts per million.
     #[track_caller]
-    fn report(&self, what: &str, floor_ppm: u64) {
-        println!("{what}: agreed {} of {}", self.agreed, self.total);
-        for (capture, (agreed, total)) in self
+    fn report(&self, label: &str, floor_ppm: u64) {
+        println!("{label}: matched {} of {}", self.matched, self.total);
+        for (capture, (matched, total)) in self
             .captures
             .iter()
-            .filter(|(_, (agreed, total))| agreed < total)
+            .filter(|(_, (matched, total))| matched < total)
         {
-            println!("  {capture}: agreed {agreed} of {total}");
+            println!("  {capture}: matched {matched} of {total}");
         }
 
-        let mut differences: Vec<_> = self.kinds.iter().collect();
+        let mut differences: Vec<_> = self.differences.iter().collect();
         differences.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
-        let listed = if std::env::var_os("TIERCEL_COMPAT_ALL").is_some() {
+        let limit = if std::env::var_os("TIERCEL_COMPAT_ALL").is_some() {
             usize::MAX
         } else {
-            LISTED_MAX
+            DIFFERENCES_MAX
         };
-        for (kind, (count, example)) in differences.iter().take(listed) {
+        for (kind, (count, example)) in differences.iter().take(limit) {
             println!("  {count:>7} {kind}: {example}");
         }
-        if differences.len() > listed {
+        if differences.len() > limit {
             println!(
                 "  and {} more; TIERCEL_COMPAT_ALL=1 lists all",
-                differences.len() - listed
+                differences.len() - limit
             );
         }
 
-        assert!(self.total > 0, "{what}: nothing was compared");
-        let agreed_ppm = self.agreed * 1_000_000 / self.total;
+        assert!(self.total > 0, "{label}: nothing was compared");
+        let matched_ppm = self.matched * 1_000_000 / self.total;
         let is_default_set =
-            folder().is_some_and(|folder| captures(&folder).len() == DEFAULT_CAPTURES);
+            capture_dir().is_some_and(|dir| captures(&dir).len() == DEFAULT_CAPTURES);
         assert!(
-            !is_default_set || agreed_ppm >= floor_ppm,
-            "{what}: {agreed_ppm} ppm agree, expected at least {floor_ppm}"
+            !is_default_set || matched_ppm >= floor_ppm,
+            "{label}: match rate is {matched_ppm} ppm, expected at least {floor_ppm}"
         );
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use super::{folder, part};
+use super::{capture_dir, fixture};
 
 const RULE: &str = "
 - rule: Cat opens a file
@@ -30,8 +30,8 @@ fn replay(capture: &Path, output: &str) -> Output {
 
 #[test]
 fn replay_prints_alerts_as_falco_does() {
-    let Some(folder) = folder() else { return };
-    let Some(capture) = part(&folder, "falco/cat_write.scap") else {
+    let Some(dir) = capture_dir() else { return };
+    let Some(capture) = fixture(&dir, "falco/cat_write.scap") else {
         return;
     };
     let text = replay(&capture, "text");
@@ -56,13 +56,13 @@ fn replay_prints_alerts_as_falco_does() {
 
 #[test]
 fn replay_of_a_truncated_capture_reports_the_offset() {
-    let Some(folder) = folder() else { return };
-    let Some(capture) = part(&folder, "falco/empty-old.scap") else {
+    let Some(dir) = capture_dir() else { return };
+    let Some(capture) = fixture(&dir, "falco/empty-old.scap") else {
         return;
     };
-    let whole = std::fs::read(capture).unwrap();
+    let bytes = std::fs::read(capture).unwrap();
     let file = tempfile::NamedTempFile::with_suffix(".scap").unwrap();
-    std::fs::write(file.path(), &whole[..whole.len() - 2]).unwrap();
+    std::fs::write(file.path(), &bytes[..bytes.len() - 2]).unwrap();
     let output = replay(file.path(), "text");
     assert_eq!(output.status.code(), Some(1));
     let error = String::from_utf8(output.stderr).unwrap();

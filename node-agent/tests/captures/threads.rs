@@ -13,10 +13,10 @@ use tiercel_detection::{
 };
 
 use super::alerts::falco_rules;
-use super::{captures, each_event, folder, part};
+use super::{capture_dir, captures, fixture, for_each_event};
 
-/// Rules that match about every third event, to detect a wrong order.
-const FREQUENT: &str = "
+/// Rules that match about a third of all events, to expose any reordering.
+const NOISY_RULES: &str = "
 - rule: File opened
   desc: a test
   condition: evt.type in (open, openat, openat2)
@@ -79,7 +79,7 @@ fn context() -> OutputContext {
     }
 }
 
-/// Evaluates the events in batches of these lengths; the last length repeats.
+/// Evaluates the events in batches of the given lengths, repeating the last length.
 fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize) -> Vec<Alert> {
     let mut engines = EnginePool::new(
         rules.clone(),
@@ -91,72 +91,72 @@ fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize
         .iter()
         .chain(std::iter::repeat(lengths.last().unwrap()))
     {
-        let (round, later) = rest.split_at((*length).min(rest.len()));
-        round
+        let (batch, remaining) = rest.split_at((*length).min(rest.len()));
+        batch
             .iter()
             .for_each(|event| engines.evaluate(event.clone()));
         engines.finish(None, &mut alerts);
-        if later.is_empty() {
+        if remaining.is_empty() {
             break;
         }
-        rest = later;
+        rest = remaining;
     }
     alerts.into_iter().map(|raised| raised.alert).collect()
 }
 
 #[test]
 fn alerts_do_not_depend_on_threads_or_batches() {
-    let Some(folder) = folder() else { return };
+    let Some(dir) = capture_dir() else { return };
     check(
-        &folder,
+        &dir,
         &rules(
-            part(&folder, "../rules").map(|_| folder.as_path()),
-            FREQUENT,
+            fixture(&dir, "../rules").map(|_| dir.as_path()),
+            NOISY_RULES,
         ),
     );
 }
 
-/// Correlations are tested without other rules. Within a batch, their alerts come after those of
-/// plain rules, so the order of a mix would depend on the batch lengths.
+/// Correlations are tested on their own. Their alerts come after plain rule alerts within a batch,
+/// so the combined order would depend on batch lengths.
 #[test]
-fn alerts_of_correlations_do_not_depend_on_threads_or_batches() {
-    let Some(folder) = folder() else { return };
-    check(&folder, &rules(None, CORRELATIONS));
+fn correlation_alerts_do_not_depend_on_threads_or_batches() {
+    let Some(dir) = capture_dir() else { return };
+    check(&dir, &rules(None, CORRELATIONS));
 }
 
 #[test]
-fn hits_that_wait_for_a_delayed_event_survive_a_reload() {
-    let Some(folder) = folder() else { return };
-    let events = &stream(&folder)[..8_000];
+fn hits_awaiting_delayed_event_survive_reload() {
+    let Some(dir) = capture_dir() else { return };
+    let events = &stream(&dir)[..8_000];
     let expected = evaluate(events, &rules(None, CORRELATIONS), &[events.len()], 1);
     let pool = |text: &str| EnginePool::new(rules(None, text), context(), NonZeroUsize::MIN);
-    let (mut before, mut alerts) = (pool(CORRELATIONS), Vec::new());
+    let (mut old_pool, mut alerts) = (pool(CORRELATIONS), Vec::new());
     events[1..]
         .iter()
-        .for_each(|event| before.evaluate(event.clone()));
-    before.finish(Some(events[0].number), &mut alerts);
+        .for_each(|event| old_pool.evaluate(event.clone()));
+    old_pool.finish(Some(events[0].number), &mut alerts);
     assert!(alerts.is_empty() && !expected.is_empty());
-    let mut after = pool(&format!(
+    let mut new_pool = pool(&format!(
         "- {{rule: r, desc: d, condition: evt.num = 0, output: o, priority: INFO}}{CORRELATIONS}"
     ));
-    after.continue_from(before);
-    after.evaluate(events[0].clone());
-    after.finish(None, &mut alerts);
+    new_pool.continue_from(old_pool);
+    new_pool.evaluate(events[0].clone());
+    new_pool.finish(None, &mut alerts);
     let alerts = Vec::from_iter(alerts.into_iter().map(|raised| raised.alert));
     assert!(
         alerts == expected,
-        "{} alerts differ from the expected {}",
+        "alerts differ: got {}, expected {}",
         alerts.len(),
         expected.len()
     );
 }
 
 /// Returns all captures as one stream, with an event every millisecond.
-fn stream(folder: &Path) -> Vec<Event> {
+fn stream(dir: &Path) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
-    captures(folder)
+    captures(dir)
         .values()
-        .for_each(|capture| each_event(capture, |event| events.push(event.clone())));
+        .for_each(|capture| for_each_event(capture, |event| events.push(event.clone())));
     (1..)
         .zip(&mut events)
         .for_each(|(number, event)| (event.number, event.time.0) = (number, number * 1_000_000));
@@ -165,13 +165,12 @@ fn stream(folder: &Path) -> Vec<Event> {
 
 /// Asserts that random batch lengths and 1, 2 or 4 threads produce the same alerts as one batch on
 /// one thread.
-fn check(folder: &Path, rules: &RuleSet) {
-    let events = stream(folder);
+fn check(dir: &Path, rules: &RuleSet) {
+    let events = stream(dir);
     let one_thread = 1;
     let expected = evaluate(&events, rules, &[events.len()], one_thread);
     assert!(expected.len() > 100, "{} alerts", expected.len());
 
-    // Each case has up to five batch lengths, of which the last repeats until all events are used.
     let lengths = prop::collection::vec(1usize..5_000, 1..6);
     let mut runner = TestRunner::new(ProptestConfig {
         cases: 12,
@@ -184,7 +183,7 @@ fn check(folder: &Path, rules: &RuleSet) {
             let found = evaluate(&events, rules, &lengths, threads);
             prop_assert!(
                 found == expected,
-                "{} alerts differ from the expected {}",
+                "alerts differ: got {}, expected {}",
                 found.len(),
                 expected.len()
             );

@@ -1,31 +1,32 @@
 //! Writes synthetic capture files with all types of blocks and events.
 
-/// Block types of the process list, by version.
-pub(crate) const PROCESSES: [u32; 9] = [
+/// Process list block types, by version.
+pub(crate) const PROCESS_BLOCKS: [u32; 9] = [
     0x202, 0x207, 0x209, 0x210, 0x211, 0x212, 0x213, 0x214, 0x215,
 ];
-/// Provisional block types that versions 1 to 3 of the process list had before registration.
-pub(crate) const PROCESSES_EARLY: [u32; 3] = [0x8000_abcd, 0x8013_abcd, 0x8014_abcd];
+/// Provisional block types used by process list versions 1 to 3 before official ones were
+/// registered.
+pub(crate) const PROVISIONAL_PROCESS_BLOCKS: [u32; 3] = [0x8000_abcd, 0x8013_abcd, 0x8014_abcd];
 
 /// Events whose parameters may exceed 64 KiB.
-const LARGE: [u16; 3] = [322, 324, 402];
+const LARGE_EVENT_TYPES: [u16; 3] = [322, 324, 402];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
     /// The event header has no parameter count.
-    First,
+    V1,
     /// The event header has a parameter count.
-    Second,
-    /// The parameter lengths have 32 bits if the event type is in [`LARGE`].
+    V2,
+    /// Parameter lengths are 32 bits wide for [`LARGE_EVENT_TYPES`].
     Large,
 }
 
-/// The content of a capture file.
+/// A capture file builder.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Capture(Vec<u8>);
 
 impl Capture {
-    /// Starts with a section header that has an option.
+    /// Creates a capture whose section header has one option.
     pub(crate) fn new() -> Self {
         let options = [&[1, 0, 5, 0][..], b"hello\0\0\0", &[0; 4]].concat();
         let header = [
@@ -58,41 +59,41 @@ impl Capture {
     }
 
     /// Appends another capture file.
-    pub(crate) fn then(mut self, other: Self) -> Self {
+    pub(crate) fn concat(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// Appends an event; `at` is in seconds.
+    /// Appends an event.
     pub(crate) fn event(
         self,
         layout: Layout,
-        at: u64,
+        seconds: u64,
         tid: i64,
         code: u16,
         values: &[Vec<u8>],
     ) -> Self {
         let kind = match layout {
-            Layout::First => 0x204,
-            Layout::Second => 0x216,
+            Layout::V1 => 0x204,
+            Layout::V2 => 0x216,
             Layout::Large => 0x221,
         };
         self.block(
             kind,
-            &[&[0; 2][..], &event(layout, at, tid, code, values)].concat(),
+            &[&[0; 2][..], &event(layout, seconds, tid, code, values)].concat(),
         )
     }
 
     /// Appends an event with flags.
-    pub(crate) fn flagged(
+    pub(crate) fn event_with_flags(
         self,
         flags: u32,
-        at: u64,
+        seconds: u64,
         tid: i64,
         code: u16,
         values: &[Vec<u8>],
     ) -> Self {
-        let body = event(Layout::Second, at, tid, code, values);
+        let body = event(Layout::V2, seconds, tid, code, values);
         self.block(0x217, &[&[0; 2][..], &flags.to_le_bytes(), &body].concat())
     }
 
@@ -101,20 +102,20 @@ impl Capture {
     }
 }
 
-fn event(layout: Layout, at: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Vec<u8> {
-    let counted = layout != Layout::First;
-    let width = if layout == Layout::Large && LARGE.contains(&code) {
+fn event(layout: Layout, seconds: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Vec<u8> {
+    let has_count = layout != Layout::V1;
+    let width = if layout == Layout::Large && LARGE_EVENT_TYPES.contains(&code) {
         4
     } else {
         2
     };
-    let data: usize = values.iter().map(|value| value.len() + width).sum();
-    let length = 22 + usize::from(counted) * 4 + data;
-    let mut body = (at * 1_000_000_000).to_le_bytes().to_vec();
+    let data_len: usize = values.iter().map(|value| value.len() + width).sum();
+    let length = 22 + usize::from(has_count) * 4 + data_len;
+    let mut body = (seconds * 1_000_000_000).to_le_bytes().to_vec();
     body.extend(tid.to_le_bytes());
     body.extend(u32::try_from(length).unwrap().to_le_bytes());
     body.extend(code.to_le_bytes());
-    if counted {
+    if has_count {
         body.extend(u32::try_from(values.len()).unwrap().to_le_bytes());
     }
     for value in values {
@@ -125,7 +126,7 @@ fn event(layout: Layout, at: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Ve
 }
 
 /// Prefixes a value with its length.
-pub(crate) fn counted(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     [
         &u16::try_from(bytes.len()).unwrap().to_le_bytes()[..],
         bytes,
@@ -133,23 +134,23 @@ pub(crate) fn counted(bytes: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-/// A string parameter.
+/// Encodes a string parameter.
 pub(crate) fn text(text: &str) -> Vec<u8> {
     [text.as_bytes(), &[0]].concat()
 }
 
-/// A 64-bit parameter.
-pub(crate) fn wide(number: i64) -> Vec<u8> {
+/// Encodes a 64-bit parameter.
+pub(crate) fn le64(number: i64) -> Vec<u8> {
     number.to_le_bytes().to_vec()
 }
 
-/// A 32-bit parameter.
-pub(crate) fn word(number: u32) -> Vec<u8> {
+/// Encodes a 32-bit parameter.
+pub(crate) fn le32(number: u32) -> Vec<u8> {
     number.to_le_bytes().to_vec()
 }
 
-/// Returns an entry of the process list in this version of the format. Most fields have an
-/// arbitrary but distinct number, so that a test notices if the reader confuses two fields.
+/// Encodes a process list entry in the given format version. Most fields get distinct values so
+/// that tests catch swapped fields.
 pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
     // Returns the bytes only if this version has the field.
     let since = |added_in: u8, bytes: Vec<u8>| {
@@ -159,42 +160,42 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
             Vec::new()
         }
     };
-    let words = |numbers: &[u32]| {
+    let le32s = |numbers: &[u32]| {
         numbers
             .iter()
-            .flat_map(|it| it.to_le_bytes())
+            .flat_map(|number| number.to_le_bytes())
             .collect::<Vec<u8>>()
     };
-    let wides = |numbers: &[i64]| {
+    let le64s = |numbers: &[i64]| {
         numbers
             .iter()
-            .flat_map(|it| it.to_le_bytes())
+            .flat_map(|number| number.to_le_bytes())
             .collect::<Vec<u8>>()
     };
     let body = [
-        wides(&[tid, pid, ptid]),
-        since(6, wide(11)), // session ID
-        since(8, wide(12)), // virtual process group ID
-        counted(b"cat"),
-        counted(b"/bin/cat"),
-        since(7, counted(b"/usr/bin/cat")),
-        counted(b"-n\0/etc/passwd\0"),
-        counted(b"/root"),
-        wide(1024),                     // descriptor limit
-        words(&[0, 500, 501]),          // flags, user ID, group ID
-        since(2, words(&[21, 22, 23])), // memory in KiB
-        since(2, wides(&[24, 25])),     // page faults
-        since(3, counted(b"HOME=/root\0TERM=xterm\0")),
-        since(4, wides(&[tid, pid])), // IDs in the PID namespace
-        since(4, counted(b"cpuset=/\0")),
-        since(5, counted(b"/")), // root directory
+        le64s(&[tid, pid, ptid]),
+        since(6, le64(11)), // session ID
+        since(8, le64(12)), // virtual process group ID
+        length_prefixed(b"cat"),
+        length_prefixed(b"/bin/cat"),
+        since(7, length_prefixed(b"/usr/bin/cat")),
+        length_prefixed(b"-n\0/etc/passwd\0"),
+        length_prefixed(b"/root"),
+        le64(1024),                     // descriptor limit
+        le32s(&[0, 500, 501]),          // flags, user ID, group ID
+        since(2, le32s(&[21, 22, 23])), // memory in KiB
+        since(2, le64s(&[24, 25])),     // page faults
+        since(3, length_prefixed(b"HOME=/root\0TERM=xterm\0")),
+        since(4, le64s(&[tid, pid])), // IDs in the PID namespace
+        since(4, length_prefixed(b"cpuset=/\0")),
+        since(5, length_prefixed(b"/")), // root directory
         since(
             9,
             [
-                wide(31),               // start time of the PID namespace
-                words(&[34_816, 1000]), // terminal, login user ID
+                le64(31),               // PID namespace start time
+                le32s(&[34_816, 1000]), // terminal, login user ID
                 vec![1],                // the executable is writable
-                wides(&[41, 42, 43]),   // capabilities
+                le64s(&[41, 42, 43]),   // capabilities
                 vec![0],                // the executable is not in an upper layer
             ]
             .concat(),
@@ -202,19 +203,19 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
         since(
             9,
             [
-                wides(&[51, 52, 53]), // inode of the executable, and its times
-                vec![0, 1],           // the executable is no memfd, and is in a lower layer
-                wide(13),             // process group ID
-                b"later".to_vec(),    // fields of a future version, which the reader skips
+                le64s(&[51, 52, 53]), // executable inode and timestamps
+                vec![0, 1],           // the executable is not a memfd, and is in a lower layer
+                le64(13),             // process group ID
+                b"later".to_vec(),    // future fields, which the reader skips
             ]
             .concat(),
         ),
     ]
     .concat();
 
-    // From version 9 on, an entry begins with its length.
+    // Entries are length-prefixed since version 9.
     match version {
-        9.. => [word(u32::try_from(body.len() + 4).unwrap()), body].concat(),
+        9.. => [le32(u32::try_from(body.len() + 4).unwrap()), body].concat(),
         _ => body,
     }
 }

@@ -1,13 +1,13 @@
-//! The agent recognises containers in each layout of cgroups. It knows the names of their users and
-//! groups even if a container has already exited.
+//! Container detection across cgroup layouts, and user and group name resolution for containers
+//! that have already exited.
 
 use nix::sys::signal::Signal;
 
 use super::rules::rule;
 use super::*;
 
-/// No container runtime answers the agent in these tests, so events must not wait for metadata.
-const NO_WAITING: &str = "containers: {metadata_timeout: 0s}";
+/// There is no container runtime to query in these tests, so don't wait for metadata.
+const NO_METADATA_WAIT: &str = "containers: {metadata_timeout: 0s}";
 
 /// Defines the shell function `run_container ID USER`. It runs `true mark` as user and group 1,
 /// which are `USER` and `USER-group` in the container, and `daemon` on the host.
@@ -25,27 +25,33 @@ const RUN_CONTAINER: &str = r#"
         runc --root "$PWD/runc" run $1 </dev/null >&2
     )"#;
 
-/// Starts an agent that reports each program with the argument `mark`, and each shell that opens
-/// `/dev/full`.
-fn launch(place: Place, shell: &Shell, output: &str, commands: &str) -> Agent {
-    let folder = tempfile::tempdir().unwrap();
+/// Starts an agent that alerts on any program run with the argument `mark`, and on any shell that
+/// opens `/dev/full`.
+fn launch(deployment: Deployment, shell: &Shell, output: &str, commands: &str) -> Agent {
+    let dir = tempfile::tempdir().unwrap();
     let condition = "(evt.type = execve and proc.args = mark) \
         or (evt.type = openat and fd.name = /dev/full and proc.name = sh)";
     let mark = rule("Mark", condition, output);
-    fs::create_dir(folder.path().join("rules.d")).unwrap();
-    fs::write(folder.path().join("rules.d/mark.yaml"), mark).unwrap();
-    Agent::launch(place, folder, shell.process.id(), NO_WAITING, commands)
+    fs::create_dir(dir.path().join("rules.d")).unwrap();
+    fs::write(dir.path().join("rules.d/mark.yaml"), mark).unwrap();
+    Agent::launch(
+        deployment,
+        dir,
+        shell.process.id(),
+        NO_METADATA_WAIT,
+        commands,
+    )
 }
 
-/// Waits for the alert with this number (the first is 1), and asserts that it contains `expected`.
+/// Waits for the nth alert, counting from 1, and asserts that it contains `expected`.
 #[track_caller]
 fn check_mark(agent: &Agent, number: usize, expected: &str) {
     let alert = agent.nth_alert("Mark", number);
     let output = alert["output"].as_str().unwrap();
     assert!(
         output.contains(expected),
-        "{:?}: no {expected} in {output}",
-        agent.place
+        "{:?}: expected {expected} in {output}",
+        agent.deployment
     );
 }
 
@@ -55,7 +61,7 @@ fn container_id(number: u32) -> String {
 }
 
 #[test]
-fn containers_that_have_already_exited_have_their_own_names() {
+fn resolves_users_and_groups_of_exited_containers() {
     if ["runc", "busybox", "jq"]
         .iter()
         .any(|program| Command::new(program).arg("--help").output().is_err())
@@ -66,7 +72,7 @@ fn containers_that_have_already_exited_have_their_own_names() {
         return;
     }
 
-    // The last two containers have the same plain name, and different users.
+    // The last two containers share a name but have different users.
     let plain_name = format!("t-{}", std::process::id());
     let containers = [
         (container_id(1), "ann"),
@@ -75,14 +81,14 @@ fn containers_that_have_already_exited_have_their_own_names() {
         (plain_name, "dave"),
     ];
 
-    for place in places() {
+    for deployment in deployments() {
         let mut shell = Shell::start();
         let output = "<%container.full_id %user.name %group.name %user.homedir>";
-        // An agent in a pod must find the root directories of the containers below `HOST_ROOT`.
-        let agent = launch(place, &shell, output, "export MORE_MOUNTS=$PWD");
+        // In a pod, the containers' root directories must be visible under `HOST_ROOT`.
+        let agent = launch(deployment, &shell, output, "export MORE_MOUNTS=$PWD");
         shell.run(&format!("cd {}{RUN_CONTAINER}", agent.path("").display()));
 
-        // The agent is stopped, so it handles the events only after all containers are gone.
+        // Pause the agent so that it only sees the events after all containers are gone.
         agent.signal(Signal::SIGSTOP);
         for (id, user) in &containers {
             shell.run(&format!("run_container {id} {user}"));
@@ -99,11 +105,11 @@ fn containers_that_have_already_exited_have_their_own_names() {
     }
 }
 
-/// A cgroup directly below the root of a hierarchy, which is removed when this is dropped.
+/// A top-level cgroup that is removed on drop.
 struct Cgroup(PathBuf);
 
 impl Cgroup {
-    /// Returns `None` if the hierarchy is not mounted below `/sys/fs/cgroup`.
+    /// Returns `None` if the hierarchy is not mounted under `/sys/fs/cgroup`.
     fn create(hierarchy: &str, name: &str) -> Option<Self> {
         let root = Path::new("/sys/fs/cgroup").join(hierarchy);
         if !root.join("cgroup.procs").exists() {
@@ -122,7 +128,7 @@ impl Cgroup {
 
 impl Drop for Cgroup {
     fn drop(&mut self) {
-        // The workers of an agent exit a moment after the agent.
+        // The agent's workers exit slightly after the agent does.
         let deadline = Instant::now() + timeout();
         while fs::remove_dir(&self.0).is_err() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(20));
@@ -149,13 +155,13 @@ fn container_is_found_in_any_hierarchy() {
 
     let mut shell = Shell::start();
     let agent = launch(
-        Place::Host,
+        Deployment::Host,
         &shell,
         "<%container.id %thread.cgroups>",
         NO_COMMANDS,
     );
 
-    // Each process is in the cgroup of a service in cgroup v2, and in one more cgroup in v1.
+    // Each process is in the service's v2 cgroup and in one v1 cgroup.
     let container = format!("<{} ", &id[..12]);
     let cases = [
         (&pids, &*container),
@@ -173,7 +179,7 @@ fn container_is_found_in_any_hierarchy() {
 }
 
 #[test]
-fn agent_in_a_cgroup_namespace_knows_the_path_of_its_own_cgroup() {
+fn resolves_own_cgroup_path_inside_cgroup_namespace() {
     if !can_capture() {
         return;
     }
@@ -182,12 +188,12 @@ fn agent_in_a_cgroup_namespace_knows_the_path_of_its_own_cgroup() {
         return tiercel_skip::skip("needs cgroup v2");
     };
 
-    // The shell is older than the agent, so the agent reads its cgroup from `/proc`. There
-    // the path is `/`, because the cgroup is the root of the agent's namespace.
+    // The shell predates the agent, so its cgroup is read from `/proc`. It shows up there as `/`,
+    // the root of the agent's cgroup namespace.
     let mut shell = Shell::start();
     shell.run(&cgroup.enter());
     let commands = format!("{}; set -- unshare --cgroup \"$@\"", cgroup.enter());
-    let agent = launch(Place::Host, &shell, "<%thread.cgroups>", &commands);
+    let agent = launch(Deployment::Host, &shell, "<%thread.cgroups>", &commands);
 
     shell.run("true </dev/full");
     check_mark(&agent, 1, &format!("/{id}>"));

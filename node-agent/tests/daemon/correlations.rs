@@ -1,4 +1,4 @@
-//! Correlations and Sigma rules through the program: live, replayed, and with `rules eval`.
+//! End-to-end tests for correlations and Sigma rules: live, replayed, and with `rules eval`.
 
 use serde_json::json;
 
@@ -13,19 +13,15 @@ const CORRELATIONS: &str = "
    output: '%proc.key %proc.pkey %proc.tree %fs.key'}
 ";
 
-fn start(folder: tempfile::TempDir, shell: &mut Shell) -> Agent {
-    fs::create_dir_all(folder.path().join("rules.d")).unwrap();
-    fs::write(
-        folder.path().join("rules.d/correlations.yaml"),
-        CORRELATIONS,
-    )
-    .unwrap();
-    shell.run(&format!("cd {}", folder.path().display()));
-    Agent::launch(Place::Host, folder, shell.process.id(), "", "")
+fn start(dir: tempfile::TempDir, shell: &mut Shell) -> Agent {
+    fs::create_dir_all(dir.path().join("rules.d")).unwrap();
+    fs::write(dir.path().join("rules.d/correlations.yaml"), CORRELATIONS).unwrap();
+    shell.run(&format!("cd {}", dir.path().display()));
+    Agent::launch(Deployment::Host, dir, shell.process.id(), "", "")
 }
 
-/// Returns the rule and the fields of an alert, without the times: they differ between sensors.
-fn without_times(alert: &Value) -> Value {
+/// Returns an alert's rule and fields without the timestamps, which differ between captures.
+fn without_timestamps(alert: &Value) -> Value {
     let mut fields = alert["output_fields"].as_object().unwrap().clone();
     fields.retain(|name, _| {
         ["proc.", "fs.", "fd.", "step"]
@@ -36,7 +32,7 @@ fn without_times(alert: &Value) -> Value {
 }
 
 #[test]
-fn replay_has_the_alerts_of_the_live_run() {
+fn replay_matches_live_alerts() {
     if !can_capture() {
         return;
     }
@@ -51,15 +47,14 @@ fn replay_has_the_alerts_of_the_live_run() {
         .unwrap();
     agent.wait("the recorder has started", || recording.exists());
 
-    // Each of the five rounds writes and executes a file, which is one alert of the correlation
-    // `Pair`. The `many` files together cause one alert of `Many`, so there are six alerts.
+    // Each iteration triggers `Pair`, and the `many` files trigger `Many` once, for six alerts in
+    // total.
     shell.run("for i in 1 2 3 4 5; do cp /bin/true new; mv new $i; ./$i; touch many$i; done");
     agent.nth_alert("Pair", 5);
-    nix::sys::signal::kill(pid_of(&recorder), nix::sys::signal::Signal::SIGINT).unwrap();
+    nix::sys::signal::kill(child_pid(&recorder), nix::sys::signal::Signal::SIGINT).unwrap();
     assert!(recorder.wait().unwrap().success());
 
-    // A replay of the recording with the same rules must have the same six alerts. Their times
-    // differ between the agent and the recorder, so they are not compared.
+    // Replaying the recording must produce the same six alerts.
     let replay = agent_command(&["replay", "--output", "json"])
         .arg(recording)
         .arg("--rules")
@@ -68,20 +63,20 @@ fn replay_has_the_alerts_of_the_live_run() {
     let replayed = String::from_utf8(replay.unwrap().stdout).unwrap();
     let replayed: Vec<_> = replayed
         .lines()
-        .map(|line| without_times(&serde_json::from_str(line).unwrap()))
+        .map(|line| without_timestamps(&serde_json::from_str(line).unwrap()))
         .collect();
     let live: Vec<_> = agent
         .alerts()
         .iter()
         .filter(|alert| alert["source"] == "syscall")
-        .map(without_times)
+        .map(without_timestamps)
         .collect();
     assert_eq!((live.len(), &live), (6, &replayed));
 }
 
 /// The first agent sees the fork, and the second one finds the process in /proc.
 #[test]
-fn keys_survive_an_exec_and_a_restart_of_the_agent() {
+fn keys_survive_exec_and_agent_restart() {
     if !can_capture() {
         return;
     }
@@ -90,10 +85,10 @@ fn keys_survive_an_exec_and_a_restart_of_the_agent() {
     shell.run(
         "mkfifo go; timeout 100 sh -c ': >> keys; read line < go; exec touch keys' > /dev/null &",
     );
-    let before = without_times(&agent.nth_alert("Keys", 1));
+    let before = without_timestamps(&agent.nth_alert("Keys", 1));
     let agent = start(agent.stop().1, &mut shell);
     shell.run("echo > go; wait");
-    assert_eq!(without_times(&agent.nth_alert("Keys", 2)), before);
+    assert_eq!(without_timestamps(&agent.nth_alert("Keys", 2)), before);
     assert_eq!(
         before[1]
             .as_object()
@@ -107,7 +102,7 @@ fn keys_survive_an_exec_and_a_restart_of_the_agent() {
 }
 
 #[test]
-fn change_in_a_subdirectory_of_sigma_rules_is_loaded_and_names_its_process() {
+fn nested_sigma_rule_change_is_reloaded_and_attributed() {
     if !can_capture() {
         return;
     }
@@ -116,7 +111,7 @@ fn change_in_a_subdirectory_of_sigma_rules_is_loaded_and_names_its_process() {
         echo '{title: Sigma, level: high, logsource: {product: linux, category: process_creation},
           detection: {s: {CommandLine: /bin/true old}, condition: s}}' > sigma/linux/a.yml"#;
     let agent = Agent::launch(
-        Place::Host,
+        Deployment::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
         "",
@@ -134,10 +129,10 @@ fn change_in_a_subdirectory_of_sigma_rules_is_loaded_and_names_its_process() {
 
 /// Runs `rules eval` and returns the alerts.
 fn eval(rules: &str, events: impl Iterator<Item = Value>) -> Vec<Value> {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("rules.yaml"), rules).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("rules.yaml"), rules).unwrap();
     fs::write(
-        folder.path().join("events"),
+        dir.path().join("events"),
         events.map(|event| format!("{event}\n")).collect::<String>(),
     )
     .unwrap();
@@ -150,7 +145,7 @@ fn eval(rules: &str, events: impl Iterator<Item = Value>) -> Vec<Value> {
         "rules.yaml",
     ];
     let output = agent_command(&arguments)
-        .current_dir(&folder)
+        .current_dir(&dir)
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -162,7 +157,7 @@ fn eval(rules: &str, events: impl Iterator<Item = Value>) -> Vec<Value> {
 }
 
 #[test]
-fn eval_keeps_the_state_from_line_to_line() {
+fn eval_keeps_state_across_events() {
     let rules =
         "- {correlation: c, desc: d, priority: INFO, within: 10s, by: [proc.pid], output: '%step1.evt.num %evt.num',
         steps: [{condition: evt.type = execve}, {condition: evt.type = chdir}]}";
@@ -187,13 +182,13 @@ fn eval_keeps_the_state_from_line_to_line() {
 }
 
 #[test]
-fn examples_of_a_disabled_rule_are_tested() {
-    let folder = tempfile::tempdir().unwrap();
+fn runs_examples_for_disabled_rules() {
+    let dir = tempfile::tempdir().unwrap();
     let rule = "- {rule: r, desc: d, condition: evt.type = execve, output: o, priority: INFO, enabled: false,
         examples: {fires: [{evt.type: chdir}]}}";
-    fs::write(folder.path().join("rules.yaml"), rule).unwrap();
+    fs::write(dir.path().join("rules.yaml"), rule).unwrap();
     let output = agent_command(&["rules", "test"])
-        .arg(folder.path())
+        .arg(dir.path())
         .output()
         .unwrap();
     assert!(

@@ -1,4 +1,4 @@
-//! DNS of real clients. They ask a real server, dnsmasq, in a network namespace of their own.
+//! DNS capture with real clients, which query dnsmasq in an isolated network namespace.
 
 use std::net::UdpSocket;
 
@@ -16,10 +16,11 @@ const RULES: &str = "
    output: '%fd.sip.name'}
 ";
 
-/// Runs its arguments in a network with two servers. The resolver is on 127.0.0.53 and ::1, and a
-/// server that is not in `resolv.conf` is on 127.0.0.66. Both give every name the same address.
+/// Starts the DNS servers, then runs its arguments. The resolver listens on 127.0.0.53 and ::1, and
+/// a server not listed in `resolv.conf` listens on 127.0.0.66. Both resolve every name to the same
+/// address.
 ///
-/// As in Docker, the resolver at 127.0.0.11 is really on another port.
+/// As in Docker, queries to 127.0.0.11 are redirected to another port.
 const NETWORK: &str = r#"
 ip link set lo up
 ip address add 192.0.2.7/32 dev lo
@@ -38,86 +39,85 @@ serve 127.0.0.53 53; serve ::1 53; serve 127.0.0.66 53; serve 127.0.0.11 5353
 "$@"
 "#;
 
-/// Connects to 192.0.2.7. The first argument is the port, and the others are names that the same
-/// process resolves before.
+/// Usage: `connect.py PORT [NAME...]`. Resolves each name, then connects to 192.0.2.7.
 const CONNECT: &str = "import socket, sys
 for name in sys.argv[2:]: socket.getaddrinfo(name, 0)
 socket.socket().connect_ex(('192.0.2.7', int(sys.argv[1])))";
 
-/// Asks the server in the first argument for the name `LABEL.test` through a socket that is not
-/// connected, and then connects to the port in the third argument.
-const ASK: &str = "import socket, sys
+/// Usage: `query.py SERVER LABEL PORT`. Queries `LABEL.test` over an unconnected socket, then
+/// connects to 192.0.2.7.
+const QUERY: &str = "import socket, sys
 server, label, port = sys.argv[1:]
-asking = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-asking.sendto(b'ID\\1\\0\\0\\1' + bytes(6) + bytes([len(label)]) + label.encode() + b'\\4test\\0\\0\\1\\0\\1', (server, 53))
-asking.recv(512)
+sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+sock.sendto(b'ID\\1\\0\\0\\1' + bytes(6) + bytes([len(label)]) + label.encode() + b'\\4test\\0\\0\\1\\0\\1', (server, 53))
+sock.recv(512)
 socket.socket().connect_ex(('192.0.2.7', int(port)))";
 
-/// Tries to hide a DNS query from the agent: between the `connect` to the resolver and the query,
-/// the script sends a packet to another port through the same socket.
+/// Tries to hide a DNS query by sending a packet to another port on the same socket between the
+/// `connect` and the query.
 const DETOUR: &str = "import socket
-asking = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-asking.connect(('127.0.0.11', 53))
-asking.sendto(b'x', ('127.0.0.1', 9))
-asking.send(b'ID\\1\\0\\0\\1' + bytes(6) + b'\\6detour\\4test\\0\\0\\1\\0\\1')
-asking.recv(512)";
+sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+sock.connect(('127.0.0.11', 53))
+sock.sendto(b'x', ('127.0.0.1', 9))
+sock.send(b'ID\\1\\0\\0\\1' + bytes(6) + b'\\6detour\\4test\\0\\0\\1\\0\\1')
+sock.recv(512)";
 
-fn start(place: Place, shell: &mut Shell, settings: &str, commands: &str) -> Agent {
-    let folder = tempfile::tempdir().unwrap();
-    fs::create_dir_all(folder.path().join("rules.d")).unwrap();
+fn start(deployment: Deployment, shell: &mut Shell, settings: &str, commands: &str) -> Agent {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir_all(dir.path().join("rules.d")).unwrap();
     for (name, text) in [
         ("rules.d/dns.yaml", RULES),
         ("network.sh", NETWORK),
         ("connect.py", CONNECT),
-        ("ask.py", ASK),
+        ("query.py", QUERY),
         ("detour.py", DETOUR),
     ] {
-        fs::write(folder.path().join(name), text).unwrap();
+        fs::write(dir.path().join(name), text).unwrap();
     }
 
     shell.run(&format!(
         "cd {}; PATH=$PATH:/usr/sbin; in_network() {{ unshare --net --mount sh -e network.sh sh -c \"$1\" >/dev/null; }}",
-        folder.path().display()
+        dir.path().display()
     ));
-    Agent::launch(place, folder, shell.process.id(), settings, commands)
+    Agent::launch(deployment, dir, shell.process.id(), settings, commands)
 }
 
-/// Returns the messages of a rule's alerts, without their time, priority and container.
+/// Returns a rule's alert messages without the timestamp, priority and container.
 fn messages(agent: &Agent, rule: &str) -> Vec<String> {
     let message = |alert: &Value| {
         let output = alert["output"].as_str().unwrap();
         let (_, message) = output.split_once("Informational ").unwrap();
         message.split_once(" container_id=").unwrap().0.to_owned()
     };
-    agent.alerts_of(rule).iter().map(message).collect()
+    agent.alerts_for(rule).iter().map(message).collect()
 }
 
 #[track_caller]
-fn expect(agent: &Agent, rule: &str, message: &str) {
+fn wait_for_message(agent: &Agent, rule: &str, message: &str) {
     let deadline = Instant::now() + timeout();
     while !messages(agent, rule).iter().any(|seen| seen == message) {
         let seen = messages(agent, rule);
         let log = agent.read("agent.log");
         assert!(
             Instant::now() < deadline,
-            "no `{message}` in {seen:#?}\n{log}"
+            "expected `{message}` in {seen:#?}\n{log}"
         );
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 #[test]
-fn queries_and_answers_of_common_clients_have_their_process() {
-    for place in places() {
+fn attributes_queries_and_answers_to_common_clients() {
+    for deployment in deployments() {
         let mut shell = Shell::start();
-        let agent = start(place, &mut shell, NO_SETTINGS, NO_COMMANDS);
+        let agent = start(deployment, &mut shell, NO_SETTINGS, NO_COMMANDS);
 
         shell.run(
             r#"in_network 'getent ahostsv4 udp.test; getent ahosts alias.test; getent ahostsv4 missing.test
                  RES_OPTIONS=use-vc getent ahosts tcp.test
                  busybox nslookup -type=a busybox.test
                  node -e "require(\"dns\").resolve4(\"node.test\", () => setTimeout(() => {}, 200))"
-                 /usr/bin/python3 ask.py 127.0.0.53 unconnected 1
+                 /usr/bin/python3 query.py 127.0.0.53 unconnected 1
                  /usr/bin/python3 detour.py
                  getent ahostsv4 twice.test; busybox nslookup -type=a twice.test'
                RESOLVERS=::1 in_network 'getent ahostsv4 ipv6.test'
@@ -137,7 +137,7 @@ fn queries_and_answers_of_common_clients_have_their_process() {
             "ipv6.test A NOERROR (192.0.2.7) ::1 getent",
             "docker.test A NOERROR (192.0.2.7) 127.0.0.11 getent",
         ] {
-            expect(&agent, "Answer", answer);
+            wait_for_message(&agent, "Answer", answer);
         }
         for query in [
             "udp.test A 127.0.0.53 getent",
@@ -150,12 +150,12 @@ fn queries_and_answers_of_common_clients_have_their_process() {
             "detour.test A 127.0.0.11 python3",
             "twice.test A 127.0.0.53 getent",
         ] {
-            expect(&agent, "Query", query);
+            wait_for_message(&agent, "Query", query);
         }
-        expect(&agent, "Repeated", "busybox");
+        wait_for_message(&agent, "Repeated", "busybox");
 
-        // The server, dnsmasq, has received and sent the same packets as its clients. It has made
-        // no query of its own, so no alert may name it.
+        // dnsmasq handled the same packets but made no queries itself, so nothing should be
+        // attributed to it.
         let all = [messages(&agent, "Query"), messages(&agent, "Answer")].concat();
         assert!(
             !all.iter().any(|message| message.ends_with("dnsmasq")),
@@ -165,12 +165,12 @@ fn queries_and_answers_of_common_clients_have_their_process() {
 }
 
 #[test]
-fn connection_has_the_name_that_was_asked_for() {
-    for place in places() {
+fn connection_reports_queried_name() {
+    for deployment in deployments() {
         let mut shell = Shell::start();
-        let agent = start(place, &mut shell, NO_SETTINGS, NO_COMMANDS);
+        let agent = start(deployment, &mut shell, NO_SETTINGS, NO_COMMANDS);
 
-        // The agent reads `resolv.conf` through a process of the network, which must still run.
+        // The agent reads `resolv.conf` through a process in the namespace, so keep one alive.
         shell.run(
             "in_network 'connect() { /usr/bin/python3 connect.py $*; }
                connect 1
@@ -178,12 +178,12 @@ fn connection_has_the_name_that_was_asked_for() {
                connect 3 evil.test good.test
                connect 4 alias.test
                connect 5
-               /usr/bin/python3 ask.py 127.0.0.66 forged 6
+               /usr/bin/python3 query.py 127.0.0.66 forged 6
                connect 3333 eu.pool.test
                until grep -q Pool alerts.jsonl || [ $((waited += 1)) = 300 ]; do sleep 0.1; done'",
         );
 
-        expect(&agent, "Pool", "eu.pool.test");
+        wait_for_message(&agent, "Pool", "eu.pool.test");
         assert_eq!(
             messages(&agent, "Connection"),
             [
@@ -191,8 +191,8 @@ fn connection_has_the_name_that_was_asked_for() {
                 "evil.test 2",
                 "good.test 3",
                 "alias.test 4",
-                // These two processes have not received an answer from a resolver themselves. So
-                // the address gets its name from the latest answer in their network namespace.
+                // These two processes never got an answer from a configured resolver, so the name
+                // falls back to the latest answer in their network namespace.
                 "alias.test 5",
                 "alias.test 6",
             ]
@@ -201,7 +201,7 @@ fn connection_has_the_name_that_was_asked_for() {
 }
 
 #[test]
-fn agent_resolves_the_names_in_rules_only_if_told_to() {
+fn resolves_names_in_rules_only_when_enabled() {
     if !can_capture() {
         return;
     }
@@ -215,14 +215,14 @@ fn agent_resolves_the_names_in_rules_only_if_told_to() {
     let mut shell = Shell::start();
     let mut query = [0; 512];
 
-    let agent = start(Place::Host, &mut shell, NO_SETTINGS, &use_server);
+    let agent = start(Deployment::Host, &mut shell, NO_SETTINGS, &use_server);
     shell.run("cat /etc/shadow >/dev/null");
     agent.nth_alert("Shadow read", 1);
     server.set_nonblocking(true).unwrap();
     assert!(server.recv(&mut query).is_err());
 
     let _resolving = start(
-        Place::Host,
+        Deployment::Host,
         &mut shell,
         "dns: {resolve_names_in_rules: true}",
         &use_server,
@@ -234,13 +234,18 @@ fn agent_resolves_the_names_in_rules_only_if_told_to() {
 }
 
 #[test]
-fn agent_without_the_capability_works_and_says_that_it_lacks_dns() {
+fn runs_without_net_admin_and_reports_dns_unavailable() {
     if !can_capture() {
         return;
     }
     let mut shell = Shell::start();
     let without_capability = r#"set -- setpriv --bounding-set=-net_admin "$@""#;
-    let agent = start(Place::Host, &mut shell, NO_SETTINGS, without_capability);
+    let agent = start(
+        Deployment::Host,
+        &mut shell,
+        NO_SETTINGS,
+        without_capability,
+    );
 
     agent.wait("the agent is ready", || {
         agent.get("/readyz").starts_with("HTTP/1.1 200")
@@ -248,7 +253,7 @@ fn agent_without_the_capability_works_and_says_that_it_lacks_dns() {
     let log = agent.read("agent.log");
     assert!(
         log.contains(
-            "DNS is not captured, because the agent was started without the capability NET_ADMIN"
+            "DNS is not captured because the agent was started without the NET_ADMIN capability"
         ),
         "{log}"
     );
@@ -259,13 +264,13 @@ fn agent_without_the_capability_works_and_says_that_it_lacks_dns() {
 }
 
 #[test]
-fn no_thread_keeps_the_capability_for_dns() {
+fn no_thread_retains_net_admin() {
     const NET_ADMIN: u64 = 1 << 12;
     if !can_capture() {
         return;
     }
     let mut shell = Shell::start();
-    let agent = start(Place::Host, &mut shell, NO_SETTINGS, NO_COMMANDS);
+    let agent = start(Deployment::Host, &mut shell, NO_SETTINGS, NO_COMMANDS);
 
     let process = procfs::process::Process::new(agent.pid().as_raw()).unwrap();
     let threads = process.tasks().unwrap().flatten();

@@ -1,4 +1,4 @@
-//! `tiercel-agent falco` with the files of an installation of Falco.
+//! Runs `tiercel-agent falco` against Falco's configuration and rule files.
 
 use std::collections::BTreeSet;
 
@@ -9,36 +9,40 @@ use super::*;
 
 const NO_DRIVER: &str = "engine: {kind: nodriver}";
 
-/// Starts `tiercel-agent falco` for one process tree, and returns when it is ready. `more` has
-/// further lines for `falco.yaml`. The caller may have put further rules into `more.yaml` in
-/// `folder`; otherwise that file is missing, which the agent accepts.
-fn start_falco(folder: tempfile::TempDir, process_tree: u32, more: &str, flags: &[&str]) -> Agent {
+/// Starts `tiercel-agent falco` for one process tree and waits until it is ready. `extra_config` is
+/// appended to `falco.yaml`. Additional rules are loaded from `more.yaml` in `dir`, if it exists.
+fn start_falco(
+    dir: tempfile::TempDir,
+    process_tree: u32,
+    extra_config: &str,
+    flags: &[&str],
+) -> Agent {
     let port = free_address().unwrap().port();
-    fs::write(folder.path().join("shadow.yaml"), SHADOW_RULE).unwrap();
+    fs::write(dir.path().join("shadow.yaml"), SHADOW_RULE).unwrap();
     let config = format!(
         "rules_files: [shadow.yaml, more.yaml]\n\
          json_output: true\n\
          file_output: {{enabled: true, filename: alerts.jsonl}}\n\
          webserver: {{enabled: true, listen_address: 127.0.0.1, listen_port: {port}}}\n\
-         {more}\n"
+         {extra_config}\n"
     );
-    fs::write(folder.path().join("falco.yaml"), config).unwrap();
+    fs::write(dir.path().join("falco.yaml"), config).unwrap();
     let process = agent_command(&["falco", "-c", "falco.yaml"])
         .args(flags)
         .env(
             "TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE",
             process_tree.to_string(),
         )
-        .current_dir(&folder)
-        .stdout(fs::File::create(folder.path().join("stdout")).unwrap())
-        .stderr(fs::File::create(folder.path().join("agent.log")).unwrap())
+        .current_dir(&dir)
+        .stdout(fs::File::create(dir.path().join("stdout")).unwrap())
+        .stderr(fs::File::create(dir.path().join("agent.log")).unwrap())
         .spawn()
         .unwrap();
     let agent = Agent {
         process,
-        folder,
+        dir,
         port,
-        place: Place::Host,
+        deployment: Deployment::Host,
     };
     agent.wait("the agent is ready", || {
         agent.get("/readyz").starts_with("HTTP/1.1 200")
@@ -46,7 +50,7 @@ fn start_falco(folder: tempfile::TempDir, process_tree: u32, more: &str, flags: 
     agent
 }
 
-/// Returns the different lines about privileges in the status files of all threads.
+/// Returns the distinct privilege-related lines from every thread's `/proc` status.
 fn privileges(agent: &Agent) -> BTreeSet<String> {
     let threads = fs::read_dir(format!("/proc/{}/task", agent.pid())).unwrap();
     // Threads that were needed only during startup may still be exiting.
@@ -67,22 +71,20 @@ fn privileges(agent: &Agent) -> BTreeSet<String> {
 
 /// `tiercel-agent falco` must restrict itself exactly as `tiercel-agent run` does.
 #[test]
-fn all_threads_have_the_same_privileges_as_with_run() {
+fn privileges_match_run_command() {
     if !can_capture() {
         return;
     }
     let shell = Shell::start();
     let run = Agent::launch(
-        Place::Host,
+        Deployment::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
         NO_SETTINGS,
         NO_COMMANDS,
     );
 
-    // `privileges` returns the distinct lines about capabilities, `NoNewPrivs` and seccomp in the
-    // `/proc` status of all threads, each as key, tab and value. If the threads of
-    // `tiercel-agent run` agree, each key has only one line. Seccomp mode 2 means an active filter.
+    // If all threads agree, each key appears only once. Seccomp mode 2 means a filter is active.
     let expected = privileges(&run);
     let keys: BTreeSet<_> = expected
         .iter()
@@ -91,14 +93,14 @@ fn all_threads_have_the_same_privileges_as_with_run() {
     assert_eq!(
         keys.len(),
         expected.len(),
-        "the threads differ: {expected:#?}"
+        "threads have different privileges: {expected:#?}"
     );
     assert!(
         expected.contains("NoNewPrivs:\t1") && expected.contains("Seccomp:\t2"),
         "{expected:#?}"
     );
 
-    // `tiercel-agent falco` has the same lines, with and without capturing events.
+    // `tiercel-agent falco` must match, with or without event capture.
     for engine in ["engine: {kind: modern_ebpf}", NO_DRIVER] {
         let falco = start_falco(
             tempfile::tempdir().unwrap(),
@@ -111,7 +113,7 @@ fn all_threads_have_the_same_privileges_as_with_run() {
 }
 
 #[test]
-fn self_protection_reports_accesses_and_changes_of_the_configuration() {
+fn self_protection_reports_process_access_and_config_changes() {
     if !can_capture() {
         return;
     }
@@ -137,20 +139,18 @@ fn alerts_reach_the_outputs_and_the_statistics() {
     }
     let mut shell = Shell::start();
 
-    // Besides its file of alerts, the agent gets an output program that appends each alert to the
-    // file `program`. Falco's flag `-P pid` writes the PID to the file `pid`.
-    let more =
+    // Add a program output alongside the file output. Falco's `-P` flag writes a PID file.
+    let extra_config =
         "program_output: {enabled: true, program: 'cat >>program'}\ntime_format_iso_8601: true";
     let agent = start_falco(
         tempfile::tempdir().unwrap(),
         shell.process.id(),
-        more,
+        extra_config,
         &["-P", "pid"],
     );
     assert_eq!(agent.read("pid"), format!("{}\n", agent.pid()));
 
-    // Reading `/etc/shadow` triggers the only rule. The alert reaches the file, with an ISO 8601
-    // time (which ends in `+0000`), and also the program and the metrics.
+    // The alert reaches the file (with an ISO 8601 timestamp), the program and the metrics.
     shell.run("cat /etc/shadow >/dev/null");
     let alert = agent.nth_alert("Shadow read", 1);
     assert!(
@@ -160,7 +160,7 @@ fn alerts_reach_the_outputs_and_the_statistics() {
             .contains("+0000: Warning Shadow read"),
         "{alert}"
     );
-    agent.wait("the program has the alert", || {
+    agent.wait("the program receives the alert", || {
         agent.read("program").contains("Shadow read")
     });
     assert!(
@@ -169,10 +169,10 @@ fn alerts_reach_the_outputs_and_the_statistics() {
             .contains("falcosecurity_falco_rules_matches_total{rule_name=\"Shadow read\"")
     );
 
-    // At its exit, the agent prints Falco's statistics.
-    let (status, folder) = agent.stop();
+    // The agent prints Falco's statistics on exit.
+    let (status, dir) = agent.stop();
     assert_eq!(status.code(), Some(0));
-    let statistics = fs::read_to_string(folder.path().join("stdout")).unwrap();
+    let statistics = fs::read_to_string(dir.path().join("stdout")).unwrap();
     assert!(
         statistics.starts_with("Events detected: 1\n")
             && statistics.ends_with("   Shadow read: 1\n"),
@@ -201,19 +201,23 @@ fn log_rotation_and_new_rules_work_with_the_seccomp_filter() {
     let shell = std::cell::RefCell::new(shell);
     agent.wait("the new rule raises an alert in the new file", || {
         shell.borrow_mut().run("cd /");
-        !agent.alerts_of("Directory").is_empty()
+        !agent.alerts_for("Directory").is_empty()
     });
 }
 
 #[test]
-fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
-    // The agent captures nothing and does not watch its files, so only SIGHUP causes a reload.
-    // `reload` appends lines to the original `falco.yaml` and sends that signal.
-    let more = format!("{NO_DRIVER}\nwatch_config_files: false");
-    let agent = start_falco(tempfile::tempdir().unwrap(), std::process::id(), &more, &[]);
+fn sighup_applies_rule_settings_and_logs_other_changes() {
+    // File watching is off, so only SIGHUP triggers a reload.
+    let extra_config = format!("{NO_DRIVER}\nwatch_config_files: false");
+    let agent = start_falco(
+        tempfile::tempdir().unwrap(),
+        std::process::id(),
+        &extra_config,
+        &[],
+    );
     let config = agent.read("falco.yaml");
-    let reload = |more: &str| {
-        fs::write(agent.path("falco.yaml"), format!("{config}{more}")).unwrap();
+    let reload = |settings: &str| {
+        fs::write(agent.path("falco.yaml"), format!("{config}{settings}")).unwrap();
         agent.signal(Signal::SIGHUP);
     };
 
@@ -229,43 +233,41 @@ fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
     );
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 1);
 
-    // A changed rule setting takes effect: the only rule has the tag `host`, so none stays enabled.
-    // A changed output has no effect, and is only logged. The log says `KEY has changed` only about
-    // keys that were not applied.
+    // The rule setting takes effect and disables the only rule, which is tagged `host`. The output
+    // change isn't applied, so it is logged instead.
     reload("rules: [{disable: {tag: host}}]\nstdout_output: {enabled: true}");
     agent.nth_alert("Tiercel internal: rules changed", 1);
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 0);
     let log = agent.read("agent.log");
     assert!(
-        log.contains("stdout_output has changed") && !log.contains("rules has changed"),
+        log.contains("stdout_output changed, but") && !log.contains("rules changed, but"),
         "{log}"
     );
 }
 
 #[test]
-fn audit_events_are_read_from_the_webhook_and_from_the_start_of_a_file() {
+fn reads_audit_events_from_file_and_webhook() {
     const RULE: &str = "- {rule: Audit, desc: d, condition: ka.verb = get, output: '%ka.verb', priority: INFO, source: k8s_audit}";
     const EVENT: &str = r#"{"kind": "Event", "verb": "get", "auditID": "1", "stageTimestamp": "2026-01-01T00:00:00.000000Z"}"#;
 
-    // Starts an agent whose plugin `k8saudit` reads from a file name or listens at a URL. `RULE`
-    // matches `EVENT`, and the file `audit.log` contains that event once.
+    // Start an agent whose `k8saudit` plugin reads a file or listens on a URL.
     let start = |parameters: &str| {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("more.yaml"), RULE).unwrap();
-        fs::write(folder.path().join("audit.log"), format!("{EVENT}\n")).unwrap();
-        let more =
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("more.yaml"), RULE).unwrap();
+        fs::write(dir.path().join("audit.log"), format!("{EVENT}\n")).unwrap();
+        let extra_config =
             format!("{NO_DRIVER}\nplugins: [{{name: k8saudit, open_params: '{parameters}'}}]");
-        start_falco(folder, std::process::id(), &more, &[])
+        start_falco(dir, std::process::id(), &extra_config, &[])
     };
 
-    // An event that is in the file before the agent starts causes an alert.
+    // Events already in the file at startup raise alerts.
     let agent = start("audit.log");
     agent.nth_alert("Audit", 1);
 
-    // With the file as its only source, the agent exits by itself and prints its statistics.
+    // When the file is the only source, the agent exits at EOF and prints its statistics.
     let only_audit = ["falco", "-c", "falco.yaml", "--enable-source", "k8s_audit"];
     let output = agent_command(&only_audit)
-        .current_dir(&agent.folder)
+        .current_dir(&agent.dir)
         .output()
         .unwrap();
     assert!(
@@ -273,7 +275,7 @@ fn audit_events_are_read_from_the_webhook_and_from_the_start_of_a_file() {
         "{output:?}"
     );
 
-    // An event that is posted to the webhook causes an alert.
+    // Events posted to the webhook raise alerts too.
     let address = free_address().unwrap();
     let agent = start(&format!("http://{address}/audit"));
     let mut stream = TcpStream::connect(address).unwrap();
@@ -286,9 +288,9 @@ fn audit_events_are_read_from_the_webhook_and_from_the_start_of_a_file() {
 }
 
 #[test]
-fn time_limit_stops_the_agent() {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("shadow.yaml"), SHADOW_RULE).unwrap();
+fn duration_flag_stops_the_agent() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("shadow.yaml"), SHADOW_RULE).unwrap();
     let flags = [
         "falco",
         "-c",
@@ -301,7 +303,7 @@ fn time_limit_stops_the_agent() {
         "1",
     ];
     let started = Instant::now();
-    let output = agent_command(&flags).current_dir(&folder).output().unwrap();
+    let output = agent_command(&flags).current_dir(&dir).output().unwrap();
     assert!(
         output.status.success() && output.stdout.starts_with(b"Events detected: 0\n"),
         "{output:?}"
@@ -311,10 +313,10 @@ fn time_limit_stops_the_agent() {
 
 #[test]
 fn configured_rule_files_may_be_missing() {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("present.yaml"), SHADOW_RULE).unwrap();
-    std::os::unix::fs::symlink("nowhere", folder.path().join("link.yaml")).unwrap();
-    for (files, starts) in [
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("present.yaml"), SHADOW_RULE).unwrap();
+    std::os::unix::fs::symlink("nowhere", dir.path().join("link.yaml")).unwrap();
+    for (files, should_start) in [
         ("present.yaml, rules.d", true),
         ("falco_rules.local.yaml, present.yaml", true),
         ("present.yaml, link.yaml", true),
@@ -322,40 +324,39 @@ fn configured_rule_files_may_be_missing() {
         ("rules.d", false),
     ] {
         fs::write(
-            folder.path().join("falco.yaml"),
+            dir.path().join("falco.yaml"),
             format!("rules_files: [{files}]"),
         )
         .unwrap();
         let output = agent_command(&["falco", "-c", "falco.yaml", "--dry-run"])
-            .current_dir(&folder)
+            .current_dir(&dir)
             .output()
             .unwrap();
-        assert_eq!(output.status.success(), starts, "{files}: {output:?}");
+        assert_eq!(output.status.success(), should_start, "{files}: {output:?}");
     }
 }
 
 #[test]
-fn unsupported_plugin_disables_only_its_rules_and_further_keys_are_in_force() {
+fn unsupported_plugin_does_not_affect_other_rules_or_settings() {
     if !can_capture() {
         return;
     }
 
-    // The agent has the rule `Shadow read` for system calls, and this one rule for Falco's plugin
-    // `cloudtrail`, which Tiercel does not support.
-    let (mut shell, folder) = (Shell::start(), tempfile::tempdir().unwrap());
+    // Add a rule for Falco's `cloudtrail` plugin, which Tiercel doesn't support.
+    let (mut shell, dir) = (Shell::start(), tempfile::tempdir().unwrap());
     let rules = "- required_plugin_versions: [{name: cloudtrail, version: 0.8.0}]\n\
         - {rule: Trail, desc: d, condition: ct.name = x, output: x, priority: NOTICE, source: aws_cloudtrail}\n";
-    fs::write(folder.path().join("more.yaml"), rules).unwrap();
+    fs::write(dir.path().join("more.yaml"), rules).unwrap();
 
-    // Besides the unsupported plugin, the configuration has a misspelt key, a static field that is
-    // appended to each alert, and snapshots of the metrics.
-    let more = "plugins: [{name: cloudtrail, library_path: libcloudtrail.so}]\nload_plugins: [cloudtrail]\njsn_output: true\n\
+    // The configuration also has a misspelled key, a static field appended to each alert, and
+    // metrics snapshots.
+    let extra_config = "plugins: [{name: cloudtrail, library_path: libcloudtrail.so}]\nload_plugins: [cloudtrail]\njsn_output: true\n\
         static_fields: {cluster: shop}\nappend_output: [{extra_output: in %static.cluster}]\n\
         metrics: {enabled: true, interval: 200ms, output_rule: true, output_file: metrics.jsonl}";
-    let agent = start_falco(folder, shell.process.id(), more, &[]);
+    let agent = start_falco(dir, shell.process.id(), extra_config, &[]);
 
-    // The rule for system calls still works, and its alert has the static field. The alert about
-    // the plugin counts the one rule that is disabled.
+    // The syscall rule still fires and includes the static field. The plugin alert reports one
+    // disabled rule.
     shell.run("cat /etc/shadow >/dev/null");
     let alert = agent.nth_alert("Shadow read", 1);
     assert!(
@@ -367,7 +368,7 @@ fn unsupported_plugin_disables_only_its_rules_and_further_keys_are_in_force() {
         1
     );
 
-    // Snapshots arrive repeatedly as alerts, and in their file.
+    // Snapshots are emitted periodically, both as alerts and to the file.
     agent.nth_alert("Falco internal: metrics snapshot", 2);
     agent.wait("the file has a snapshot", || {
         agent.read("metrics.jsonl").contains("output_fields")

@@ -1,15 +1,15 @@
-//! Users and files are those of the host and of each container, wherever the agent runs.
+//! Users and files are resolved against the host or their own container, wherever the agent runs.
 
 use super::rules::rule;
 use super::*;
 
-/// A long metadata timeout, so that even on a busy machine, events wait for their user names.
+/// A metadata timeout long enough for username lookups to finish even on a busy machine.
 const WAIT_FOR_NAMES: &str = "containers: {metadata_timeout: 10s}";
 
-/// Returns a directory with rules that print names.
-fn with_rules() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    fs::create_dir(folder.path().join("rules.d")).unwrap();
+/// Returns a directory with rules that print user and group names.
+fn dir_with_rules() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("rules.d")).unwrap();
     let rules = [
         rule(
             "Names",
@@ -22,28 +22,25 @@ fn with_rules() -> tempfile::TempDir {
             "<%evt.arg.uid %evt.arg.euid >",
         ),
     ];
-    fs::write(folder.path().join("rules.d/names.yaml"), rules.concat()).unwrap();
-    folder
+    fs::write(dir.path().join("rules.d/names.yaml"), rules.concat()).unwrap();
+    dir
 }
 
-/// Waits for the alert of `rule` with this number (the first is 1), and asserts that its output
-/// contains `expected`.
+/// Waits for alert `number` (1-based) from `rule`, and asserts that its output contains `expected`.
 #[track_caller]
 fn check_alert(agent: &Agent, rule: &str, number: usize, expected: &str) {
     let alert = agent.nth_alert(rule, number);
     assert!(
         alert["output"].as_str().unwrap().contains(expected),
-        "{:?}: no {expected} in {alert}",
-        agent.place
+        "{:?}: expected {expected} in {alert}",
+        agent.deployment
     );
 }
 
-/// The shell script `DIRECTORY_SERVICE` imitates LDAP with libnss-extrausers: it adds two users and
-/// a group that are not in `/etc/passwd` and `/etc/group`. `MORE_MOUNTS` makes them visible if the
-/// agent runs in a pod. `check_alert` waits for the n-th alert of a rule, and asserts that its
-/// output contains a text.
+/// Simulates LDAP with libnss-extrausers, which supplies two users and a group that aren't in
+/// `/etc/passwd` or `/etc/group`. `MORE_MOUNTS` exposes them to an agent running in a pod.
 #[test]
-fn users_of_the_name_service_are_named_in_their_first_event() {
+fn nss_users_are_resolved_on_first_event() {
     const DIRECTORY_SERVICE: &str = r"
         printf 'passwd: files extrausers\ngroup: files extrausers\n' >nsswitch.conf
         mkdir users
@@ -56,11 +53,11 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
     if !Path::new("/var/lib/extrausers").exists() {
         return tiercel_skip::skip("needs libnss-extrausers");
     }
-    for place in places() {
+    for deployment in deployments() {
         let mut shell = Shell::start();
         let agent = Agent::launch(
-            place,
-            with_rules(),
+            deployment,
+            dir_with_rules(),
             shell.process.id(),
             WAIT_FOR_NAMES,
             DIRECTORY_SERVICE,
@@ -71,20 +68,18 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
             ))
         };
 
-        // The rule `Names` prints `<USER GROUP HOME>`. The rule `Argument` prints the target user
-        // of a setuid call.
         run_as(61_234, 61_235);
         check_alert(&agent, "Names", 1, "<alice.ldap domain users /home/alice>");
         check_alert(&agent, "Argument", 1, " alice.ldap >");
         run_as(3_000_000_001, 0);
         check_alert(&agent, "Names", 2, "<bob_example_org root /b>");
 
-        // The directory service does not know this user, so the name is printed as `<NA>`.
+        // This user isn't in the directory service.
         run_as(61_236, 0);
         check_alert(&agent, "Names", 3, "<<NA> root");
-        if place == Place::Host {
-            // A named pipe without a writer makes the directory service hang. The event of a new
-            // user waits in vain for its name, so the later event of the cached user overtakes it.
+        if deployment == Deployment::Host {
+            // A FIFO with no writer makes the directory service hang. The new user's event waits
+            // until its lookup times out, so the cached user's later event overtakes it.
             fs::remove_file(agent.path("users/passwd")).unwrap();
             nix::unistd::mkfifo(&agent.path("users/passwd"), nix::sys::stat::Mode::S_IRWXU)
                 .unwrap();
@@ -97,7 +92,7 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
     }
 }
 
-/// Returns how many lookups in the name service have ended with this result.
+/// Returns the number of name service lookups with the given result.
 fn count_lookups(agent: &Agent, result: &str) -> u64 {
     agent.metric(&format!(
         "tiercel_agent_name_lookups_total{{result=\"{result}\"}}"
@@ -110,22 +105,21 @@ fn ids_in_failed_calls_are_not_looked_up() {
         return;
     }
     let mut shell = Shell::start();
-    let agent = Agent::start_in(with_rules(), shell.process.id(), WAIT_FOR_NAMES);
+    let agent = Agent::start_in(dir_with_rules(), shell.process.id(), WAIT_FOR_NAMES);
     // In the Helm chart's container, the agent runs the host's `getent` through `/proc/1/root`. The
     // kernel denies that access if init has more capabilities than the agent.
-    let has_getent = agent.place != Place::Chart || Path::new("/proc/1/root/bin/getent").exists();
+    let has_getent =
+        agent.deployment != Deployment::Chart || Path::new("/proc/1/root/bin/getent").exists();
 
-    // Without `getent`, the lookup of an unknown user fails.
+    // Without `getent`, looking up an unknown user fails.
     let (expected_result, wrong_result) = if has_getent {
         ("unknown", "failed")
     } else {
         ("failed", "unknown")
     };
 
-    // Runs the commands, and then a program that causes alert `number` of the rule `Names`. The
-    // program runs as a new unknown user, 61231 or 61232, which costs one lookup. Returns the
-    // number of lookups so far. Lookups are answered in their order, so all earlier ones are
-    // counted when that alert arrives.
+    // Run `commands`, then trigger an alert as a new unknown user, which costs one lookup. Lookups
+    // complete in order, so all earlier lookups have been counted when that alert arrives.
     let mut lookups_after = |commands: &str, number| {
         shell.run(&format!(
             "{commands}; setpriv --reuid 6123{number} /bin/true names"
@@ -134,14 +128,13 @@ fn ids_in_failed_calls_are_not_looked_up() {
         assert_eq!(
             count_lookups(&agent, wrong_result),
             0,
-            "lookups with the result `{wrong_result}`"
+            "unexpected `{wrong_result}` lookups"
         );
         count_lookups(&agent, expected_result)
     };
 
-    // The first call runs no command (`:`), and only takes the count. In the second call, an
-    // unprivileged process fails to switch to 100 different users. That causes 100 alerts of the
-    // rule `Argument`, which matches every setuid call, but must not cause 100 lookups.
+    // An unprivileged process tries and fails to switch to 100 different users. This triggers 100
+    // alerts, but must not trigger 100 lookups.
     let before = lookups_after(":", 1);
     let after = lookups_after(
         "setpriv --reuid 1 perl -MPOSIX -e 'setuid($_) for 70001..70100'",
@@ -150,25 +143,25 @@ fn ids_in_failed_calls_are_not_looked_up() {
     agent.nth_alert("Argument", 100);
     assert!(
         (1..100).contains(&(after - before)),
-        "{before} lookups, then {after}"
+        "lookup count went from {before} to {after}"
     );
 }
 
 #[test]
-fn seccomp_filter_permits_reading_the_type_of_a_socket() {
+fn seccomp_filter_allows_reading_socket_type() {
     if !can_capture() {
         return;
     }
-    let (mut shell, folder) = (Shell::start(), with_rules());
+    let (mut shell, dir) = (Shell::start(), dir_with_rules());
     let types = rule(
         "Types",
         "evt.type = openat and fd.name = /dev/full",
         "<%fd.types[5]>",
     );
-    fs::write(folder.path().join("rules.d/types.yaml"), types).unwrap();
-    let agent = Agent::start_in(folder, shell.process.id(), "");
+    fs::write(dir.path().join("rules.d/types.yaml"), types).unwrap();
+    let agent = Agent::start_in(dir, shell.process.id(), "");
     assert_eq!(agent.metric("tiercel_agent_seccomp_active"), 1);
-    // This process keeps its descriptors open until the standard input of the shell is closed.
+    // This process keeps its file descriptors open until the shell's stdin is closed.
     writeln!(
         shell.process.stdin.as_mut().unwrap(),
         "bash -c 'exec 5<>/dev/udp/127.0.0.1/9 6</dev/full; read'"
@@ -178,37 +171,34 @@ fn seccomp_filter_permits_reading_the_type_of_a_socket() {
 }
 
 /// The agent runs in a container with its own users and PIDs, and monitors a shell on the host.
-/// `check_alert` waits for the n-th alert of a rule, and asserts that its output contains a text.
 #[test]
-fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
+fn agent_in_pod_resolves_host_users_files_and_processes() {
     if !can_capture() {
         return;
     }
     let mut shell = Shell::start();
 
-    // These commands replace the host's `/etc/shadow`, as the agent sees it, with an empty file
-    // that has the hard link `link`.
+    // Replace the agent's view of the host's `/etc/shadow` with an empty, hard-linked file.
     let shadow = "touch shadow; ln shadow link; mount --bind shadow /etc/shadow";
     let agent = Agent::launch(
-        Place::Pod,
-        with_rules(),
+        Deployment::Pod,
+        dir_with_rules(),
         shell.process.id(),
         NO_SETTINGS,
         shadow,
     );
 
-    // The rule `Names` matches `/bin/true names` and prints `<USER GROUP HOME>`. On the host, user
-    // 1 is `daemon` with the home directory `/usr/sbin`.
+    // On the host, UID 1 is `daemon`, whose home directory is `/usr/sbin`.
     shell.run("setpriv --reuid 1 --regid 1 --clear-groups /bin/true names");
     check_alert(&agent, "Names", 1, "<daemon daemon /usr/sbin>");
 
-    // A hard link to the host's `/etc/shadow` is recognised, and the reader's ancestors are known:
-    // the shell, and this test program, whose name starts with `daemon-`.
+    // The agent recognizes a hard link to the host's `/etc/shadow` and resolves the reader's
+    // ancestors: the shell and this test binary, whose name starts with `daemon-`.
     shell.run(&format!("cat {}", agent.path("link").display()));
     check_alert(&agent, "Shadow read", 1, "file=/etc/shadow user=root");
     check_alert(&agent, "Shadow read", 1, "parent=sh gparent=daemon-");
 
-    // The agent's own reads of the host's files cause no alert.
+    // The agent's own reads of host files don't trigger alerts.
     assert!(
         agent
             .alerts()
@@ -216,7 +206,7 @@ fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
             .all(|alert| alert["output_fields"]["proc.pid"] != agent.pid().as_raw())
     );
 
-    // An access to the agent's memory is reported with the user of the host.
+    // Access to the agent's memory is attributed to the host user.
     shell.run(&format!("true </proc/{}/mem", agent.pid()));
     check_alert(
         &agent,
@@ -226,12 +216,12 @@ fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
     );
 }
 
-/// The agent recognises a file that a rule names by its inode, whichever path leads to it. In an
-/// overlay with `xino=off`, files of different layers can have the same inode number. `OVERLAY`
-/// builds such an overlay from two fresh tmpfs, which both count their inodes from the start, so
-/// one of the 40 new upper files gets the number of the lower file `secret`.
+/// Files named in rules are matched by inode, regardless of the path used to reach them. In an
+/// overlay with `xino=off`, files in different layers can share an inode number. Here both layers
+/// are fresh tmpfs mounts that number their inodes from scratch, so one of the 40 new upper files
+/// collides with `secret` in the lower layer.
 #[test]
-fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
+fn inode_collision_across_overlay_layers_does_not_match() {
     const OVERLAY: &str = "
         mkdir lower upper merged bound
         mount -t tmpfs none lower
@@ -241,8 +231,8 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
         mount -t overlay none -o lowerdir=lower,upperdir=upper/files,workdir=upper/work,xino=off merged";
     const WRITES_AND_READS: &str = r#"
         touch renamed $(seq -f merged/new%g 40)
-        twin=$(find merged/new* -inum $(stat -c %i merged/secret))
-        ln "$twin" merged/link
+        collision=$(find merged/new* -inum $(stat -c %i merged/secret))
+        ln "$collision" merged/link
         cat merged/link
         unshare --mount sh -c "mount --bind merged bound; cat bound/secret"
         mount --bind merged/secret renamed
@@ -252,38 +242,37 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
         return;
     }
 
-    // The rule names `secret`, and prints `<` and the path as the program gave it. The script
-    // `WRITES_AND_READS` finds the upper file with the same inode number, and reads it as `link`.
-    // It then reads the real secret in three ways, and waits for the last alert.
-    let folder = with_rules();
-    let shown = folder.path().display().to_string();
-    let condition = format!("evt.type = openat and fd.name = {shown}/merged/secret");
+    // The script reads the colliding upper file through `link`, then reads the real secret in three
+    // ways and waits for the last alert.
+    let dir = dir_with_rules();
+    let dir_path = dir.path().display().to_string();
+    let condition = format!("evt.type = openat and fd.name = {dir_path}/merged/secret");
     fs::write(
-        folder.path().join("rules.d/secret.yaml"),
+        dir.path().join("rules.d/secret.yaml"),
         rule("Secret", &condition, "<%fd.nameraw >"),
     )
     .unwrap();
     let mut shell = Shell::start();
     let agent = Agent::launch(
-        Place::Host,
-        folder,
+        Deployment::Host,
+        dir,
         shell.process.id(),
         NO_SETTINGS,
         OVERLAY,
     );
     shell.run(&format!(
-        "nsenter --mount --target {} sh -ec 'cd {shown}{WRITES_AND_READS}'",
+        "nsenter --mount --target {} sh -ec 'cd {dir_path}{WRITES_AND_READS}'",
         agent.pid()
     ));
 
-    // The first three alerts are for the real secret, so `link` has caused none.
+    // The first three alerts are for the real secret, so `link` didn't trigger one.
     for (number, name) in (1..).zip(["<bound/secret", "<renamed", "<merged/secret"]) {
         check_alert(&agent, "Secret", number, name);
     }
 }
 
-/// Starts a container with a shell that reads commands from the named pipe `commands`, open as
-/// descriptor 3.
+/// Starts a container whose shell reads from the `commands` FIFO. Write to file descriptor 3 to run
+/// commands in it.
 pub(crate) const START_CONTAINER: &str = r#"
     mkdir -p rootfs/bin rootfs/etc
     cp "$(command -v busybox)" rootfs/bin
@@ -300,31 +289,27 @@ pub(crate) const START_CONTAINER: &str = r#"
     exec 3>commands"#;
 
 #[test]
-fn accounts_that_a_container_adds_or_renames_are_named() {
+fn resolves_accounts_added_or_renamed_in_container() {
     if ["runc", "busybox", "jq"]
         .iter()
         .any(|program| Command::new(program).arg("--help").output().is_err())
     {
         return tiercel_skip::skip("needs runc, busybox and jq");
     }
-    for place in places() {
-        // No container runtime answers the agent here, so events must not wait for metadata. The
-        // script `START_CONTAINER` starts a container whose only user and group is `root`.
+    for deployment in deployments() {
+        // There is no container runtime to query, so events must not wait for metadata.
         let mut shell = Shell::start();
         let agent = Agent::launch(
-            place,
-            with_rules(),
+            deployment,
+            dir_with_rules(),
             shell.process.id(),
             "containers: {metadata_timeout: 0s}",
             NO_COMMANDS,
         );
         shell.run(&format!("cd {}{START_CONTAINER}", agent.path("").display()));
 
-        // Each step has a command that changes the container's accounts (`:` changes nothing), the
-        // user who then runs a program, and the `<USER GROUP HOME>` in the alert of the rule
-        // `Names`. `<NA>` is a group without a name. Descriptor 3 leads to the container's shell.
-        // The agent reads the accounts again once they are a second old, so the last step sleeps
-        // until the old name of the renamed user has expired.
+        // The container starts with `root` as its only user and group. The agent caches accounts
+        // for one second, so the last step sleeps until the renamed user's old name expires.
         let steps = [
             (":", "root", "<root root />"),
             (
@@ -355,52 +340,52 @@ fn accounts_that_a_container_adds_or_renames_are_named() {
             check_alert(&agent, "Names", number, expected);
         }
 
-        // The rule `Argument` reports the setuid calls of `su`. Their argument has the name from
-        // the container too: user 1 is `app` there, but `daemon` on the host.
+        // The argument to `su`'s setuid call is resolved in the container, too: UID 1 is `app`
+        // there, but `daemon` on the host.
         assert!(
             agent
-                .alerts_of("Argument")
+                .alerts_for("Argument")
                 .iter()
                 .any(|alert| alert["output_fields"]["evt.arg.uid"] == "app")
         );
 
-        // Closing its input ends the container.
+        // The container exits when its stdin is closed.
         shell.run("exec 3>&-; wait");
     }
 }
 
-/// The agent looks up the names of users in worker processes, which are children of its child
-/// `tiercel-helper`. A lookup must still succeed after these workers were killed.
+/// Usernames are looked up in worker processes spawned by `tiercel-helper`. Lookups must keep
+/// working after the workers are killed.
 #[test]
-fn killed_helpers_are_replaced() {
+fn killed_workers_are_replaced() {
     if !can_capture() {
         return;
     }
     let mut shell = Shell::start();
     let agent = Agent::launch(
-        Place::Host,
-        with_rules(),
+        Deployment::Host,
+        dir_with_rules(),
         shell.process.id(),
         WAIT_FOR_NAMES,
         NO_COMMANDS,
     );
 
-    // Run a program as a user that does not exist. The rule `Names` reports that program, and needs
-    // the name of the user. At its start, the agent also looks up the users of other tests'
-    // processes. Lookups are answered in their order, so those are counted when the alert arrives.
+    // Trigger a lookup for a nonexistent user. At startup, the agent also looks up the users
+    // running other tests' processes. Lookups complete in order, so they have all been counted when
+    // the alert arrives.
     shell.run("setpriv --reuid 61241 /bin/true names");
     agent.nth_alert("Names", 1);
     let unknown_before = count_lookups(&agent, "unknown");
 
-    // Kill the workers, and do the same with another user.
+    // Kill the workers and repeat with another user.
     let workers = format!("$(pgrep -P $(pgrep -P {} tiercel-helper))", agent.pid());
     shell.run(&format!(
         "kill -KILL {workers}; setpriv --reuid 61242 /bin/true names"
     ));
     agent.nth_alert("Names", 2);
 
-    // The result `unknown` is the right answer, so a new worker has done the lookup. Without a
-    // worker, the lookup would have failed or timed out.
+    // An `unknown` result shows that a new worker handled the lookup. Without a worker, it would
+    // have failed or timed out.
     assert_eq!(count_lookups(&agent, "failed"), 0);
     assert_eq!(count_lookups(&agent, "unknown"), unknown_before + 1);
     assert!(
@@ -411,28 +396,26 @@ fn killed_helpers_are_replaced() {
 }
 
 #[test]
-fn script_is_known_behind_links() {
+fn script_path_is_resolved_through_symlinks() {
     if !can_capture() {
         return;
     }
-    let (mut shell, folder) = (Shell::start(), with_rules());
+    let (mut shell, dir) = (Shell::start(), dir_with_rules());
     let rule = rule(
         "Script",
         "evt.type = execve and proc.script exists",
         "<%proc.script>",
     );
-    fs::write(folder.path().join("rules.d/script.yaml"), rule).unwrap();
+    fs::write(dir.path().join("rules.d/script.yaml"), rule).unwrap();
     let agent = Agent::launch(
-        Place::Host,
-        folder,
+        Deployment::Host,
+        dir,
         shell.process.id(),
         NO_SETTINGS,
         NO_COMMANDS,
     );
 
-    // The script is `real/s`, and `link` points to `real`. However the script is started, the alert
-    // has its real path. `check_alert` waits for the alert with this number, and looks for the path
-    // in its output.
+    // The alert reports the script's real path no matter how the script is invoked.
     let directory = agent.path("real").display().to_string();
     shell.run(&format!(
         "mkdir {directory}; cd {directory}; ln -s real ../link; echo '#!/bin/sh' >s; chmod +x s"

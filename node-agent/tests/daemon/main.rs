@@ -1,9 +1,9 @@
-//! Tests of the daemon: start, status, reload and shutdown. They need root for the BPF programs,
-//! and are skipped otherwise. Each agent monitors only processes that the test started.
+//! Daemon tests: startup, status, reload and shutdown. They need root to load BPF programs and are
+//! skipped without it. Each agent monitors only the processes its test started.
 
 #![expect(
     clippy::unwrap_used,
-    reason = "a test stops at the first failure, and reports that it is skipped"
+    reason = "tests should panic on the first failure"
 )]
 
 mod containers;
@@ -32,7 +32,7 @@ use tiercel_certs::{Ca, Request, Validity};
 use tiercel_ports::free_address;
 use tiercel_tls::Role;
 
-/// The rule of these tests.
+/// The rule that every test agent loads.
 const SHADOW_RULE: &str = r#"
 - rule: Shadow read
   desc: test
@@ -42,13 +42,10 @@ const SHADOW_RULE: &str = r#"
   tags: [host, T1003.008]
 "#;
 
-/// For [`Agent::launch`]: no further lines in `agent.yaml`.
 const NO_SETTINGS: &str = "";
-/// For [`Agent::launch`]: no shell commands before the agent.
 const NO_COMMANDS: &str = "";
 
-/// Returns the time limit for a condition, which is long enough for a loaded machine. On emulated
-/// machines, it is multiplied by a slowdown factor.
+/// Returns a timeout long enough for a busy machine, scaled up under emulation.
 fn timeout() -> Duration {
     Duration::from_secs(
         30 * std::env::var("TIERCEL_TEST_SLOWDOWN").map_or(1, |factor| factor.parse().unwrap()),
@@ -57,20 +54,20 @@ fn timeout() -> Duration {
 
 /// Where an agent runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Deployment {
     Host,
-    /// In a container with the mounts of Falco's DaemonSet.
+    /// In a container with the same mounts as Falco's DaemonSet.
     Pod,
-    /// In a container of our Helm chart, which the script in `TIERCEL_TEST_AGENT` starts.
+    /// In our Helm chart's container, started by the `TIERCEL_TEST_AGENT` script.
     Chart,
 }
 
-/// An agent that is killed when this is dropped.
+/// An agent process that is killed on drop.
 struct Agent {
     process: Child,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     port: u16,
-    place: Place,
+    deployment: Deployment,
 }
 
 impl Drop for Agent {
@@ -89,50 +86,55 @@ impl Agent {
         Self::start_in(tempfile::tempdir().unwrap(), process_tree, "")
     }
 
-    /// Starts an agent with additional configuration, in a directory that may contain files.
-    fn start_in(folder: tempfile::TempDir, process_tree: u32, more: &str) -> Self {
-        let agent = Self::launch(places()[0], folder, process_tree, more, NO_COMMANDS);
+    /// Starts an agent with extra configuration in an existing directory.
+    fn start_in(dir: tempfile::TempDir, process_tree: u32, extra_config: &str) -> Self {
+        let agent = Self::launch(
+            deployments()[0],
+            dir,
+            process_tree,
+            extra_config,
+            NO_COMMANDS,
+        );
         agent.wait("the agent is ready", || {
             agent.get("/readyz").starts_with("HTTP/1.1 200")
         });
         agent
     }
 
-    /// Starts an agent that monitors `process_tree`, and returns when it captures events. `more`
-    /// has further lines for `agent.yaml`. The shell `commands` run before the agent, in its
-    /// directory and in its new mount namespace.
+    /// Starts an agent that monitors `process_tree` and waits until it is capturing. `extra_config`
+    /// is appended to `agent.yaml`. The shell `commands` run first, in the agent's directory and
+    /// mount namespace.
     fn launch(
-        place: Place,
-        folder: tempfile::TempDir,
+        deployment: Deployment,
+        dir: tempfile::TempDir,
         process_tree: u32,
-        more: &str,
+        extra_config: &str,
         commands: &str,
     ) -> Self {
         let port = free_address().unwrap().port();
-        fs::create_dir_all(folder.path().join("rules.d")).unwrap();
-        fs::write(folder.path().join("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
-        let shown = folder.path().display();
+        fs::create_dir_all(dir.path().join("rules.d")).unwrap();
+        fs::write(dir.path().join("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
+        let root = dir.path().display();
         let config = format!(
-            "rules: {{builtin: false, files: [{shown}/rules.d]}}\n\
+            "rules: {{builtin: false, files: [{root}/rules.d]}}\n\
              capture: {{ring_buffer_size: 1MiB, scope: {{process_tree: {process_tree}}}}}\n\
-             outputs: {{file: {{enabled: true, path: {shown}/alerts.jsonl}}}}\n\
+             outputs: {{file: {{enabled: true, path: {root}/alerts.jsonl}}}}\n\
              webserver: {{listen: 127.0.0.1:{port}}}\n\
-             {more}"
+             {extra_config}"
         );
-        fs::write(folder.path().join("agent.yaml"), config).unwrap();
-        let log = fs::File::create(folder.path().join("agent.log")).unwrap();
+        fs::write(dir.path().join("agent.yaml"), config).unwrap();
+        let log = fs::File::create(dir.path().join("agent.log")).unwrap();
 
-        // `container` has the shell commands that start the agent in a container, if `place` needs
-        // one. They get the agent's command line in `$@`. For the Helm chart, the script in
-        // `TIERCEL_TEST_AGENT` takes the place of the agent's program.
-        let (namespaces, container) = match place {
-            Place::Host => ("--mount", ""),
-            Place::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
-            Place::Chart => ("--mount", r#"shift; set -- "$TIERCEL_TEST_AGENT" "$@""#),
+        // The container setup script receives the agent's command line in `$@`. For the Helm chart,
+        // it swaps the agent binary for the `TIERCEL_TEST_AGENT` script.
+        let (namespaces, container) = match deployment {
+            Deployment::Host => ("--mount", ""),
+            Deployment::Pod => ("--mount --pid --kill-child", include_str!("pod.sh")),
+            Deployment::Chart => ("--mount", r#"shift; set -- "$TIERCEL_TEST_AGENT" "$@""#),
         };
 
-        // Within the new namespaces, a shell runs `commands` and `container`, and then executes its
-        // arguments, which are the agent's command line. The second `sh` is only the shell's `$0`.
+        // Run the setup scripts in the new namespaces, then exec the agent. The second `sh` is just
+        // `$0`.
         let process = Command::new("unshare")
             .args(namespaces.split(' '))
             .args([
@@ -145,28 +147,28 @@ impl Agent {
                 env!("CARGO_BIN_EXE_tiercel-agent"),
                 "run",
                 "--config",
-                &format!("{shown}/agent.yaml"),
+                &format!("{root}/agent.yaml"),
             ])
-            .current_dir(&folder)
+            .current_dir(&dir)
             .env_remove("RUST_LOG")
-            .stdout(fs::File::create(folder.path().join("stdout")).unwrap())
+            .stdout(fs::File::create(dir.path().join("stdout")).unwrap())
             .stderr(log)
             .spawn()
             .unwrap();
         let agent = Self {
             process,
-            folder,
+            dir,
             port,
-            place,
+            deployment,
         };
         agent.wait("the agent has started", || {
-            agent.read("agent.log").contains("agent has started")
+            agent.read("agent.log").contains("agent started")
         });
         agent
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     fn alerts(&self) -> Vec<Value> {
@@ -176,11 +178,11 @@ impl Agent {
             .split_inclusive('\n')
             .filter(|line| line.ends_with('\n'));
         lines
-            .map(|line| serde_json::from_str(line).expect("every line is whole JSON"))
+            .map(|line| serde_json::from_str(line).expect("every line should be valid JSON"))
             .collect()
     }
 
-    fn alerts_of(&self, rule: &str) -> Vec<Value> {
+    fn alerts_for(&self, rule: &str) -> Vec<Value> {
         self.alerts()
             .into_iter()
             .filter(|alert| alert["rule"] == rule)
@@ -188,18 +190,18 @@ impl Agent {
     }
 
     fn get(&self, path: &str) -> String {
-        let mut answer = String::new();
+        let mut response = String::new();
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else {
-            return answer;
+            return response;
         };
         let request =
             format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         if stream.write_all(request.as_bytes()).is_ok()
-            && stream.read_to_string(&mut answer).is_err()
+            && stream.read_to_string(&mut response).is_err()
         {
-            answer.clear();
+            response.clear();
         }
-        answer
+        response
     }
 
     /// Returns the value of a metric without labels, or 0 if it is missing.
@@ -212,26 +214,26 @@ impl Agent {
     }
 
     #[track_caller]
-    fn wait(&self, what: &str, condition: impl Fn() -> bool) {
+    fn wait(&self, description: &str, condition: impl Fn() -> bool) {
         let deadline = Instant::now() + timeout();
         while !condition() {
             let log = || fs::read_to_string(self.path("agent.log")).unwrap_or_default();
             assert!(
                 Instant::now() < deadline,
-                "timeout: {what}; log of the agent:\n{}",
+                "timed out waiting for: {description}; agent log:\n{}",
                 log()
             );
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Waits until a rule has this number of alerts, and returns the last one of them.
+    /// Waits for a rule's nth alert, counting from 1, and returns it.
     #[track_caller]
     fn nth_alert(&self, rule: &str, number: usize) -> Value {
         self.wait(&format!("alert {number} of `{rule}`"), || {
-            self.alerts_of(rule).len() >= number
+            self.alerts_for(rule).len() >= number
         });
-        self.alerts_of(rule).swap_remove(number - 1)
+        self.alerts_for(rule).swap_remove(number - 1)
     }
 
     fn read(&self, name: &str) -> String {
@@ -239,15 +241,15 @@ impl Agent {
     }
 
     fn pid(&self) -> nix::unistd::Pid {
-        let started = pid_of(&self.process);
-        if self.place == Place::Host {
-            return started;
+        let launcher_pid = child_pid(&self.process);
+        if self.deployment == Deployment::Host {
+            return launcher_pid;
         }
         let mut processes = procfs::process::all_processes()
             .unwrap()
             .filter_map(|process| process.ok()?.stat().ok());
-        let child = processes.find(|process| process.ppid == started.as_raw());
-        child.map_or(started, |child| nix::unistd::Pid::from_raw(child.pid))
+        let child = processes.find(|process| process.ppid == launcher_pid.as_raw());
+        child.map_or(launcher_pid, |child| nix::unistd::Pid::from_raw(child.pid))
     }
 
     fn signal(&self, signal: nix::sys::signal::Signal) {
@@ -258,12 +260,12 @@ impl Agent {
     fn stop(mut self) -> (std::process::ExitStatus, tempfile::TempDir) {
         self.signal(nix::sys::signal::Signal::SIGTERM);
         let status = self.process.wait().unwrap();
-        let folder = std::mem::replace(&mut self.folder, tempfile::tempdir().unwrap());
-        (status, folder)
+        let dir = std::mem::replace(&mut self.dir, tempfile::tempdir().unwrap());
+        (status, dir)
     }
 }
 
-/// A shell, which is the root of the monitored process tree.
+/// The shell at the root of the monitored process tree.
 struct Shell {
     process: Child,
 }
@@ -278,7 +280,7 @@ impl Shell {
         Self { process }
     }
 
-    /// Runs commands and waits until they have finished.
+    /// Runs commands and waits for them to finish.
     fn run(&mut self, commands: &str) {
         let input = self.process.stdin.as_mut().unwrap();
         writeln!(input, "{commands}\necho done").unwrap();
@@ -303,15 +305,15 @@ fn agent_command(arguments: &[&str]) -> Command {
     command
 }
 
-fn pid_of(process: &Child) -> nix::unistd::Pid {
+fn child_pid(process: &Child) -> nix::unistd::Pid {
     nix::unistd::Pid::from_raw(process.id().try_into().unwrap())
 }
 
-/// Creates a CA and a certificate of the agent. Returns their configuration.
-fn issue_identity(folder: &Path) -> String {
+/// Creates a CA and an agent certificate, and returns the matching `tls` setting.
+fn issue_identity(dir: &Path) -> String {
     let now = SystemTime::now();
     let authority = Ca::create("test", Validity::days(now, 1)).unwrap();
-    let ca = authority.save(folder).unwrap();
+    let ca = authority.save(dir).unwrap();
     let request = Request {
         role: Role::Agent,
         name: "web-1".to_owned(),
@@ -322,7 +324,7 @@ fn issue_identity(folder: &Path) -> String {
     let pair = authority
         .issue(&request)
         .unwrap()
-        .save(folder, Role::Agent, "web-1")
+        .save(dir, Role::Agent, "web-1")
         .unwrap();
     let (ca, certificate, key) = (
         ca.certificate.display(),
@@ -332,26 +334,25 @@ fn issue_identity(folder: &Path) -> String {
     format!("tls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}")
 }
 
-/// Returns the places that a test runs in; none if it is skipped.
-fn places() -> Vec<Place> {
+/// Returns the deployments to test, or none if the test is skipped.
+fn deployments() -> Vec<Deployment> {
     match std::env::var_os("TIERCEL_TEST_AGENT") {
         _ if !can_capture() => Vec::new(),
-        Some(_) => vec![Place::Chart],
-        None => vec![Place::Host, Place::Pod],
+        Some(_) => vec![Deployment::Chart],
+        None => vec![Deployment::Host, Deployment::Pod],
     }
 }
 
-/// Returns whether BPF programs can be loaded. Otherwise prints that the test is skipped.
+/// Returns whether BPF programs can be loaded, and reports the test as skipped if not.
 fn can_capture() -> bool {
-    let able = nix::unistd::geteuid().is_root() && Path::new("/sys/kernel/btf/vmlinux").exists();
-    if !able {
+    let is_supported =
+        nix::unistd::geteuid().is_root() && Path::new("/sys/kernel/btf/vmlinux").exists();
+    if !is_supported {
         tiercel_skip::skip("needs root and a kernel with BTF");
     }
-    able
+    is_supported
 }
 
-/// This test starts a shell, which runs `cat /etc/shadow`. That triggers the only rule of the
-/// agent, `Shadow read`, which has the priority `WARNING` and the tags `host` and `T1003.008`.
 #[test]
 fn alert_contains_the_process_and_its_ancestors() {
     if !can_capture() {
@@ -361,9 +362,9 @@ fn alert_contains_the_process_and_its_ancestors() {
     let agent = Agent::start(shell.process.id());
     shell.run("cat /etc/shadow >/dev/null");
     agent.wait("the alert is written", || {
-        !agent.alerts_of("Shadow read").is_empty()
+        !agent.alerts_for("Shadow read").is_empty()
     });
-    let alert = &agent.alerts_of("Shadow read")[0];
+    let alert = &agent.alerts_for("Shadow read")[0];
     let fields = &alert["output_fields"];
     assert_eq!(fields["user.name"], "root");
     assert_eq!(fields["proc.name"], "cat");
@@ -377,8 +378,7 @@ fn alert_contains_the_process_and_its_ancestors() {
     assert_eq!(alert["priority"], "Warning");
     assert_eq!(alert["source"], "syscall");
 
-    // Each received event is evaluated, or belongs to a process that is not monitored, or only
-    // updates the agent's state.
+    // Every received event is either evaluated, out of scope or state-only.
     agent.wait("the counters add up", || {
         let received = agent.metric("tiercel_agent_events_received_total");
         let evaluated = agent.metric("tiercel_agent_events_evaluated_total");
@@ -387,11 +387,11 @@ fn alert_contains_the_process_and_its_ancestors() {
         evaluated > 0 && received == evaluated + not_evaluated
     });
 
-    // Falco's metric counts the one match. It has the priority as a number, and a label per tag.
+    // Falco's metric uses a numeric priority and one label per tag.
     let metrics = agent.get("/metrics");
     assert!(metrics.contains("falcosecurity_falco_rules_matches_total{rule_name=\"Shadow read\",priority=\"4\",source=\"syscall\",tag_T1003_008=\"true\",tag_host=\"true\"} 1"), "{metrics}");
 
-    let (status, _folder) = agent.stop();
+    let (status, _dir) = agent.stop();
     assert_eq!(status.code(), Some(0));
 }
 
@@ -402,22 +402,22 @@ fn agent_is_not_dumpable() {
     }
     let shell = Shell::start();
 
-    // These commands prefix the agent's command line, `$@`, so that the agent runs in group 1. For
-    // comparison, `stat` runs in that group too, and saves the group of its own `/proc/PID/mem`.
+    // Run the agent with GID 1. As a control, run `stat` the same way and save the group that owns
+    // its `/proc/PID/mem`.
     let other_group = r#"
         in_group='setpriv --regid 1 --clear-groups'
         $in_group stat -c %g /proc/self/mem >dumpable
         set -- $in_group "$@" "#;
     let agent = Agent::launch(
-        Place::Host,
+        Deployment::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
         NO_SETTINGS,
         other_group,
     );
 
-    // The files in `/proc/PID` belong to the process's group while the process is dumpable, and
-    // otherwise to group 0. So `stat` is dumpable, and the agent is not.
+    // Files in `/proc/PID` are owned by the process's group if it is dumpable, and by GID 0
+    // otherwise.
     assert_eq!(agent.read("dumpable"), "1\n");
     assert_eq!(
         fs::metadata(format!("/proc/{}/mem", agent.pid()))
@@ -427,9 +427,7 @@ fn agent_is_not_dumpable() {
     );
 }
 
-/// The constants are shell commands that run before the agent. The first two hide the real cgroup
-/// behind a tmpfs, with and without a ban on swapping. The third lowers the limit for locked
-/// memory, and prefixes the agent's command line (`$@`) so that the agent cannot raise that limit.
+/// Fakes the cgroup's swap setting by mounting a tmpfs over `/sys/fs/cgroup`.
 #[test]
 fn memory_is_locked_on_machines_with_swap_space() {
     const SWAP_FORBIDDEN: &str =
@@ -442,13 +440,12 @@ fn memory_is_locked_on_machines_with_swap_space() {
     }
     let shell = Shell::start();
 
-    // Starts an agent that sees this much swap space in a fake `/proc/meminfo`, after further shell
-    // commands. Returns whether it has locked its memory, did not need to, or was limited.
+    // Start an agent with a fake `/proc/meminfo` and check whether it locked its memory.
     let lock_state = |swap_kb: u32, commands: &str| {
         let swap = format!("sed 's/^SwapTotal:.*/SwapTotal: {swap_kb} kB/' /proc/meminfo >meminfo");
         let commands = format!("{swap}; mount --bind meminfo /proc/meminfo; {commands}");
         let agent = Agent::launch(
-            Place::Host,
+            Deployment::Host,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
             NO_SETTINGS,
@@ -462,7 +459,7 @@ fn memory_is_locked_on_machines_with_swap_space() {
             .unwrap();
         let has_logged_limit = agent
             .read("agent.log")
-            .contains("RLIMIT_MEMLOCK is limited");
+            .contains("RLIMIT_MEMLOCK is not unlimited");
         match (locked_kb, has_logged_limit) {
             (0, false) => "not needed",
             (0, true) => "limited",
@@ -470,8 +467,7 @@ fn memory_is_locked_on_machines_with_swap_space() {
         }
     };
 
-    // The agent locks its memory only if its cgroup may use swap space, and if it can raise its
-    // limit for locked memory.
+    // The agent locks its memory only if its cgroup can swap and it can raise RLIMIT_MEMLOCK.
     let can_raise_limit = Command::new("sh")
         .args(["-c", "ulimit -l unlimited"])
         .status()
@@ -497,9 +493,9 @@ fn events_before_sigterm_are_evaluated() {
     let mut shell = Shell::start();
     let agent = Agent::start(shell.process.id());
     shell.run("for i in 1 2 3 4 5 6 7 8 9 10; do cat /etc/shadow >/dev/null; done");
-    let (status, folder) = agent.stop();
+    let (status, dir) = agent.stop();
     assert_eq!(status.code(), Some(0));
-    let text = fs::read_to_string(folder.path().join("alerts.jsonl")).unwrap();
+    let text = fs::read_to_string(dir.path().join("alerts.jsonl")).unwrap();
     assert_eq!(
         text.lines()
             .filter(|line| line.contains("\"Shadow read\""))
@@ -517,8 +513,7 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     let mut shell = Shell::start();
     let agent = Agent::start(shell.process.id());
 
-    // The agent starts with the rule `Shadow read`, which reports reads of `/etc/shadow`. A valid
-    // change of its file, here a new name for the rule, takes effect without a signal.
+    // A valid change takes effect without a signal.
     fs::write(
         agent.path("rules.d/shadow.yaml"),
         SHADOW_RULE.replace("Shadow read", "Shadow read, renamed"),
@@ -531,9 +526,9 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     });
     shell.run("cat /etc/shadow >/dev/null");
     agent.wait("the new rule matches", || {
-        !agent.alerts_of("Shadow read, renamed").is_empty()
+        !agent.alerts_for("Shadow read, renamed").is_empty()
     });
-    let alert = &agent.alerts_of("Shadow read, renamed")[0];
+    let alert = &agent.alerts_for("Shadow read, renamed")[0];
     assert_eq!(
         alert["output_fields"]["proc.pname"], "sh",
         "the process table is kept: {alert}"
@@ -547,25 +542,24 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     .unwrap();
     agent.wait("the failure is reported", || {
         !agent
-            .alerts_of("Tiercel internal: rules reload failed")
+            .alerts_for("Tiercel internal: rules reload failed")
             .is_empty()
     });
-    let failure = &agent.alerts_of("Tiercel internal: rules reload failed")[0];
+    let failure = &agent.alerts_for("Tiercel internal: rules reload failed")[0];
     assert_eq!(failure["priority"], "Critical");
     assert_eq!(failure["source"], "internal");
     shell.run("cat /etc/shadow >/dev/null");
     agent.wait("the previous rules are active", || {
-        agent.alerts_of("Shadow read, renamed").len() == 2
+        agent.alerts_for("Shadow read, renamed").len() == 2
     });
 
-    // SIGHUP tries the invalid file again, and logs the keys of the configuration that have
-    // changed. `1MiB` is the size of the ring buffer.
+    // SIGHUP retries the invalid file and logs which configuration keys changed.
     let config = fs::read_to_string(agent.path("agent.yaml")).unwrap();
     fs::write(agent.path("agent.yaml"), config.replace("1MiB", "2MiB")).unwrap();
     agent.signal(nix::sys::signal::Signal::SIGHUP);
     agent.wait("SIGHUP reloads the rules", || {
         agent
-            .alerts_of("Tiercel internal: rules reload failed")
+            .alerts_for("Tiercel internal: rules reload failed")
             .len()
             >= 2
     });
@@ -573,30 +567,28 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     agent.wait("changed keys are logged", || {
         log().contains("changed=\"capture.ring_buffer_size\"")
     });
-    let (status, _folder) = agent.stop();
+    let (status, _dir) = agent.stop();
     assert_eq!(status.code(), Some(0));
 }
 
-/// An attacker can make the kernel kill the agent by giving it a limit of CPU time. The shell
-/// command `STATE` lets the agent keep its state in its working directory, where the next agent
-/// finds it.
+/// An attacker can get the kernel to kill the agent by setting a CPU time limit on it.
 #[test]
-fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
-    const STATE: &str = "export STATE_DIRECTORY=$PWD";
+fn reports_cpu_limit_kill_after_restart() {
+    const PERSIST_STATE: &str = "export STATE_DIRECTORY=$PWD";
     if !can_capture() {
         return;
     }
     let mut shell = Shell::start();
     let mut agent = Agent::launch(
-        Place::Host,
+        Deployment::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
         NO_SETTINGS,
-        STATE,
+        PERSIST_STATE,
     );
 
-    // The agent gets a limit of 8 s more than it has used. It reports the change, and records the
-    // limit in its run marker, the file `running`.
+    // Set the limit 8 seconds above current usage. The agent reports the change and records it in
+    // its run marker (`running`).
     let stat = procfs::process::Process::new_with_root(format!("/proc/{}", agent.pid()).into())
         .unwrap()
         .stat()
@@ -616,16 +608,22 @@ fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
             .contains(&format!("\"cpu_seconds_max\":{limit}"))
     });
 
-    // A limit of 0 makes the kernel kill the agent now, so that the test need not use up the limit.
+    // Drop the limit to 0 to kill the agent now instead of waiting.
     shell.run(&format!("prlimit --pid {} --cpu=0", agent.pid()));
     agent.wait("the kernel kills the agent", || {
         agent.get("/metrics").is_empty()
     });
     agent.process.wait().unwrap();
 
-    // A new agent in the same directory names the limit as the cause of the gap.
-    let folder = std::mem::replace(&mut agent.folder, tempfile::tempdir().unwrap());
-    let agent = Agent::launch(Place::Host, folder, shell.process.id(), NO_SETTINGS, STATE);
+    // After a restart, the agent blames the gap on the limit.
+    let dir = std::mem::replace(&mut agent.dir, tempfile::tempdir().unwrap());
+    let agent = Agent::launch(
+        Deployment::Host,
+        dir,
+        shell.process.id(),
+        NO_SETTINGS,
+        PERSIST_STATE,
+    );
     let alert = agent.nth_alert("Tiercel internal: monitoring gap", 1);
     assert!(
         alert["output"]
@@ -643,17 +641,16 @@ fn unacked_alerts_survive_a_restart() {
         return;
     }
 
-    // The agent has a certificate and a spool, but nothing listens at the address of its
-    // aggregator. So the alerts for two reads of `/etc/shadow` are never acked.
-    let folder = tempfile::tempdir().unwrap();
-    let identity = issue_identity(folder.path());
-    let shown = folder.path().display();
+    // Nothing is listening on the aggregator address, so the two alerts are never acked.
+    let dir = tempfile::tempdir().unwrap();
+    let identity = issue_identity(dir.path());
+    let root = dir.path().display();
     let unreachable = free_address().unwrap();
-    let more = format!(
-        "uplink: {{aggregators: ['{unreachable}'], {identity}, spool: {{directory: {shown}/spool}}}}"
+    let extra_config = format!(
+        "uplink: {{aggregators: ['{unreachable}'], {identity}, spool: {{directory: {root}/spool}}}}"
     );
     let mut shell = Shell::start();
-    let agent = Agent::start_in(folder, shell.process.id(), &more);
+    let agent = Agent::start_in(dir, shell.process.id(), &extra_config);
     shell.run("cat /etc/shadow >/dev/null; cat /etc/shadow >/dev/null");
     agent.wait("both alerts are spooled", || {
         agent.metric("tiercel_agent_alerts_spooled_total") == 2
@@ -663,29 +660,28 @@ fn unacked_alerts_survive_a_restart() {
     agent.wait("the failed connection is reported", || {
         agent.get("/readyz").contains("not connected (")
     });
-    let (status, folder) = agent.stop();
+    let (status, dir) = agent.stop();
     assert_eq!(status.code(), Some(0));
 
-    let agent = Agent::start_in(folder, shell.process.id(), &more);
-    // Besides the two reads, the spool has the alert about the SIGTERM that stopped the agent.
+    let agent = Agent::start_in(dir, shell.process.id(), &extra_config);
+    // The third alert is for the SIGTERM that stopped the agent.
     agent.wait("the alerts are recovered", || {
         agent.metric("tiercel_agent_spool_alerts_recovered_total") == 3
     });
-    let (status, _folder) = agent.stop();
+    let (status, _dir) = agent.stop();
     assert_eq!(status.code(), Some(0));
 }
 
 #[test]
-fn replay_always_produces_the_same_alerts() {
+fn replay_is_deterministic() {
     if !can_capture() {
         return;
     }
 
-    // Record a shell that reads `/etc/shadow` twice, the second time through `/proc/self/root`.
-    // `SHADOW_RULE` reports each such read.
-    let folder = tempfile::tempdir().unwrap();
-    let recording = folder.path().join("shadow.tcap");
-    let rules = folder.path().join("rules.yaml");
+    // Record two reads of `/etc/shadow`, the second through `/proc/self/root`.
+    let dir = tempfile::tempdir().unwrap();
+    let recording = dir.path().join("shadow.tcap");
+    let rules = dir.path().join("rules.yaml");
     fs::write(&rules, SHADOW_RULE).unwrap();
     let mut shell = Shell::start();
     let tree = shell.process.id().to_string();
@@ -693,14 +689,17 @@ fn replay_always_produces_the_same_alerts() {
         .arg(&recording)
         .spawn()
         .unwrap();
-    // The file is created after the hooks were attached.
+    // The file appears once the hooks are attached.
     let deadline = Instant::now() + timeout();
     while fs::metadata(&recording).is_err() {
-        assert!(Instant::now() < deadline, "the recorder starts in time");
+        assert!(
+            Instant::now() < deadline,
+            "timed out waiting for the recorder to start"
+        );
         std::thread::sleep(Duration::from_millis(20));
     }
     shell.run("cat /etc/shadow >/dev/null; (cat /proc/self/root/etc/shadow) >/dev/null");
-    nix::sys::signal::kill(pid_of(&recorder), nix::sys::signal::Signal::SIGINT).unwrap();
+    nix::sys::signal::kill(child_pid(&recorder), nix::sys::signal::Signal::SIGINT).unwrap();
     assert!(recorder.wait().unwrap().success());
 
     // A replay finds both reads, and a second replay has the same output.
@@ -730,22 +729,22 @@ fn replay_always_produces_the_same_alerts() {
     assert_eq!(replay(), first);
 
     // A recording with one flipped bit is rejected.
-    let damaged = folder.path().join("damaged.tcap");
+    let corrupt = dir.path().join("corrupt.tcap");
     let mut bytes = fs::read(&recording).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
-    fs::write(&damaged, bytes).unwrap();
-    let output = agent_command(&["replay"]).arg(&damaged).output().unwrap();
+    fs::write(&corrupt, bytes).unwrap();
+    let output = agent_command(&["replay"]).arg(&corrupt).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(
-        String::from_utf8_lossy(&output.stderr).contains("wrong checksum at byte"),
+        String::from_utf8_lossy(&output.stderr).contains("checksum mismatch at byte"),
         "{output:?}"
     );
 }
 
-/// `dev/demo/record.sh` creates the capture file of the demo.
+/// The demo capture is generated by `dev/demo/record.sh`.
 #[test]
-fn capture_file_of_the_demo_produces_its_alerts() {
+fn demo_capture_produces_expected_alerts() {
     let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/demo/demo.tcap");
     let output = agent_command(&["replay", "--output", "json"])
         .arg(recording)
@@ -769,8 +768,8 @@ fn capture_file_of_the_demo_produces_its_alerts() {
 
 #[test]
 fn all_configuration_errors_are_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = folder.path().join("agent.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let config = dir.path().join("agent.yaml");
     fs::write(&config, "rules: {matching: frist}\nwebservr: {}\n").unwrap();
     for command in ["run", "check"] {
         let output = agent_command(&[command, "--config"])
@@ -792,9 +791,9 @@ fn all_configuration_errors_are_reported() {
 }
 
 #[test]
-fn check_and_doctor_warn_of_overrides_that_disable_everything_or_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = folder.path().join("agent.yaml");
+fn check_and_doctor_warn_about_suspicious_overrides() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = dir.path().join("agent.yaml");
     fs::write(
         &config,
         "rules: {overrides: [{disable: {rule: '*'}}, {enable: {tag: absent}}]}",
@@ -807,15 +806,15 @@ fn check_and_doctor_warn_of_overrides_that_disable_everything_or_nothing() {
             .unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(
-            text.contains("no rule is enabled") && text.contains("no rule has the tag `absent`"),
+            text.contains("no rules are enabled") && text.contains("no rule has the tag `absent`"),
             "{text}"
         );
     }
 }
 
-/// Kernels with backports, such as that of RHEL 8, report an old version.
+/// Kernels with backports, such as RHEL 8's, report an old version.
 #[test]
-fn doctor_tries_the_kernel_whatever_its_version() {
+fn doctor_probes_kernel_regardless_of_version() {
     if !can_capture() {
         return;
     }
@@ -828,7 +827,7 @@ fn doctor_tries_the_kernel_whatever_its_version() {
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}");
     assert!(
-        text.contains(" 2.6.") && text.contains("a test event has passed"),
+        text.contains(" 2.6.") && text.contains("a test event from the kernel reached detection"),
         "{text}"
     );
 }

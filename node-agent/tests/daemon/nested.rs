@@ -1,14 +1,15 @@
-//! Nodes that are containers themselves, as in kind: each has its own PID namespace and /proc.
+//! Nodes that are themselves containers, as in a `kind` cluster: each has its own PID namespace and
+//! `/proc`.
 
 use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::{Agent, NO_SETTINGS, Place, can_capture};
+use crate::{Agent, Deployment, NO_SETTINGS, can_capture};
 
-/// Makes the agent's command line (`$@`) start a node. Its init is a shell. Process 2 is a subshell
-/// that is older than the agent, and runs each line of the pipe `commands`. Process 3 is the agent.
+/// Wraps the agent's command line (`$@`) in a nested node. PID 1 is a shell, PID 2 is a subshell
+/// that predates the agent and runs each line from the `commands` FIFO, and PID 3 is the agent.
 const NODE: &str = r#"
 mkfifo commands
 set -- unshare --pid --fork --kill-child --mount-proc sh -c '
@@ -17,10 +18,10 @@ set -- unshare --pid --fork --kill-child --mount-proc sh -c '
   wait' init "$@"
 "#;
 
-/// Makes the agent's command line (`$@`) start a container whose only process is the agent.
-const ONLY_AGENT: &str = r#"set -- unshare --pid --fork --kill-child --mount-proc "$@""#;
+/// Wraps the agent's command line (`$@`) in a container with no other processes.
+const AGENT_ONLY: &str = r#"set -- unshare --pid --fork --kill-child --mount-proc "$@""#;
 
-/// Reports reads of `/etc/shadow` with the identity of the reader and of its parent.
+/// Reports reads of `/etc/shadow`, identifying the reader and its parent.
 const RULE: &str = "
 - rule: Reader
   desc: test
@@ -29,21 +30,21 @@ const RULE: &str = "
   priority: WARNING
 ";
 
-/// Starts an agent that monitors all processes of a new node.
+/// Starts a new node with an agent that monitors all of its processes.
 fn start_node(commands: &str) -> Agent {
-    let folder = tempfile::tempdir().unwrap();
-    fs::create_dir(folder.path().join("rules.d")).unwrap();
-    fs::write(folder.path().join("rules.d/reader.yaml"), RULE).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("rules.d")).unwrap();
+    fs::write(dir.path().join("rules.d/reader.yaml"), RULE).unwrap();
 
     let init = 1;
-    Agent::launch(Place::Host, folder, init, NO_SETTINGS, commands)
+    Agent::launch(Deployment::Host, dir, init, NO_SETTINGS, commands)
 }
 
 fn run_in(node: &Agent, command: &str) {
     fs::write(node.path("commands"), format!("{command}\n")).unwrap();
 }
 
-/// Returns the check `capture` of `/readyz`.
+/// Returns the `capture` check from `/readyz`.
 fn capture_check(agent: &Agent) -> String {
     let response = agent.get("/readyz");
     let (_, body) = response.split_once("\r\n\r\n").unwrap();
@@ -54,21 +55,21 @@ fn capture_check(agent: &Agent) -> String {
 }
 
 #[test]
-fn each_node_reports_only_its_own_processes_with_their_own_ids() {
+fn each_node_reports_only_its_own_processes_with_local_pids() {
     if !can_capture() {
         return;
     }
     let nodes = [("a", start_node(NODE)), ("b", start_node(NODE))];
 
-    // In a third PID namespace, `prlimit` changes a limit of the process with PID 3. Each agent
-    // also has PID 3 in its own namespace, but must not report this as an access to itself.
+    // Change a limit on PID 3 in a third PID namespace. Each agent is also PID 3 in its own
+    // namespace, but must not report this as tampering.
     let status = Command::new("unshare")
         .args(["--pid", "--fork", "--kill-child", "sh", "-c"])
         .arg("sleep 9 & sleep 9 & prlimit --pid 3 --core=0")
         .status();
     assert!(status.unwrap().success());
 
-    // Each reader writes down its own PID. The second read marks the end of the events.
+    // Each reader records its own PID. The second read marks the end of the events.
     for mark in ["first", "last"] {
         for (name, node) in &nodes {
             let reader = format!("echo $$ >{mark}.pid; exec cat /etc/shadow {name}-{mark}");
@@ -80,7 +81,7 @@ fn each_node_reports_only_its_own_processes_with_their_own_ids() {
         }
     }
 
-    // Neither agent has any other alert: none about the other node, and none about itself.
+    // Neither agent alerts on the other node or on itself.
     for (name, node) in &nodes {
         let expected = ["first", "last"].map(|mark| {
             let pid: u32 = node.read(&format!("{mark}.pid")).trim().parse().unwrap();
@@ -101,12 +102,15 @@ fn each_node_reports_only_its_own_processes_with_their_own_ids() {
             }
         }
         let check = capture_check(node);
-        assert!(check.contains("a test event has passed"), "{check}");
+        assert!(
+            check.contains("a test event from the kernel reached detection"),
+            "{check}"
+        );
     }
 }
 
 #[test]
-fn attack_on_the_agent_of_a_nested_node_is_reported() {
+fn attack_on_nested_agent_is_reported() {
     if !can_capture() {
         return;
     }
@@ -119,36 +123,35 @@ fn attack_on_the_agent_of_a_nested_node_is_reported() {
     assert!(alert.contains("prlimit --pid 3"), "{alert}");
 }
 
-/// An agent that is alone in its PID namespace has probably been started in a pod without
-/// `hostPID`.
+/// An agent that is alone in its PID namespace was probably started in a pod without `hostPID`.
 #[test]
-fn agent_that_is_alone_in_its_pid_namespace_says_so() {
+fn warns_when_alone_in_pid_namespace() {
     if !can_capture() {
         return;
     }
-    let agent = start_node(ONLY_AGENT);
+    let agent = start_node(AGENT_ONLY);
 
     let check = capture_check(&agent);
     assert!(check.contains("alone in its PID namespace"), "{check}");
     assert_eq!(agent.alerts(), [] as [Value; 0]);
 }
 
-/// A process that enters the agent's PID namespace from outside, as with `kubectl exec`, must not
-/// end the warning that the agent is alone in that namespace.
+/// A process that joins the agent's PID namespace from outside, as with `kubectl exec`, must not
+/// clear the warning that the agent is alone there.
 #[test]
-fn process_that_enters_from_outside_leaves_the_agent_alone() {
+fn process_joining_namespace_does_not_clear_warning() {
     if !can_capture() {
         return;
     }
-    let agent = start_node(&format!("echo $$ >unshare.pid; {ONLY_AGENT}"));
-    let unshare = agent.read("unshare.pid");
+    let agent = start_node(&format!("echo $$ >unshare.pid; {AGENT_ONLY}"));
+    let unshare_pid = agent.read("unshare.pid");
 
-    // The agent updates the check `capture` every two seconds, so after five seconds it has done so
-    // while `visitor` was in its namespace.
-    let mut visitor = Command::new("nsenter")
+    // The `capture` check refreshes every two seconds, so five seconds is enough for a refresh
+    // while `sleep` is in the namespace.
+    let mut nsenter = Command::new("nsenter")
         .arg(format!(
             "--pid=/proc/{}/ns/pid_for_children",
-            unshare.trim()
+            unshare_pid.trim()
         ))
         .args(["sleep", "6"])
         .spawn()
@@ -156,12 +159,12 @@ fn process_that_enters_from_outside_leaves_the_agent_alone() {
     std::thread::sleep(std::time::Duration::from_secs(5));
     let check = capture_check(&agent);
 
-    assert!(visitor.wait().unwrap().success());
+    assert!(nsenter.wait().unwrap().success());
     assert!(check.contains("alone in its PID namespace"), "{check}");
 }
 
 #[test]
-fn agent_is_alone_again_when_the_other_processes_have_ended() {
+fn warns_once_all_other_processes_exit() {
     if !can_capture() {
         return;
     }
@@ -171,5 +174,5 @@ fn agent_is_alone_again_when_the_other_processes_have_ended() {
 
     run_in(&node, "exit");
 
-    node.wait("the agent says that it is alone", is_alone);
+    node.wait("the agent reports that it is alone", is_alone);
 }

@@ -1,4 +1,4 @@
-//! Outputs that are missing, rotated, or get text that an attacker has chosen.
+//! Outputs that are unavailable, get rotated or receive attacker-controlled text.
 
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
@@ -6,12 +6,12 @@ use std::os::unix::net::UnixDatagram;
 use super::*;
 
 #[test]
-fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
-    for place in places() {
-        // At the start, another program has the port of the status server, and the directory `log`
-        // for the output file and the syslog socket is missing. Only stdout works.
+fn outputs_recover_and_escape_control_characters() {
+    for deployment in deployments() {
+        // At startup, the status server's port is taken, and the `log` directory for the output
+        // file and syslog socket doesn't exist. Only stdout works.
         let address = free_address().unwrap();
-        let other_program = TcpListener::bind(address).unwrap();
+        let conflicting_listener = TcpListener::bind(address).unwrap();
         let variables = format!(
             "export TIERCEL_AGENT__WEBSERVER__LISTEN={address}
              for key in STDOUT__ENABLED=true FILE__PATH=$PWD/log/alerts FILE__FORMAT=text SYSLOG__ENABLED=true \
@@ -19,16 +19,15 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
         );
         let mut shell = Shell::start();
         let mut agent = Agent::launch(
-            place,
+            deployment,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
             NO_SETTINGS,
             &variables,
         );
 
-        // Reading `/etc/shadow` causes an alert that contains the command line. Its second argument
-        // has control characters (line feed, carriage return, ESC and U+0085) that would forge a
-        // second line unless they are escaped. In `escaped`, `|` stands for a backslash.
+        // The alert includes the command line, whose control characters (LF, CR, ESC and U+0085)
+        // would forge a second line if they weren't escaped.
         shell.run(
             r#"cat /etc/shadow "$(printf 'x\nCritical Forged\r\033[2J\302\205')" >/dev/null 2>&1"#,
         );
@@ -37,8 +36,7 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
             agent.read("stdout").contains(&escaped)
         });
 
-        // The log says what to do about the occupied port.
-        agent.wait("the log names the solution", || {
+        agent.wait("the log explains how to fix the port conflict", || {
             agent
                 .read("agent.log")
                 .contains("stop Falco or the other agent")
@@ -46,7 +44,7 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
 
         // When the port and the directory become available, both outputs get the alert, and the
         // status server starts.
-        drop(other_program);
+        drop(conflicting_listener);
         agent.port = address.port();
         fs::create_dir(agent.path("log")).unwrap();
         let syslog = UnixDatagram::bind(agent.path("log/socket")).unwrap();
@@ -58,7 +56,7 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
         agent.wait("the file has the alert", || {
             agent.read("log/alerts").contains(&escaped)
         });
-        agent.wait("the status server runs", || {
+        agent.wait("the status server is up", || {
             agent.get("/readyz").starts_with("HTTP/1.1 200")
         });
 

@@ -1,10 +1,10 @@
-# Runs the agent as Falco's DaemonSet runs Falco: with its own root directory, users and PID
-# namespace, and with parts of the host below HOST_ROOT. Must be started in new mount and PID
-# namespaces, in the directory of the test.
+# Mimics the environment of Falco's DaemonSet for the agent: a separate root directory, user
+# database and PID namespace, with parts of the host mounted under HOST_ROOT. Must run from the test
+# directory, in new mount and PID namespaces.
 mkdir -p pod
 mount -t tmpfs tmpfs pod
-# arm64 has no /lib64.
 share() {
+  # arm64 has no /lib64.
   [ "$1" != /lib64 ] || [ -e /lib64 ] || return 0
   mkdir -p "pod$2"
   mount --rbind "$1" "pod$2"

@@ -1,13 +1,14 @@
-//! `/readyz` fails while the thread of an actor hangs.
+//! `/readyz` fails while an actor's thread is hung.
 
 use nix::sys::wait::{WaitPidFlag, waitpid};
 
 use super::*;
 
-/// Returns the names of the checks that fail. The HTTP status must agree with them.
+/// Returns the names of the failing checks, and asserts that the HTTP status is consistent with
+/// them.
 fn failed_checks(agent: &Agent) -> Vec<String> {
-    let answer = agent.get("/readyz");
-    let body: Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
+    let response = agent.get("/readyz");
+    let body: Value = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
     let failed = body["checks"]
         .as_array()
         .unwrap()
@@ -17,18 +18,18 @@ fn failed_checks(agent: &Agent) -> Vec<String> {
         .map(|check| check["name"].as_str().unwrap().to_owned())
         .collect();
     assert!(
-        answer.starts_with(if names.is_empty() {
+        response.starts_with(if names.is_empty() {
             "HTTP/1.1 200"
         } else {
             "HTTP/1.1 503"
         }),
-        "{answer}"
+        "{response}"
     );
     names
 }
 
 fn trace(request: libc::c_uint, thread: i32) {
-    // SAFETY: these requests have no pointers as arguments.
+    // SAFETY: these requests take no pointer arguments.
     let result = unsafe { libc::ptrace(request, thread, 0_usize, 0_usize) };
     assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
 }
@@ -38,25 +39,24 @@ fn agent_is_not_ready_while_an_actor_hangs() {
     if !can_capture() {
         return;
     }
-    let (shell, folder) = (Shell::start(), tempfile::tempdir().unwrap());
+    let (shell, dir) = (Shell::start(), tempfile::tempdir().unwrap());
 
-    // The uplink has a thread only if it is configured. Nothing listens at the address `nobody`.
-    let nobody = free_address().unwrap();
-    let tls = issue_identity(folder.path());
-    let uplink =
-        format!("uplink: {{aggregators: ['{nobody}'], {tls}, spool: {{directory: spool}}}}");
+    // The uplink thread only exists if the uplink is configured.
+    let unused_address = free_address().unwrap();
+    let tls = issue_identity(dir.path());
+    let uplink = format!(
+        "uplink: {{aggregators: ['{unused_address}'], {tls}, spool: {{directory: spool}}}}"
+    );
     let agent = Agent::launch(
-        Place::Host,
-        folder,
+        Deployment::Host,
+        dir,
         shell.process.id(),
         &uplink,
         NO_COMMANDS,
     );
     let process = procfs::process::Process::new(agent.pid().as_raw()).unwrap();
 
-    // Each pair has the name of a thread and its check in `/readyz`. The threads are stopped with
-    // ptrace in turn, and only the check of the stopped thread must fail. `waitpid` returns once
-    // the thread has stopped.
+    // Stop each thread in turn with ptrace. Only that thread's check should fail.
     for (name, check) in [
         ("capture", "capture_loop"),
         ("detect", "detect"),
@@ -69,7 +69,9 @@ fn agent_is_not_ready_while_an_actor_hangs() {
             .unwrap()
             .flatten()
             .find(|task| task.stat().is_ok_and(|stat| stat.comm == name));
-        let thread = thread.unwrap_or_else(|| panic!("no thread `{name}`")).tid;
+        let thread = thread
+            .unwrap_or_else(|| panic!("thread `{name}` not found"))
+            .tid;
         trace(libc::PTRACE_SEIZE, thread);
         trace(libc::PTRACE_INTERRUPT, thread);
         waitpid(
@@ -77,15 +79,15 @@ fn agent_is_not_ready_while_an_actor_hangs() {
             Some(WaitPidFlag::__WALL),
         )
         .unwrap();
-        // A panic is delayed until the thread is released, because the cleanup could not wait for a
-        // killed agent while one of its threads is traced.
-        let noticed = std::panic::catch_unwind(|| {
-            agent.wait(&format!("only the check `{check}` fails"), || {
+        // Defer any panic until after detaching, because cleanup can't reap the killed agent while
+        // one of its threads is being traced.
+        let result = std::panic::catch_unwind(|| {
+            agent.wait(&format!("only the `{check}` check fails"), || {
                 failed_checks(&agent) == [check]
             });
         });
         trace(libc::PTRACE_DETACH, thread);
-        noticed.unwrap();
+        result.unwrap();
     }
     agent.wait("the agent is ready again", || {
         failed_checks(&agent).is_empty()

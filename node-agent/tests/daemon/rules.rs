@@ -1,4 +1,4 @@
-//! The agent reports the state of its rules and each change of them.
+//! The agent reports its rule status and every rule change.
 
 use super::*;
 
@@ -13,31 +13,31 @@ pub(crate) fn rule(name: &str, condition: &str, output: &str) -> String {
 }
 
 #[test]
-fn swapped_rules_are_reported_with_the_difference_and_the_process() {
-    for place in places() {
+fn rule_change_alert_includes_diff_and_process() {
+    for deployment in deployments() {
         let mut shell = Shell::start();
 
-        // Before the agent starts, `rules.d` becomes a symbolic link to `v1`, and its rule file
-        // gets the hard link `outside`. The rule file in `v2` is a symbolic link to `target`.
+        // Before the agent starts, make `rules.d` a symlink to `v1` and hard-link its rule file as
+        // `outside`. The rule file in `v2` is a symlink to `target`.
         let links = "mv rules.d v1; ln -s v1 rules.d; ln v1/shadow.yaml outside; mkdir v2; ln -s ../target v2/a.yaml";
         let agent = Agent::launch(
-            place,
+            deployment,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
             NO_SETTINGS,
             links,
         );
 
-        // Each entry of `ways` replaces the only rule with the rule in the file `new`, through one
-        // of these links. The new rule is named after the program that makes the change.
+        // Each case replaces the only rule through one of these links. The new rule is named after
+        // the program that makes the change.
         let mut previous = "Shadow read";
-        let ways = [
+        let cases = [
             ("cp", "cp new outside"),
             ("mv", "mv new v1/shadow.yaml"),
             ("ln", "mv new target; ln -sfn v2 rules.d"),
             ("dd", "dd if=new of=target conv=notrunc status=none"),
         ];
-        for (number, (program, commands)) in (1..).zip(ways) {
+        for (number, (program, commands)) in (1..).zip(cases) {
             let before = agent.get("/rules");
             fs::write(
                 agent.path("new"),
@@ -46,8 +46,8 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
             .unwrap();
             shell.run(&format!("cd {}; {commands}", agent.path("").display()));
 
-            // The alert is critical because a rule was removed. Its old and new digest must be
-            // those that the page `/rules` shows before and after. `-` stands for a missing field.
+            // The alert is critical because a rule was removed. Its old and new digests must match
+            // what `/rules` shows before and after the change.
             let alert = agent.nth_alert(CHANGED, number);
             let field = |name: &str| alert["output_fields"][name].as_str().unwrap_or("-");
             assert_eq!(alert["priority"], "Critical");
@@ -57,17 +57,21 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
                     && agent.get("/rules").contains(field("new_sha256"))
             );
 
-            // The alert names the process only if the agent runs on the host. From its own PID
-            // namespace, an agent cannot see which process outside has changed a file.
+            // The alert only identifies the process if the agent runs on the host. An agent in its
+            // own PID namespace can't see which outside process changed a file.
             assert_eq!(
                 field("proc.name"),
-                if place == Place::Host { program } else { "-" },
+                if deployment == Deployment::Host {
+                    program
+                } else {
+                    "-"
+                },
                 "{alert}"
             );
             previous = program;
         }
 
-        // Each of the four ways has removed one rule.
+        // Each case removed one rule.
         assert_eq!(
             agent.metric("tiercel_agent_rule_changes_total{kind=\"removed\"}"),
             4
@@ -76,21 +80,22 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
 }
 
 #[test]
-fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_version() {
-    // `launch` writes the valid rule file `shadow.yaml` at each start. These shell commands then
-    // give the agent a state directory, and make that file invalid.
-    const TYPO: &str = "export STATE_DIRECTORY=$PWD/state; echo '   x: [' >>rules.d/shadow.yaml";
-    for place in places() {
+fn startup_reports_invalid_file_and_uses_saved_version() {
+    // Give the agent a state directory, and corrupt the `shadow.yaml` that is written on every
+    // launch.
+    const CORRUPT_RULES: &str =
+        "export STATE_DIRECTORY=$PWD/state; echo '   x: [' >>rules.d/shadow.yaml";
+    for deployment in deployments() {
         let mut shell = Shell::start();
 
-        // At the first start, no valid version of the file is known, so the agent rejects the file
-        // and is not ready. The valid file `other.yaml` still gives it one rule.
+        // On the first run there is no valid version to fall back to, so the agent rejects the file
+        // and isn't ready. It still loads the rule in `other.yaml`.
         let other = format!(
-            "echo \"{}\" >rules.d/other.yaml; {TYPO}",
+            "echo \"{}\" >rules.d/other.yaml; {CORRUPT_RULES}",
             rule("Other", "evt.type = mkdir", "o")
         );
         let agent = Agent::launch(
-            place,
+            deployment,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
             NO_SETTINGS,
@@ -103,16 +108,22 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
             1
         );
 
-        // Once the file is repaired, the agent saves it in the state directory.
+        // Once the file is fixed, the agent saves a copy in the state directory.
         fs::write(agent.path("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
         agent.wait("the file is saved", || {
             agent.read("state/rules-1.json").contains("Shadow read")
         });
 
-        // At the second start, the file is invalid again, and the agent uses the saved version. It
-        // reports the failure again, which is the second such alert in the same file of alerts.
-        let (_, folder) = agent.stop();
-        let agent = Agent::launch(place, folder, shell.process.id(), NO_SETTINGS, TYPO);
+        // On the second run the file is invalid again, so the agent uses the saved copy and appends
+        // a second failure alert to the same alert file.
+        let (_, dir) = agent.stop();
+        let agent = Agent::launch(
+            deployment,
+            dir,
+            shell.process.id(),
+            NO_SETTINGS,
+            CORRUPT_RULES,
+        );
         agent.nth_alert(LOAD_FAILED, 2);
         agent.wait("the agent is ready", || {
             agent.get("/readyz").starts_with("HTTP/1.1 200")
@@ -127,23 +138,22 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
     }
 }
 
-/// The agent starts with a rule that needs no environment variables, so it does not capture them.
-/// It must begin to do so when a reload brings a rule that needs them.
+/// The initial rule doesn't use environment variables, so the agent doesn't capture them. It must
+/// start capturing them when a reload adds a rule that does.
 #[test]
 fn new_rules_get_the_environment_without_a_restart() {
-    for place in places() {
+    for deployment in deployments() {
         let shell = std::cell::RefCell::new(Shell::start());
         let agent = Agent::launch(
-            place,
+            deployment,
             tempfile::tempdir().unwrap(),
             shell.borrow().process.id(),
             NO_SETTINGS,
             NO_COMMANDS,
         );
 
-        // Each row has the name of a rule, its condition, and a command that triggers it. Each rule
-        // reads the variables in another way. The last rule needs those of the shell, which is
-        // older than the agent; some variable of the shell contains a `/`.
+        // Each rule accesses the environment in a different way. The last one needs the environment
+        // of the shell, which predates the agent and has at least one variable containing `/`.
         let rules = [
             (
                 "Argument",
@@ -163,63 +173,63 @@ fn new_rules_get_the_environment_without_a_restart() {
         ];
         for (name, condition, command) in rules {
             fs::write(agent.path("rules.d/new.yaml"), rule(name, condition, "o")).unwrap();
-            // The command is repeated until the agent has loaded the rule.
+            // Retry until the agent has loaded the rule.
             agent.wait(name, || {
                 shell.borrow_mut().run(command);
-                !agent.alerts_of(name).is_empty()
+                !agent.alerts_for(name).is_empty()
             });
         }
     }
 }
 
 #[test]
-fn rule_about_owners_of_pods_is_reported_without_the_kubernetes_api() {
+fn warns_about_pod_owner_fields_without_kubernetes_api() {
     if !can_capture() {
         return;
     }
 
-    // The rule uses the name of a deployment, which only the Kubernetes API knows, and the API is
-    // disabled. The agent always logs that the field needs the API. Only inside Kubernetes, which
-    // the variable simulates, does `/readyz` also ask to enable the API.
+    // Deployment names are only available from the Kubernetes API, which is disabled. The agent
+    // always logs this, but `/readyz` only suggests enabling the API when running in Kubernetes,
+    // which the environment variable simulates.
     for (environment, is_degraded) in [
         ("", false),
         ("export KUBERNETES_SERVICE_HOST=127.0.0.1", true),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir(folder.path().join("rules.d")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("rules.d")).unwrap();
         let condition =
             "evt.type = execve and k8smeta.pod.name = a and k8smeta.deployment.name = b";
         fs::write(
-            folder.path().join("rules.d/owner.yaml"),
+            dir.path().join("rules.d/owner.yaml"),
             rule("Owner", condition, "o"),
         )
         .unwrap();
 
         let shell = Shell::start();
         let agent = Agent::launch(
-            Place::Host,
-            folder,
+            Deployment::Host,
+            dir,
             shell.process.id(),
             NO_SETTINGS,
             environment,
         );
         let log = agent.read("agent.log");
         assert!(
-            log.contains("field 'k8smeta.deployment.name' needs the Kubernetes API"),
+            log.contains("field 'k8smeta.deployment.name' requires the Kubernetes API"),
             "{log}"
         );
         assert!(
-            !log.contains("k8smeta.pod.name' needs"),
-            "the runtime knows the pod: {log}"
+            !log.contains("k8smeta.pod.name' requires"),
+            "the pod name is available from the runtime: {log}"
         );
 
-        agent.wait("the state is served", || {
+        agent.wait("/readyz reports the rule status", || {
             agent.get("/readyz").contains("rules enabled")
         });
         assert_eq!(
             agent
                 .get("/readyz")
-                .contains("set containers.kubernetes_api.enabled"),
+                .contains("requires containers.kubernetes_api.enabled"),
             is_degraded
         );
     }

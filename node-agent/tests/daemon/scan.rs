@@ -1,9 +1,9 @@
-//! Processes that are older than the agent are known in every state.
+//! The startup scan finds existing processes, whatever state they are in.
 
 use super::rules::rule;
 use super::*;
 
-/// Starts a process in each state. After SIGUSR1, each opens a file with the name of its state.
+/// Starts a process in each state. On SIGUSR1, each process opens a file named after its state.
 const STATES: &str = r#"
 import ctypes, os, signal, sys, threading, time
 libc = ctypes.PyDLL(None)
@@ -15,8 +15,8 @@ def act(state):
     os._exit(0)
 
 def fork_with_lower_pid():
-    wanted = ctypes.c_int(next(pid for pid in range(os.getppid() - 1, 1, -1) if not os.path.exists(f"/proc/{pid}")))
-    arguments = (ctypes.c_uint64 * 11)(0, 0, 0, 0, signal.SIGCHLD, 0, 0, 0, ctypes.addressof(wanted), 1, 0)
+    target_pid = ctypes.c_int(next(pid for pid in range(os.getppid() - 1, 1, -1) if not os.path.exists(f"/proc/{pid}")))
+    arguments = (ctypes.c_uint64 * 11)(0, 0, 0, 0, signal.SIGCHLD, 0, 0, 0, ctypes.addressof(target_pid), 1, 0)
     return libc.syscall(435, arguments, ctypes.c_size_t(88))
 
 children = {}
@@ -48,9 +48,9 @@ for child in children.values():
 "#;
 
 #[test]
-fn processes_are_known_in_every_state() {
-    // The script `STATES` starts one process for each name. For example, the main thread of
-    // `headless` has exited, and `lower` has a lower PID than its parent.
+fn scan_finds_processes_in_every_state() {
+    // A `headless` process has lost its main thread, and a `lower` process has a lower PID than its
+    // parent.
     let states = [
         "sleeping",
         "stopped",
@@ -62,42 +62,47 @@ fn processes_are_known_in_every_state() {
         "parent",
         "lower",
     ];
-    for place in places() {
-        let (mut shell, folder) = (Shell::start(), tempfile::tempdir().unwrap());
-        fs::write(folder.path().join("states.py"), STATES).unwrap();
-        fs::create_dir(folder.path().join("rules.d")).unwrap();
+    for deployment in deployments() {
+        let (mut shell, dir) = (Shell::start(), tempfile::tempdir().unwrap());
+        fs::write(dir.path().join("states.py"), STATES).unwrap();
+        fs::create_dir(dir.path().join("rules.d")).unwrap();
         let output = "%fd.filename %proc.exepath %proc.args %proc.cwd %user.name %proc.aname[2]";
         let rule = rule(
             "State",
             "evt.type = openat and fd.filename startswith state-",
             output,
         );
-        fs::write(folder.path().join("rules.d/states.yaml"), rule).unwrap();
+        fs::write(dir.path().join("rules.d/states.yaml"), rule).unwrap();
 
         // The agent starts after the processes, so it never sees their forks and execs.
-        let (shown, arguments) = (
-            folder.path().display().to_string(),
+        let (dir_path, arguments) = (
+            dir.path().display().to_string(),
             format!("states.py {}", states.join(" ")),
         );
         shell.run(&format!(
-            "cd {shown}; /usr/bin/python3 {arguments} & until [ -e ready ]; do sleep 0.1; done"
+            "cd {dir_path}; /usr/bin/python3 {arguments} & until [ -e ready ]; do sleep 0.1; done"
         ));
-        let agent = Agent::launch(place, folder, shell.process.id(), NO_SETTINGS, NO_COMMANDS);
+        let agent = Agent::launch(
+            deployment,
+            dir,
+            shell.process.id(),
+            NO_SETTINGS,
+            NO_COMMANDS,
+        );
 
-        // After the signal, the processes open `state-NAME` one after the other. Each alert must
-        // have the executable, arguments, directory, user and grandparent of the process. The
-        // grandparent is the shell `sh`, because the processes are children of the script.
+        // Each alert must include the process's executable, arguments, working directory, user and
+        // grandparent. The processes are children of the script, so their grandparent is `sh`.
         shell.run("kill -USR1 $!; wait");
         let python = Path::new("/usr/bin/python3").canonicalize().unwrap();
         for (number, state) in (1..).zip(states) {
             let alert = agent.nth_alert("State", number);
             let expected = format!(
-                "state-{state} {} {arguments} {shown}/ root sh",
+                "state-{state} {} {arguments} {dir_path}/ root sh",
                 python.display()
             );
             assert!(
                 alert["output"].as_str().unwrap().contains(&expected),
-                "{place:?}: no `{expected}` in {alert}"
+                "{deployment:?}: expected `{expected}` in {alert}"
             );
         }
     }

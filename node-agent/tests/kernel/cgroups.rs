@@ -1,4 +1,4 @@
-//! Events for created and removed cgroups.
+//! Cgroup creation and removal events.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,18 +7,18 @@ use tiercel_agent_capture::kernel_event::{CgroupChange, KernelEventData};
 
 use crate::harness::{capture, skip};
 
-/// Returns the mount point of cgroup v2, which may be below those of v1.
-fn unified() -> Option<PathBuf> {
-    let places = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].map(Path::new);
-    places
+/// Returns the cgroup v2 mount point, which is a subdirectory on hosts that also mount v1.
+fn cgroup2_mount() -> Option<PathBuf> {
+    let candidates = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].map(Path::new);
+    candidates
         .into_iter()
-        .find(|place| place.join("cgroup.procs").exists())
+        .find(|path| path.join("cgroup.procs").exists())
         .map(Path::to_owned)
 }
 
 /// Creates two nested cgroups and removes them.
 pub(crate) fn run() {
-    let outer = unified()
+    let outer = cgroup2_mount()
         .unwrap()
         .join(format!("tiercel-test-{}", std::process::id()));
     let inner = outer.join("inner");
@@ -28,11 +28,10 @@ pub(crate) fn run() {
     fs::remove_dir(&outer).unwrap();
 }
 
-/// `capture` runs a scenario in a child process, the workload, and returns its kernel events.
 #[test]
 fn created_and_removed_cgroups_are_reported() {
-    if unified().is_none() {
-        return skip("kernel test of `cgroups`: no cgroup2 mount");
+    if cgroup2_mount().is_none() {
+        return skip("`cgroups` kernel test: cgroup2 is not mounted");
     }
     let Some(captured) = capture("cgroups") else {
         return;
@@ -46,7 +45,6 @@ fn created_and_removed_cgroups_are_reported() {
         })
         .collect();
 
-    // The workload creates two nested cgroups (`true`), and then removes them (`false`).
     let outer = format!("/tiercel-test-{}", captured.pid);
     let inner = format!("{outer}/inner");
     let reported: Vec<(&str, bool)> = changes
@@ -63,7 +61,7 @@ fn created_and_removed_cgroups_are_reported() {
         ]
     );
 
-    // The removal of a cgroup has the same ID as its creation, and the two cgroups differ.
+    // Each cgroup has a distinct ID, which is the same in its creation and removal events.
     let [outer_created, inner_created, inner_removed, outer_removed] =
         [0, 1, 2, 3].map(|position: usize| changes[position].id);
     assert_eq!(

@@ -9,20 +9,20 @@ use tiercel_agent_capture::{
 
 use crate::harness::{Workload, capture};
 
-/// Returns the sequence numbers of each class and CPU in the order of delivery.
+/// Returns the sequence numbers for each class and CPU, in delivery order.
 fn sequences(events: &[KernelEvent]) -> BTreeMap<(Class, u16), Vec<u64>> {
-    let mut found: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+    let mut streams: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for event in events {
-        found
+        streams
             .entry((event.class, event.cpu))
             .or_default()
             .push(event.sequence);
     }
-    found
+    streams
 }
 
 #[test]
-fn without_drops_sequence_numbers_are_contiguous() {
+fn sequence_numbers_are_contiguous_without_drops() {
     let Some(captured) = capture("paths") else {
         return;
     };
@@ -33,52 +33,51 @@ fn without_drops_sequence_numbers_are_contiguous() {
     assert!(captured.events.is_sorted_by_key(|event| event.boot_ns));
 }
 
-/// The workload `flood` is a child process that tries 20,000 times to open a missing file.
+/// The workload tries to open a missing file 20,000 times.
 #[test]
-fn drops_of_a_small_ring_buffer_are_counted_exactly() {
+fn ring_buffer_drops_are_counted_exactly() {
     let Some(mut workload) = Workload::start("flood") else {
         return;
     };
 
-    // The size of one byte is rounded up to the smallest ring buffer. Nothing reads the buffer
-    // while the workload runs.
+    // One byte is rounded up to the minimum ring buffer size. Nothing drains the buffer while the
+    // workload runs.
     let mut source = KernelSource::open(&KernelOptions {
         ring_buffer_size: 1,
         ..workload.options()
     })
     .unwrap();
     workload.run();
-    let events = drain_rest(&mut source);
+    let events = drain_remaining(&mut source);
 
-    // `assert_sums` checks that each captured event was delivered, dropped or rate-limited.
     let drops = source.drops();
     assert!(
         drops.dropped() + drops.rate_limited() > 1000,
-        "20000 events exceed the buffer: {drops:?}"
+        "20000 events should overflow the buffer: {drops:?}"
     );
-    assert_sums(&drops, &events);
+    assert_all_accounted_for(&drops, &events);
 
-    // Critical events have a ring buffer of their own, which opens cannot fill.
+    // Critical events have their own ring buffer, which opens can't fill.
     let critical = drops
         .classes
         .iter()
-        .filter(|row| row.class == Class::Critical);
+        .filter(|counters| counters.class == Class::Critical);
     assert_eq!(
-        critical.map(|row| row.dropped).sum::<u64>(),
+        critical.map(|counters| counters.dropped).sum::<u64>(),
         0,
         "a flood of opens must not displace execs, forks and exits"
     );
 }
 
-/// Reads the remaining events after the workload has exited. The last events of a read may be
-/// delayed until the next one.
-fn drain_rest(source: &mut KernelSource) -> Vec<KernelEvent> {
+/// Reads the remaining events after the workload exits. The last events in a batch may be held back
+/// until the next read.
+fn drain_remaining(source: &mut KernelSource) -> Vec<KernelEvent> {
     let mut events = Vec::new();
-    let mut quiet = 0;
-    while quiet < 3 {
+    let mut empty_reads = 0;
+    while empty_reads < 3 {
         let read = source.next_batch(&mut events).unwrap();
-        quiet = if read.events == 0 && read.progress == Progress::CaughtUp {
-            quiet + 1
+        empty_reads = if read.events == 0 && read.progress == Progress::CaughtUp {
+            empty_reads + 1
         } else {
             0
         };
@@ -87,58 +86,57 @@ fn drain_rest(source: &mut KernelSource) -> Vec<KernelEvent> {
     events
 }
 
-/// Checks that each captured event was delivered, dropped or rate-limited: in total, for every CPU
-/// and class, and by cgroup.
+/// Asserts that every captured event was delivered, dropped or rate-limited: in total, per CPU and
+/// class, and per cgroup.
 #[track_caller]
-fn assert_sums(drops: &DropReport, events: &[KernelEvent]) {
+fn assert_all_accounted_for(drops: &DropReport, events: &[KernelEvent]) {
     assert_eq!(
         drops.captured(),
         drops.dropped() + drops.rate_limited() + events.len() as u64
     );
 
-    // The sequence numbers of the delivered events increase within each CPU and class.
+    // Sequence numbers increase within each CPU and class.
     let streams = sequences(events);
-    for row in &drops.classes {
+    for counters in &drops.classes {
         let numbers = streams
-            .get(&(row.class, row.cpu))
+            .get(&(counters.class, counters.cpu))
             .map_or(&[][..], Vec::as_slice);
         assert!(numbers.is_sorted_by(|previous, next| previous < next));
         assert_eq!(
-            row.captured - row.dropped - row.rate_limited,
+            counters.captured - counters.dropped - counters.rate_limited,
             numbers.len() as u64,
-            "{row:?}"
+            "{counters:?}"
         );
     }
 
-    let of_cgroups: u64 = drops
+    let cgroup_total: u64 = drops
         .cgroups
         .iter()
-        .map(|row| row.dropped + row.rate_limited)
+        .map(|cgroup| cgroup.dropped + cgroup.rate_limited)
         .sum();
     assert_eq!(
-        of_cgroups,
+        cgroup_total,
         drops.dropped() + drops.rate_limited(),
         "each drop is attributed to a cgroup: {drops:?}"
     );
 }
 
-/// The workload `flood` is a child process that tries 20,000 times to open a missing file. Nothing
-/// reads the ring buffers until it has exited.
+/// Nothing drains the ring buffers until the workload exits.
 #[test]
-fn full_ring_buffers_are_rate_limited_by_cgroup() {
+fn cgroups_are_rate_limited_when_ring_buffer_is_nearly_full() {
     let Some(mut workload) = Workload::start("flood") else {
         return;
     };
 
-    // Two sensors with the smallest ring buffers capture the same flood. `limited` allows a cgroup
-    // one event per second while its buffer is nearly full, and `free` has no limit.
+    // Two sensors with minimum-size ring buffers capture the same flood. The first limits each
+    // cgroup to one event per second while its buffer is nearly full.
     let mut limited = KernelSource::open(&KernelOptions {
         ring_buffer_size: 1,
         cgroup_rate_limit: 1,
         ..workload.options()
     })
     .unwrap();
-    let mut free = KernelSource::open(&KernelOptions {
+    let mut unlimited = KernelSource::open(&KernelOptions {
         ring_buffer_size: 1,
         cgroup_rate_limit: 0,
         ..workload.options()
@@ -146,45 +144,50 @@ fn full_ring_buffers_are_rate_limited_by_cgroup() {
     .unwrap();
     workload.run();
 
-    // `assert_sums` checks that each captured event was delivered, dropped or rate-limited. Both
-    // sensors lose events, but only `limited` may count them as rate-limited.
-    let (limited_seen, free_seen) = (drain_rest(&mut limited), drain_rest(&mut free));
-    let (limited, free) = (limited.drops(), free.drops());
-    assert_sums(&limited, &limited_seen);
-    assert_sums(&free, &free_seen);
-    assert_eq!(free.rate_limited(), 0, "the limit is disabled: {free:?}");
+    // Both sensors lose events, but only `limited` may count them as rate-limited.
+    let (limited_events, unlimited_events) = (
+        drain_remaining(&mut limited),
+        drain_remaining(&mut unlimited),
+    );
+    let (limited, unlimited) = (limited.drops(), unlimited.drops());
+    assert_all_accounted_for(&limited, &limited_events);
+    assert_all_accounted_for(&unlimited, &unlimited_events);
+    assert_eq!(
+        unlimited.rate_limited(),
+        0,
+        "the limit is disabled: {unlimited:?}"
+    );
     assert!(
-        free.dropped() > 0 && limited.rate_limited() > 0,
-        "{free:?} {limited:?}"
+        unlimited.dropped() > 0 && limited.rate_limited() > 0,
+        "{unlimited:?} {limited:?}"
     );
 }
 
 /// The workload starts 3,000 threads, and then executes `true marked` 20 times.
 #[test]
-fn floods_of_forks_displace_no_execs() {
+fn fork_flood_does_not_displace_execs() {
     let Some(mut workload) = Workload::start("forks and execs") else {
         return;
     };
 
-    // The size of one byte is rounded up to the smallest ring buffer. Nothing reads the buffer
-    // while the workload runs, so the forks overflow it.
+    // Nothing drains the minimum-size ring buffer while the workload runs, so the forks overflow
+    // it.
     let mut source = KernelSource::open(&KernelOptions {
         ring_buffer_size: 1,
         ..workload.options()
     })
     .unwrap();
     workload.run();
-    let events = drain_rest(&mut source);
+    let events = drain_remaining(&mut source);
 
-    // `assert_sums` checks that each captured event was delivered, dropped or rate-limited.
     let drops = source.drops();
-    assert_sums(&drops, &events);
+    assert_all_accounted_for(&drops, &events);
     assert!(
         drops.dropped() > 0,
-        "thousands of forks exceed the buffer: {drops:?}"
+        "thousands of forks should overflow the buffer: {drops:?}"
     );
 
-    // All execs must arrive nevertheless.
+    // Every exec must still arrive.
     let is_marked_exec = |event: &&KernelEvent| match &event.data {
         KernelEventData::Exec(exec) => exec
             .arguments
@@ -192,11 +195,8 @@ fn floods_of_forks_displace_no_execs() {
             .any(|argument| &**argument == "marked"),
         _ => false,
     };
-    let execs_of_workload = 20;
-    assert_eq!(
-        events.iter().filter(is_marked_exec).count(),
-        execs_of_workload
-    );
+    let expected_execs = 20;
+    assert_eq!(events.iter().filter(is_marked_exec).count(), expected_execs);
 }
 
 #[test]
@@ -205,14 +205,16 @@ fn unneeded_syscalls_are_not_captured() {
         return;
     };
     let mut source = KernelSource::open(&workload.options()).unwrap();
-    source.set_syscalls(&RequiredSyscalls::state()).unwrap();
+    source
+        .set_syscalls(&RequiredSyscalls::for_process_table())
+        .unwrap();
     workload.run();
     let bulk = source
         .drops()
         .classes
         .iter()
-        .filter(|row| row.class == Class::Bulk)
-        .map(|row| row.captured)
+        .filter(|counters| counters.class == Class::Bulk)
+        .map(|counters| counters.captured)
         .sum::<u64>();
     assert_eq!(bulk, 0);
 }

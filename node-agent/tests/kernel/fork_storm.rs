@@ -1,4 +1,4 @@
-//! Order of alerts during a fork storm, and completeness of the ancestors.
+//! Alert ordering and process ancestry during a fork storm.
 
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
@@ -19,11 +19,12 @@ const RULE: &str = "
   priority: INFO
 ";
 
-/// Four families of 250 children with one child each. Every process opens the marker twice.
+/// Four shells each fork 250 children, which each fork one more. Every forked process opens the
+/// marker twice.
 const OPENS: usize = 4 * 250 * 4;
 
-/// Evaluates the events and returns the alerts. The enricher has no access to /proc, so it knows a
-/// new process only if the fork event arrives before the other events of that process.
+/// Evaluates the events and returns the alerts. The enricher has no access to `/proc`, so it only
+/// tracks a new process if the fork event arrives before the process's other events.
 fn evaluate(
     events: &[KernelEvent],
     snapshot: &Snapshot,
@@ -62,10 +63,9 @@ fn evaluate(
         .collect()
 }
 
-/// In the workload, four shells fork 2,000 processes in parallel, each of which opens the file
-/// `marker` twice. `evaluate` replays the events with a rule that reports each of these `OPENS`.
+/// The workload runs four shells that fork 2,000 processes in parallel.
 #[test]
-fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
+fn fork_storm_alerts_are_ordered_and_have_full_ancestry() {
     let Some(captured) = capture("fork storm") else {
         return;
     };
@@ -74,9 +74,8 @@ fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
     let alerts = evaluate(&captured.events, &snapshot, one_thread_one_batch);
     assert_eq!(alerts.len(), OPENS);
 
-    // Each alert ends with event number, time, PID, parent PID, and the names of parent and
-    // grandparent, which are both shells. Event numbers must increase, and so must the times within
-    // each process. A process must keep its parent.
+    // Event numbers must increase overall, and timestamps must increase within each process. A
+    // process's parent must never change, and its parent and grandparent must both be shells.
     let mut previous_event = 0;
     let mut latest_times = HashMap::new();
     let mut parents = HashMap::new();
@@ -93,7 +92,7 @@ fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
         let previous_time = latest_times.insert(pid, time);
         assert!(
             previous_time.is_none_or(|previous_time| previous_time <= time),
-            "the opens of process {pid} are out of order"
+            "opens by process {pid} are out of order"
         );
         assert_eq!(*parents.entry(pid).or_insert(parent), parent);
         assert_eq!(words[4..], ["sh", "sh"], "{text}");
@@ -104,12 +103,12 @@ fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
         "each process opens the marker twice"
     );
 
-    // The alerts must not depend on the number of threads and the size of the batches.
-    for spread in [(2, 1500), (4, 1500), (4, 100), (4, usize::MAX)] {
-        let found = evaluate(&captured.events, &snapshot, spread);
+    // The alerts must not depend on the thread count or batch size.
+    for config in [(2, 1500), (4, 1500), (4, 100), (4, usize::MAX)] {
+        let actual = evaluate(&captured.events, &snapshot, config);
         assert!(
-            found == alerts,
-            "{spread:?} (threads, batch size) changes the alerts"
+            actual == alerts,
+            "alerts differ with (threads, batch size) = {config:?}"
         );
     }
 }

@@ -8,19 +8,20 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tiercel_agent_capture::kernel_event::{KernelEventData, Open, PathCall, Scalar};
 use tiercel_agent_capture::{
-    KernelEvent, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source, kind_of,
+    KernelEvent, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source,
+    syscall_kind,
 };
 pub(crate) use tiercel_skip::skip;
 
-/// Time limit for a workload, sufficient for emulated machines.
+/// The workload timeout, long enough for emulated machines.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Environment variable with the scenario of a workload.
+/// The environment variable that selects the workload's scenario.
 pub(crate) const SCENARIO: &str = "TIERCEL_TEST_SCENARIO";
-/// Environment variable with the scratch directory.
+/// The environment variable that holds the workload's temporary directory.
 pub(crate) const DIRECTORY: &str = "TIERCEL_TEST_DIRECTORY";
 
-/// Returns the reason if kernel tests cannot run on this host.
+/// Returns the reason why kernel tests can't run on this host, if any.
 pub(crate) fn missing_requirement() -> Option<&'static str> {
     if !nix::unistd::geteuid().is_root() {
         return Some("not root");
@@ -31,15 +32,15 @@ pub(crate) fn missing_requirement() -> Option<&'static str> {
     None
 }
 
-/// A child process that waits in its own scratch directory for the start of its scenario.
+/// A child process with its own temporary directory, waiting to run a scenario.
 pub(crate) struct Workload {
     pub(crate) directory: TempDir,
     child: Child,
 }
 
 impl Workload {
-    /// Starts the process. On a host without the requirements, reports the skipped test and returns
-    /// `None`.
+    /// Spawns the process. If the host doesn't meet the requirements, reports the test as skipped
+    /// and returns `None`.
     pub(crate) fn start(scenario: &str) -> Option<Self> {
         if let Some(missing_requirement) = missing_requirement() {
             skip(format!("scenario `{scenario}`: {missing_requirement}"));
@@ -58,12 +59,11 @@ impl Workload {
         Some(Self { directory, child })
     }
 
-    /// The process ID.
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Options that capture all events of the process and its descendants.
+    /// Returns options that capture all events from the process and its descendants.
     pub(crate) fn options(&self) -> KernelOptions {
         KernelOptions {
             syscalls: RequiredSyscalls::all(),
@@ -72,17 +72,17 @@ impl Workload {
         }
     }
 
-    /// Writes to the standard input.
-    pub(crate) fn send(&mut self, words: &str) {
+    /// Writes to the process's stdin.
+    pub(crate) fn send(&mut self, input: &str) {
         self.child
             .stdin
             .as_mut()
             .unwrap()
-            .write_all(words.as_bytes())
+            .write_all(input.as_bytes())
             .unwrap();
     }
 
-    /// Closes the standard input and waits for the exit.
+    /// Closes stdin and waits for the process to exit.
     pub(crate) fn finish(mut self) {
         drop(self.child.stdin.take());
         assert!(self.child.wait().unwrap().success(), "the workload failed");
@@ -102,7 +102,7 @@ pub(crate) fn capture(scenario: &str) -> Option<Captured> {
     Some(capture_with(workload, source))
 }
 
-/// Runs the scenario of a workload with a source that is already open.
+/// Runs a workload's scenario with an already open source.
 pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> Captured {
     assert!(
         source.capabilities().is_complete(),
@@ -111,8 +111,8 @@ pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> 
     );
     workload.run();
     let pid = workload.pid();
-    let events = drain_until(&mut source, |all| {
-        all.iter().any(|event| is_exit_of(event, pid))
+    let events = drain_until(&mut source, |events| {
+        events.iter().any(|event| is_exit_of(event, pid))
     });
     let drops = source.drops();
     assert_eq!(drops.malformed, 0);
@@ -123,9 +123,9 @@ pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> 
     }
 }
 
-/// Runs a bash script, and only then evaluates one rule. Returns the outputs of its alerts, or
-/// `None` if the test is skipped.
-pub(crate) fn outputs_of_script(
+/// Runs a bash script to completion, then evaluates one rule against its events. Returns the alert
+/// outputs, or `None` if the test is skipped.
+pub(crate) fn script_alert_outputs(
     script: &str,
     condition: &str,
     output: &str,
@@ -137,7 +137,7 @@ pub(crate) fn outputs_of_script(
 
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new("/bin/bash");
-    // The shell closes the descriptors that the test has inherited, and waits for the start signal.
+    // The shell closes any inherited file descriptors and waits for the start signal.
     command
         .args([
             "-ec",
@@ -152,7 +152,7 @@ pub(crate) fn outputs_of_script(
         .unwrap();
     let workload = Workload { directory, child };
 
-    // The `|` separates the output from the time and the priority, which precede it in an alert.
+    // The `|` separates the output from the alert's timestamp and priority prefix.
     let rule = format!(
         "- {{rule: r, desc: x, priority: INFO, condition: '{condition}', output: '| {output}'}}"
     );
@@ -186,19 +186,19 @@ pub(crate) fn drain_until(
         }
         assert!(
             Instant::now() < deadline,
-            "expected events are missing after {TIMEOUT:?}"
+            "timed out after {TIMEOUT:?} waiting for events"
         );
         std::thread::sleep(source.poll_interval());
     }
 }
 
-/// Returns whether the event is the exit of a process.
+/// Returns whether the event marks the exit of process `pid`.
 pub(crate) fn is_exit_of(kernel_event: &KernelEvent, pid: u32) -> bool {
     kernel_event.pid == pid
         && matches!(&kernel_event.data, KernelEventData::Exit(exit) if exit.last_thread)
 }
 
-/// The events of a workload.
+/// The events captured from a workload.
 pub(crate) struct Captured {
     pub(crate) pid: u32,
     pub(crate) directory: TempDir,
@@ -206,13 +206,13 @@ pub(crate) struct Captured {
 }
 
 impl Captured {
-    /// Returns the canonical path of a file in the scratch directory.
+    /// Returns the canonical path of a file in the workload's directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().canonicalize().unwrap().join(name)
     }
 
-    /// Replaces the scratch directory by `$D`.
-    pub(crate) fn short(&self, text: &str) -> String {
+    /// Replaces the workload's directory with `$D`.
+    pub(crate) fn abbreviate(&self, text: &str) -> String {
         text.replace(
             &*self
                 .directory
@@ -238,7 +238,7 @@ impl Captured {
         })
     }
 
-    /// Returns the scalar system calls with this name.
+    /// Returns the scalar syscalls with the given name.
     pub(crate) fn scalars<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Scalar> {
         self.events
             .iter()
@@ -249,7 +249,7 @@ impl Captured {
     }
 }
 
-/// Returns the event name of a system call.
+/// Returns the event name for a syscall number.
 pub(crate) fn call_name(number: u32) -> &'static str {
-    kind_of(number).map_or("?", |kind| kind.name())
+    syscall_kind(number).map_or("?", |kind| kind.name())
 }

@@ -1,10 +1,10 @@
-//! The state of the hooks, and which programs are attached.
+//! Hook states and program attachment.
 
 use std::collections::BTreeMap;
 
 use tiercel_agent_capture::kernel_event::KernelEventData;
 use tiercel_agent_capture::{
-    Attachment, BackEnd, HookState, KernelEvent, KernelOptions, KernelSource, RequiredSyscalls,
+    Attachment, Backend, HookState, KernelEvent, KernelOptions, KernelSource, RequiredSyscalls,
     SelfProtectionLevel, Source,
 };
 use tiercel_detection::event::kinds;
@@ -30,7 +30,7 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
         return;
     };
 
-    // If the rules need only exits, only the hooks for processes and cgroups are attached.
+    // If the rules only need exits, only the process and cgroup hooks are attached.
     let only_exits = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
     let mut source = KernelSource::open(&KernelOptions {
         syscalls: only_exits.clone(),
@@ -60,8 +60,8 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
         states(&source)
     );
 
-    // The hooks still work after they were detached and attached again. Only now does the workload
-    // run; it makes far more than ten system calls with paths.
+    // The hooks still work after being detached and reattached. The workload, which only runs now,
+    // makes well over ten path-based syscalls.
     source.set_syscalls(&only_exits).unwrap();
     source.set_syscalls(&RequiredSyscalls::all()).unwrap();
     let captured = capture_with(workload, source);
@@ -76,24 +76,24 @@ fn self_protection_always_needs_the_sys_exit_hook() {
     let Some(workload) = Workload::start("paths") else {
         return;
     };
-    let nothing = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
+    let only_exits = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
     let options = KernelOptions {
-        syscalls: nothing.clone(),
+        syscalls: only_exits.clone(),
         self_protection: Some(SelfProtectionLevel::Syscalls),
         ..workload.options()
     };
     let mut source = KernelSource::open(&options).unwrap();
-    for calls in [&nothing, &RequiredSyscalls::all(), &nothing] {
+    for calls in [&only_exits, &RequiredSyscalls::all(), &only_exits] {
         source.set_syscalls(calls).unwrap();
         let sys_exit = states(&source)
             .into_iter()
             .find(|(hook, _)| *hook == "sys_exit");
-        let Some((_, HookState::Attached(back_end))) = sys_exit else {
+        let Some((_, HookState::Attached(backend))) = sys_exit else {
             panic!("{sys_exit:?}");
         };
         assert_ne!(
-            back_end,
-            BackEnd::Raw,
+            backend,
+            Backend::Raw,
             "a raw program cannot call self-protection"
         );
     }
@@ -104,7 +104,7 @@ fn rule_changes_drop_no_events() {
     let Some(mut workload) = Workload::start("flood until stopped") else {
         return;
     };
-    // The flood is faster than a reader that also changes the rules, so it has to fit into the ring
+    // The flood outpaces a reader that is also changing the rules, so it has to fit in the ring
     // buffer.
     let options = KernelOptions {
         ring_buffer_size: 256 << 20,
@@ -112,8 +112,8 @@ fn rule_changes_drop_no_events() {
     };
     let mut source = KernelSource::open(&options).unwrap();
 
-    // The test switches between two sets of system calls that both need all hooks, so that no hook
-    // is detached. Detaching waits for every CPU, and would leave time for only a few changes.
+    // Both syscall sets need every hook, so no hook is ever detached. Detaching waits for every
+    // CPU, which would leave time for only a few changes.
     let all = RequiredSyscalls::all();
     let fewer = RequiredSyscalls::for_kinds(
         &[kinds::OPENAT, kinds::CONNECT, kinds::ASYNCEVENT]
@@ -121,8 +121,8 @@ fn rule_changes_drop_no_events() {
             .collect(),
     );
 
-    // While the workload opens a missing file in a loop, switch between the two sets, which both
-    // include `openat`. After `CHANGES` switches, creating the file `STOP` ends the workload.
+    // Alternate between the two sets, which both include `openat`, while the workload opens a
+    // missing file in a loop. Creating the `STOP` file stops the workload.
     let (pid, directory) = (workload.pid(), workload.directory.path().to_owned());
     let mut events = Vec::new();
     std::thread::scope(|scope| {
@@ -142,14 +142,14 @@ fn rule_changes_drop_no_events() {
         );
     });
 
-    // Read the remaining events, up to the exit of the workload.
-    let contains_exit = |some: &[KernelEvent]| some.iter().any(|event| is_exit_of(event, pid));
+    // Read the remaining events, up to the workload's exit.
+    let contains_exit = |batch: &[KernelEvent]| batch.iter().any(|event| is_exit_of(event, pid));
     let has_exited = contains_exit(&events);
     events.extend(drain_until(&mut source, |rest| {
         has_exited || contains_exit(rest)
     }));
 
-    // The workload has written the number of its opens to `count`. Each open must be an event.
+    // The workload saved its open count to `count`. Every open must have produced an event.
     let is_flood = |event: &&KernelEvent| match &event.data {
         KernelEventData::Open(open) => event.pid == pid && &*open.given == MISSING_FILE,
         _ => false,
@@ -165,7 +165,7 @@ fn rule_changes_drop_no_events() {
     assert_eq!(
         events.iter().filter(is_flood).count(),
         count,
-        "captured and attempted opens during {CHANGES} changes"
+        "captured and attempted opens differ after {CHANGES} rule changes"
     );
 }
 
@@ -203,7 +203,7 @@ fn raw_tracepoints_report_the_same_events() {
             ..workload.options()
         };
         let source = KernelSource::open(&options).unwrap();
-        let is_raw = |(_, state): &(&str, HookState)| *state == HookState::Attached(BackEnd::Raw);
+        let is_raw = |(_, state): &(&str, HookState)| *state == HookState::Attached(Backend::Raw);
         assert!(states(&source).iter().all(is_raw), "{:?}", states(&source));
         assert_eq!(
             counts(&capture_with(workload, source)),
@@ -222,8 +222,8 @@ fn direct_reads_are_used_if_the_kernel_supports_them() {
         self_protection: Some(SelfProtectionLevel::Syscalls),
         ..workload.options()
     };
-    let types = std::fs::read("/sys/kernel/btf/vmlinux").unwrap();
-    let is_supported = types
+    let btf = std::fs::read("/sys/kernel/btf/vmlinux").unwrap();
+    let is_supported = btf
         .split(|byte| *byte == 0)
         .any(|name| name == b"bpf_rdonly_cast");
     assert_eq!(
@@ -233,20 +233,20 @@ fn direct_reads_are_used_if_the_kernel_supports_them() {
     workload.run();
 }
 
-/// The few events of the workload stay far below the fill level at which a ring buffer wakes its
-/// reader. The first event must wake the reader anyway.
+/// The workload produces far too few events to reach the ring buffer's wakeup threshold, but the
+/// first event must wake the reader anyway.
 #[test]
 fn first_event_wakes_the_reader() {
     let Some(mut workload) = Workload::start("exec") else {
         return;
     };
     let options = KernelOptions {
-        syscalls: RequiredSyscalls::state(),
+        syscalls: RequiredSyscalls::for_process_table(),
         ..workload.options()
     };
     let mut source = KernelSource::open(&options).unwrap();
 
-    // Empty the ring buffers, so that the next event is the first one.
+    // Drain the ring buffers so that the next event is the first.
     source.next_batch(&mut Vec::new()).unwrap();
 
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -254,7 +254,7 @@ fn first_event_wakes_the_reader() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        // Forks and execs go to the ring buffer for critical events, which is the last one.
+        // Forks and execs go to the critical ring buffer, which is the last one.
         let critical = source
             .wake_descriptors()
             .pop()
@@ -265,6 +265,6 @@ fn first_event_wakes_the_reader() {
         let critical = unsafe { tokio::io::unix::AsyncFd::register(critical) }.unwrap();
         workload.run();
         let woken = tokio::time::timeout(crate::harness::TIMEOUT, critical.readable()).await;
-        assert!(woken.is_ok(), "no wake-up below the threshold");
+        assert!(woken.is_ok(), "the reader wasn't woken below the threshold");
     });
 }

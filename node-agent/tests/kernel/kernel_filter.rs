@@ -28,41 +28,40 @@ use tiercel_detection::{LoadOptions, Matching, OutputContext, RuleFile, RuleSet,
 use crate::harness::{Workload, drain_until, skip};
 use crate::numbers::{self, native_name};
 use crate::scope::Cgroup;
-use crate::workload::{AT_FDCWD, call, ptr, text};
+use crate::workload::{AT_FDCWD, c_string, call, ptr};
 
-/// Number of random rule sets. `TIERCEL_RANDOM_RULES` overrides it.
+/// The number of random rule sets. Override with `TIERCEL_RANDOM_RULES`.
 const RANDOM_SETS: usize = 25;
-/// Rules per set.
-const RANDOM_RULES: usize = 3;
+const RULES_PER_SET: usize = 3;
 
-/// Scenario of most tests.
+/// The scenario that most tests use.
 const SCENARIO: &str = "mixed syscalls";
 
-/// A file that only one test names in a rule.
-const PLAIN: &str = "/etc/hostname";
+/// A file that appears in only one test's rules.
+const ORDINARY_FILE: &str = "/etc/hostname";
 
 /// A local port without a listener.
-const DISCARD: u16 = 9;
+const DISCARD_PORT: u16 = 9;
 
-/// A missing directory. The workload ends each round with a failed `chdir` to it, which the sensors
-/// always capture.
-const END: &str = "/no/such/end";
+/// A nonexistent directory. The workload ends each round with a failed `chdir` to it, which the
+/// sensors always capture.
+const END_MARKER: &str = "/no/such/end";
 
-/// Runs the workload of most tests, which makes system calls with many different arguments. The
-/// test starts a round by sending a line, and sees its end by the failed `chdir` to [`END`].
+/// Runs the [`SCENARIO`] workload, which makes syscalls with a wide range of arguments. Each line
+/// on stdin starts a round, and a failed `chdir` to [`END_MARKER`] ends it.
 pub(crate) fn run(directory: &Path) {
     let names = prepare(directory);
     for _ in std::io::stdin().lock().lines() {
         open_all(&names);
         use_sockets(directory);
-        use_numbers(directory);
-        call(libc::SYS_chdir, &[ptr(&text(END))]);
+        use_numeric_arguments(directory);
+        call(libc::SYS_chdir, &[ptr(&c_string(END_MARKER))]);
     }
 }
 
-/// Creates files and links in the directory, and returns the paths that the workload opens. Several
-/// paths lead to the same file, and some lead to no file. The directory becomes the working
-/// directory, because two of the paths are relative.
+/// Creates files and links in `directory` and returns the paths for the workload to open. Several
+/// paths resolve to the same file, and some don't exist. Also changes into `directory`, because two
+/// of the paths are relative.
 fn prepare(directory: &Path) -> Vec<PathBuf> {
     let inner = directory.join("inner");
     fs::create_dir_all(inner.join(".ssh")).unwrap();
@@ -73,7 +72,7 @@ fn prepare(directory: &Path) -> Vec<PathBuf> {
     symlink(&inner, directory.join("directory_link")).unwrap();
     std::env::set_current_dir(directory).unwrap();
 
-    let below = [
+    let inside = [
         "inner/shadow",
         "inner//shadow",
         "inner/../hard",
@@ -97,7 +96,7 @@ fn prepare(directory: &Path) -> Vec<PathBuf> {
         "inner/shadow",
         "./soft",
     ];
-    below
+    inside
         .iter()
         .map(|name| directory.join(name))
         .chain(elsewhere.map(PathBuf::from))
@@ -113,7 +112,7 @@ fn open_all(names: &[PathBuf]) {
         libc::O_RDONLY | libc::O_CREAT | libc::O_EXCL,
         libc::O_PATH,
     ];
-    for name in names.iter().map(text) {
+    for name in names.iter().map(c_string) {
         for flags in FLAGS.map(|flags| (flags | libc::O_NOCTTY | libc::O_NONBLOCK) as usize) {
             for fd in [
                 call(libc::SYS_openat, &[AT_FDCWD, ptr(&name), flags, 0o600]),
@@ -136,7 +135,7 @@ fn close(fd: i64) {
     }
 }
 
-/// Makes calls on many kinds of sockets, so that rules about sockets have events to match.
+/// Exercises many kinds of sockets, so that socket rules have events to match.
 fn use_sockets(directory: &Path) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -153,7 +152,7 @@ fn use_sockets(directory: &Path) {
         ],
     );
 
-    // Duplicate a connected socket: to two arbitrary descriptors, and to the next free one.
+    // Duplicate a connected socket to two arbitrary descriptors and to the next free one.
     for fd in [50, 51] {
         call(numbers::SYS_dup2, &[client.as_raw_fd() as usize, fd]);
         close(fd as i64);
@@ -168,8 +167,8 @@ fn use_sockets(directory: &Path) {
             .send_to(b"x", directory.join("absent")),
     );
 
-    // Send UDP datagrams, and create a socket of each further family. Not every kernel has them
-    // all, but a failed call is an event too.
+    // Send UDP datagrams, and create a socket in each remaining family. Not every kernel supports
+    // them all, but failed calls produce events too.
     use_datagrams();
     for domain in [
         libc::AF_UNIX,
@@ -188,9 +187,9 @@ fn use_sockets(directory: &Path) {
 /// Sends datagrams to local ports without a listener. Only connected sockets receive the error, in
 /// a later system call.
 fn use_datagrams() {
-    let [free, connected] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
-    for port in [DISCARD, 53, 53, DISCARD] {
-        free.send_to(b"x", ("127.0.0.1", port)).unwrap();
+    let [unconnected, connected] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+    for port in [DISCARD_PORT, 53, 53, DISCARD_PORT] {
+        unconnected.send_to(b"x", ("127.0.0.1", port)).unwrap();
     }
     let send = |socket: &UdpSocket, to: Option<&SockaddrIn>| {
         sendmsg(
@@ -201,8 +200,8 @@ fn use_datagrams() {
             to,
         )
     };
-    send(&free, Some(&SockaddrIn::new(127, 0, 0, 1, 53))).unwrap();
-    for port in [DISCARD, 53] {
+    send(&unconnected, Some(&SockaddrIn::new(127, 0, 0, 1, 53))).unwrap();
+    for port in [DISCARD_PORT, 53] {
         connected.connect(("127.0.0.1", port)).unwrap();
         connected.send(b"x").ok();
         send(&connected, None).ok();
@@ -210,12 +209,12 @@ fn use_datagrams() {
     }
 }
 
-/// Makes calls with various modes, requests and commands, so that rules about numeric arguments
-/// have events to match. Most of the calls fail, but they are events too.
-fn use_numbers(directory: &Path) {
+/// Makes syscalls with various modes, requests and commands, so that rules on numeric arguments
+/// have events to match. Most of the calls fail, but still produce events.
+fn use_numeric_arguments(directory: &Path) {
     for mode in [0o600, 0o644, 0o755, 0o4755, 0o2700] {
         fs::set_permissions(directory.join("hard"), fs::Permissions::from_mode(mode)).unwrap();
-        let path = text(directory.join("hard"));
+        let path = c_string(directory.join("hard"));
         call(libc::SYS_fchmodat, &[AT_FDCWD, ptr(&path), mode as usize]);
     }
 
@@ -241,13 +240,13 @@ fn use_numbers(directory: &Path) {
     call(
         numbers::SYS_rename,
         &[
-            ptr(&text(directory.join("absent"))),
-            ptr(&text("/etc/absent")),
+            ptr(&c_string(directory.join("absent"))),
+            ptr(&c_string("/etc/absent")),
         ],
     );
 }
 
-/// Names in random trees. One is too long to be stored within a dentry.
+/// Filenames for random trees. One is too long to be stored inline in a dentry.
 const NAMES: [&str; 7] = [
     "a",
     "key",
@@ -258,8 +257,8 @@ const NAMES: [&str; 7] = [
     "a-name-that-is-longer-than-32-bytes.key",
 ];
 
-/// Runs the workload `random tree`. For each line of its input, it builds a new tree of files by
-/// random changes, and opens random paths in it. Only this process sees the mounts.
+/// Runs the `random tree` workload. For each line on stdin, builds a new file tree through random
+/// changes and opens random paths in it. The mounts are private to this process.
 pub(crate) fn random_tree(directory: &Path) {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     mount(
@@ -271,15 +270,14 @@ pub(crate) fn random_tree(directory: &Path) {
     )
     .unwrap();
 
-    // This generates a relative path of up to `parts_max` parts.
+    // Generates a relative path with up to `parts_max` components.
     let path = |parts: Vec<&'static str>, parts_max| {
         prop::collection::vec(prop::sample::select(parts), 1..=parts_max)
             .prop_map(|parts| parts.join("/"))
     };
-    // `path_with_dots` may contain `..` and leave the tree, so it is only opened for reading.
+    // `path_with_dots` may escape the tree through `..`, so it is only opened for reading.
     let path_with_dots = path([&NAMES[..], &[".", "./", ".."]].concat(), 3);
-    // A round has 150 steps. Each step has one of the ten kinds of change that `change_tree` knows,
-    // the source and the target of the change, and a path to open.
+    // Each step is (change kind, source, target, path to open).
     let steps = prop::collection::vec(
         (
             0..10,
@@ -296,10 +294,10 @@ pub(crate) fn random_tree(directory: &Path) {
         fs::create_dir(&root).unwrap();
         std::env::set_current_dir(&root).unwrap();
         for (kind, from, to, path_with_dots) in steps.new_tree(&mut runner).unwrap().current() {
-            // Most random changes are impossible.
+            // Most random changes fail.
             drop(change_tree(kind, &root.join(from), &root.join(&to)));
 
-            // Open both paths in their absolute and in their relative form.
+            // Open both paths in absolute and relative form.
             for path in [
                 root.join(&path_with_dots),
                 root.join(&to),
@@ -310,13 +308,12 @@ pub(crate) fn random_tree(directory: &Path) {
             }
         }
 
-        // The test recognises the end of a round by this failed `chdir`.
-        call(libc::SYS_chdir, &[ptr(&text(END))]);
+        call(libc::SYS_chdir, &[ptr(&c_string(END_MARKER))]);
     }
 }
 
-/// Makes one change to a tree of files. `kind` is a random number from 0 to 9; creating a directory
-/// or a file has two numbers, so that it is twice as likely as the other changes.
+/// Applies one change to a file tree. `kind` is a random number from 0 to 9. Creating a directory
+/// and creating a file are each twice as likely as any other change.
 fn change_tree(kind: i32, from: &Path, to: &Path) -> std::io::Result<()> {
     match kind {
         0 | 1 => fs::create_dir_all(to),
@@ -345,9 +342,9 @@ fn change_tree(kind: i32, from: &Path, to: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Escapes from a container: a process starts in its own mount namespace, and then runs a command
-/// in the host's mount namespace.
-pub(crate) fn leave(_: &Path) {
+/// Simulates a container escape: a process in its own mount namespace runs a command in the host's
+/// mount namespace.
+pub(crate) fn escape_container(_: &Path) {
     let outside = fs::File::open("/proc/self/ns/mnt").unwrap();
     let host_mounts = format!(
         "--mount=/proc/{}/fd/{}",
@@ -356,7 +353,7 @@ pub(crate) fn leave(_: &Path) {
     );
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     for _ in std::io::stdin().lock().lines() {
-        let read_twice = format!("cat {PLAIN} && cat {PLAIN}");
+        let read_twice = format!("cat {ORDINARY_FILE} && cat {ORDINARY_FILE}");
         let arguments = [&host_mounts, "sh", "-c", &read_twice];
         let output = Command::new("nsenter").args(arguments).output().unwrap();
         assert!(
@@ -364,11 +361,11 @@ pub(crate) fn leave(_: &Path) {
             "{}",
             String::from_utf8_lossy(&output.stderr)
         );
-        call(libc::SYS_chdir, &[ptr(&text(END))]);
+        call(libc::SYS_chdir, &[ptr(&c_string(END_MARKER))]);
     }
 }
 
-/// A sensor with its own detection.
+/// A sensor with its own detector.
 struct Sensor {
     source: KernelSource,
     enricher: Option<Enricher>,
@@ -387,7 +384,7 @@ impl Sensor {
             options,
             KernelOptions {
                 kernel_filtering,
-                syscalls: RequiredSyscalls::state(),
+                syscalls: RequiredSyscalls::for_process_table(),
                 ..workload.options()
             },
         );
@@ -399,7 +396,7 @@ impl Sensor {
         }
     }
 
-    /// Replaces the rules as the agent does.
+    /// Replaces the rules the same way the agent does.
     fn set_rules(&mut self, rules: RuleSet) {
         match (&mut self.detector, self.enricher.take()) {
             (Some(detector), _) => detector.replace_rules(rules),
@@ -410,9 +407,9 @@ impl Sensor {
         self.source.set_syscalls(&syscalls).unwrap();
     }
 
-    /// Returns the alerts of one round.
+    /// Returns the alerts from one round.
     fn alerts(&mut self) -> Vec<String> {
-        let events = drain_until(&mut self.source, |all| all.iter().any(is_end));
+        let events = drain_until(&mut self.source, |all| all.iter().any(is_end_marker));
         self.detector
             .as_mut()
             .unwrap()
@@ -429,8 +426,8 @@ impl Sensor {
     }
 }
 
-fn is_end(kernel_event: &KernelEvent) -> bool {
-    matches!(&kernel_event.data, KernelEventData::Path(call) if *call.first.given == *END)
+fn is_end_marker(kernel_event: &KernelEvent) -> bool {
+    matches!(&kernel_event.data, KernelEventData::Path(call) if *call.first.given == *END_MARKER)
 }
 
 /// Formats an alert without timestamps, which differ between the sensors.
@@ -464,10 +461,9 @@ fn load(files: &[RuleFile]) -> RuleSet {
     rules
 }
 
-/// Checks that a sensor with kernel filtering has the same alerts as a sensor without it, in one
-/// round of the workload for each rule set. Returns the number of alerts and the counts of filtered
-/// system calls.
-fn compare(
+/// Runs one workload round per rule set, and asserts that the alerts are the same with and without
+/// kernel filtering. Returns the alert count and the filtered syscall counts.
+fn assert_same_alerts(
     name: &str,
     mut workload: Workload,
     sets: impl Iterator<Item = Vec<RuleFile>>,
@@ -482,30 +478,30 @@ fn compare(
         unfiltered.set_rules(rules.clone());
         filtered.set_rules(rules);
 
-        // A line starts the next round of the workload.
+        // Start the next round.
         workload.send("\n");
-        let (expected, found) = (unfiltered.alerts(), filtered.alerts());
+        let (expected, actual) = (unfiltered.alerts(), filtered.alerts());
         let missing: Vec<&String> = expected
             .iter()
-            .filter(|alert| !found.contains(alert))
+            .filter(|alert| !actual.contains(alert))
             .collect();
 
-        // A failure prints the rule files, except for long ones.
-        let texts: Vec<&str> = files
+        // On failure, print the rule files unless they are long.
+        let rule_sources: Vec<&str> = files
             .iter()
             .filter(|file| file.text.len() < 4_000)
             .map(|file| &*file.text)
             .collect();
         assert_eq!(
-            found.len(),
+            actual.len(),
             expected.len(),
-            "{name}: the filters suppress {missing:#?} of the rules\n{}",
-            texts.join("\n")
+            "{name}: filtering suppressed {missing:#?} with these rules:\n{}",
+            rule_sources.join("\n")
         );
         assert!(
             missing.is_empty(),
-            "{name}: the filters suppress {missing:#?} of the rules\n{}",
-            texts.join("\n")
+            "{name}: filtering suppressed {missing:#?} with these rules:\n{}",
+            rule_sources.join("\n")
         );
         alert_count += expected.len();
     }
@@ -513,7 +509,7 @@ fn compare(
     assert_eq!(
         unfiltered.filtered(),
         FilteredSyscalls::default(),
-        "events were filtered although filtering is disabled"
+        "events were filtered even though filtering is disabled"
     );
     let syscalls = filtered.filtered();
     workload.finish();
@@ -524,16 +520,15 @@ fn compare(
 #[test]
 fn official_rules_have_the_same_alerts_with_kernel_filtering() {
     const NAME: &str = "official_rules_have_the_same_alerts_with_kernel_filtering";
-    let folder =
-        std::env::var_os("TIERCEL_COMPAT_DIR").map(|folder| Path::new(&folder).join("rules"));
-    let Some(folder) = folder.filter(|folder| folder.is_dir()) else {
+    let dir = std::env::var_os("TIERCEL_COMPAT_DIR").map(|dir| Path::new(&dir).join("rules"));
+    let Some(dir) = dir.filter(|dir| dir.is_dir()) else {
         return skip(format!(
             "{NAME}: TIERCEL_COMPAT_DIR has no rules; run `make compat-data`"
         ));
     };
     let read = |name: &str| RuleFile {
         name: name.to_owned(),
-        text: fs::read_to_string(folder.join(name)).unwrap(),
+        text: fs::read_to_string(dir.join(name)).unwrap(),
     };
     let files = [
         "falco_rules.yaml",
@@ -545,25 +540,25 @@ fn official_rules_have_the_same_alerts_with_kernel_filtering() {
         return;
     };
 
-    // `compare` asserts that the alerts are equal: for the stable rules alone, and for all files.
-    let (count, filtered) = compare(
+    // Check the stable rules alone, then all files together.
+    let (count, filtered) = assert_same_alerts(
         NAME,
         workload,
         [files[..1].to_vec(), files.to_vec()].into_iter(),
     );
 
-    // The comparison proves something only if there were alerts and the kernel has discarded
-    // calls both by the values of their arguments and by their paths.
+    // The comparison is only meaningful if there were alerts and the kernel filtered syscalls both
+    // by argument value and by path.
     assert!(count > 0, "no rule matches the workload");
     assert!(filtered.values > 0 && filtered.path > 0, "{filtered:?}");
 }
 
-/// With the default rules, the kernel must be able to discard system calls because of their path. A
-/// rule whose paths the kernel cannot test could prevent that.
+/// The default rules must let the kernel filter syscalls by path. A single rule with a path
+/// condition that the kernel can't evaluate could prevent this.
 #[test]
 fn default_rules_allow_filtering_by_path() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../detection/rules");
-    // The emulated machines have the installed rules only.
+    // Emulated machines only have the installed rules.
     let entries = fs::read_dir(directory)
         .or_else(|_| fs::read_dir("/etc/tiercel/rules.d"))
         .unwrap();
@@ -581,10 +576,7 @@ fn default_rules_allow_filtering_by_path() {
         return;
     };
 
-    // `compare` runs the workload, a mix of system calls, with and without kernel filtering, and
-    // asserts that the alerts are equal. It returns their number and what was filtered:
-    // `filtered.path` counts the system calls that the kernel has discarded because of their path.
-    let (count, filtered) = compare(
+    let (count, filtered) = assert_same_alerts(
         "default rules",
         workload,
         std::iter::once(paths.iter().map(read).collect()),
@@ -597,8 +589,7 @@ fn default_rules_allow_filtering_by_path() {
 
 #[test]
 fn correlations_have_the_same_alerts_with_kernel_filtering() {
-    // The correlations are a sequence, a count of distinct values, and steps in any order. The
-    // workload makes a mix of system calls that completes each of them.
+    // A sequence, a distinct count and an unordered correlation. The workload completes all three.
     let steps = [
         "steps: [{condition: evt.type = openat and fd.name = /etc/passwd}, {condition: evt.type = connect and fd.sport = 53}]",
         "steps: [{condition: evt.type = openat and fd.filename = shadow, count: 3, distinct: [fd.nameraw]}]",
@@ -612,10 +603,9 @@ fn correlations_have_the_same_alerts_with_kernel_filtering() {
             return;
         };
 
-        // `compare` asserts that the alerts with and without filtering are equal. That proves
-        // something only if there were alerts (`count`), and if the kernel has discarded calls
-        // because of their path.
-        let (count, filtered) = compare(
+        // The comparison is only meaningful if there were alerts and the kernel filtered syscalls
+        // by path.
+        let (count, filtered) = assert_same_alerts(
             steps,
             workload,
             std::iter::once(vec![RuleFile {
@@ -636,19 +626,19 @@ fn random_rules_have_the_same_alerts_with_kernel_filtering() {
         std::env::var("TIERCEL_RANDOM_RULES").map_or(RANDOM_SETS, |text| text.parse().unwrap());
     let mut runner = TestRunner::default();
     let files = (0..sets).map(|_| {
-        let conditions = prop::collection::vec(condition(), RANDOM_RULES)
+        let conditions = prop::collection::vec(condition(), RULES_PER_SET)
             .new_tree(&mut runner)
             .unwrap()
             .current();
         vec![RuleFile {
             name: "random.yaml".to_owned(),
-            text: rules_of(&conditions),
+            text: rules_for(&conditions),
         }]
     });
     let Some(workload) = Workload::start(SCENARIO) else {
         return;
     };
-    let (count, filtered) = compare("random rules", workload, files);
+    let (count, filtered) = assert_same_alerts("random rules", workload, files);
     assert!(
         count > 0 && filtered.values > 0,
         "{count} alerts, {filtered:?}"
@@ -656,11 +646,11 @@ fn random_rules_have_the_same_alerts_with_kernel_filtering() {
 }
 
 /// In each round, the workload builds a random tree of files, links and mounts from the names in
-/// the conditions, and opens random paths in it. The kernel's filters for paths must not discard an
-/// open that a rule matches.
+/// the conditions, and opens random paths in it. The kernel's path filters must never discard an
+/// open that matches a rule.
 #[test]
 fn random_trees_have_the_same_alerts_with_kernel_filtering() {
-    const TESTS: [&str; 10] = [
+    const CONDITIONS: [&str; 10] = [
         "fd.name contains /a/",
         "fd.name endswith /key",
         "fd.name contains .ssh/shadow",
@@ -673,11 +663,11 @@ fn random_trees_have_the_same_alerts_with_kernel_filtering() {
         "fd.nameraw contains ./key",
     ];
 
-    // Each round has a new random tree, and one rule with the next of these conditions.
-    let rounds =
-        std::env::var("TIERCEL_RANDOM_RULES").map_or(2 * TESTS.len(), |text| text.parse().unwrap());
-    let files = TESTS.iter().cycle().take(rounds).map(|test| {
-        let text = rules_of(&[format!("evt.type in (open, openat) and {test}")]);
+    // Each round uses a new random tree and a single rule with the next condition.
+    let rounds = std::env::var("TIERCEL_RANDOM_RULES")
+        .map_or(2 * CONDITIONS.len(), |text| text.parse().unwrap());
+    let files = CONDITIONS.iter().cycle().take(rounds).map(|condition| {
+        let text = rules_for(&[format!("evt.type in (open, openat) and {condition}")]);
         vec![RuleFile {
             name: "trees.yaml".to_owned(),
             text,
@@ -687,12 +677,10 @@ fn random_trees_have_the_same_alerts_with_kernel_filtering() {
         return;
     };
 
-    // `compare` asserts that the alerts with and without filtering are equal.
-    let (count, filtered) = compare("random trees", workload, files);
+    let (count, filtered) = assert_same_alerts("random trees", workload, files);
 
-    // On average, a round must have more than one alert. A round has 600 opens, of which 300 are
-    // absolute. So more than 330 filtered opens per round show that relative paths are filtered
-    // too.
+    // Expect more than one alert per round on average. Only 300 of a round's 600 opens are
+    // absolute, so filtering more than 330 shows that relative paths are filtered too.
     assert!(
         count > rounds && filtered.path > 330 * rounds as u64,
         "{count} alerts, {filtered:?}"
@@ -700,27 +688,27 @@ fn random_trees_have_the_same_alerts_with_kernel_filtering() {
 }
 
 #[test]
-fn sockets_with_other_ports_are_filtered() {
+fn sockets_on_other_ports_are_filtered() {
     let condition =
-        format!("evt.type in (connect, bind, listen, accept4) and fd.sport = {DISCARD}");
+        format!("evt.type in (connect, bind, listen, accept4) and fd.sport = {DISCARD_PORT}");
     check_filtered("ports", &condition, 2);
 }
 
 #[test]
-fn duplicated_sockets_keep_the_name_of_their_connection() {
+fn duplicated_sockets_keep_connection_name() {
     let Some(workload) = Workload::start(SCENARIO) else {
         return;
     };
     let conditions = [
-        format!("evt.type = connect and fd.sport = {DISCARD}"),
+        format!("evt.type = connect and fd.sport = {DISCARD_PORT}"),
         format!("evt.type = {} and fd.num = 50", native_name("dup2")),
     ];
     let rules = vec![RuleFile {
         name: "duplicates.yaml".to_owned(),
-        text: rules_of(&conditions),
+        text: rules_for(&conditions),
     }];
     // The kernel chooses the ports, so only the connect event shows which end is the server.
-    let (count, _) = compare(
+    let (count, _) = assert_same_alerts(
         "duplicated sockets",
         workload,
         std::iter::repeat_n(rules, 10),
@@ -737,7 +725,7 @@ fn transfers_without_a_new_peer_are_filtered() {
     );
 }
 
-/// Expects this number of alerts, and that other system calls are filtered.
+/// Asserts that `condition` triggers exactly `alerts` alerts and that other syscalls are filtered.
 #[track_caller]
 fn check_filtered(name: &str, condition: &str, alerts: usize) {
     let Some(workload) = Workload::start(SCENARIO) else {
@@ -745,9 +733,9 @@ fn check_filtered(name: &str, condition: &str, alerts: usize) {
     };
     let rules = vec![RuleFile {
         name: "sockets.yaml".to_owned(),
-        text: rules_of(&[condition.to_owned()]),
+        text: rules_for(&[condition.to_owned()]),
     }];
-    let (count, filtered) = compare(name, workload, std::iter::once(rules));
+    let (count, filtered) = assert_same_alerts(name, workload, std::iter::once(rules));
     assert!(
         count == alerts && filtered.values > 0,
         "{count} alerts, {filtered:?}"
@@ -764,14 +752,14 @@ fn processes_that_left_a_container_are_not_filtered() {
         return workload.finish();
     };
     cgroup.add(workload.pid());
-    let text = rules_of(&[format!(
-        "evt.type in (open, openat) and fd.name = {PLAIN} and container.id != host"
+    let text = rules_for(&[format!(
+        "evt.type in (open, openat) and fd.name = {ORDINARY_FILE} and container.id != host"
     )]);
     let rules = vec![RuleFile {
         name: "left.yaml".to_owned(),
         text,
     }];
-    let (count, _) = compare(
+    let (count, _) = assert_same_alerts(
         "process outside its container",
         workload,
         std::iter::once(rules),
@@ -779,7 +767,7 @@ fn processes_that_left_a_container_are_not_filtered() {
     assert_eq!(count, 2);
 }
 
-fn rules_of(conditions: &[String]) -> String {
+fn rules_for(conditions: &[String]) -> String {
     let rule = |(number, condition): (usize, &String)| {
         let output = "%evt.type %evt.rawres %fd.name %fd.nameraw %evt.args";
         format!(
@@ -793,8 +781,8 @@ fn pick(items: &'static [&'static str]) -> prop::sample::Select<&'static str> {
     prop::sample::select(items)
 }
 
-/// Generates a random comparison for a rule condition. The kernel filters support it, and its
-/// values occur in the workload.
+/// Generates a random comparison that the kernel filters support, using values that occur in the
+/// workload.
 fn comparison() -> impl Strategy<Value = String> {
     let path = pick(&["fd.name", "fd.nameraw", "fd.directory", "fd.filename"]);
     let operator = pick(&["=", "!=", "startswith", "endswith", "contains"]);
@@ -839,7 +827,6 @@ fn comparison() -> impl Strategy<Value = String> {
         "container.id = host",
     ]);
 
-    // The numbers are the weights of the three forms.
     prop_oneof![
         3 => (path, operator, part).prop_map(|(field, operator, text)| format!("{field} {operator} \"{text}\"")),
         1 => (number, relation, limit).prop_map(|(field, relation, limit)| format!("{field} {relation} {limit}")),
@@ -847,8 +834,8 @@ fn comparison() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Each condition names event types. A condition without them would disable the filters of all
-/// system calls.
+/// Generates a random condition. It always restricts the event type, because an unrestricted
+/// condition would disable filtering for every syscall.
 fn condition() -> impl Strategy<Value = String> {
     let kinds = pick(&[
         "evt.type in (open, openat, openat2)",

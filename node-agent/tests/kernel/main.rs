@@ -1,13 +1,14 @@
-//! Tests of the sensor on the running kernel: a child process makes system calls, and the captured
-//! events are compared with them.
+//! Tests the sensor against the running kernel: a child process (the workload) makes syscalls, and
+//! the tests check the captured events. In expected output, `$D` stands for the workload's
+//! directory.
 //!
-//! The tests need root and a kernel with BTF; otherwise they are skipped with a message. Only the
-//! child and its descendants are captured, so that no data of other processes is printed.
+//! The tests require root and a kernel with BTF, and are otherwise skipped with a message. Only the
+//! workload and its descendants are captured, so data from other processes is never printed.
 
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "each test selects event type of event"
+    reason = "each test looks at only a few event types"
 )]
 #![expect(clippy::print_stderr, reason = "skipped tests are reported")]
 

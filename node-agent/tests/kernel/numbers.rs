@@ -1,16 +1,16 @@
-//! Numbers of system calls. arm64 lacks the older calls, and makes the newer ones with the same
-//! effect instead.
+//! Syscall numbers. arm64 doesn't have the legacy syscalls, so tests use their modern equivalents
+//! there.
 
-pub(crate) use libc::*;
 #[cfg(target_arch = "aarch64")]
-pub(crate) use older::*;
+pub(crate) use legacy::*;
+pub(crate) use libc::*;
 
-/// The number is the same on both architectures, but libc lacks it.
-#[expect(non_upper_case_globals, reason = "named as in libc")]
+/// Not defined by libc. The number is the same on both architectures.
+#[expect(non_upper_case_globals, reason = "matches libc naming")]
 pub(crate) const SYS_setxattrat: i64 = 463;
 
-/// Each older call with the one that replaces it.
-const REPLACED: [(&str, &str); 16] = [
+/// Legacy syscalls and their replacements.
+const REPLACEMENTS: [(&str, &str); 16] = [
     ("open", "openat"),
     ("creat", "openat"),
     ("dup2", "dup3"),
@@ -29,15 +29,15 @@ const REPLACED: [(&str, &str); 16] = [
     ("futimesat", "utimensat"),
 ];
 
-/// Returns the name of the call that this architecture makes.
+/// Returns the name of the equivalent syscall on this architecture.
 pub(crate) fn native_name(name: &str) -> &str {
-    REPLACED
+    REPLACEMENTS
         .iter()
-        .find(|(older, _)| cfg!(target_arch = "aarch64") && *older == name)
-        .map_or(name, |(_, newer)| newer)
+        .find(|(legacy, _)| cfg!(target_arch = "aarch64") && *legacy == name)
+        .map_or(name, |(_, modern)| modern)
 }
 
-/// Compares lines that each begin with the name of a system call. `expected` has the x86-64 names.
+/// Compares lines that each start with a syscall name. `expected` uses the x86-64 names.
 #[track_caller]
 pub(crate) fn check_calls(expected: &expect_test::Expect, actual: &str) {
     if cfg!(target_arch = "x86_64") {
@@ -56,8 +56,8 @@ pub(crate) fn check_calls(expected: &expect_test::Expect, actual: &str) {
 }
 
 #[cfg(target_arch = "aarch64")]
-#[expect(non_upper_case_globals, reason = "named as in libc")]
-mod older {
+#[expect(non_upper_case_globals, reason = "matches libc naming")]
+mod legacy {
     use crate::workload::AT_FDCWD;
 
     pub(crate) const SYS_open: i64 = -1;
@@ -77,18 +77,17 @@ mod older {
     pub(crate) const SYS_utimes: i64 = -15;
     pub(crate) const SYS_futimesat: i64 = -16;
     pub(crate) const SYS_poll: i64 = libc::SYS_ppoll;
-    // arm64 has this call, but libc lacks its number.
+    // arm64 has this syscall, but libc doesn't define its number.
     pub(crate) const SYS_fchmodat2: i64 = 452;
 
-    /// Translates an old system call that this architecture lacks, such as `open`, to its
-    /// successor, such as `openat`. Returns the number and the arguments; other calls stay as they
-    /// are.
-    pub(crate) fn replaced(number: i64, arguments: [usize; 6]) -> (i64, [usize; 6]) {
-        const CREATING: usize = (libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC) as usize;
+    /// Translates a legacy syscall such as `open` to its replacement, such as `openat`, and returns
+    /// the new number and arguments. Other syscalls pass through unchanged.
+    pub(crate) fn translate_legacy(number: i64, arguments: [usize; 6]) -> (i64, [usize; 6]) {
+        const CREAT_FLAGS: usize = (libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC) as usize;
         let [a, b, c, ..] = arguments;
         match number {
             SYS_open => (libc::SYS_openat, [AT_FDCWD, a, b, c, 0, 0]),
-            SYS_creat => (libc::SYS_openat, [AT_FDCWD, a, CREATING, b, 0, 0]),
+            SYS_creat => (libc::SYS_openat, [AT_FDCWD, a, CREAT_FLAGS, b, 0, 0]),
             SYS_dup2 => (libc::SYS_dup3, [a, b, 0, 0, 0, 0]),
             SYS_mkdir => (libc::SYS_mkdirat, [AT_FDCWD, a, b, 0, 0, 0]),
             SYS_rmdir => (

@@ -1,4 +1,4 @@
-//! Fields that are read from /proc during evaluation, end to end.
+//! End-to-end tests for fields that are read from `/proc` during rule evaluation.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -25,11 +25,9 @@ const RULE: &str = "
   priority: INFO
 ";
 
-/// Opens the marker twice with a pause in between, writes `ready` and waits until its input is
-/// closed.
+/// Opens the marker twice, 50ms apart, then prints `ready` and waits for stdin to close.
 const SCRIPT: &str = "read -r sign; exec 7</dev/null; : <marker; read -t 0.05 -r none; : <marker; echo ready; read -r end";
 
-/// Creates a detector with these rules.
 pub(crate) fn detector(rules: &str) -> Detector {
     let mut host = LinuxHost::new();
     let snapshot = host.snapshot().unwrap();
@@ -61,19 +59,19 @@ pub(crate) fn detector(rules: &str) -> Detector {
     )
 }
 
-fn number(alert: &Alert, field: &str) -> f64 {
-    value(alert, field)
+fn numeric_field(alert: &Alert, field: &str) -> f64 {
+    field_value(alert, field)
         .to_string()
         .parse()
         .unwrap_or_else(|_| panic!("{field} is not a number in {alert:?}"))
 }
 
-fn value<'a>(alert: &'a Alert, field: &str) -> &'a FieldValue {
+fn field_value<'a>(alert: &'a Alert, field: &str) -> &'a FieldValue {
     let found = alert.fields.iter().find(|(name, _)| **name == *field);
     &found.unwrap_or_else(|| panic!("no {field} in {alert:?}")).1
 }
 
-fn status(pid: u32, key: &str) -> f64 {
+fn proc_status(pid: u32, key: &str) -> f64 {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = text
         .lines()
@@ -87,17 +85,12 @@ fn status(pid: u32, key: &str) -> f64 {
         .unwrap()
 }
 
-/// The agent reads some fields from `/proc` only when a rule needs them. This test reads `/proc`
-/// itself and compares. `number` and `value` return a field of an alert, and `status` returns a
-/// number from `/proc/PID/status`.
 #[test]
 fn on_demand_fields_match_proc() {
     if let Some(missing_requirement) = missing_requirement() {
         return skip(format!("on-demand fields: {missing_requirement}"));
     }
 
-    // The script opens `marker` twice, 50 ms apart, with `/dev/null` on descriptor 7. Each open is
-    // an alert with all fields that the agent reads on demand.
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("marker"), "").unwrap();
     let mut command = Command::new("/bin/bash");
@@ -120,8 +113,8 @@ fn on_demand_fields_match_proc() {
     let mut source = KernelSource::open(&options).unwrap();
     let mut detector = detector(RULE);
 
-    // Start the script, and wait for its line `ready`. The script then stays alive, so that the
-    // test can compare the alerts with `/proc`.
+    // Start the script and wait until it prints `ready`. It keeps running afterward, so the alerts
+    // can be compared with `/proc`.
     child.stdin.as_mut().unwrap().write_all(b"go\n").unwrap();
     child
         .stdout
@@ -129,9 +122,9 @@ fn on_demand_fields_match_proc() {
         .unwrap()
         .read_exact(&mut [0; "ready\n".len()])
         .unwrap();
-    let marked = |event: &KernelEvent| matches!(&event.data, KernelEventData::Open(open) if open.given.ends_with("marker"));
+    let opens_marker = |event: &KernelEvent| matches!(&event.data, KernelEventData::Open(open) if open.given.ends_with("marker"));
     let events = drain_until(&mut source, |all| {
-        all.iter().filter(|event| marked(event)).count() == 2
+        all.iter().filter(|event| opens_marker(event)).count() == 2
     });
     let alerts = detector.handle(&events);
     let [first, second] = &alerts[..] else {
@@ -143,19 +136,19 @@ fn on_demand_fields_match_proc() {
     let limit: f64 = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)
         .map(|(soft, _)| u32::try_from(soft).unwrap().into())
         .unwrap();
-    let open = number(first, "proc.fdopencount");
+    let open_count = numeric_field(first, "proc.fdopencount");
     assert_eq!(
-        (open, number(first, "proc.fdlimit")),
+        (open_count, numeric_field(first, "proc.fdlimit")),
         (f64::from(u32::try_from(descriptors).unwrap()), limit)
     );
-    assert!((number(first, "proc.fdusage") - open * 100.0 / limit).abs() < 0.06);
+    assert!((numeric_field(first, "proc.fdusage") - open_count * 100.0 / limit).abs() < 0.06);
 
-    // Compare threads, memory and CPU. Bash has one thread, and `proc.nchilds` counts the threads
-    // besides the main one. Page faults and CPU usage vary, so they only have to be plausible.
+    // Compare threads, memory and CPU. Bash is single-threaded, and `proc.nchilds` excludes the
+    // main thread. Page faults and CPU usage vary, so they only have to be plausible.
     assert_eq!(
         (
-            number(first, "proc.nthreads"),
-            number(first, "proc.nchilds")
+            numeric_field(first, "proc.nthreads"),
+            numeric_field(first, "proc.nchilds")
         ),
         (1.0, 0.0)
     );
@@ -166,14 +159,21 @@ fn on_demand_fields_match_proc() {
         ("thread.vmsize", "VmSize"),
         ("thread.vmrss", "VmRSS"),
     ] {
-        assert_eq!(number(first, field), status(pid, key), "{field}");
+        assert_eq!(
+            numeric_field(first, field),
+            proc_status(pid, key),
+            "{field}"
+        );
     }
-    assert!(number(first, "thread.pfminor") > 50.0 && number(first, "thread.pfmajor") >= 0.0);
-    assert!((0.0..=100.0).contains(&number(first, "thread.cpu")));
+    assert!(
+        numeric_field(first, "thread.pfminor") > 50.0
+            && numeric_field(first, "thread.pfmajor") >= 0.0
+    );
+    assert!((0.0..=100.0).contains(&numeric_field(first, "thread.cpu")));
 
     // Compare the standard streams: two pipes to this test, and `/dev/null`. `fd.types` lists the
     // distinct types of all descriptors, and `fd.types[7]` the type of descriptor 7.
-    let text = |field: &str| value(first, field).to_string();
+    let text = |field: &str| field_value(first, field).to_string();
     assert_eq!(
         [
             text("proc.stdin.type"),
@@ -196,13 +196,13 @@ fn on_demand_fields_match_proc() {
     );
 
     // `evt.deltatime` is the time since the previous event, in nanoseconds. For the second open, it
-    // includes the pause of 50 ms, and cannot exceed the time since the first open.
-    assert!(number(second, "evt.reltime") > number(first, "evt.reltime"));
-    let between = number(second, "evt.deltatime");
-    let since_first = number(second, "evt.reltime") - number(first, "evt.reltime");
+    // includes the 50ms delay and can't exceed the time since the first open.
+    assert!(numeric_field(second, "evt.reltime") > numeric_field(first, "evt.reltime"));
+    let delta = numeric_field(second, "evt.deltatime");
+    let since_first = numeric_field(second, "evt.reltime") - numeric_field(first, "evt.reltime");
     assert!(
-        between > 40_000_000.0 && between <= since_first,
-        "{between} of {since_first}"
+        delta > 40_000_000.0 && delta <= since_first,
+        "delta is {delta} ns, time since first open is {since_first} ns"
     );
     drop(child.stdin.take());
     child.wait().unwrap();

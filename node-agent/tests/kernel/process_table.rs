@@ -1,4 +1,4 @@
-//! The process table built from events matches /proc.
+//! Checks the process table built from events against `/proc`.
 
 use std::fs;
 use std::path::Path;
@@ -13,8 +13,8 @@ use crate::on_demand::detector;
 use crate::resync::{boot_ns, wait_until};
 use crate::workload::STOP;
 
-/// Formats the attributes of a process that both kernel events and a scan of `/proc` provide. Start
-/// times are in ticks, the precision of `/proc`.
+/// Formats the process attributes that are available from both kernel events and a `/proc` scan.
+/// Start times are in ticks, to match the resolution of `/proc`.
 fn describe(process: &Process) -> String {
     const TICK_NS: u64 = 10_000_000;
     let Process {
@@ -65,18 +65,18 @@ fn describe(process: &Process) -> String {
 
 fn processes_in(directory: &Path, enricher: &Enricher) -> Vec<String> {
     let cwd = directory.display().to_string();
-    let mut rows: Vec<_> = enricher
+    let mut descriptions: Vec<_> = enricher
         .processes()
         .filter(|process| process.cwd.starts_with(&cwd))
         .map(|process| describe(process))
         .collect();
-    rows.sort();
-    rows
+    descriptions.sort();
+    descriptions
 }
 
-/// The workload starts processes that differ in user, terminal, namespace and so on, and then
-/// creates the file `complete`. The process table built from their kernel events must equal the one
-/// built from `/proc`. `processes_in` describes the processes that work below a directory.
+/// The workload starts processes with different users, terminals, namespaces and so on, then
+/// creates the `complete` file. The process table built from their kernel events must match one
+/// built from `/proc`.
 #[test]
 fn tracked_processes_match_proc() {
     let Some(mut workload) = Workload::start("process kinds") else {
@@ -89,14 +89,14 @@ fn tracked_processes_match_proc() {
     let directory = workload.directory.path().canonicalize().unwrap();
     std::thread::scope(|scope| {
         let workload_thread = scope.spawn(|| workload.run());
-        wait_until("start of all processes", || {
+        wait_until("all processes to start", || {
             workload_thread.is_finished() || directory.join("complete").exists()
         });
 
-        // The workload has started its processes. Feed the events up to now to the enricher. The
-        // workload keeps causing events until the file `STOP` exists, so a later one always comes.
+        // Feed all events so far to the enricher. The workload keeps generating events until the
+        // `STOP` file exists, so a later event is guaranteed to arrive.
         let complete_ns = boot_ns();
-        wait_until("delivery of their events", || {
+        wait_until("the workload's events to arrive", || {
             let mut batch = Vec::new();
             source.next_batch(&mut batch).unwrap();
             batch.iter().for_each(|event| drop(enricher.handle(event)));
@@ -105,8 +105,8 @@ fn tracked_processes_match_proc() {
                 .is_some_and(|event| event.boot_ns > complete_ns)
         });
 
-        // A second enricher knows only a new scan of `/proc`. Both must describe the same
-        // processes, of which the workload starts at least eight.
+        // A second enricher is populated only from a fresh `/proc` scan. Both must describe the
+        // same processes. The workload starts at least eight.
         let scanner = Enricher::new(
             &LinuxHost::new().snapshot().unwrap(),
             Box::new(LinuxHost::new()),
@@ -128,7 +128,7 @@ fn tracked_processes_match_proc() {
 /// The workload starts a shell, which starts a second shell and exits. Only then does the second
 /// shell run `cat`, which triggers the alert.
 #[test]
-fn alert_contains_who_started_the_process() {
+fn alert_includes_exited_ancestors() {
     let rule = "
 - rule: read
   desc: The orphan reads a file.
@@ -147,8 +147,8 @@ fn alert_contains_who_started_the_process() {
         panic!("{alerts:?}")
     };
 
-    // The alert lists `cat`, the second shell, the shell that has exited, the workload and this
-    // test, in that order. The escape sequence in an argument is kept.
+    // The alert lists `cat`, the second shell, the exited shell, the workload and this test, in
+    // that order. Escape sequences in arguments are preserved.
     let processes = &alert.processes;
     let commands: Vec<_> = processes
         .iter()
@@ -167,8 +167,8 @@ fn alert_contains_who_started_the_process() {
         "{processes:?}"
     );
 
-    // The first five processes, up to this test, have a user and an executable. The ancestors of
-    // this test are left out: some machines do not let root read the executable of PID 1.
+    // Every process up to this test has a user and an executable. Skip the test's ancestors,
+    // because some machines don't let root read PID 1's executable.
     assert!(
         processes[..5]
             .iter()

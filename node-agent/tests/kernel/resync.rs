@@ -1,4 +1,4 @@
-//! Resynchronisation of the process table after dropped events.
+//! Process table resync after dropped events.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +15,8 @@ use crate::workload::STOP;
 /// Process ID, parent process ID and command line.
 type Row = (i64, i64, String);
 
-/// Returns the processes in a directory according to /proc. Only the test uses the directory.
+/// Returns the processes running in `directory`, according to `/proc`. The directory is private to
+/// the test.
 fn proc_rows(directory: &Path) -> BTreeSet<Row> {
     let pids = fs::read_dir("/proc")
         .unwrap()
@@ -35,50 +36,49 @@ fn proc_rows(directory: &Path) -> BTreeSet<Row> {
     pids.filter_map(row).collect()
 }
 
-/// Returns the processes in a directory according to the process table.
+/// Returns the processes running in `directory`, according to the process table.
 fn table_rows(directory: &Path, enricher: &Enricher) -> BTreeSet<Row> {
     let cwd = format!("{}/", directory.display());
-    let here = enricher.processes().filter(|process| *process.cwd == cwd);
-    here.map(|process| {
-        let command = format!("{} {}", process.exe, process.arguments_text);
-        (
-            process.pid,
-            process.parent_pid,
-            command.trim_end().to_owned(),
-        )
-    })
-    .collect()
+    let matching = enricher.processes().filter(|process| *process.cwd == cwd);
+    matching
+        .map(|process| {
+            let command = format!("{} {}", process.exe, process.arguments_text);
+            (
+                process.pid,
+                process.parent_pid,
+                command.trim_end().to_owned(),
+            )
+        })
+        .collect()
 }
 
-/// Returns the current time of the clock that timestamps the events.
+/// Reads the clock used for event timestamps.
 pub(crate) fn boot_ns() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_BOOTTIME).unwrap();
     u64::try_from(now.tv_sec() * 1_000_000_000 + now.tv_nsec()).unwrap()
 }
 
-/// Waits until a condition holds.
 #[track_caller]
-pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
+    while !condition() {
         assert!(
             Instant::now() < deadline,
-            "{what} did not happen within {TIMEOUT:?}"
+            "timed out after {TIMEOUT:?} waiting for {what}"
         );
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// The workload starts 100 processes, creates the file `complete`, and keeps causing events until
-/// the file `STOP` exists. `proc_rows` and `table_rows` list PID, parent and command of the
-/// processes in its directory, according to `/proc` and to the enricher's process table.
+/// The workload starts 100 processes, creates the `complete` file, and keeps generating events
+/// until the `STOP` file exists.
 #[test]
 fn process_table_matches_proc_after_drops() {
     let Some(mut workload) = Workload::start("long-lived processes") else {
         return;
     };
 
-    // The size of one byte is rounded up to the smallest ring buffer.
+    // One byte is rounded up to the minimum ring buffer size.
     let mut source = KernelSource::open(&KernelOptions {
         ring_buffer_size: 1,
         ..workload.options()
@@ -90,8 +90,7 @@ fn process_table_matches_proc_after_drops() {
     let directory = workload.directory.path().canonicalize().unwrap();
 
     let mut latest_ns = 0;
-    // Handles the available events. Returns the time of the last one and the number of dropped
-    // events.
+    // Handles the available events, and returns the latest timestamp and the drop count.
     let mut handle_batch = |enricher: &mut Enricher| {
         let mut batch = Vec::new();
         source.next_batch(&mut batch).unwrap();
@@ -103,11 +102,11 @@ fn process_table_matches_proc_after_drops() {
         // Nothing reads the ring buffer while the workload starts 100 processes, so events are
         // dropped and the process table differs from `/proc`.
         let workload_thread = scope.spawn(|| workload.run());
-        wait_until("start of all processes", || {
+        wait_until("all processes to start", || {
             workload_thread.is_finished() || directory.join("complete").exists()
         });
         let complete_ns = boot_ns();
-        wait_until("delivery of their events", || {
+        wait_until("the workload's events to arrive", || {
             let (handled_ns, _) = handle_batch(&mut enricher);
             handled_ns > complete_ns
         });
@@ -121,10 +120,10 @@ fn process_table_matches_proc_after_drops() {
             "the drops did not affect the table"
         );
 
-        // Once the enricher knows about the drops, it repairs the table.
+        // Reporting the drops makes the enricher resync the table.
         let has_dropped_events = true;
         enricher.report_drops(has_dropped_events);
-        wait_until("resynchronisation", || {
+        wait_until("the resync", || {
             handle_batch(&mut enricher);
             enricher.continue_resync_when_idle();
             table_rows(&directory, &enricher) == in_proc
@@ -132,7 +131,7 @@ fn process_table_matches_proc_after_drops() {
         fs::write(directory.join(STOP), "").unwrap();
     });
 
-    // The repair has added processes whose events were dropped.
+    // The resync added the processes whose events were dropped.
     let corrections = enricher.counters().corrections;
     assert!(corrections.added > 0, "{corrections:?}");
 }
@@ -146,15 +145,19 @@ fn process_iterator_matches_proc() {
     let iter = source
         .take_process_iter()
         .expect("the kernel supports BPF iterators");
-    let listed = LinuxHost::new()
+    let from_iterator = LinuxHost::new()
         .with_process_iter(Some(iter))
         .running()
         .unwrap();
-    let shown = LinuxHost::new().running().unwrap();
-    let own = [std::process::id(), std::os::unix::process::parent_id()];
-    for pid in own {
-        let of = |list: &[RunningProcess]| list.iter().find(|process| process.pid == pid).copied();
-        assert!(of(&listed.processes).is_some(), "{pid}");
-        assert_eq!(of(&listed.processes), of(&shown.processes));
+    let from_proc = LinuxHost::new().running().unwrap();
+    let own_pids = [std::process::id(), std::os::unix::process::parent_id()];
+    for pid in own_pids {
+        let find_in =
+            |list: &[RunningProcess]| list.iter().find(|process| process.pid == pid).copied();
+        assert!(find_in(&from_iterator.processes).is_some(), "{pid}");
+        assert_eq!(
+            find_in(&from_iterator.processes),
+            find_in(&from_proc.processes)
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Capture of a single cgroup or process tree.
+//! Limiting capture to a single cgroup or process tree.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,7 @@ use crate::harness::{Workload, capture_with, drain_until, is_exit_of, skip};
 pub(crate) struct Cgroup(PathBuf);
 
 impl Cgroup {
-    /// Creates a cgroup below the first cgroup2 mount. Returns `None` if that is impossible.
+    /// Creates a cgroup under the first cgroup2 mount. Returns `None` on failure.
     pub(crate) fn create(name: &str) -> Option<Self> {
         let mounts = fs::read_to_string("/proc/mounts").unwrap();
         let unified = mounts
@@ -46,17 +46,17 @@ impl Drop for Cgroup {
 }
 
 #[test]
-fn only_processes_of_the_cgroup_are_captured() {
-    check_scope_of_cgroup(Path::to_owned);
+fn only_processes_in_cgroup_are_captured() {
+    check_cgroup_scope(Path::to_owned);
 }
 
-/// On a node that is a container, only a subtree of the cgroup hierarchy is mounted. A bind mount
-/// of the cgroup imitates that.
+/// A containerized node mounts only a subtree of the cgroup hierarchy. Bind-mounting the cgroup
+/// simulates this.
 #[test]
-fn cgroup_is_captured_when_the_top_of_its_hierarchy_is_hidden() {
+fn cgroup_is_captured_when_hierarchy_root_is_hidden() {
     let mount_point = tempfile::tempdir().unwrap();
 
-    check_scope_of_cgroup(|cgroup| {
+    check_cgroup_scope(|cgroup| {
         let none = None::<&str>;
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
@@ -75,22 +75,22 @@ fn cgroup_is_captured_when_the_top_of_its_hierarchy_is_hidden() {
     _ = umount(mount_point.path());
 }
 
-/// Captures a cgroup under the path that `path_for_sensor` returns for it. Each workload `threads`
-/// is a child process that starts one thread and one process of its own.
-fn check_scope_of_cgroup(path_for_sensor: impl FnOnce(&Path) -> PathBuf) {
+/// Checks that capture is limited to one cgroup, which the sensor accesses at the path returned by
+/// `path_for_sensor`. Each workload starts one thread and one child process.
+fn check_cgroup_scope(path_for_sensor: impl FnOnce(&Path) -> PathBuf) {
     let (Some(mut inside), Some(mut outside)) =
         (Workload::start("threads"), Workload::start("threads"))
     else {
         return;
     };
     let Some(cgroup) = Cgroup::create(&format!("tiercel-test-{}", std::process::id())) else {
-        skip("scope of a cgroup: no writable cgroup2 mount");
+        skip("cgroup scope: no writable cgroup2 mount");
         inside.run();
         outside.run();
         return;
     };
 
-    // Two equal workloads run, but only `inside` is in the cgroup that the sensor captures.
+    // Two identical workloads run, but only `inside` is in the captured cgroup.
     cgroup.add(inside.pid());
     let scope = Scope::Cgroup(path_for_sensor(&cgroup.0));
     let mut source = KernelSource::open(&KernelOptions {
@@ -105,8 +105,8 @@ fn check_scope_of_cgroup(path_for_sensor: impl FnOnce(&Path) -> PathBuf) {
         all.iter().any(|event| is_exit_of(event, pid))
     });
 
-    // All events must come from `inside` or from what it has forked. Its thread is reported as a
-    // fork too, so there are three entries in `members`.
+    // All events must come from `inside` or its children. Its thread is also reported as a fork, so
+    // `members` has three entries.
     let mut members = vec![pid];
     for event in &events {
         if let KernelEventData::Fork(fork) = &event.data {
@@ -146,6 +146,6 @@ fn threads_that_exit_together_stay_in_the_process_tree() {
     assert_eq!(
         (started, running.len()),
         (2_000, 0),
-        "threads, and those without an exit"
+        "(threads started, threads with no exit event)"
     );
 }

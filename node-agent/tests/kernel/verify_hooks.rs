@@ -7,7 +7,7 @@ use std::os::fd::RawFd;
 use aya::maps::{Array, Map, MapData};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
-use tiercel_agent_capture::{BackEnd, HookState, KernelSource, Repair, Source};
+use tiercel_agent_capture::{Backend, HookState, KernelSource, Repair, Source};
 
 use crate::harness::{Workload, capture, capture_with, missing_requirement};
 
@@ -18,8 +18,9 @@ const RING: &str = "27";
 
 const TRACEFS: &str = "/sys/kernel/tracing";
 
-/// Returns the descriptors of this process whose fdinfo has this key, with the fdinfo.
-fn objects(key: &str) -> Vec<(RawFd, BTreeMap<String, String>)> {
+/// Returns this process's file descriptors whose fdinfo contains `key`, along with the parsed
+/// fdinfo.
+fn fdinfos_with(key: &str) -> Vec<(RawFd, BTreeMap<String, String>)> {
     let descriptors = fs::read_dir("/proc/self/fdinfo")
         .unwrap()
         .filter_map(|entry| {
@@ -43,12 +44,12 @@ fn detached_hooks_are_reattached() {
     };
     let mut source = KernelSource::open(&workload.options()).unwrap();
     assert_eq!(source.verify_hooks().unwrap(), []);
-    let links = objects("link_id");
+    let links = fdinfos_with("link_id");
     let (link, _) = links
         .iter()
         .find(|(_, pairs)| pairs["tp_name"] == "sys_exit")
         .unwrap();
-    // With ptrace, an attacker can close the descriptors of the agent.
+    // An attacker can close the agent's file descriptors with ptrace.
     nix::unistd::close(*link).unwrap();
     assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
     assert_eq!(source.verify_hooks().unwrap(), []);
@@ -58,31 +59,31 @@ fn detached_hooks_are_reattached() {
     );
 }
 
-/// Returns the descriptors of the links on `sys_exit`, in the order in which their programs run:
-/// the main program, and then its standbys if the kernel needs any.
-fn links_of_sys_exit() -> Vec<RawFd> {
-    let mut links = objects("link_id");
+/// Returns the `sys_exit` link descriptors in execution order: the main program first, then its
+/// standbys if the kernel needs any.
+fn sys_exit_links() -> Vec<RawFd> {
+    let mut links = fdinfos_with("link_id");
     links.retain(|(_, link)| link["tp_name"] == "sys_exit");
     links.sort_by_key(|(_, link)| link["link_id"].parse::<u32>().unwrap());
     links.into_iter().map(|(link, _)| link).collect()
 }
 
-/// Closes the links of `sys_exit` that `select` returns, and lets the agent repair the hook. Then
-/// runs the workload `paths`, and returns the number of its events that have paths.
+/// Closes the `sys_exit` links chosen by `select` and has the agent repair the hook. Then runs the
+/// `paths` workload and returns its path event count.
 fn paths_after_repair(select: impl Fn(&[RawFd]) -> &[RawFd]) -> Option<usize> {
     let workload = Workload::start("paths")?;
     let mut source = KernelSource::open(&workload.options()).unwrap();
 
-    for link in select(&links_of_sys_exit()) {
+    for link in select(&sys_exit_links()) {
         nix::unistd::close(*link).unwrap();
     }
     assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
     Some(capture_with(workload, source).paths().count())
 }
 
-/// Mounts a file system of this type where the agent looks for tracefs. Only this thread and what
-/// it starts see the mount.
-fn mount_for_tracing(file_system: &str) {
+/// Mounts a filesystem of the given type where the agent expects tracefs. The mount is only visible
+/// to this thread and its children.
+fn mount_over_tracefs(filesystem: &str) {
     if missing_requirement().is_some() {
         return;
     }
@@ -91,46 +92,46 @@ fn mount_for_tracing(file_system: &str) {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
 
-    // The kernel does not mount tracefs on top of itself, and the host may have mounted it.
+    // The host may already have tracefs mounted, and the kernel won't mount it on top of itself.
     _ = umount2(TRACEFS, MntFlags::MNT_DETACH);
     mount(
-        Some(file_system),
+        Some(filesystem),
         TRACEFS,
-        Some(file_system),
+        Some(filesystem),
         MsFlags::empty(),
         none,
     )
     .unwrap();
 }
 
-/// Returns whether this kernel can preempt programs for system calls, as Linux 7.2 and newer do.
+/// Returns whether this kernel can preempt syscall programs, as Linux 7.2 and later do.
 fn preempts_syscall_programs() -> bool {
     let symbols = fs::read_to_string("/proc/kallsyms").unwrap();
     symbols.contains(" trace_call_bpf_faultable\n")
 }
 
-/// Checks how `sys_exit` is attached, with how many programs, and whether the agent gives advice.
+/// Checks the `sys_exit` hook's backend and program count, and the advice in the capability notes.
 #[track_caller]
-fn check_sys_exit(source: &KernelSource, back_end: BackEnd, programs: usize, advice: Option<&str>) {
+fn check_sys_exit(source: &KernelSource, backend: Backend, programs: usize, advice: Option<&str>) {
     let capabilities = source.capabilities();
     let hook = capabilities
         .hooks
         .iter()
         .find(|hook| hook.name == "sys_exit")
         .unwrap();
-    assert_eq!(hook.state, HookState::Attached(back_end));
-    assert_eq!(links_of_sys_exit().len(), programs);
+    assert_eq!(hook.state, HookState::Attached(backend));
+    assert_eq!(sys_exit_links().len(), programs);
 
     let note = capabilities
         .notes
         .iter()
-        .find_map(|note| note.split_once("to prevent that, "));
+        .find_map(|note| note.split_once("to prevent this, "));
     assert_eq!(note.map(|(_, advice)| advice), advice);
 }
 
 #[test]
 fn perf_event_is_used_where_programs_can_be_preempted() {
-    mount_for_tracing("tracefs");
+    mount_over_tracefs("tracefs");
     let Some(workload) = Workload::start("paths") else {
         return;
     };
@@ -138,13 +139,13 @@ fn perf_event_is_used_where_programs_can_be_preempted() {
     let source = KernelSource::open(&workload.options()).unwrap();
 
     if preempts_syscall_programs() {
-        check_sys_exit(&source, BackEnd::PerfEvent, 4, None);
+        check_sys_exit(&source, Backend::PerfEvent, 4, None);
     } else {
-        check_sys_exit(&source, BackEnd::Typed, 1, None);
+        check_sys_exit(&source, Backend::Typed, 1, None);
     }
 }
 
-/// Without standbys, busy processes could hide that a path was changed during a system call.
+/// Without standbys, busy processes could hide a path change during a syscall.
 #[test]
 fn sys_enter_has_standbys_where_programs_can_be_preempted() {
     let Some(workload) = Workload::start("paths") else {
@@ -153,47 +154,47 @@ fn sys_enter_has_standbys_where_programs_can_be_preempted() {
 
     let _source = KernelSource::open(&workload.options()).unwrap();
 
-    let mut links = objects("link_id");
+    let mut links = fdinfos_with("link_id");
     links.retain(|(_, link)| link["tp_name"] == "sys_enter");
     assert_eq!(links.len(), if preempts_syscall_programs() { 4 } else { 1 });
 }
 
 #[test]
 fn typed_tracepoint_replaces_a_perf_event_that_cannot_be_restored() {
-    mount_for_tracing("tracefs");
+    mount_over_tracefs("tracefs");
     let Some(expected) = capture("paths").map(|captured| captured.paths().count()) else {
         return;
     };
     let workload = Workload::start("paths").unwrap();
     let mut source = KernelSource::open(&workload.options()).unwrap();
 
-    mount_for_tracing("tmpfs");
-    nix::unistd::close(links_of_sys_exit()[0]).unwrap();
+    mount_over_tracefs("tmpfs");
+    nix::unistd::close(sys_exit_links()[0]).unwrap();
     assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
 
     if preempts_syscall_programs() {
         let advice = "mount tracefs at /sys/kernel/tracing";
-        check_sys_exit(&source, BackEnd::Typed, 4, Some(advice));
+        check_sys_exit(&source, Backend::Typed, 4, Some(advice));
     } else {
-        check_sys_exit(&source, BackEnd::Typed, 1, None);
+        check_sys_exit(&source, Backend::Typed, 1, None);
     }
     assert_eq!(capture_with(workload, source).paths().count(), expected);
 }
 
 #[test]
 fn each_event_is_recorded_once_after_a_repair_with_tracefs() {
-    mount_for_tracing("tracefs");
-    check_repairs_of_each_program();
+    mount_over_tracefs("tracefs");
+    check_each_program_is_repaired();
 }
 
 #[test]
 fn each_event_is_recorded_once_after_a_repair_without_tracefs() {
-    mount_for_tracing("tmpfs");
-    check_repairs_of_each_program();
+    mount_over_tracefs("tmpfs");
+    check_each_program_is_repaired();
 }
 
 /// The main program must run before its standbys, or each event would be recorded twice.
-fn check_repairs_of_each_program() {
+fn check_each_program_is_repaired() {
     let Some(expected) = capture("paths").map(|captured| captured.paths().count()) else {
         return;
     };
@@ -210,15 +211,15 @@ fn modified_maps_are_restored() {
         return;
     };
     let mut source = KernelSource::open(&workload.options()).unwrap();
-    let maps = objects("map_id");
+    let maps = fdinfos_with("map_id");
     let calls = maps
         .iter()
         .find(|(_, map)| map["max_entries"] == "576" && map["map_type"] == ARRAY)
         .unwrap();
     let map = MapData::from_id(calls.1["map_id"].parse().unwrap()).unwrap();
-    let mut rows = Array::<_, [u8; 24]>::try_from(Map::Array(map)).unwrap();
-    for row in 0..rows.len() {
-        rows.set(row, [0; 24], 0).unwrap();
+    let mut array = Array::<_, [u8; 24]>::try_from(Map::Array(map)).unwrap();
+    for index in 0..array.len() {
+        array.set(index, [0; 24], 0).unwrap();
     }
     let repairs = source.verify_hooks().unwrap();
     assert!(matches!(repairs[..], [Repair::Maps(100..)]), "{repairs:?}");
@@ -228,19 +229,18 @@ fn modified_maps_are_restored() {
     );
 }
 
-/// An attacker could blind the sensor by writing to its BPF maps. So all maps are frozen, except
-/// those that the agent itself must still write to. This test fails if another map is writable.
+/// An attacker could blind the sensor by writing to its BPF maps, so every map is frozen unless the
+/// agent itself needs to write to it.
 #[test]
-fn only_ring_buffers_and_data_of_rules_are_writable() {
+fn only_ring_buffers_and_rule_data_are_writable() {
     let Some(workload) = Workload::start("paths") else {
         return;
     };
     let _source = KernelSource::open(&workload.options()).unwrap();
 
-    // `objects` returns the `/proc/self/fdinfo` of each BPF map of this process. It has no names,
-    // so a map that is not frozen is identified by its type and its maximum number of entries. The
-    // list is sorted as text.
-    let mut writable: Vec<_> = objects("map_id")
+    // fdinfo doesn't include map names, so identify each map by its type and maximum entry count.
+    // The list is sorted lexicographically.
+    let mut writable: Vec<_> = fdinfos_with("map_id")
         .into_iter()
         .filter(|(_, map)| map["frozen"] == "0")
         .map(|(_, map)| (map["map_type"].clone(), map["max_entries"].clone()))
@@ -248,14 +248,14 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
     writable.sort();
     let expected = [
         (HASH, "16384"), // `joined_host`: processes that left a container for the host
-        (HASH, "4096"),  // `named_files`: files that rules name
+        (HASH, "4096"),  // `named_files`: files named in rules
         (HASH, "65536"), // `scope_tree`: processes in scope
         (ARRAY, "1"),    // `joined_host_states`: whether `joined_host` is used or full
         (ARRAY, "1"),    // `with_environment`: whether environments are captured
-        (ARRAY, "128"),  // `ring_operations`: operations of io_uring
-        (ARRAY, "16"),   // `path_trigrams`: parts of paths in rules
-        (ARRAY, "256"),  // `value_filters`: tests of argument values
-        (ARRAY, "32"),   // `socketcalls`: functions of socketcall
+        (ARRAY, "128"),  // `ring_operations`: io_uring operations
+        (ARRAY, "16"),   // `path_trigrams`: path fragments from rules
+        (ARRAY, "256"),  // `value_filters`: argument value filters
+        (ARRAY, "32"),   // `socketcalls`: socketcall subcalls
         (ARRAY, "576"),  // `calls`: system calls
         // The ring buffers for critical, normal and bulk events.
         (RING, "4194304"),
@@ -264,6 +264,6 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
     ];
     assert_eq!(
         writable,
-        expected.map(|(kind, rows)| (kind.to_owned(), rows.to_owned()))
+        expected.map(|(kind, entries)| (kind.to_owned(), entries.to_owned()))
     );
 }

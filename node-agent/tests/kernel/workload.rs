@@ -1,4 +1,4 @@
-//! The workload: a child process that makes the system calls of a scenario.
+//! The workload: a child process that makes a scenario's syscalls.
 
 use std::ffi::CString;
 use std::io::{Read, Write};
@@ -16,29 +16,39 @@ use nix::sched::{CloneFlags, unshare};
 use crate::harness::{DIRECTORY, SCENARIO, TIMEOUT};
 use crate::numbers;
 
-/// Makes a system call without a wrapper of libc, which might choose another one.
+/// Makes a raw syscall, bypassing libc wrappers that might substitute a different one.
 pub(crate) fn call(number: i64, arguments: &[usize]) -> i64 {
-    let mut six = [0usize; 6];
-    six[..arguments.len()].copy_from_slice(arguments);
+    let mut registers = [0usize; 6];
+    registers[..arguments.len()].copy_from_slice(arguments);
     #[cfg(target_arch = "aarch64")]
-    let (number, six) = numbers::replaced(number, six);
-    // SAFETY: each pointer among the arguments is null, deliberately invalid, or refers to a live
-    // buffer of sufficient size.
-    unsafe { libc::syscall(number, six[0], six[1], six[2], six[3], six[4], six[5]) }
+    let (number, registers) = numbers::translate_legacy(number, registers);
+    // SAFETY: every pointer argument is null, is deliberately invalid, or points to a live buffer
+    // of sufficient size.
+    unsafe {
+        libc::syscall(
+            number,
+            registers[0],
+            registers[1],
+            registers[2],
+            registers[3],
+            registers[4],
+            registers[5],
+        )
+    }
 }
 
 pub(crate) const AT_FDCWD: usize = usize::MAX - 99;
 
-pub(crate) fn text(path: impl AsRef<Path>) -> CString {
+pub(crate) fn c_string(path: impl AsRef<Path>) -> CString {
     CString::new(path.as_ref().as_os_str().as_encoded_bytes()).unwrap()
 }
 
-/// Returns the address of a text, as an argument for [`call`].
+/// Returns a string's address, for use as an argument to [`call`].
 pub(crate) fn ptr(text: &CString) -> usize {
     text.as_ptr() as usize
 }
 
-/// Runs a scenario if this process was started as a workload. Otherwise, the test does nothing.
+/// Runs a scenario if this process was started as a workload, and is a no-op otherwise.
 #[test]
 fn run() {
     let (Ok(scenario), Ok(directory)) = (std::env::var(SCENARIO), std::env::var(DIRECTORY)) else {
@@ -46,7 +56,7 @@ fn run() {
     };
     let directory = PathBuf::from(directory).canonicalize().unwrap();
 
-    // Wait until the test sends `go` and a line feed.
+    // Wait for the test to send `go\n`.
     io::stdin().read_exact(&mut [0; 3]).unwrap();
     match scenario.as_str() {
         "exec" => exec(&directory),
@@ -80,7 +90,7 @@ fn run() {
         "process kinds" => process_kinds(&directory),
         "path change" => path_change(&directory),
         "cgroups" => crate::cgroups::run(),
-        "leave a container" => crate::kernel_filter::leave(&directory),
+        "leave a container" => crate::kernel_filter::escape_container(&directory),
         "random tree" => crate::kernel_filter::random_tree(&directory),
         "mixed syscalls" => crate::kernel_filter::run(&directory),
         "io_uring evasions" => crate::syscall_interfaces::evade(&directory),
@@ -91,7 +101,7 @@ fn run() {
     }
 }
 
-/// Thousands of forks, and execs at a time when the ring buffer is full.
+/// Fills the ring buffer with thousands of fork events, then runs a program 20 times.
 fn forks_and_execs() {
     for _ in 0..3000 {
         thread::spawn(|| ()).join().unwrap();
@@ -107,15 +117,16 @@ fn forks_and_execs() {
     }
 }
 
-/// Starts 100 processes that stay alive among many short-lived threads. A third of them execute
-/// another program, and a third are reparented. They exit when their input is closed.
+/// Starts 100 long-lived processes, interleaved with many short-lived threads. A third of the
+/// processes exec another program, and a third are reparented. They exit when their stdin is
+/// closed.
 fn long_lived_processes(directory: &Path) {
     let children: Vec<_> = (0..100)
         .map(|number| {
-            // The events of these threads fill the ring buffer.
+            // These threads' events fill the ring buffer.
             (0..30).for_each(|_| thread::spawn(|| ()).join().unwrap());
 
-            // The shell waits itself, or executes `cat`, or exits and leaves orphans behind.
+            // The shell either waits, execs `cat`, or exits and leaves orphans behind.
             let script = [
                 "read line",
                 "exec cat",
@@ -137,21 +148,20 @@ fn long_lived_processes(directory: &Path) {
         })
         .collect();
 
-    // Wait until the execs have happened, and then keep the processes alive for the test.
-    wait_for_programs(&children);
+    wait_for_execs(&children);
     let terminal = None;
     run_until_stopped(directory, children, terminal);
 }
 
-/// Creates the file `complete` and keeps the children running until the file [`STOP`] exists. They
-/// exit when their input, a pipe or the terminal, is closed.
+/// Creates the `complete` file and keeps the children running until the [`STOP`] file exists. They
+/// exit when their stdin (a pipe or the terminal) is closed.
 fn run_until_stopped(directory: &Path, children: Vec<Child>, terminal: Option<OwnedFd>) {
     const LIFETIME_MAX: std::time::Duration = std::time::Duration::from_secs(600);
     let started = std::time::Instant::now();
     fs::write(directory.join("complete"), "").unwrap();
     while !directory.join(STOP).exists() && started.elapsed() < LIFETIME_MAX {
-        // Keep causing events. When the test reads one, it knows that it has read all earlier ones.
-        open_absent(1);
+        // Keep generating events, so that the test can tell when it has read all earlier ones.
+        open_missing_file(1);
         thread::sleep(std::time::Duration::from_millis(10));
     }
     drop(terminal);
@@ -161,9 +171,9 @@ fn run_until_stopped(directory: &Path, children: Vec<Child>, terminal: Option<Ow
     }
 }
 
-/// A shell starts another one in the background and exits. Then the other one, an orphan, starts a
-/// process that opens a file. The escape sequence in its arguments is that of an attacker who wants
-/// to change what a terminal shows.
+/// A shell starts a second shell in the background and exits. The orphan then starts a process that
+/// opens a file. The escape sequence in its arguments simulates an attacker trying to manipulate
+/// terminal output.
 fn orphan() {
     let script = "exec 3<&0; sh -c 'read line; cat /dev/null; :' 'second\u{1b}[31m' <&3 & exit";
     let mut shell = Command::new("sh")
@@ -178,7 +188,7 @@ fn orphan() {
     output.unwrap().read_to_end(&mut Vec::new()).unwrap();
 }
 
-/// Starts processes that differ in the attributes of the process table.
+/// Starts processes that vary in the attributes tracked by the process table.
 fn process_kinds(directory: &Path) {
     fs::set_permissions(directory, fs::Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(directory.join("sub")).unwrap();
@@ -192,7 +202,7 @@ fn process_kinds(directory: &Path) {
         command.spawn().unwrap()
     };
 
-    // `on_terminal` starts a command in a new session with a controlling terminal.
+    // Runs a command in a new session with a controlling terminal.
     let (terminal, slave) = open_terminal();
     let on_terminal = |command: &mut Command| {
         command.stdin(slave.try_clone().unwrap());
@@ -252,10 +262,10 @@ fn open_terminal() -> (OwnedFd, OwnedFd) {
     }
 }
 
-/// Waits until a process blocks in a system call that waits for input or for a child.
+/// Waits until a process is blocked waiting for input or for a child.
 fn wait_until_idle(pid: u32) {
     use numbers::{SYS_poll, SYS_read, SYS_rt_sigsuspend, SYS_sendfile, SYS_splice, SYS_wait4};
-    let waits = [
+    let blocking_calls = [
         SYS_read,
         SYS_poll,
         SYS_sendfile,
@@ -268,7 +278,7 @@ fn wait_until_idle(pid: u32) {
         call.split(' ')
             .next()
             .and_then(|number| number.parse().ok())
-            .is_some_and(|number| waits.contains(&number))
+            .is_some_and(|number| blocking_calls.contains(&number))
     };
     let started = std::time::Instant::now();
     while !is_idle() {
@@ -277,17 +287,17 @@ fn wait_until_idle(pid: u32) {
     }
 }
 
-/// Waits until those children of `long_lived_processes` that run `exec cat` have become `cat`.
-fn wait_for_programs(children: &[Child]) {
+/// Waits until every `exec cat` child from `long_lived_processes` has finished its exec.
+fn wait_for_execs(children: &[Child]) {
     for child in children.iter().skip(1).step_by(3) {
-        let name = format!("/proc/{}/comm", child.id());
-        while fs::read_to_string(&name).unwrap().trim_end() != "cat" {
+        let comm_path = format!("/proc/{}/comm", child.id());
+        while fs::read_to_string(&comm_path).unwrap().trim_end() != "cat" {
             thread::sleep(std::time::Duration::from_millis(1));
         }
     }
 }
 
-/// Forks on all cores at once. Each process opens the marker before and after its child runs.
+/// Forks on all cores concurrently. Each process opens the marker before and after its child runs.
 fn fork_storm(directory: &Path) {
     fs::write(directory.join("marker"), "").unwrap();
     let family = "n=0; while [ $n -lt 250 ]; do ( : <marker; ( : <marker; : <marker ); : <marker ); n=$((n+1)); done";
@@ -303,9 +313,9 @@ fn fork_storm(directory: &Path) {
 }
 
 fn exec(directory: &Path) {
-    // Setting loginuid needs a capability that containers may lack.
+    // Setting loginuid requires a capability that containers may not have.
     if fs::write("/proc/self/loginuid", "4242").is_err() {
-        eprintln!("loginuid cannot be set, comparing the unset value");
+        eprintln!("failed to set loginuid; comparing the unset value instead");
     }
     if let Ok(loginuid) = fs::read("/proc/self/loginuid") {
         fs::write(directory.join("loginuid"), loginuid).unwrap();
@@ -344,7 +354,7 @@ fn exec_from_memfd() {
         .unwrap();
 }
 
-/// Opens files in many ways, for the test of the given and the resolved path.
+/// Opens files in various ways to exercise path resolution.
 fn open(directory: &Path) {
     let secret = directory.join("secret");
     fs::write(&secret, "s").unwrap();
@@ -373,7 +383,7 @@ fn open(directory: &Path) {
     // Open a path relative to a directory descriptor.
     let (sub, relative) = (
         fs::File::open(directory.join("sub")).unwrap(),
-        text("../secret"),
+        c_string("../secret"),
     );
     call(
         libc::SYS_openat,
@@ -390,7 +400,7 @@ fn open(directory: &Path) {
         libc::SYS_openat2,
         &[
             AT_FDCWD,
-            ptr(&text(directory.join("symlink"))),
+            ptr(&c_string(directory.join("symlink"))),
             how.as_ptr() as usize,
             size_of_val(&how),
         ],
@@ -399,23 +409,22 @@ fn open(directory: &Path) {
     // Use the remaining system calls that open a file.
     call(
         numbers::SYS_open,
-        &[ptr(&text(&secret)), libc::O_RDWR as usize, 0],
+        &[ptr(&c_string(&secret)), libc::O_RDWR as usize, 0],
     );
     call(
         numbers::SYS_creat,
-        &[ptr(&text(directory.join("created"))), 0o600],
+        &[ptr(&c_string(directory.join("created"))), 0o600],
     );
     open_by_handle(&directory.join("created"));
 
-    // Open a deleted file through its descriptor. The fixed number 50 keeps the path the same in
-    // each run.
-    let gone = directory.join("gone");
-    let file = fs::File::create(&gone).unwrap();
-    fs::remove_file(&gone).unwrap();
+    // Open a deleted file through its descriptor. The fixed descriptor number keeps the path stable
+    // across runs.
+    let deleted = directory.join("gone");
+    let file = fs::File::create(&deleted).unwrap();
+    fs::remove_file(&deleted).unwrap();
     call(numbers::SYS_dup2, &[file.as_raw_fd() as usize, 50]);
     fs::File::open("/proc/self/fd/50").unwrap();
 
-    // Create a file below more directories than the BPF programs resolve.
     open_deep(directory);
 }
 
@@ -437,7 +446,7 @@ fn open_with_flags(directory: &Path) {
             libc::SYS_openat,
             &[
                 AT_FDCWD,
-                ptr(&text(directory.join("absent"))),
+                ptr(&c_string(directory.join("absent"))),
                 usize::try_from(flags).unwrap(),
             ],
         );
@@ -449,24 +458,24 @@ fn open_by_handle(path: &Path) {
     let mut handle = [0u32; 34];
     handle[0] = 128;
     let mut mount = 0i32;
-    let path = text(path);
-    let (handle_at, mount_at) = (handle.as_mut_ptr() as usize, (&raw mut mount) as usize);
+    let path = c_string(path);
+    let (handle_ptr, mount_ptr) = (handle.as_mut_ptr() as usize, (&raw mut mount) as usize);
     assert_eq!(
         call(
             libc::SYS_name_to_handle_at,
-            &[AT_FDCWD, ptr(&path), handle_at, mount_at, 0]
+            &[AT_FDCWD, ptr(&path), handle_ptr, mount_ptr, 0]
         ),
         0
     );
     assert!(
         call(
             libc::SYS_open_by_handle_at,
-            &[AT_FDCWD, handle_at, libc::O_RDONLY as usize]
+            &[AT_FDCWD, handle_ptr, libc::O_RDONLY as usize]
         ) >= 0
     );
 }
 
-/// Creates a file below more directories than the BPF programs resolve.
+/// Creates a file nested deeper than the BPF programs can resolve.
 fn open_deep(directory: &Path) {
     let mut deep = directory.to_path_buf();
     deep.extend((0..70).map(|level| format!("d{level}")));
@@ -474,12 +483,12 @@ fn open_deep(directory: &Path) {
     fs::write(deep.join("deep-file"), "").unwrap();
 }
 
-/// Executes and opens a file of each layer of an overlay file system.
+/// Executes and opens one file from each layer of an overlay filesystem.
 fn overlay(directory: &Path) {
     let [lower, upper, work, merged] =
         ["lower", "upper", "work", "merged"].map(|name| directory.join(name));
-    for each in [&lower, &upper, &work, &merged] {
-        fs::create_dir(each).unwrap();
+    for path in [&lower, &upper, &work, &merged] {
+        fs::create_dir(path).unwrap();
     }
     fs::copy("/usr/bin/true", lower.join("below")).unwrap();
     enter_private_mount_namespace();
@@ -557,7 +566,7 @@ fn open_in_private_mounts(directory: &Path) {
 #[cfg(target_arch = "x86_64")]
 fn open_through_compat(directory: &Path) {
     fs::write(directory.join("secret"), "s").unwrap();
-    let path = text(directory.join("secret"));
+    let path = c_string(directory.join("secret"));
     let bytes = path.as_bytes_with_nul();
     // SAFETY: a new private mapping below 4 GiB, larger than the path.
     let low = unsafe {
@@ -576,10 +585,10 @@ fn open_through_compat(directory: &Path) {
         low as u64
     };
 
-    // `rax` has the number of the call (5 is `open`), and afterwards its result.
+    // `rax` holds the syscall number (5 is `open`) on entry and the result on return.
     let mut rax: u64 = 5;
-    // SAFETY: the 32-bit system call open(path, O_RDONLY). rbx is restored; the other registers
-    // that the kernel changes are listed.
+    // SAFETY: makes the 32-bit syscall open(path, O_RDONLY). rbx is restored, and the other
+    // registers that the kernel changes are declared as clobbers.
     unsafe {
         std::arch::asm!(
             "xchg rbx, {path}", "int 0x80", "xchg rbx, {path}",
@@ -592,14 +601,14 @@ fn open_through_compat(directory: &Path) {
         "32-bit system calls are disabled"
     );
 
-    // `socketcall` takes a function, and a pointer to the arguments of that function.
+    // `socketcall` takes a subcall number and a pointer to the subcall's arguments.
     let socketcall: u64 = 102;
     let words: [u32; 6] = [libc::AF_UNIX as u32, libc::SOCK_DGRAM as u32, 0, 0, 0, 0];
     // SAFETY: as above, for socketcall(SYS_SOCKET = 1, words). The words are in the second page of
     // the mapping.
     unsafe {
-        let at = (low + 4096) as *mut u32;
-        at.copy_from_nonoverlapping(words.as_ptr(), words.len());
+        let words_ptr = (low + 4096) as *mut u32;
+        words_ptr.copy_from_nonoverlapping(words.as_ptr(), words.len());
         std::arch::asm!(
             "xchg rbx, {one}", "int 0x80", "xchg rbx, {one}",
             one = inout(reg) 1u64 => _, inout("rax") socketcall => _, in("rcx") low + 4096, in("rdx") 0,
@@ -608,20 +617,20 @@ fn open_through_compat(directory: &Path) {
     }
 }
 
-/// Changes the path argument of a system call while it waits for the release of a file lease.
+/// Changes a syscall's path argument while the syscall is blocked on a file lease.
 fn path_change(directory: &Path) {
     const TIME_TO_BLOCK: std::time::Duration = std::time::Duration::from_millis(300);
     for name in ["calm", "wild"] {
         fs::write(directory.join(name), name).unwrap();
     }
-    let mut path = text(directory.join("calm")).into_bytes_with_nul();
+    let mut path = c_string(directory.join("calm")).into_bytes_with_nul();
     let path_address = path.as_mut_ptr() as usize;
     let name_offset = path.len() - b"calm\0".len();
 
     // While this process holds a lease on the file, `truncate` blocks in the kernel.
     let leased = fs::File::open(directory.join("calm")).unwrap();
-    // SAFETY: ignores SIGIO, which the kernel sends to the holder of the lease and which would end
-    // the process.
+    // SAFETY: ignores SIGIO, which the kernel sends to the lease holder and which would kill the
+    // process.
     unsafe {
         libc::signal(libc::SIGIO, libc::SIG_IGN);
         assert_eq!(
@@ -630,9 +639,8 @@ fn path_change(directory: &Path) {
         );
     }
 
-    // Another thread truncates `calm` to one byte, and blocks. Meanwhile, overwrite the name in the
-    // buffer that its call was given.
-    let waiting = thread::spawn(move || call(libc::SYS_truncate, &[path_address, 1]));
+    // While another thread is blocked truncating `calm`, overwrite the name in its path buffer.
+    let blocked_thread = thread::spawn(move || call(libc::SYS_truncate, &[path_address, 1]));
     thread::sleep(TIME_TO_BLOCK);
     path[name_offset..name_offset + 4].copy_from_slice(b"wild");
     // SAFETY: releases the lease.
@@ -642,14 +650,14 @@ fn path_change(directory: &Path) {
             0
         )
     };
-    assert_eq!(waiting.join().unwrap(), 0);
+    assert_eq!(blocked_thread.join().unwrap(), 0);
 
-    // For comparison, the path of the second call does not change.
+    // As a control, the second call's path doesn't change.
     call(libc::SYS_truncate, &[path.as_ptr() as usize, 1]);
 }
 
-/// Uses TCP, UDP and Unix sockets, and writes the ports to the file `ports`. The test
-/// `addresses_are_read_from_the_socket` lists the event of each call.
+/// Uses TCP, UDP and Unix sockets, and saves the ports to the `ports` file. See
+/// `addresses_are_read_from_the_socket` for the expected events.
 fn network(directory: &Path) {
     let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut client = net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -669,14 +677,15 @@ fn network(directory: &Path) {
     server.read_exact(&mut [0; 5]).unwrap();
     client.write_all(b"not recorded").unwrap();
 
-    // Send a datagram that is longer than the data that an event keeps.
-    let (one, two) = (
+    // Send a datagram that exceeds the event payload limit.
+    let (sender, receiver) = (
         net::UdpSocket::bind("127.0.0.1:0").unwrap(),
         net::UdpSocket::bind("127.0.0.1:0").unwrap(),
     );
-    one.send_to(&[b'u'; 200], two.local_addr().unwrap())
+    sender
+        .send_to(&[b'u'; 200], receiver.local_addr().unwrap())
         .unwrap();
-    two.recv_from(&mut [0; 300]).unwrap();
+    receiver.recv_from(&mut [0; 300]).unwrap();
 
     let socket = directory.join("socket");
     let unix = std::os::unix::net::UnixListener::bind(&socket).unwrap();
@@ -690,8 +699,8 @@ fn network(directory: &Path) {
     let ports = [
         listener.local_addr(),
         client.local_addr(),
-        one.local_addr(),
-        two.local_addr(),
+        sender.local_addr(),
+        receiver.local_addr(),
     ];
     let ports: Vec<String> = ports
         .map(|address| address.unwrap().port().to_string())
@@ -699,25 +708,25 @@ fn network(directory: &Path) {
     fs::write(directory.join("ports"), ports.join(" ")).unwrap();
 }
 
-/// Time before a pending connect is disturbed. After one second, the kernel would retransmit the
-/// request.
+/// How long to wait before interfering with a pending connect. After one second, the kernel would
+/// retransmit the SYN.
 const CONNECT_WAIT: Duration = Duration::from_millis(300);
 
-/// Connects to a server with a full backlog. First, the descriptor is replaced while the connect is
-/// pending; then, a signal interrupts it. The last connection is opened by its first data (TCP fast
-/// open).
+/// Connects to a server with a full backlog. One pending connect has its descriptor replaced, and
+/// another is interrupted by a signal. The last connection uses TCP Fast Open.
 fn slow_connections(directory: &Path) {
     use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
-    extern "C" fn nothing(_: i32) {}
+    extern "C" fn noop_handler(_: i32) {}
 
-    // With a handler, SIGUSR1 interrupts a system call instead of ending the process.
+    // Install a handler so that SIGUSR1 interrupts a syscall instead of killing the process.
+    //
     // SAFETY: the handler does nothing.
     unsafe {
         sigaction(
             Signal::SIGUSR1,
             &SigAction::new(
-                SigHandler::Handler(nothing),
+                SigHandler::Handler(noop_handler),
                 SaFlags::empty(),
                 SigSet::empty(),
             ),
@@ -725,7 +734,7 @@ fn slow_connections(directory: &Path) {
         .unwrap();
     }
 
-    // With a backlog of 0, one waiting connection makes further connects to `server` block.
+    // With a backlog of 0, one queued connection makes subsequent connects to `server` block.
     let [server, other] = [(); 2].map(|()| net::TcpListener::bind("127.0.0.1:0").unwrap());
     call(libc::SYS_listen, &[server.as_raw_fd() as usize, 0]);
     let ports = [&server, &other].map(|listener| listener.local_addr().unwrap().port());
@@ -735,7 +744,7 @@ fn slow_connections(directory: &Path) {
     )
     .unwrap();
 
-    // `address` is the `sockaddr_in` of `server` on 127.0.0.1.
+    // The `sockaddr_in` for `server`.
     let [port, _] = ports.map(u16::to_be_bytes);
     let address = [
         2, 0, port[0], port[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0u8,
@@ -754,8 +763,9 @@ fn slow_connections(directory: &Path) {
         )
     };
 
-    // While the connect of `swapped` blocks, another thread puts a harmless connection on its
-    // descriptor. The `dup` keeps the socket open, and the `accept` lets the connect finish.
+    // While `swapped` is blocked in connect, another thread points its descriptor at a harmless
+    // connection. The `dup` keeps the original socket open, and the `accept` lets the connect
+    // finish.
     let _queued = net::TcpStream::connect(server.local_addr().unwrap()).unwrap();
     let harmless = net::TcpStream::connect(other.local_addr().unwrap()).unwrap();
     let swapped = socket();
@@ -775,11 +785,11 @@ fn slow_connections(directory: &Path) {
     thread::scope(|scope| {
         scope.spawn(|| {
             thread::sleep(CONNECT_WAIT);
-            let process = std::process::id() as usize;
+            let pid = std::process::id() as usize;
             assert_eq!(
                 call(
                     libc::SYS_tgkill,
-                    &[process, connecting_tid, Signal::SIGUSR1 as usize]
+                    &[pid, connecting_tid, Signal::SIGUSR1 as usize]
                 ),
                 0
             );
@@ -787,7 +797,7 @@ fn slow_connections(directory: &Path) {
         assert_eq!(connect(interrupted), -1);
     });
 
-    // Connect to `other` with TCP fast open.
+    // Connect to `other` with TCP Fast Open.
     let sender = socket();
     let other = other.local_addr().unwrap().port().to_be_bytes();
     let address = [
@@ -806,8 +816,8 @@ fn slow_connections(directory: &Path) {
     assert_eq!(call(libc::SYS_sendto, &sendto_arguments), 5);
 }
 
-/// Sends as many datagrams as one system call accepts. The last one has a different receiver,
-/// whose port is written to the file `port` for the test.
+/// Sends the maximum number of datagrams in a single syscall. The last one goes to a different
+/// port, which is saved to the `port` file.
 fn many_messages(directory: &Path) {
     use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrIn, sendmmsg};
 
@@ -845,13 +855,13 @@ fn many_messages(directory: &Path) {
 /// Sends and receives one datagram.
 fn use_sendmsg_and_recvmsg() {
     use nix::sys::socket::{MsgFlags, SockaddrIn, recvmsg, sendmsg};
-    let (one, two) = (
+    let (sender, receiver) = (
         net::UdpSocket::bind("127.0.0.1:0").unwrap(),
         net::UdpSocket::bind("127.0.0.1:0").unwrap(),
     );
-    let to = SockaddrIn::new(127, 0, 0, 1, two.local_addr().unwrap().port());
+    let to = SockaddrIn::new(127, 0, 0, 1, receiver.local_addr().unwrap().port());
     sendmsg(
-        one.as_raw_fd(),
+        sender.as_raw_fd(),
         &[io::IoSlice::new(b"message")],
         &[],
         MsgFlags::empty(),
@@ -860,19 +870,19 @@ fn use_sendmsg_and_recvmsg() {
     .unwrap();
     let mut buffer = [0u8; 64];
     let mut slices = [io::IoSliceMut::new(&mut buffer)];
-    recvmsg::<SockaddrIn>(two.as_raw_fd(), &mut slices, None, MsgFlags::empty()).unwrap();
+    recvmsg::<SockaddrIn>(receiver.as_raw_fd(), &mut slices, None, MsgFlags::empty()).unwrap();
 }
 
-/// Makes each system call that changes a file by its path or descriptor, with relative paths. Modes
-/// and owners are arbitrary.
+/// Makes every syscall that modifies a file by path or descriptor, using relative paths. Modes and
+/// owners are arbitrary.
 fn paths(directory: &Path) {
     std::env::set_current_dir(directory).unwrap();
     let dir = fs::File::open(directory).unwrap();
     let fd = dir.as_raw_fd() as usize;
-    let [a, b, c, d] = ["a", "b", "c", "d"].map(text);
+    let [a, b, c, d] = ["a", "b", "c", "d"].map(c_string);
 
-    // Create, remove and rename directories. The second `rmdir` fails, and the flag of `renameat2`
-    // is RENAME_NOREPLACE.
+    // Create, remove and rename directories. The second `rmdir` fails. The `renameat2` flag is
+    // RENAME_NOREPLACE.
     call(numbers::SYS_mkdir, &[ptr(&a), 0o755]);
     call(libc::SYS_mkdirat, &[fd, ptr(&b), 0o700]);
     call(numbers::SYS_rmdir, &[ptr(&a)]);
@@ -892,12 +902,17 @@ fn paths(directory: &Path) {
     call(libc::SYS_unlinkat, &[fd, ptr(&d), 0]);
     call(
         numbers::SYS_symlink,
-        &[ptr(&text("/absent/target")), ptr(&d)],
+        &[ptr(&c_string("/absent/target")), ptr(&d)],
     );
-    call(libc::SYS_symlinkat, &[ptr(&text("../up")), fd, ptr(&b)]);
+    call(libc::SYS_symlinkat, &[ptr(&c_string("../up")), fd, ptr(&b)]);
     call(
         libc::SYS_mknodat,
-        &[fd, ptr(&text("fifo")), (libc::S_IFIFO | 0o600) as usize, 0],
+        &[
+            fd,
+            ptr(&c_string("fifo")),
+            (libc::S_IFIFO | 0o600) as usize,
+            0,
+        ],
     );
 
     // Change modes and owners.
@@ -933,7 +948,7 @@ fn mounts(directory: &Path) {
 
     let open_tree_clone = 1;
     let move_mount_empty_path = 4;
-    let (target, none) = (text(target), text(""));
+    let (target, empty) = (c_string(target), c_string(""));
     let tree = call(
         libc::SYS_open_tree,
         &[AT_FDCWD, ptr(&target), open_tree_clone],
@@ -946,14 +961,14 @@ fn mounts(directory: &Path) {
         libc::SYS_move_mount,
         &[
             usize::try_from(tree).unwrap(),
-            ptr(&none),
+            ptr(&empty),
             AT_FDCWD,
             ptr(&target),
             move_mount_empty_path,
         ],
     );
 
-    let absent = text("/absent");
+    let absent = c_string("/absent");
     call(libc::SYS_pivot_root, &[ptr(&absent), ptr(&target)]);
     call(libc::SYS_umount2, &[ptr(&absent), 0]);
 }
@@ -963,35 +978,34 @@ fn directories(directory: &Path) {
     symlink("real", directory.join("link")).unwrap();
     std::env::set_current_dir(directory.join("link")).unwrap();
     std::env::set_current_dir("absent").unwrap_err();
-    let up = fs::File::open(directory).unwrap();
-    nix::unistd::fchdir(&up).unwrap();
+    let parent = fs::File::open(directory).unwrap();
+    nix::unistd::fchdir(&parent).unwrap();
     nix::unistd::chroot("real").unwrap();
     // The path is resolved from the root of the mount namespace.
     fs::write("/in-jail", "").unwrap();
 }
 
-/// Makes each system call that changes the identity of a process, and then runs a program as
-/// `nobody`.
+/// Makes every syscall that changes a process's identity, then runs a program as `nobody`.
 fn identity() {
-    // As an argument, -1 leaves an ID unchanged.
-    const SAME: usize = u32::MAX as usize;
+    // Passing -1 leaves an ID unchanged.
+    const UNCHANGED: usize = u32::MAX as usize;
 
     // Change the effective user to 7 and back, and the effective group to 8 and back.
-    call(libc::SYS_setresuid, &[SAME, 7, SAME]);
-    call(libc::SYS_setresuid, &[SAME, 0, SAME]);
-    call(libc::SYS_setresgid, &[SAME, 8, SAME]);
-    call(libc::SYS_setregid, &[SAME, 0]);
-    call(libc::SYS_setreuid, &[SAME, SAME]);
+    call(libc::SYS_setresuid, &[UNCHANGED, 7, UNCHANGED]);
+    call(libc::SYS_setresuid, &[UNCHANGED, 0, UNCHANGED]);
+    call(libc::SYS_setresgid, &[UNCHANGED, 8, UNCHANGED]);
+    call(libc::SYS_setregid, &[UNCHANGED, 0]);
+    call(libc::SYS_setreuid, &[UNCHANGED, UNCHANGED]);
     call(libc::SYS_setuid, &[0]);
     call(libc::SYS_setgid, &[0]);
 
-    // `setsid` fails for the leader of a process group, and `capset` fails for null pointers.
+    // `setsid` fails for a process group leader, and `capset` fails on null pointers.
     call(libc::SYS_setpgid, &[0, 0]);
     call(libc::SYS_setsid, &[]);
     call(libc::SYS_capset, &[0, 0]);
 
-    // Rename the thread, read an attribute (which is no event), and change two namespaces.
-    let name = text("renamed");
+    // Rename the thread, read an attribute (which produces no event), and change two namespaces.
+    let name = c_string("renamed");
     call(libc::SYS_prctl, &[libc::PR_SET_NAME as usize, ptr(&name)]);
     call(libc::SYS_prctl, &[libc::PR_GET_DUMPABLE as usize]);
     call(libc::SYS_unshare, &[libc::CLONE_NEWUTS as usize]);
@@ -1019,8 +1033,11 @@ fn exec_privileged(directory: &Path) {
     // `struct vfs_cap_data`, version 2, with CAP_NET_RAW permitted and effective.
     let words = [0x0200_0001_u32, 1 << 13, 0, 0, 0];
     let value: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
-    let (file, name) = (text(directory.join("capable")), text("security.capability"));
-    let set = call(
+    let (file, name) = (
+        c_string(directory.join("capable")),
+        c_string("security.capability"),
+    );
+    let result = call(
         libc::SYS_setxattr,
         &[
             ptr(&file),
@@ -1030,7 +1047,7 @@ fn exec_privileged(directory: &Path) {
             0,
         ],
     );
-    assert_eq!(set, 0, "{}", io::Error::last_os_error());
+    assert_eq!(result, 0, "{}", io::Error::last_os_error());
     for name in ["plain", "setuid", "capable"] {
         Command::new(directory.join(name))
             .uid(65534)
@@ -1059,16 +1076,16 @@ fn descriptors(directory: &Path) {
 }
 
 fn privileged_calls() {
-    let own = std::process::id() as usize;
-    let [name, quiet] = [text("no_such_module"), text("quiet")];
-    call(libc::SYS_ptrace, &[libc::PTRACE_PEEKDATA as usize, own]);
+    let pid = std::process::id() as usize;
+    let [name, quiet] = [c_string("no_such_module"), c_string("quiet")];
+    call(libc::SYS_ptrace, &[libc::PTRACE_PEEKDATA as usize, pid]);
     call(
         libc::SYS_memfd_create,
         &[ptr(&quiet), libc::MFD_CLOEXEC as usize],
     );
-    call(libc::SYS_kill, &[own, 0]);
-    call(libc::SYS_tkill, &[own, 0]);
-    call(libc::SYS_tgkill, &[own, own, 0]);
+    call(libc::SYS_kill, &[pid, 0]);
+    call(libc::SYS_tkill, &[pid, 0]);
+    call(libc::SYS_tgkill, &[pid, pid, 0]);
     call(libc::SYS_bpf, &[9999, 0, 0]);
     call(libc::SYS_init_module, &[0, 0, ptr(&quiet)]);
     call(libc::SYS_finit_module, &[usize::MAX, ptr(&quiet), 0]);
@@ -1078,7 +1095,7 @@ fn privileged_calls() {
     );
     call(libc::SYS_userfaultfd, &[usize::MAX]);
     call(libc::SYS_io_uring_setup, &[1, 0]);
-    call(libc::SYS_process_vm_writev, &[own, 0, 0, 0, 0, 0]);
+    call(libc::SYS_process_vm_writev, &[pid, 0, 0, 0, 0, 0]);
     call(libc::SYS_perf_event_open, &[0, 0, 0, 0, 0]);
     call(libc::SYS_pidfd_getfd, &[usize::MAX, 0, 0]);
 }
@@ -1098,10 +1115,10 @@ fn threads() {
     assert_eq!(status.code(), Some(3));
 }
 
-/// Starts processes that exit while all their threads run.
+/// Starts processes that exit with all their threads still running.
 fn simultaneous_exits() {
     for _ in 0..400 {
-        // SAFETY: the only other thread of this process waits for this one, and holds no lock.
+        // SAFETY: the process's only other thread is waiting for this one and holds no locks.
         match unsafe { nix::unistd::fork() }.unwrap() {
             nix::unistd::ForkResult::Parent { child } => {
                 nix::sys::wait::waitpid(child, None).unwrap();
@@ -1120,23 +1137,23 @@ pub(crate) const MISSING_FILE: &str = "/absent/file";
 pub(crate) const STOP: &str = "stop";
 
 fn flood() {
-    open_absent(20_000);
+    open_missing_file(20_000);
 }
 
-/// Opens a missing file until stopped, and writes the number of attempts to the file `count`.
+/// Opens a missing file until stopped, then saves the number of attempts to the `count` file.
 fn flood_until_stopped(directory: &Path) {
     const OPENS_MAX: usize = 10_000_000;
     const ROUND: usize = 100;
     let mut count = 0;
     while count < OPENS_MAX && !directory.join(STOP).exists() {
-        open_absent(ROUND);
+        open_missing_file(ROUND);
         count += ROUND;
     }
     fs::write(directory.join("count"), count.to_string()).unwrap();
 }
 
-fn open_absent(times: usize) {
-    let absent = text(MISSING_FILE);
+fn open_missing_file(times: usize) {
+    let absent = c_string(MISSING_FILE);
     for _ in 0..times {
         call(libc::SYS_openat, &[AT_FDCWD, ptr(&absent), 0]);
     }

@@ -20,16 +20,15 @@ engine:
   kind: modern_ebpf
 ";
 
-/// The rules of the plugin k8saudit, which are not part of the cases.
+/// The `k8saudit` plugin's rules, which aren't bundled with the cases.
 const AUDIT_RULES: &str = "rules.K8SAuditRules";
 
-/// The file with these rules.
 const AUDIT_RULES_FILE: &str = "k8s_audit_rules.yaml";
 
 /// All cases with their files.
 pub(super) struct Suite {
     pub(super) cases: Vec<Case>,
-    folder: PathBuf,
+    dir: PathBuf,
     captures: PathBuf,
     files: HashMap<String, FileEntry>,
     audit_logs: PathBuf,
@@ -49,7 +48,7 @@ struct FileEntry {
     file: String,
 }
 
-/// One test of Falco.
+/// A single Falco test.
 #[derive(Deserialize)]
 pub(super) struct Case {
     pub(super) test: String,
@@ -63,12 +62,12 @@ pub(super) struct Case {
     k8saudit_input: Option<String>,
 }
 
-/// The expected number of alerts of a rule or priority.
+/// The expected alert count for a rule or priority.
 #[derive(Clone, Deserialize)]
 pub(super) struct Detection {
     pub(super) rule: Option<String>,
     pub(super) priority: Option<String>,
-    /// A number, or `>=` with a number.
+    /// A number, optionally prefixed with `>=`.
     pub(super) count: String,
 }
 
@@ -89,8 +88,8 @@ impl Case {
 }
 
 impl Suite {
-    pub(super) fn read(folder: &Path) -> Self {
-        let regression = folder.join("falco-regression");
+    pub(super) fn read(dir: &Path) -> Self {
+        let regression = dir.join("falco-regression");
         let text = fs::read_to_string(regression.join("cases.json")).unwrap();
         let Document {
             cases,
@@ -101,19 +100,19 @@ impl Suite {
         fs::write(default_config.path(), DEFAULT_CONFIG).unwrap();
         Self {
             cases,
-            folder: regression,
-            captures: folder.join("scap/falco"),
-            audit_logs: folder.join("k8s_audit"),
+            dir: regression,
+            captures: dir.join("scap/falco"),
+            audit_logs: dir.join("k8s_audit"),
             files,
             capture_paths: captures,
             default_config,
         }
     }
 
-    /// Returns the file with a name such as `rules.SingleRule`.
+    /// Resolves a name such as `rules.SingleRule` to a file.
     pub(super) fn file(&self, name: &str) -> Result<PathBuf, String> {
         if name == AUDIT_RULES {
-            let file = self.folder.join("rules").join(AUDIT_RULES_FILE);
+            let file = self.dir.join("rules").join(AUDIT_RULES_FILE);
             return file
                 .is_file()
                 .then_some(file)
@@ -123,37 +122,37 @@ impl Suite {
             .files
             .get(name)
             .ok_or_else(|| format!("{name} is missing"))?;
-        Ok(self.folder.join(&entry.file))
+        Ok(self.dir.join(&entry.file))
     }
 
-    /// Returns an audit log from the path in the list, or from the directory of audit logs.
+    /// Finds an audit log at its listed path, falling back to the audit log directory.
     fn audit_log(&self, name: &str) -> Result<PathBuf, String> {
         let path = self.capture_paths.get(name.trim_start_matches("captures."));
         let path = path
             .map(Path::new)
-            .ok_or_else(|| format!("the audit log {name} was never published"))?;
-        let beside = path.file_name().map(|file| self.audit_logs.join(file));
-        let mut places = std::iter::once(self.folder.join(path)).chain(beside);
-        places
+            .ok_or_else(|| format!("audit log {name} was never published"))?;
+        let fallback = path.file_name().map(|file| self.audit_logs.join(file));
+        let mut candidates = std::iter::once(self.dir.join(path)).chain(fallback);
+        candidates
             .find(|file| file.is_file())
-            .ok_or_else(|| format!("the audit log {} is missing", path.display()))
+            .ok_or_else(|| format!("audit log {} is missing", path.display()))
     }
 
-    /// Returns the capture file with a name such as `captures.CatWrite`.
+    /// Resolves a name such as `captures.CatWrite` to a capture file.
     pub(super) fn capture(&self, name: &str) -> Result<PathBuf, String> {
         let path = self.capture_paths.get(name.trim_start_matches("captures."));
-        let name_of_file = path.and_then(|path| Path::new(path).file_name());
-        let file = name_of_file
+        let filename = path.and_then(|path| Path::new(path).file_name());
+        let file = filename
             .map(|file| self.captures.join(file))
             .filter(|file| file.is_file());
-        file.ok_or_else(|| format!("the capture {name} was never published"))
+        file.ok_or_else(|| format!("capture {name} was never published"))
     }
 
-    /// Returns the command line of a case. An error contains the missing file.
+    /// Builds the command line for a case. The error names the missing file.
     pub(super) fn invocation(&self, case: &Case) -> Result<Invocation, String> {
         let mut invocation = Invocation::new(self.default_config.path());
         if let Some(input) = &case.k8saudit_input {
-            self.read_audit_log(&mut invocation, input)?;
+            self.use_audit_log(&mut invocation, input)?;
         }
         for (option, values) in &case.options {
             self.apply(&mut invocation, option, values)?;
@@ -161,13 +160,12 @@ impl Suite {
         Ok(invocation)
     }
 
-    /// Returns a command line with the default configuration.
-    pub(super) fn plain(&self) -> Invocation {
+    pub(super) fn default_invocation(&self) -> Invocation {
         Invocation::new(self.default_config.path())
     }
 
-    /// Loads the plugins and disables the source of system calls, as Falco's tests do.
-    fn read_audit_log(&self, invocation: &mut Invocation, input: &str) -> Result<(), String> {
+    /// Loads the plugins and disables the syscall source, as Falco's tests do.
+    fn use_audit_log(&self, invocation: &mut Invocation, input: &str) -> Result<(), String> {
         let log = self.audit_log(input)?;
         invocation.set("plugins[0].name=k8saudit");
         invocation.set("plugins[0].library_path=libk8saudit.so");
@@ -180,11 +178,8 @@ impl Suite {
         Ok(())
     }
 
-    /// Translates an option of Falco's Go tests, such as `WithRules`, to command-line arguments.
-    /// Fails for an unknown option or value.
-    ///
-    /// `values` are the option's arguments as Go source text. `invocation.set` adds `-o KEY=VALUE`,
-    /// which overrides a key of Falco's configuration.
+    /// Translates an option from Falco's Go tests, such as `WithRules`, to command-line arguments.
+    /// `values` are the option's arguments as Go source. Fails on an unknown option or value.
     fn apply(
         &self,
         invocation: &mut Invocation,
@@ -213,31 +208,31 @@ impl Suite {
             }
             "WithOutputJSON" => invocation.set("json_output=true"),
             "WithAllEvents" => invocation.set("base_syscalls.all=true"),
-            "WithMinRulePriority" => invocation.set(&format!("priority={}", text(&values[0]))),
+            "WithMinRulePriority" => invocation.set(&format!("priority={}", unquote(&values[0]))),
             "WithEnabledTags" => {
                 invocation.set("rules[].disable.rule=*");
-                values
-                    .iter()
-                    .for_each(|tag| invocation.set(&format!("rules[].enable.tag={}", text(tag))));
+                values.iter().for_each(|tag| {
+                    invocation.set(&format!("rules[].enable.tag={}", unquote(tag)))
+                });
             }
             "WithDisabledTags" => {
-                values
-                    .iter()
-                    .for_each(|tag| invocation.set(&format!("rules[].disable.tag={}", text(tag))));
+                values.iter().for_each(|tag| {
+                    invocation.set(&format!("rules[].disable.tag={}", unquote(tag)))
+                });
             }
             "WithDisabledRules" => {
                 values.iter().for_each(|rule| {
-                    invocation.set(&format!("rules[].disable.rule={}", text(rule)))
+                    invocation.set(&format!("rules[].disable.rule={}", unquote(rule)))
                 });
             }
-            other => return Err(format!("the option {other}")),
+            other => return Err(format!("unsupported option {other}")),
         }
         Ok(())
     }
 }
 
-fn text(value: &str) -> String {
-    literal(value).unwrap_or_else(|| panic!("{value} is not a text"))
+fn unquote(value: &str) -> String {
+    literal(value).unwrap_or_else(|| panic!("{value} is not a string literal"))
 }
 
 /// Parses a Go string literal.

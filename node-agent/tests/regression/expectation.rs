@@ -1,4 +1,4 @@
-//! The expectations of a case: the structured data, and the additional assertions in Go.
+//! Test case expectations, built from structured data and additional Go assertions.
 
 use std::collections::HashMap;
 
@@ -6,14 +6,14 @@ use regex::Regex;
 use serde_json::Value;
 
 use super::case::{Case, Detection, literal};
-use super::run::Done;
+use super::run::RunOutput;
 
 pub(super) enum Expectation {
     ExitCode(i32),
     Alerts(Detection),
     /// At least one error (or warning) with these properties.
     Diagnostic(HashMap<String, String>),
-    /// A number of errors or warnings.
+    /// An exact number of errors or warnings.
     DiagnosticCount {
         kind: &'static str,
         count: usize,
@@ -23,33 +23,32 @@ pub(super) enum Expectation {
         pattern: Regex,
         present: bool,
     },
-    /// The first file of `-V` is valid.
+    /// The first file passed to `-V` is valid.
     FirstFileIsValid,
 }
 
-/// Returns what a run of the case must show. A case is one of Falco's Go tests. It has structured
-/// data (exit code, detections and validation) that was extracted from the test, and in `expect`
-/// the source text of the test's assertions, which fills the gaps of that data.
-pub(super) fn of(case: &Case) -> Vec<Expectation> {
+/// Returns a case's expectations. Most come from the structured data extracted from Falco's Go test
+/// (exit code, detections and validation). The assertion source in `expect` fills in the gaps.
+pub(super) fn for_case(case: &Case) -> Vec<Expectation> {
     let mut expected: Vec<_> = case
         .exit_code
         .map(Expectation::ExitCode)
         .into_iter()
         .collect();
 
-    // If Go has the name of a rule in backticks (a raw string), the detection lacks that name. Skip
-    // such a detection, because `assertion` below reads it from the source text with the name. But
-    // keep it if its count is a minimum such as `>0`, which `assertion` cannot parse.
+    // A detection has no rule name if the Go test wrote it as a raw string. Skip these detections,
+    // because `parse_assertion` recovers them from the source. The exception is a minimum count
+    // such as `>=1`, which that function can't parse.
     let has_raw_rule_name = case.expect.iter().any(|text| text.contains(".OfRule(`"));
     let detections = case.detections.iter().filter(|detection| {
         let is_minimum = detection.count.starts_with('>');
-        let lacks_name = detection.rule.is_none() && detection.priority.is_none();
-        let is_parsed_from_go = has_raw_rule_name && lacks_name && !is_minimum;
+        let is_unnamed = detection.rule.is_none() && detection.priority.is_none();
+        let is_parsed_from_go = has_raw_rule_name && is_unnamed && !is_minimum;
         !is_parsed_from_go
     });
     expected.extend(detections.cloned().map(Expectation::Alerts));
 
-    // An entry that has only the key `kind` says nothing about the diagnostic.
+    // An entry with only a `kind` key doesn't constrain the diagnostic.
     expected.extend(
         case.validation
             .iter()
@@ -57,17 +56,17 @@ pub(super) fn of(case: &Case) -> Vec<Expectation> {
             .cloned()
             .map(Expectation::Diagnostic),
     );
-    expected.extend(case.expect.iter().filter_map(|text| assertion(text)));
+    expected.extend(case.expect.iter().filter_map(|text| parse_assertion(text)));
     expected
 }
 
-/// Parses the text of an assertion in Go, such as `Contains(res.Stderr(), "text")`. Returns `None`
-/// for other forms, which the structured data of the case already covers.
-fn assertion(text: &str) -> Option<Expectation> {
+/// Parses a Go assertion such as `Contains(res.Stderr(), "text")`. Returns `None` for forms that
+/// the structured data already covers.
+fn parse_assertion(text: &str) -> Option<Expectation> {
     let (verb, rest) = text.split_once('(')?;
     match verb {
         "Regexp" | "NotRegexp" | "Contains" => {
-            // `Contains` has the stream as its first argument, and the other two have it last.
+            // `Contains` takes the stream first; the other two take it last.
             let (argument, stream) = match verb {
                 "Contains" => {
                     let (stream, argument) = rest.strip_suffix(')')?.split_once(", ")?;
@@ -78,11 +77,11 @@ fn assertion(text: &str) -> Option<Expectation> {
                     (argument, stream)
                 }
             };
-            let written = string_literals(argument);
+            let needle = string_literals(argument);
             let pattern = if verb == "Contains" {
-                regex::escape(&written)
+                regex::escape(&needle)
             } else {
-                written
+                needle
             };
             let pattern = Regex::new(&pattern)
                 .ok()
@@ -94,7 +93,7 @@ fn assertion(text: &str) -> Option<Expectation> {
             })
         }
         "True" if text.contains("At(0).Successful") => Some(Expectation::FirstFileIsValid),
-        // This is the number of alerts of a rule whose name is a raw string.
+        // The alert count for a rule whose name is a raw string.
         "Equal" if text.contains(".OfRule(`") => {
             let (count, actual) = rest.split_once(", ")?;
             let detection = Detection {
@@ -104,7 +103,7 @@ fn assertion(text: &str) -> Option<Expectation> {
             };
             Some(Expectation::Alerts(detection))
         }
-        // This is the number of errors or warnings.
+        // The error or warning count.
         "Equal" => {
             let (count, actual) = rest.split_once(", ")?;
             let kind = kind(actual).filter(|_| actual.ends_with(".Count())"))?;
@@ -113,8 +112,8 @@ fn assertion(text: &str) -> Option<Expectation> {
                 count: count.parse().ok()?,
             })
         }
-        // This requires a warning about a named rule, macro or list. The structured data covers the
-        // assertions that start from `AllErrors` or `AllWarnings`.
+        // A warning about a named rule, macro or list. The structured data covers assertions on
+        // `AllErrors` and `AllWarnings`.
         "NotNil" if rest.contains("OfItemName") && !rest.contains("All") => {
             Some(Expectation::Diagnostic(warning_properties(rest)))
         }
@@ -130,7 +129,7 @@ fn kind(text: &str) -> Option<&'static str> {
         .map(|(_, kind)| kind)
 }
 
-/// Returns the text of concatenated Go literals.
+/// Concatenates the string literals in a Go expression.
 fn string_literals(expression: &str) -> String {
     let literals = Regex::new(r#"`[^`]*`|"(?:[^"\\]|\\.)*""#).unwrap();
     literals
@@ -151,32 +150,36 @@ fn warning_properties(text: &str) -> HashMap<String, String> {
 }
 
 impl Expectation {
-    /// Returns the difference if the finished run `done` does not meet the expectation. A
-    /// diagnostic is an error or a warning from the validation of rule files.
-    pub(super) fn violation(&self, done: &Done) -> Option<String> {
+    /// Describes the mismatch if `output` doesn't meet this expectation.
+    pub(super) fn violation(&self, output: &RunOutput) -> Option<String> {
         match self {
-            Self::ExitCode(expected) => (done.exit_code != Some(*expected)).then(|| {
-                let code = done.exit_code;
+            Self::ExitCode(expected) => (output.exit_code != Some(*expected)).then(|| {
+                let code = output.exit_code;
                 format!(
-                    "exit code {code:?} instead of {expected}: {}",
-                    done.stderr.lines().last().unwrap_or_default()
+                    "expected exit code {expected}, got {code:?}: {}",
+                    output.stderr.lines().last().unwrap_or_default()
                 )
             }),
-            Self::Alerts(detection) => wrong_count(detection, done),
-            Self::Diagnostic(wanted) => {
-                let found = done.diagnostics(kind(&wanted["kind"]).unwrap());
-                let missing = !found.iter().any(|diagnostic| matches(diagnostic, wanted));
-                let shown = || {
-                    found
+            Self::Alerts(detection) => count_mismatch(detection, output),
+            Self::Diagnostic(properties) => {
+                let diagnostics = output.diagnostics(kind(&properties["kind"]).unwrap());
+                let missing = !diagnostics
+                    .iter()
+                    .any(|diagnostic| matches(diagnostic, properties));
+                let summaries = || {
+                    diagnostics
                         .iter()
-                        .map(|it| format!("{} {}", it["code"], it["message"]))
+                        .map(|diagnostic| {
+                            format!("{} {}", diagnostic["code"], diagnostic["message"])
+                        })
                         .collect::<Vec<_>>()
                 };
-                missing.then(|| format!("no diagnostic {wanted:?}; there are {:?}", shown()))
+                missing
+                    .then(|| format!("expected diagnostic {properties:?}, got {:?}", summaries()))
             }
             Self::DiagnosticCount { kind, count } => {
-                let found = done.diagnostics(kind).len();
-                (found != *count).then(|| format!("{found} {kind} instead of {count}"))
+                let actual = output.diagnostics(kind).len();
+                (actual != *count).then(|| format!("expected {count} {kind}, got {actual}"))
             }
             Self::Text {
                 on_stderr,
@@ -184,15 +187,19 @@ impl Expectation {
                 present,
             } => {
                 let (name, text) = if *on_stderr {
-                    ("stderr", &done.stderr)
+                    ("stderr", &output.stderr)
                 } else {
-                    ("stdout", &done.stdout)
+                    ("stdout", &output.stdout)
                 };
-                let verb = if *present { "lacks" } else { "has" };
+                let verb = if *present {
+                    "doesn't match"
+                } else {
+                    "unexpectedly matches"
+                };
                 (pattern.is_match(text) != *present).then(|| format!("{name} {verb} `{pattern}`"))
             }
             Self::FirstFileIsValid => {
-                let is_valid = done
+                let is_valid = output
                     .load_results()
                     .first()
                     .is_some_and(|result| result["successful"] == true);
@@ -202,36 +209,38 @@ impl Expectation {
     }
 }
 
-fn wrong_count(detection: &Detection, done: &Done) -> Option<String> {
+fn count_mismatch(detection: &Detection, output: &RunOutput) -> Option<String> {
     let Detection {
         rule,
         priority,
         count,
     } = detection;
-    let chosen = |alert: &&Value| {
-        let priority_of = alert["priority"]
+    let is_selected = |alert: &&Value| {
+        let alert_priority = alert["priority"]
             .as_str()
             .unwrap_or_default()
             .to_lowercase();
         rule.as_ref().is_none_or(|rule| alert["rule"] == rule.as_str())
             // INFO stands for INFORMATIONAL.
-            && priority.as_ref().is_none_or(|priority| priority_of.contains(&priority.to_lowercase()))
+            && priority.as_ref().is_none_or(|priority| alert_priority.contains(&priority.to_lowercase()))
     };
-    let found = done.alerts().iter().filter(chosen).count();
-    let fits = match count.strip_prefix(">=") {
-        Some(least) => found >= least.parse::<usize>().unwrap(),
-        None => found == count.parse::<usize>().unwrap(),
+    let actual = output.alerts().iter().filter(is_selected).count();
+    let count_matches = match count.strip_prefix(">=") {
+        Some(min) => actual >= min.parse::<usize>().unwrap(),
+        None => actual == count.parse::<usize>().unwrap(),
     };
-    (!fits).then(|| {
-        format!("{found} alerts of rule {rule:?}, priority {priority:?} instead of {count}")
+    (!count_matches).then(|| {
+        format!(
+            "expected {count} alerts with rule {rule:?} and priority {priority:?}, got {actual}"
+        )
     })
 }
 
-fn matches(diagnostic: &Value, wanted: &HashMap<String, String>) -> bool {
+fn matches(diagnostic: &Value, expected: &HashMap<String, String>) -> bool {
     let locations = diagnostic["context"]["locations"]
         .as_array()
         .map_or(&[][..], Vec::as_slice);
-    wanted.iter().all(|(key, value)| match key.as_str() {
+    expected.iter().all(|(key, value)| match key.as_str() {
         "OfCode" => diagnostic["code"] == value.as_str(),
         "OfMessage" => diagnostic["message"]
             .as_str()

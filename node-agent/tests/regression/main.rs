@@ -1,12 +1,12 @@
 //! Falco's own regression cases, run against `tiercel-agent falco`.
 //!
-//! The cases are in `$TIERCEL_COMPAT_DIR/falco-regression/cases.json`. The test prints each skipped
-//! case with the missing file or plugin, and each failed case with the difference.
+//! The cases are in `$TIERCEL_COMPAT_DIR/falco-regression/cases.json`. The test prints the missing
+//! file or plugin for each skipped case, and the mismatch for each failed case.
 
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,
-    reason = "a test stops at the first failure, and reports what it skips"
+    reason = "tests panic on the first failure and report skipped cases"
 )]
 
 mod case;
@@ -22,37 +22,36 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use case::{Case, Suite};
 
 /// Number of concurrent processes.
-const PARALLEL: usize = 2;
+const CONCURRENCY: usize = 2;
 
 /// The result of a case.
 enum Outcome {
     Passed,
-    /// The difference.
+    /// Describes the mismatch.
     Failed(String),
-    /// What is missing.
+    /// Names the missing prerequisite.
     Skipped(String),
 }
 
 /// `passing.txt` lists the cases that must pass. Falco 0.44.1 passes one fewer.
 ///
-/// Tiercel and Falco both fail the gVisor cases, and nine cases that expect an alert before and
-/// after each system call. Tiercel fails one more case, because it reports all errors of a file and
-/// not only the first. Falco fails two more, because its messages have changed.
+/// Tiercel and Falco both fail the gVisor cases, plus nine cases that expect alerts on both syscall
+/// entry and exit. Tiercel fails one more because it reports every error in a file instead of just
+/// the first. Falco fails two more because its messages have changed.
 #[test]
 #[ignore = "needs private data"]
 fn falco_regression_cases() {
-    let Some(folder) = folder() else {
+    let Some(dir) = compat_dir() else {
         tiercel_skip::skip("no compatibility data; set TIERCEL_COMPAT_DIR");
         return;
     };
-    let suite = Suite::read(&folder);
+    let suite = Suite::read(&dir);
 
-    // Each thread takes the next case until none is left. A few cases are written by hand in
-    // `special`; `run_case` runs all others from their data.
+    // A few cases are handwritten in `special`. The rest are data-driven.
     let next = AtomicUsize::new(0);
     let outcomes = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
-        for _ in 0..PARALLEL {
+        for _ in 0..CONCURRENCY {
             scope.spawn(|| {
                 while let Some(case) = suite.cases.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let outcome =
@@ -77,46 +76,46 @@ fn falco_regression_cases() {
     expect_test::expect_file!["passing.txt"].assert_eq(&passing);
 }
 
-fn folder() -> Option<PathBuf> {
+fn compat_dir() -> Option<PathBuf> {
     let default = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../.compat-data"));
-    let folder = std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(default, PathBuf::from);
+    let dir = std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(default, PathBuf::from);
     ["falco-regression/cases.json", "scap/falco"]
         .iter()
-        .all(|part| folder.join(part).exists())
-        .then_some(folder)
+        .all(|part| dir.join(part).exists())
+        .then_some(dir)
 }
 
-/// Runs a case and compares the result with all expectations.
+/// Runs a case and checks all of its expectations.
 fn run_case(suite: &Suite, case: &Case) -> Outcome {
     let invocation = match suite.invocation(case) {
         Ok(invocation) => invocation,
         Err(reason) => return Outcome::Skipped(reason),
     };
-    let done = invocation.run();
-    let wrong: Vec<String> = expectation::of(case)
+    let output = invocation.run();
+    let violations: Vec<String> = expectation::for_case(case)
         .iter()
-        .filter_map(|expected| expected.violation(&done))
+        .filter_map(|expected| expected.violation(&output))
         .collect();
-    if wrong.is_empty() {
+    if violations.is_empty() {
         Outcome::Passed
     } else {
-        Outcome::Failed(wrong.join("; "))
+        Outcome::Failed(violations.join("; "))
     }
 }
 
-/// Prints the failed and skipped cases and the sums of each group.
+/// Prints the failed and skipped cases, and the totals for each group.
 fn report(outcomes: &BTreeMap<&String, (&'static str, Outcome)>) {
     let mut groups: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     let mut skipped = 0;
     for (test, (group, outcome)) in outcomes {
-        let (passed, all) = groups.entry(group).or_default();
+        let (passed, total) = groups.entry(group).or_default();
         match outcome {
             Outcome::Passed => {
                 *passed += 1;
-                *all += 1;
+                *total += 1;
             }
             Outcome::Failed(reason) => {
-                *all += 1;
+                *total += 1;
                 println!("FAILED {test}: {reason}");
             }
             Outcome::Skipped(reason) => {
@@ -125,12 +124,12 @@ fn report(outcomes: &BTreeMap<&String, (&'static str, Outcome)>) {
             }
         }
     }
-    for (group, (passed, all)) in &groups {
-        println!("{group}: passed {passed} of {all}");
+    for (group, (passed, total)) in &groups {
+        println!("{group}: passed {passed} of {total}");
     }
     let passed: usize = groups.values().map(|(passed, _)| passed).sum();
     println!(
         "falco-regression: SKIPPED {skipped}, passed {passed} of {}",
-        groups.values().map(|(_, all)| all).sum::<usize>()
+        groups.values().map(|(_, total)| total).sum::<usize>()
     );
 }

@@ -1,4 +1,4 @@
-//! A run of the program under test.
+//! Runs the binary under test.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// Longest duration of a run.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A command line.
@@ -19,8 +18,7 @@ pub(super) struct Invocation {
     environment: Vec<(String, String)>,
 }
 
-/// The result of a run.
-pub(super) struct Done {
+pub(super) struct RunOutput {
     pub(super) exit_code: Option<i32>,
     pub(super) stdout: String,
     pub(super) stderr: String,
@@ -39,18 +37,18 @@ impl Invocation {
         self.arguments.push(argument.to_owned());
     }
 
-    /// Adds `-o OPTION`, which overrides a key of the configuration.
+    /// Adds `-o OPTION`, which overrides a configuration key.
     pub(super) fn set(&mut self, option: &str) {
         self.argument("-o");
         self.argument(option);
     }
 
-    pub(super) fn variable(&mut self, name: &str, value: &str) {
+    pub(super) fn set_env(&mut self, name: &str, value: &str) {
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Runs the program with the options that Falco's tests always add.
-    pub(super) fn run(&self) -> Done {
+    /// Runs the binary with the options that Falco's tests always add.
+    pub(super) fn run(&self) -> RunOutput {
         let mut command = Command::new(env!("CARGO_BIN_EXE_tiercel-agent"));
         command
             .arg("falco")
@@ -82,7 +80,7 @@ impl Invocation {
             collect(child.stderr.take().unwrap()),
         );
         let exit_code = wait(&mut child);
-        Done {
+        RunOutput {
             exit_code,
             stdout: stdout.join().unwrap(),
             stderr: stderr.join().unwrap(),
@@ -112,8 +110,8 @@ fn wait(child: &mut Child) -> Option<i32> {
     }
 }
 
-impl Done {
-    /// Returns the JSON objects on stdout, which are alerts.
+impl RunOutput {
+    /// Returns the JSON objects on stdout. In a normal run, these are the alerts.
     pub(super) fn alerts(&self) -> Vec<Value> {
         let lines = self
             .stdout
@@ -122,7 +120,7 @@ impl Done {
         lines.filter(Value::is_object).collect()
     }
 
-    /// Returns the errors or warnings of `-V`.
+    /// Returns the errors or warnings reported by `-V`.
     pub(super) fn diagnostics(&self, kind: &str) -> Vec<Value> {
         let results = self.load_results();
         results
@@ -133,7 +131,7 @@ impl Done {
             .collect()
     }
 
-    /// Returns the results of `-V`, one for each file.
+    /// Returns the per-file results reported by `-V`.
     pub(super) fn load_results(&self) -> Vec<Value> {
         let documents = self.alerts();
         let results = documents

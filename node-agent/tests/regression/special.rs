@@ -1,4 +1,5 @@
-//! Cases that Falco implements as code: several runs, files, or comparisons of lines.
+//! Cases that Falco implements in code because they involve multiple runs, files or line-by-line
+//! comparisons.
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};
@@ -10,11 +11,11 @@ use serde_json::Value;
 
 use super::Outcome;
 use super::case::{Case, Suite};
-use super::run::Done;
+use super::run::RunOutput;
 
 type CaseResult = Result<(), Outcome>;
 
-/// Runs a case that is implemented here. Returns `None` for all others.
+/// Runs the case if it is implemented here, and returns `None` otherwise.
 pub(super) fn run(suite: &Suite, case: &Case) -> Option<Outcome> {
     let result = match case.test.as_str() {
         "TestFalco_Cmd_Version" => version(suite),
@@ -22,12 +23,12 @@ pub(super) fn run(suite: &Suite, case: &Case) -> Option<Outcome> {
         "TestFalco_Print_IgnoredEvents" => ignored_events(suite),
         "TestFalco_Print_Rules" => print_rules(suite),
         "TestFlaco_Rule_Info" => rule_info(suite),
-        "TestFalco_Config_RuleMatchingWrongValue" => wrong_matching(suite),
+        "TestFalco_Config_RuleMatchingWrongValue" => invalid_rule_matching(suite),
         "TestFalco_Miscs_StartupFail" => startup(suite),
         "TestFalco_Miscs_HotReload" => hot_reload(suite),
         "TestFalco_Miscs_PrometheusMetricsNoDriver" => metrics(suite),
-        "TestFalco_Legacy_StdoutOutputStrict" => text_lines(suite, case, |done| done.stdout),
-        "TestFalco_Legacy_ProgramOutputStrict" => text_lines(suite, case, |done| done.stdout),
+        "TestFalco_Legacy_StdoutOutputStrict" => text_lines(suite, case, |output| output.stdout),
+        "TestFalco_Legacy_ProgramOutputStrict" => text_lines(suite, case, |output| output.stdout),
         "TestFalco_Legacy_StdoutOutputJsonStrict" => json_lines(suite),
         "TestFalco_Legacy_FileOutputStrict" => file_lines(suite),
         "TestFalco_Legacy_KubeDemo" => Err(Outcome::Skipped("Falco skips it as well".to_owned())),
@@ -36,11 +37,11 @@ pub(super) fn run(suite: &Suite, case: &Case) -> Option<Outcome> {
     Some(result.err().unwrap_or(Outcome::Passed))
 }
 
-fn must(condition: bool, otherwise: impl Into<String>) -> CaseResult {
+fn ensure(condition: bool, message: impl Into<String>) -> CaseResult {
     if condition {
         Ok(())
     } else {
-        Err(Outcome::Failed(otherwise.into()))
+        Err(Outcome::Failed(message.into()))
     }
 }
 
@@ -50,21 +51,20 @@ fn skipped(reason: String) -> Outcome {
 
 /// Checks that `--version` prints all the versions that Falco prints, as text and as JSON.
 fn version(suite: &Suite) -> CaseResult {
-    let mut run = suite.plain();
+    let mut run = suite.default_invocation();
     run.argument("--version");
-    let done = run.run();
+    let output = run.run();
     let number = r"\d+\.\d+\.\d+[^\s]*[^\n]*";
     let pattern = format!(
         r"Falco version:\s+{number}\s+Libs version:\s+{number}\s+Plugin API:\s+{number}\s+Engine:\s+{number}\s+Driver:\s+API version:\s+{number}\s+Schema version:\s+{number}\s+Default driver:\s+{number}\s*"
     );
-    must(
-        done.exit_code == Some(0) && Regex::new(&pattern).unwrap().is_match(&done.stdout),
-        done.stdout,
+    ensure(
+        output.exit_code == Some(0) && Regex::new(&pattern).unwrap().is_match(&output.stdout),
+        output.stdout,
     )?;
 
-    // `alerts` parses each line of the output as JSON; here, the line has the versions.
     run.set("json_output=true");
-    let done = run.run();
+    let output = run.run();
     let keys = [
         "default_driver_version",
         "driver_api_version",
@@ -74,16 +74,16 @@ fn version(suite: &Suite) -> CaseResult {
         "libs_version",
         "plugin_api_version",
     ];
-    must(
-        done.alerts()
+    ensure(
+        output
+            .alerts()
             .iter()
             .any(|versions| keys.iter().all(|key| versions[key].is_string())),
-        done.stdout,
+        output.stdout,
     )
 }
 
-/// Checks that `-h` and `--help` mention Falco's flags. The case always ends as failed, for the
-/// reason given at its end.
+/// Checks that `-h` and `--help` list Falco's flags. This case always fails; see below.
 fn help(suite: &Suite) -> CaseResult {
     let flags = [
         "-h",
@@ -121,105 +121,105 @@ fn help(suite: &Suite) -> CaseResult {
         "--page-size",
     ];
     for flag in ["-h", "--help"] {
-        let mut run = suite.plain();
+        let mut run = suite.default_invocation();
         run.argument(flag);
-        let done = run.run();
-        must(
-            done.exit_code == Some(0),
-            format!("exit code {:?}", done.exit_code),
+        let output = run.run();
+        ensure(
+            output.exit_code == Some(0),
+            format!("exit code {:?}", output.exit_code),
         )?;
         for text in ["Usage:", "falco [OPTION...]"].iter().chain(&flags) {
-            must(
-                done.stdout.contains(text),
+            ensure(
+                output.stdout.contains(text),
                 format!("{flag} does not mention {text}"),
             )?;
         }
     }
 
-    // Falco's test also expects `--gvisor-generate-config`. Falco 0.44 has removed that flag, and
-    // the agent lacks it too, so the case must not count as passed.
-    must(false, "--gvisor-generate-config was removed in Falco 0.44")
+    // Falco's test also expects `--gvisor-generate-config`. Falco 0.44 removed that flag and the
+    // agent doesn't have it either, so the case must not count as passing.
+    ensure(false, "--gvisor-generate-config was removed in Falco 0.44")
 }
 
 fn ignored_events(suite: &Suite) -> CaseResult {
-    let mut run = suite.plain();
+    let mut run = suite.default_invocation();
     run.argument("-i");
-    let done = run.run();
-    must(
-        done.exit_code == Some(0) && done.stdout.contains("Ignored syscall(s)"),
-        done.stdout,
+    let output = run.run();
+    ensure(
+        output.exit_code == Some(0) && output.stdout.contains("Ignored syscall(s)"),
+        output.stdout,
     )
 }
 
-/// Checks that `-L` fails for an invalid rule file, and lists the rules of valid files. Names such
-/// as `rules.ListAppend` are rule files of Falco's tests.
-///
-/// `must` fails the case with its message unless its condition holds.
+/// Checks that `-L` fails on an invalid rule file and lists the rules in valid files.
 fn print_rules(suite: &Suite) -> CaseResult {
     let rules = |names: &[&str]| {
-        let mut run = suite.plain();
+        let mut run = suite.default_invocation();
         run.argument("-L");
         for name in names {
             run.argument("-r");
             run.argument(&suite.file(name).map_err(skipped)?.display().to_string());
         }
-        Ok::<Done, Outcome>(run.run())
+        Ok::<RunOutput, Outcome>(run.run())
     };
 
-    let done = rules(&["rules.InvalidRuleOutput"])?;
-    must(done.exit_code == Some(1), "invalid rules are printed")?;
+    let output = rules(&["rules.InvalidRuleOutput"])?;
+    ensure(output.exit_code == Some(1), "-L accepted invalid rules")?;
 
-    let done = rules(&[
+    let output = rules(&[
         "rules.DetectConnectUsingIn",
         "rules.ListAppend",
         "rules.CatchallOrder",
     ])?;
-    must(done.exit_code == Some(0), "rules are not printed")?;
+    ensure(output.exit_code == Some(0), "-L failed on valid rules")?;
     for rule in [
         "Open From Cat",
         "Localhost connect",
         "open_dev_null",
         "dev_null",
     ] {
-        must(done.stdout.contains(rule), format!("{rule} is not printed"))?;
+        ensure(
+            output.stdout.contains(rule),
+            format!("-L did not list {rule}"),
+        )?;
     }
 
-    // Falco's test has a third run, which needs the plugin `json`, so the case counts as skipped.
-    // Falco 0.44.1 did not find that plugin in our reference run either.
+    // Falco's test has a third run that needs the `json` plugin, so the case counts as skipped.
+    // Falco 0.44.1 didn't find that plugin in our reference run either.
     Err(skipped(
-        "the plugin json; the two runs without it pass".to_owned(),
+        "needs the json plugin; the two runs without it pass".to_owned(),
     ))
 }
 
 fn rule_info(suite: &Suite) -> CaseResult {
     let info = |name: &str| {
-        let mut run = suite.plain();
+        let mut run = suite.default_invocation();
         let rules = suite
             .file("rules.DisabledRuleUsingEnabledFlagOnly")
             .map_err(skipped)?;
         for argument in ["-r", &rules.display().to_string(), "-l", name] {
             run.argument(argument);
         }
-        Ok::<Done, Outcome>(run.run())
+        Ok::<RunOutput, Outcome>(run.run())
     };
-    let done = info("open_from_cat")?;
+    let output = info("open_from_cat")?;
     let pattern =
         r"Rule\s+Description\s+-+\s+-+\s+open_from_cat\s+A process named cat does an open";
-    must(
-        done.exit_code == Some(0) && Regex::new(pattern).unwrap().is_match(&done.stdout),
-        done.stdout,
+    ensure(
+        output.exit_code == Some(0) && Regex::new(pattern).unwrap().is_match(&output.stdout),
+        output.stdout,
     )?;
-    let done = info("invalid")?;
-    must(
-        done.exit_code != Some(0),
-        "a rule that does not exist is described",
+    let output = info("invalid")?;
+    ensure(
+        output.exit_code != Some(0),
+        "-l succeeded for a nonexistent rule",
     )
 }
 
 /// Checks that an invalid `rule_matching` value is rejected. The agent fails before it reads the
 /// capture file, so the case works without that file.
-fn wrong_matching(suite: &Suite) -> CaseResult {
-    let mut run = suite.plain();
+fn invalid_rule_matching(suite: &Suite) -> CaseResult {
+    let mut run = suite.default_invocation();
     run.config = suite
         .file("configs.RuleMatchingWrongValue")
         .map_err(skipped)?;
@@ -231,43 +231,43 @@ fn wrong_matching(suite: &Suite) -> CaseResult {
             .display()
             .to_string(),
     );
-    let done = run.run();
-    must(
-        done.exit_code == Some(1) && done.stderr.contains("Unknown rule matching strategy"),
-        done.stderr,
+    let output = run.run();
+    ensure(
+        output.exit_code == Some(1) && output.stderr.contains("Unknown rule matching strategy"),
+        output.stderr,
     )
 }
 
 fn startup(suite: &Suite) -> CaseResult {
-    let mut run = suite.plain();
+    let mut run = suite.default_invocation();
     run.config = suite.file("configs.EmptyConfig").map_err(skipped)?;
-    let done = run.run();
-    let is_reported = done
+    let output = run.run();
+    let is_reported = output
         .stderr
         .contains("You must specify at least one rules file");
-    must(done.exit_code == Some(1) && is_reported, done.stderr)
+    ensure(output.exit_code == Some(1) && is_reported, output.stderr)
 }
 
 fn hot_reload(suite: &Suite) -> CaseResult {
-    let folder = tempfile::tempdir().unwrap();
-    let config = folder.path().join("falco.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let config = dir.path().join("falco.yaml");
     fs::write(&config, "watch_config_files: true\n").unwrap();
-    let mut run = suite.plain();
+    let mut run = suite.default_invocation();
     run.config.clone_from(&config);
     let rules = suite.file("rules.SingleRule").map_err(skipped)?;
     for argument in ["-r", &rules.display().to_string(), "-M", "4"] {
         run.argument(argument);
     }
     run.set("engine.kind=nodriver");
-    let done = std::thread::scope(|scope| {
-        let done = scope.spawn(|| run.run());
+    let output = std::thread::scope(|scope| {
+        let agent = scope.spawn(|| run.run());
         std::thread::sleep(Duration::from_millis(1500));
         fs::write(&config, "watch_config_files: true\n  \n\n").unwrap();
-        done.join().unwrap()
+        agent.join().unwrap()
     });
-    must(
-        done.exit_code == Some(0) && done.stderr.contains("SIGHUP received, restarting..."),
-        done.stderr,
+    ensure(
+        output.exit_code == Some(0) && output.stderr.contains("SIGHUP received, restarting..."),
+        output.stderr,
     )
 }
 
@@ -276,7 +276,7 @@ fn metrics(suite: &Suite) -> CaseResult {
     let port = tiercel_ports::free_address()
         .map_err(|error| skipped(error.to_string()))?
         .port();
-    let mut run = suite.plain();
+    let mut run = suite.default_invocation();
     let rules = suite.file("rules.SingleRule").map_err(skipped)?;
     for argument in ["-r", &rules.display().to_string(), "-M", "3"] {
         run.argument(argument);
@@ -293,18 +293,18 @@ fn metrics(suite: &Suite) -> CaseResult {
         run.set(option);
     }
 
-    // `-M 3` ends the agent after three seconds. Request the metrics in the middle of that time.
-    let (done, answer) = std::thread::scope(|scope| {
-        let done = scope.spawn(|| run.run());
+    // `-M 3` stops the agent after three seconds. Scrape the metrics halfway through.
+    let (output, response) = std::thread::scope(|scope| {
+        let agent = scope.spawn(|| run.run());
         std::thread::sleep(Duration::from_millis(1500));
-        let answer = get(port, "/metrics");
-        (done.join().unwrap(), answer)
+        let response = get(port, "/metrics");
+        (agent.join().unwrap(), response)
     });
-    must(done.exit_code == Some(0), done.stderr)?;
-    let answer = answer.map_err(|error| Outcome::Failed(error.to_string()))?;
-    must(
-        answer.starts_with("HTTP/1.1 200 ") && answer.contains("falcosecurity_"),
-        answer,
+    ensure(output.exit_code == Some(0), output.stderr)?;
+    let response = response.map_err(|error| Outcome::Failed(error.to_string()))?;
+    ensure(
+        response.starts_with("HTTP/1.1 200 ") && response.contains("falcosecurity_"),
+        response,
     )
 }
 
@@ -314,53 +314,56 @@ fn get(port: u16, path: &str) -> io::Result<String> {
         stream,
         "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
     )?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
-/// Until 0.42, Falco evaluated each system call twice and printed two lines.
-const HALF: &str =
-    "missing lines for the start of system calls, which Falco does not print since 0.44 either";
+/// Before version 0.42, Falco evaluated each syscall on both entry and exit, and printed two lines.
+const MISSING_ENTER_EVENTS: &str =
+    "missing lines for syscall enter events, which Falco 0.44 and later don't print either";
 
-fn text_lines(suite: &Suite, case: &Case, lines: impl Fn(Done) -> String) -> CaseResult {
-    let done = suite.invocation(case).map_err(skipped)?.run();
-    must(done.exit_code == Some(0), done.stderr.clone())?;
+fn text_lines(suite: &Suite, case: &Case, lines: impl Fn(RunOutput) -> String) -> CaseResult {
+    let output = suite.invocation(case).map_err(skipped)?.run();
+    ensure(output.exit_code == Some(0), output.stderr.clone())?;
     compare(
-        &lines(done),
+        &lines(output),
         &expected(suite, "outputs.SingleRuleWithCatWriteText")?,
     )
 }
 
 fn file_lines(suite: &Suite) -> CaseResult {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("alerts.txt");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("alerts.txt");
     let mut run = cat_write(suite, "configs.FileOutput", "rules.SingleRule")?;
     run.set("time_format_iso_8601=true");
     run.set(&format!("file_output.filename={}", path.display()));
-    let done = run.run();
-    must(done.exit_code == Some(0), done.stderr)?;
+    let output = run.run();
+    ensure(output.exit_code == Some(0), output.stderr)?;
     compare(
         &fs::read_to_string(&path).unwrap(),
         &expected(suite, "outputs.SingleRuleWithCatWriteText")?,
     )
 }
 
-/// Compares the lines. Distinguishes unexpected lines from missing ones.
-fn compare(found: &str, expected: &str) -> CaseResult {
-    let found: Vec<&str> = found
+/// Compares output lines, reporting unexpected and missing lines separately.
+fn compare(output: &str, expected: &str) -> CaseResult {
+    let actual: Vec<&str> = output
         .lines()
         .filter(|line| line.starts_with("20"))
         .collect();
-    let unexpected = found
+    let unexpected = actual
         .iter()
         .find(|line| !expected.lines().any(|expected| expected == **line));
-    must(
+    ensure(
         unexpected.is_none(),
         format!("unexpected line {unexpected:?}"),
     )?;
-    must(!found.is_empty(), "no line")?;
-    must(expected.lines().all(|line| found.contains(&line)), HALF)
+    ensure(!actual.is_empty(), "no output lines")?;
+    ensure(
+        expected.lines().all(|line| actual.contains(&line)),
+        MISSING_ENTER_EVENTS,
+    )
 }
 
 fn json_lines(suite: &Suite) -> CaseResult {
@@ -373,24 +376,24 @@ fn json_lines(suite: &Suite) -> CaseResult {
     ] {
         run.set(&format!("{option}=true"));
     }
-    run.variable("FALCO_HOSTNAME", "test-falco-hostname");
-    let found = run.run().alerts();
+    run.set_env("FALCO_HOSTNAME", "test-falco-hostname");
+    let actual = run.run().alerts();
     let expected = expected(suite, "outputs.SingleRuleWithCatWriteJSON")?;
     let expected: Vec<Value> = expected
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
-    let unexpected = found.iter().find(|alert| !expected.contains(alert));
-    must(
+    let unexpected = actual.iter().find(|alert| !expected.contains(alert));
+    ensure(
         unexpected.is_none(),
         format!("unexpected alert {unexpected:?}"),
     )?;
-    must(!found.is_empty(), "no alert")?;
-    must(found.len() == expected.len(), HALF)
+    ensure(!actual.is_empty(), "no alerts")?;
+    ensure(actual.len() == expected.len(), MISSING_ENTER_EVENTS)
 }
 
 fn cat_write(suite: &Suite, config: &str, rules: &str) -> Result<super::run::Invocation, Outcome> {
-    let mut run = suite.plain();
+    let mut run = suite.default_invocation();
     run.config = suite.file(config).map_err(skipped)?;
     run.argument("-r");
     run.argument(&suite.file(rules).map_err(skipped)?.display().to_string());

@@ -5,34 +5,33 @@ use std::time::Instant;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A function from a request `Q` to an answer `A` that a worker can run.
+/// A function that runs in a worker, taking a request and returning a response.
 #[derive(Debug)]
-pub struct Lookup<Q, A> {
-    /// The unique name by which a worker finds the lookup. It is also the label of a metric.
+pub struct Lookup<Req, Resp> {
+    /// A unique name, used to dispatch requests in the worker and as a metric label.
     pub name: &'static str,
-    pub run: fn(Q) -> A,
+    pub run: fn(Req) -> Resp,
 }
 
-/// A [`Lookup`] without its types.
+/// A type-erased [`Lookup`].
 pub trait AnyLookup: Sync {
     fn name(&self) -> &'static str;
 
-    /// Runs the lookup for an encoded request. Returns the answer and the duration of the lookup,
-    /// encoded together.
+    /// Runs the lookup on a serialized request. Returns the serialized response and elapsed time.
     ///
     /// # Errors
-    /// If the request has another type.
-    fn answer(&self, request: &[u8]) -> postcard::Result<Vec<u8>>;
+    /// Fails if the request has the wrong type.
+    fn handle(&self, request: &[u8]) -> postcard::Result<Vec<u8>>;
 }
 
-impl<Q: DeserializeOwned, A: Serialize> AnyLookup for Lookup<Q, A> {
+impl<Req: DeserializeOwned, Resp: Serialize> AnyLookup for Lookup<Req, Resp> {
     fn name(&self) -> &'static str {
         self.name
     }
 
-    fn answer(&self, request: &[u8]) -> postcard::Result<Vec<u8>> {
+    fn handle(&self, request: &[u8]) -> postcard::Result<Vec<u8>> {
         let started = Instant::now();
-        let answer = (self.run)(postcard::from_bytes(request)?);
-        postcard::to_stdvec(&(answer, started.elapsed()))
+        let response = (self.run)(postcard::from_bytes(request)?);
+        postcard::to_stdvec(&(response, started.elapsed()))
     }
 }

@@ -1,11 +1,10 @@
-//! Messages between the agent and its helper processes. Each message is its length in four bytes,
-//! followed by its content.
+//! Message framing between the agent and its helper processes. Each message has a four-byte length
+//! prefix.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 
-/// Limit of the size of a message. It leaves room for the largest `/etc/passwd` and `/etc/group`
-/// that are read.
+/// The maximum message size. Fits the largest `/etc/passwd` and `/etc/group` that the agent reads.
 const MESSAGE_BYTES_MAX: u32 = 128 << 20;
 
 pub fn send(mut socket: &UnixStream, message: &[u8]) -> io::Result<()> {
@@ -20,7 +19,7 @@ pub fn receive(mut socket: &UnixStream) -> io::Result<Vec<u8>> {
     if length > MESSAGE_BYTES_MAX {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("a message has {length} bytes, expected at most {MESSAGE_BYTES_MAX}"),
+            format!("message is too large: {length} bytes (limit is {MESSAGE_BYTES_MAX})"),
         ));
     }
 
@@ -33,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn message_above_the_limit_is_an_error_and_is_not_truncated() {
+    fn rejects_oversized_message() {
         let (mut sender, receiver) = UnixStream::pair().unwrap();
         let length = MESSAGE_BYTES_MAX + 1;
         sender.write_all(&length.to_ne_bytes()).unwrap();

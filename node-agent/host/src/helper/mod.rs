@@ -1,12 +1,12 @@
-//! Runs lookups that can block in processes of their own, with a deadline.
+//! Runs blocking lookups in separate processes, with a timeout.
 //!
-//! A hanging file system can block a reader in the kernel for ever, where no signal ends it. A
-//! thread in that state would keep the agent from exiting, and from releasing its spool and its
-//! port. So lookups run in worker processes. They are started on demand by a supervisor process,
-//! which the agent starts before it drops its privileges.
+//! A hung filesystem can leave a reader in uninterruptible sleep forever. A thread in that state
+//! would prevent the agent from exiting and releasing its spool and port, so lookups run in worker
+//! processes instead. Workers are spawned on demand by a supervisor process, which the agent starts
+//! before dropping privileges.
 //!
-//! If the supervisor does not answer, threads take the place of workers. In commands that capture
-//! no events, lookups run on the calling thread.
+//! If the supervisor doesn't respond, the agent falls back to worker threads. Commands that don't
+//! capture events run lookups on the calling thread.
 
 mod lookup;
 mod message;
@@ -19,10 +19,12 @@ use crate::host_files::{NamedFile, NamedFilesQuery, named_files};
 pub use lookup::{AnyLookup, Lookup};
 pub use message::{receive, send};
 pub use pool::{new_worker, report_health, reset_budget, start};
-pub use serve::{COMMAND, READING, Role, become_child, child_command, keep_only, serve};
+pub use serve::{
+    COMMAND, READ_CAPABILITIES, Role, child_command, drop_capabilities_except, init_child, serve,
+};
 pub use worker::{Supervisor, Worker};
 
-/// Finds the files at the paths in rules. Both capture and enrichment use this lookup.
+/// Resolves the paths that rules reference. Used by both capture and enrichment.
 pub const NAMED_FILES: Lookup<NamedFilesQuery, Vec<NamedFile>> = Lookup {
     name: "rule_paths",
     run: named_files,

@@ -1,8 +1,8 @@
-//! The workers that read files, and the limits for waiting for them.
+//! The pool of file lookup workers, with its timeouts and limits.
 //!
-//! Overflow policy: a lookup that times out or exceeds a limit has no answer, and is counted. A
-//! worker that is stuck is set aside until it answers. Meanwhile only lookups with the same name
-//! and subject are rejected; all others get a new worker.
+//! Overflow policy: a lookup that times out or exceeds a limit returns `None` and is counted. A
+//! stuck worker is tracked until it responds. In the meantime, lookups with the same name and
+//! subject are rejected, and all others get a new worker.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -18,73 +18,75 @@ use super::serve::Role;
 use super::worker::{Supervisor, Worker};
 use crate::health::{components, report_problem};
 use crate::metrics::counter_with;
-use crate::time_debt::TimeDebt;
+use crate::time_budget::TimeBudget;
 
-/// Time after which a worker counts as stuck: a thousand times what a normal lookup takes.
+/// How long to wait before a worker is considered stuck. This is a thousand times longer than a
+/// normal lookup.
 const TIMEOUT: Duration = Duration::from_millis(250);
 
 /// When this many workers are stuck in one kind of lookup, all lookups of that kind are rejected.
 const STUCK_MAX: usize = 16;
 
-/// A lookup that takes longer counts against the time budget. Only the time in the worker is
-/// measured, not the wait for a CPU, because otherwise a busy machine would use up the budget.
-const SLOW: Duration = Duration::from_millis(20);
+/// Lookups slower than this count against the time budget. Only time spent in the worker is
+/// measured. Including scheduling delay would exhaust the budget on a busy machine.
+const SLOW_THRESHOLD: Duration = Duration::from_millis(20);
 
-/// A slow lookup adds this multiple of its duration to the debt, so slow lookups take at most a
-/// third of the time.
+/// Slow lookups are charged this multiple of their duration, which caps them at a third of
+/// wall-clock time.
 const SLOW_FACTOR: u32 = 3;
 
-/// Lookups are rejected while the debt is larger than this. It allows about two timeouts in a row.
+/// Lookups are rejected while the time budget is overdrawn by more than this. The limit allows
+/// about two consecutive timeouts.
 const DEBT_MAX: Duration = Duration::from_secs(1);
 
-/// How long a lookup without an answer stays in the agent's health report. A problem must last
-/// longer than this to raise an alert, so a single timeout raises none.
-const LOSS_SHOWN: Duration = Duration::from_secs(10);
+/// How long the health warning for a failed lookup lasts. Problems must persist longer than this to
+/// raise an alert, so a single timeout doesn't raise one.
+const HEALTH_WARNING_TTL: Duration = Duration::from_secs(10);
 
-/// Time after which a supervisor that failed to start a worker is asked again. The machine may only
-/// have been busy.
-const RETRY: Duration = Duration::from_secs(20);
+/// The delay before retrying a supervisor that failed to start a worker. The machine may just have
+/// been busy.
+const RETRY_DELAY: Duration = Duration::from_secs(20);
 
 static POOL: Mutex<Pool> = Mutex::new(Pool {
     idle: Vec::new(),
     stuck: Vec::new(),
-    debt: TimeDebt::NONE,
+    budget: TimeBudget::FULL,
     failed_at: None,
 });
 
 static LOOKUPS: OnceLock<&[&dyn AnyLookup]> = OnceLock::new();
 
 struct Pool {
-    /// Workers that are ready: at most one for each thread that makes lookups.
+    /// At most one per calling thread.
     idle: Vec<Worker>,
     stuck: Vec<StuckWorker>,
-    debt: TimeDebt,
-    /// Set if the supervisor failed to start the newest worker, so that a thread took its place.
+    budget: TimeBudget,
+    /// Set if the supervisor failed to start the latest worker and the pool fell back to a thread.
     failed_at: Option<Instant>,
 }
 
-/// A worker that did not answer in time, with the name and the subject of its lookup.
+/// A worker that timed out, with its lookup's name and subject.
 struct StuckWorker {
     name: &'static str,
     subject: u32,
     worker: Worker,
 }
 
-/// Lets workers run these lookups from now on. Must be called before the agent drops its
+/// Registers the lookups and starts the supervisor. Must be called before the agent drops
 /// privileges.
 pub fn start(lookups: &'static [&dyn AnyLookup]) -> std::io::Result<()> {
     LOOKUPS.get_or_init(|| lookups);
     Supervisor::start()
 }
 
-/// Starts a worker process, or a thread if the supervisor fails to start a process.
+/// Starts a worker process, falling back to a thread if the supervisor fails.
 pub fn new_worker() -> Option<Worker> {
     let process = Worker::start(Role::Files);
 
     let failed_at = process.is_err().then(Instant::now);
     let failed_before = std::mem::replace(&mut pool().failed_at, failed_at);
     if failed_before.is_some() && process.is_ok() {
-        // The supervisor works again, so the threads that replaced its workers are not needed.
+        // The supervisor has recovered, so drop the fallback threads.
         pool().idle.clear();
     }
 
@@ -93,7 +95,7 @@ pub fn new_worker() -> Option<Worker> {
         .or_else(|| Worker::start_thread(LOOKUPS.get()?).ok())
 }
 
-/// Locks the pool, and removes the stuck workers that have since answered or exited.
+/// Locks the pool and removes stuck workers that have since responded or exited.
 fn pool() -> MutexGuard<'static, Pool> {
     let mut pool = POOL.lock();
     pool.stuck.retain(|stuck| stuck.worker.is_stuck());
@@ -101,12 +103,12 @@ fn pool() -> MutexGuard<'static, Pool> {
 }
 
 impl Pool {
-    /// Returns an idle worker. If it is time to try a failed supervisor again, the idle worker is
-    /// dropped instead, so that the caller starts a new one.
+    /// Takes an idle worker. If a failed supervisor is due for a retry, drops the worker instead so
+    /// that the caller starts a new one.
     fn take_idle(&mut self) -> Option<Worker> {
         self.idle.pop().filter(|_| {
             self.failed_at
-                .is_none_or(|failed_at| failed_at.elapsed() < RETRY)
+                .is_none_or(|failed_at| failed_at.elapsed() < RETRY_DELAY)
         })
     }
 
@@ -115,46 +117,46 @@ impl Pool {
         let mut same_name = self.stuck.iter().filter(|stuck| stuck.name == name);
         same_name.clone().count() < STUCK_MAX
             && !same_name.any(|stuck| stuck.subject == subject)
-            && self.debt.amount(Instant::now()) <= DEBT_MAX
+            && self.budget.debt(Instant::now()) <= DEBT_MAX
     }
 
-    /// Counts the duration of a lookup against the time budget, if the lookup was slow.
-    fn charge(&mut self, took: Duration) {
-        if took > SLOW {
-            self.debt.add(took * SLOW_FACTOR, Instant::now());
+    /// Charges a lookup to the time budget if it was slow.
+    fn charge(&mut self, elapsed: Duration) {
+        if elapsed > SLOW_THRESHOLD {
+            self.budget.charge(elapsed * SLOW_FACTOR, Instant::now());
         }
     }
 }
 
-/// The result of sending a request to a worker that is alive.
-enum Attempt<A> {
-    Answered {
-        answer: A,
-        took: Duration,
+/// The result of sending a request to a live worker.
+enum Attempt<Resp> {
+    Completed {
+        response: Resp,
+        elapsed: Duration,
         worker: Worker,
     },
     TimedOut(Worker),
 }
 
-impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
-    /// Runs the lookup in a worker; returns `None` if there is no answer in time. `subject` must be
-    /// equal for requests that would hang for the same reason, such as requests about one process
-    /// or one mount namespace.
-    pub fn call(&self, subject: u32, request: Q) -> Option<A> {
-        // In a program that has not started the helper, the lookup runs on this thread.
+impl<Req: Serialize, Resp: DeserializeOwned> Lookup<Req, Resp> {
+    /// Runs the lookup in a worker. Returns `None` if it times out or is rejected. Requests that
+    /// would hang for the same reason, such as requests for the same process or mount namespace,
+    /// must use the same `subject`.
+    pub fn call(&self, subject: u32, request: Req) -> Option<Resp> {
+        // Run inline if the helper was never started.
         if LOOKUPS.get().is_none() {
             return Some((self.run)(request));
         }
 
-        // A lookup is omitted if similar ones hang, or if slow lookups have used up the time
-        // budget.
+        // Skip the lookup if similar ones are stuck or the time budget is exhausted.
         let is_admitted = pool().admits(self.name, subject);
-        let answer = is_admitted
+        let response = is_admitted
             .then(|| self.call_worker(subject, &request))
             .flatten();
 
-        if answer.is_none() {
-            let description = "Lookups in /proc and in file systems that timed out or were omitted because others hang.";
+        if response.is_none() {
+            let description = "Filesystem and /proc lookups that timed out or were skipped because other \
+                 lookups were stuck.";
             counter_with(
                 "tiercel_agent_lookup_timeouts_total",
                 description,
@@ -163,33 +165,32 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
             .increment(1);
             components().warn(
                 "lookups",
-                "lookups were too slow, so events can lack names",
-                LOSS_SHOWN,
+                "lookups are too slow, so events may be missing names",
+                HEALTH_WARNING_TTL,
             );
         }
-        answer
+        response
     }
 
-    /// Sends the request to an idle or a new worker, and puts that worker back into the pool. A
-    /// worker that has not answered in time is put among the stuck ones.
-    fn call_worker(&self, subject: u32, request: &Q) -> Option<A> {
-        // An idle worker may have been killed. Then a new worker gets the request.
+    /// Sends the request to an idle or new worker, then returns the worker to the pool. A worker
+    /// that times out is marked as stuck.
+    fn call_worker(&self, subject: u32, request: &Req) -> Option<Resp> {
+        // The idle worker may have been killed, in which case we retry with a new one.
         let idle = pool().take_idle();
         let attempt = idle
             .and_then(|worker| self.attempt(worker, request))
             .or_else(|| self.attempt(new_worker()?, request));
 
-        // `charge` counts the time against the budget for slow lookups.
         let mut pool = pool();
         match attempt? {
-            Attempt::Answered {
-                answer,
-                took,
+            Attempt::Completed {
+                response,
+                elapsed,
                 worker,
             } => {
-                pool.charge(took);
+                pool.charge(elapsed);
                 pool.idle.push(worker);
-                Some(answer)
+                Some(response)
             }
             Attempt::TimedOut(worker) => {
                 pool.charge(TIMEOUT);
@@ -204,11 +205,11 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
     }
 
     /// Sends the request to one worker; returns `None` if that worker is broken.
-    fn attempt(&self, worker: Worker, request: &Q) -> Option<Attempt<A>> {
+    fn attempt(&self, worker: Worker, request: &Req) -> Option<Attempt<Resp>> {
         match worker.call(self, request, TIMEOUT) {
-            Ok((answer, took)) => Some(Attempt::Answered {
-                answer,
-                took,
+            Ok((response, elapsed)) => Some(Attempt::Completed {
+                response,
+                elapsed,
                 worker,
             }),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Some(Attempt::TimedOut(worker)),
@@ -217,12 +218,12 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
     }
 }
 
-/// Clears the debt of slow lookups. This is for callers whose lookups delay no event.
+/// Resets the time budget. For callers whose lookups don't delay events.
 pub fn reset_budget() {
-    pool().debt = TimeDebt::NONE;
+    pool().budget = TimeBudget::FULL;
 }
 
-/// Updates the component `lookups` in the agent's health report.
+/// Updates the `lookups` health component.
 pub fn report_health() {
     let stuck_names: BTreeSet<_> = pool().stuck.iter().map(|stuck| stuck.name).collect();
     let stuck = Vec::from_iter(stuck_names).join(", ");
@@ -231,11 +232,13 @@ pub fn report_health() {
 
     let problem = if stuck.is_empty() {
         (!has_supervisor).then(|| {
-            "tiercel-helper does not answer, so getent cannot be used; restart the agent".to_owned()
+            "tiercel-helper is not responding, so getent is unavailable; restart the agent"
+                .to_owned()
         })
     } else {
         Some(format!(
-            "a file system does not answer lookups ({stuck}), so events can lack names; check network and FUSE mounts"
+            "a filesystem is not responding to lookups ({stuck}), so events may be missing names; \
+             check network and FUSE mounts"
         ))
     };
     report_problem("lookups", problem);

@@ -1,4 +1,5 @@
-//! The supervisor and the workers. The standard input of each is a socket to the agent.
+//! Entry points for the supervisor and workers. In each process, stdin is a socket connected to the
+//! agent.
 
 use std::ffi::CStr;
 use std::io::{self, IoSliceMut};
@@ -20,25 +21,26 @@ use super::message::{receive, send};
 use crate::host_files::{enter_host, own_host_pid};
 use crate::seccomp;
 
-/// The hidden command of the agent that calls [`serve`].
+/// The hidden agent subcommand that calls [`serve`].
 pub const COMMAND: &str = "helper";
 
-/// The capabilities for reading the files of other users, and their processes in /proc.
-pub const READING: CapabilitySet = CapabilitySet::DAC_READ_SEARCH.union(CapabilitySet::SYS_PTRACE);
+/// The capabilities needed to read other users' files and `/proc` entries.
+pub const READ_CAPABILITIES: CapabilitySet =
+    CapabilitySet::DAC_READ_SEARCH.union(CapabilitySet::SYS_PTRACE);
 
-/// What a helper process does, and so which privileges it has.
+/// A helper process's role, which determines its privileges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Role {
     /// Starts the workers.
     Supervisor,
-    /// Reads files, and cannot start programs.
+    /// Reads files. Cannot execute programs.
     Files,
-    /// Starts programs in the root directory of the host, without capabilities.
+    /// Executes programs in the host's root filesystem, without capabilities.
     Names,
 }
 
 impl Role {
-    /// Returns the command-line argument of this role, and the name of its process.
+    /// Returns the role's command-line argument and process name.
     fn names(self) -> (&'static str, &'static CStr) {
         match self {
             Self::Supervisor => ("supervisor", c"tiercel-helper"),
@@ -54,8 +56,8 @@ impl Role {
     }
 }
 
-/// Returns the command that starts the agent's program as a child with this name. The child does not
-/// inherit the agent's output, because a stuck process would keep that output open.
+/// Returns a command that runs the agent binary as a child named `name`. The child doesn't inherit
+/// stdout or stderr, because a stuck process would hold them open.
 pub fn child_command(name: &CStr, arguments: &[&str], socket: OwnedFd) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0(&*name.to_string_lossy()).args(arguments);
@@ -66,12 +68,12 @@ pub fn child_command(name: &CStr, arguments: &[&str], socket: OwnedFd) -> Comman
     command
 }
 
-/// Prepares a process that [`child_command`] has started, and returns its socket to the agent.
-pub fn become_child(name: &CStr) -> io::Result<UnixStream> {
+/// Initializes a process started by [`child_command`] and returns its socket to the agent.
+pub fn init_child(name: &CStr) -> io::Result<UnixStream> {
     set_name(name)?;
 
-    // Service managers and `pkill` send these signals to the children too, while the agent still
-    // needs them.
+    // Service managers and `pkill` also signal the children, which must keep running as long as the
+    // agent needs them.
     SigSet::from_iter([
         Signal::SIGHUP,
         Signal::SIGINT,
@@ -83,26 +85,27 @@ pub fn become_child(name: &CStr) -> io::Result<UnixStream> {
     Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
 }
 
-/// Runs until the agent closes the socket. This is the main function of a helper process: it drops
-/// the privileges that its role does not need, and then serves the requests of the agent.
+/// The entry point of a helper process. Drops the privileges that `role` doesn't need, then serves
+/// requests until the agent closes the socket.
 ///
 /// # Errors
-/// If the privileges cannot be dropped, or the agent has exited.
+/// Fails if privileges can't be dropped or the agent has exited.
 pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     let (_, process_name) = role.names();
-    let socket = become_child(process_name)?;
+    let socket = init_child(process_name)?;
 
-    // Each role keeps only the capabilities that it needs.
     match role {
-        Role::Supervisor => keep_only(READING | CapabilitySet::SYS_CHROOT)?,
+        Role::Supervisor => {
+            drop_capabilities_except(READ_CAPABILITIES | CapabilitySet::SYS_CHROOT)?
+        }
         Role::Files => {
-            keep_only(READING)?;
-            let starts_programs = false;
-            seccomp::restrict(starts_programs);
+            drop_capabilities_except(READ_CAPABILITIES)?;
+            let allow_exec = false;
+            seccomp::restrict(allow_exec);
         }
         Role::Names => {
             enter_host();
-            keep_only(CapabilitySet::empty())?;
+            drop_capabilities_except(CapabilitySet::empty())?;
         }
     }
 
@@ -111,13 +114,13 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     if role == Role::Supervisor {
         supervise(&socket)
     } else {
-        answer(&socket, lookups)
+        serve_lookups(&socket, lookups)
     }
 }
 
-/// The main loop of a worker: sends an empty message to show that it is ready, and then answers one
-/// request after the other.
-pub(super) fn answer(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
+/// The worker's main loop. Sends an empty message to signal readiness, then handles requests one at
+/// a time.
+pub(super) fn serve_lookups(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     send(socket, &[])?;
     loop {
         let message = receive(socket)?;
@@ -126,12 +129,12 @@ pub(super) fn answer(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> anyhow:
             .iter()
             .find(|lookup| lookup.name() == name)
             .context("unknown lookup")?;
-        send(socket, &lookup.answer(request)?)?;
+        send(socket, &lookup.handle(request)?)?;
     }
 }
 
-/// The main loop of the supervisor: sends its process ID, and then starts a worker for each
-/// request. A request is one byte with the role, and carries the socket for the new worker.
+/// The supervisor's main loop. Sends its PID, then spawns a worker for each request. A request is a
+/// single role byte, with the worker's socket attached as ancillary data.
 fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
     send(socket, &postcard::to_stdvec(&own_host_pid())?)?;
 
@@ -146,7 +149,7 @@ fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
             RecvFlags::CMSG_CLOEXEC,
         )?;
         let Some(RecvAncillaryMessage::ScmRights(mut sockets)) = control.drain().next() else {
-            // The agent has closed the socket.
+            // The agent closed the socket.
             return Ok(());
         };
 
@@ -156,7 +159,7 @@ fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
             Role::Files
         };
 
-        // If the worker cannot be started, its socket is closed, and the agent notices that.
+        // If the spawn fails, the agent sees the worker's socket close.
         if let Some(socket) = sockets.next()
             && let Ok(mut worker) = role.command(socket).spawn()
         {
@@ -166,18 +169,18 @@ fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
     }
 }
 
-/// Drops all capabilities except `kept`.
-pub fn keep_only(kept: CapabilitySet) -> io::Result<()> {
-    let held = capabilities(None)?;
-    let own = held.permitted & kept;
+/// Drops all capabilities except `keep`, and sets `no_new_privs`.
+pub fn drop_capabilities_except(keep: CapabilitySet) -> io::Result<()> {
+    let current = capabilities(None)?;
+    let retained = current.permitted & keep;
     set_no_new_privs(true)?;
 
-    // If the agent does not run as root, the workers get their capabilities through the inheritable
-    // set, so that set is not cleared.
+    // Don't clear the inheritable set. Workers get their capabilities from it when the agent isn't
+    // running as root.
     let sets = CapabilitySets {
-        effective: own,
-        permitted: own,
-        inheritable: held.inheritable & own,
+        effective: retained,
+        permitted: retained,
+        inheritable: current.inheritable & retained,
     };
     Ok(set_capabilities(None, sets)?)
 }

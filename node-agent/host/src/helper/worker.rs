@@ -17,12 +17,11 @@ use super::lookup::{AnyLookup, Lookup};
 use super::message::{receive, send};
 use super::serve::{self, Role};
 
-/// How long the agent waits for a new worker. A process starts within milliseconds, unless the
-/// machine is overloaded.
+/// How long to wait for a new worker. Startup takes milliseconds unless the machine is overloaded.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the agent waits for the supervisor. No events are captured yet at that time, so the
-/// wait can be longer than for a worker.
+/// How long to wait for the supervisor. Capture hasn't started yet, so this can be longer than the
+/// worker timeout.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 static SUPERVISOR: OnceLock<Supervisor> = OnceLock::new();
@@ -32,7 +31,7 @@ static SUPERVISOR: OnceLock<Supervisor> = OnceLock::new();
 pub struct Supervisor {
     process: Mutex<Child>,
     socket: UnixStream,
-    /// The supervisor's process ID on the host.
+    /// The supervisor's host PID.
     pub pid: u32,
 }
 
@@ -65,8 +64,8 @@ impl Supervisor {
     }
 }
 
-/// The connection to a process that answers one request after the other. The process exits when
-/// the connection is dropped.
+/// A connection to a worker process, which handles one request at a time and exits when the
+/// connection is dropped.
 #[derive(Debug)]
 pub struct Worker(UnixStream);
 
@@ -76,7 +75,7 @@ impl Worker {
         let supervisor = Supervisor::get().ok_or(io::ErrorKind::NotConnected)?;
         let (ours, theirs) = UnixStream::pair()?;
 
-        // The request is one byte with the role. It carries the worker's end of the socket pair.
+        // Send the role byte along with the worker's end of the socket pair.
         let descriptors = [theirs.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
@@ -90,7 +89,7 @@ impl Worker {
         )?;
 
         drop(theirs);
-        Self::when_ready(ours)
+        Self::wait_until_ready(ours)
     }
 
     /// Starts a thread instead of a process. If the thread gets stuck in the kernel, the agent
@@ -99,29 +98,28 @@ impl Worker {
         let (ours, theirs) = UnixStream::pair()?;
         std::thread::Builder::new()
             .name("lookups".to_owned())
-            .spawn(move || serve::answer(&theirs, lookups))?;
-        Self::when_ready(ours)
+            .spawn(move || serve::serve_lookups(&theirs, lookups))?;
+        Self::wait_until_ready(ours)
     }
 
-    fn when_ready(ours: UnixStream) -> io::Result<Self> {
+    fn wait_until_ready(ours: UnixStream) -> io::Result<Self> {
         ours.set_read_timeout(Some(START_TIMEOUT))?;
         ours.set_write_timeout(Some(START_TIMEOUT))?;
         receive(&ours).map(|_| Self(ours))
     }
 
-    /// Returns the answer, and how long the lookup itself has taken.
+    /// Runs a lookup and returns the response and the time spent in the worker.
     ///
-    /// Fails with [`io::ErrorKind::WouldBlock`] after the timeout. The worker cannot be used after
-    /// any error.
-    pub fn call<Q, A>(
+    /// Fails with [`io::ErrorKind::WouldBlock`] on timeout. Any error leaves the worker unusable.
+    pub fn call<Req, Resp>(
         &self,
-        lookup: &Lookup<Q, A>,
-        request: &Q,
+        lookup: &Lookup<Req, Resp>,
+        request: &Req,
         timeout: Duration,
-    ) -> io::Result<(A, Duration)>
+    ) -> io::Result<(Resp, Duration)>
     where
-        Q: Serialize,
-        A: DeserializeOwned,
+        Req: Serialize,
+        Resp: DeserializeOwned,
     {
         let message = postcard::to_stdvec(&(lookup.name, request)).map_err(io::Error::other)?;
         send(&self.0, &message)?;
@@ -130,7 +128,7 @@ impl Worker {
         postcard::from_bytes(&receive(&self.0)?).map_err(io::Error::other)
     }
 
-    /// Returns whether the worker has neither answered nor exited since a call timed out.
+    /// Returns whether the worker has neither responded nor exited since a call timed out.
     pub fn is_stuck(&self) -> bool {
         recv(&self.0, &mut [0; 1], RecvFlags::DONTWAIT | RecvFlags::PEEK)
             .is_err_and(|error| error == rustix::io::Errno::AGAIN)

@@ -1,30 +1,29 @@
-//! Finds the root of cgroup v2 of the node.
+//! Finds the node's cgroup v2 root.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{host_proc, nested_pid_namespace};
 
-/// Returns the paths at which this process finds the cgroup that contains all processes of the node.
+/// Returns the paths through which this process can reach the node's root cgroup.
 ///
-/// In a container, `/sys/fs/cgroup` is often only the cgroup of that container. BPF programs could
-/// be attached to that cgroup without an error, but would see no process outside the container.
+/// In a container, `/sys/fs/cgroup` is often just the container's own cgroup. Attaching BPF
+/// programs there would succeed, but they would miss every process outside the container.
 pub fn cgroup_roots() -> impl Iterator<Item = PathBuf> {
     let init = host_proc().join("1");
-    // Every cgroup has the file `cgroup.type`, except for the kernel's root cgroup. On a node that
-    // is itself a container, the wanted cgroup is a different one: the root that the node's init
-    // sees.
+    // Every cgroup except the kernel's root cgroup has a `cgroup.type` file. If the node is itself
+    // a container, we want the root that the node's init sees instead.
     let is_root = |directory: &PathBuf| !directory.join("cgroup.type").exists();
     let is_nested = nested_pid_namespace().is_some();
 
-    let of_init = cgroup_mounts(&init).filter(move |directory| is_nested || is_root(directory));
-    let own = cgroup_mounts(Path::new("/proc/self")).filter(is_root);
-    of_init
-        .chain(own)
+    let init_mounts = cgroup_mounts(&init).filter(move |directory| is_nested || is_root(directory));
+    let own_mounts = cgroup_mounts(Path::new("/proc/self")).filter(is_root);
+    init_mounts
+        .chain(own_mounts)
         .filter(|directory| directory.join("cgroup.controllers").exists())
 }
 
-/// Returns paths to the mounts of cgroup v2 that a process has, given its directory in /proc.
+/// Returns the paths of a process's cgroup v2 mounts, given its `/proc` directory.
 fn cgroup_mounts(process: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let mounts = fs::read_to_string(process.join("mounts")).unwrap_or_default();
     let mut directories = Vec::new();
@@ -34,7 +33,7 @@ fn cgroup_mounts(process: &Path) -> impl Iterator<Item = PathBuf> + use<> {
         }
     }
 
-    // A cgroup further down can be mounted too, which makes a longer path.
+    // Descendant cgroups may be mounted too, at longer paths.
     directories.sort_by_key(|directory| directory.as_os_str().len());
     directories.into_iter()
 }

@@ -1,7 +1,7 @@
-//! Files and processes of the host, for an agent in a container.
+//! Access to the host's files and processes from inside a container.
 //!
-//! Falco's DaemonSet mounts parts of the host below `HOST_ROOT`, including /proc. All other files
-//! of the host are found through the root directory of init, `/proc/1/root`.
+//! Falco's DaemonSet mounts parts of the host, including `/proc`, under `HOST_ROOT`. All other host
+//! files are reached through init's root directory, `/proc/1/root`.
 
 mod cgroup_roots;
 mod mounts;
@@ -26,24 +26,25 @@ pub use namespaces::{
 };
 pub use nested::{is_agent_alone, is_nested_namespace_hidden, nested_pid_namespace, parents};
 
-/// If these paths lead to the same files for the agent as for init, the agent sees the files of the
-/// host. Comparing mount namespaces would not work: a service on the host can have its own too.
-const LANDMARKS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
+/// If these paths resolve to the same files for the agent and for init, the agent shares the host's
+/// filesystem. Comparing mount namespaces wouldn't work, because host services can have private
+/// ones too.
+const PROBE_PATHS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
 
-/// The most links that are followed at the end of a path. The kernel has the same limit.
+/// The maximum number of trailing symlinks to follow. Matches the kernel's limit.
 const LINKS_MAX: usize = 40;
 
 /// Inode number of the kernel's initial PID namespace (`PROC_PID_INIT_INO`).
 pub const INITIAL_PID_NAMESPACE: u32 = 0xEFFF_FFFC;
 
-/// The directory in `HOST_ROOT`, unless it is missing or the root directory itself.
+/// The `HOST_ROOT` directory, unless it's missing or is `/`.
 static MOUNTED_ROOT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
     fs::canonicalize(std::env::var_os("HOST_ROOT")?)
         .ok()
         .filter(|root| root != Path::new("/"))
 });
 
-/// The host's /proc: below `HOST_ROOT` if it is mounted there, otherwise the agent's own.
+/// The host's `/proc` if it's mounted under `HOST_ROOT`, otherwise the agent's own.
 static PROC: LazyLock<PathBuf> = LazyLock::new(|| {
     let mounted = MOUNTED_ROOT.as_ref().map(|root| root.join("proc"));
     mounted
@@ -51,24 +52,25 @@ static PROC: LazyLock<PathBuf> = LazyLock::new(|| {
         .unwrap_or_else(|| "/proc".into())
 });
 
-/// The directories that contain files of the host, the preferred one first. The list is empty if
-/// the agent runs directly on the host.
+/// Directories that contain host files, in order of preference. Empty if the agent runs directly on
+/// the host.
 static ROOTS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
     let init_root = host_proc().join("1/root");
-    let has_other_files = LANDMARKS
+    let has_different_root = PROBE_PATHS
         .iter()
-        .any(|landmark| differs_below(&init_root, Path::new(landmark)));
+        .any(|path| differs_under(&init_root, Path::new(path)));
 
     let mut roots = Vec::from_iter(MOUNTED_ROOT.clone());
-    if has_other_files {
+    if has_different_root {
         roots.push(init_root);
     }
     roots
 });
 
-/// Returns whether `path` exists below `root`, and is another file there than for the agent.
-fn differs_below(root: &Path, path: &Path) -> bool {
-    identity(&below(root, path)).is_some_and(|file| Some(file) != identity(path))
+/// Returns whether `path` exists under `root` and differs from the file that the agent sees at
+/// `path`.
+fn differs_under(root: &Path, path: &Path) -> bool {
+    identity(&join_root(root, path)).is_some_and(|file| Some(file) != identity(path))
 }
 
 /// Returns the device and inode number of a file.
@@ -77,16 +79,16 @@ fn identity(path: &Path) -> Option<(u64, u64)> {
     Some((metadata.dev(), metadata.ino()))
 }
 
-/// Returns whether the agent sees other files than the host, as it does in a pod.
+/// Returns whether the agent's root filesystem differs from the host's, as it does in a pod.
 pub fn is_in_pod() -> bool {
     !ROOTS.is_empty()
 }
 
 static HAS_ENTERED_HOST: OnceLock<bool> = OnceLock::new();
 
-/// Changes the root directory of this process to the root directory of the host.
+/// Chroots this process into the host's root directory.
 pub(crate) fn enter_host() {
-    let chroot = || std::os::unix::fs::chroot(host_root_of(Path::new("/bin/getent"))).is_ok();
+    let chroot = || std::os::unix::fs::chroot(host_root_for(Path::new("/bin/getent"))).is_ok();
     HAS_ENTERED_HOST
         .get_or_init(|| (!is_in_pod() || chroot()) && std::env::set_current_dir("/").is_ok());
 }
@@ -95,11 +97,12 @@ pub fn has_entered_host() -> bool {
     HAS_ENTERED_HOST.get() == Some(&true)
 }
 
-/// Reports a problem if the agent runs in a container and would mistake the files of its image for
-/// the files of the host.
+/// Reports a problem if the agent runs in a container and would mistake its image's files for the
+/// host's.
 pub fn check_access() {
-    const PROBLEM: &str = "the agent has no access to the root directory of the host, so names of users and paths in rules refer \
-        to its own image; run it in the PID namespace of the host with the capability SYS_PTRACE, or set HOST_ROOT";
+    const PROBLEM: &str = "the agent cannot access the host's root filesystem, so usernames and rule paths resolve \
+         against its own image; run it in the host PID namespace with the SYS_PTRACE capability, \
+         or set HOST_ROOT";
 
     let has_host_root = ROOTS
         .iter()
@@ -118,30 +121,30 @@ pub fn check_access() {
         .iter()
         .any(|marker| Path::new(marker).exists())
     {
-        // Some virtual machines are made from images of containers, and have these files too.
+        // VMs built from container images can have these files too.
         tracing::warn!("if this is a container, {PROBLEM}");
     }
 }
 
-/// Returns the host's /proc, whose process IDs are the ones that the BPF programs report.
+/// Returns the host's `/proc`, whose PIDs match the ones that the BPF programs report.
 pub fn host_proc() -> &'static Path {
     &PROC
 }
 
-/// Returns the process ID of the agent on the host.
+/// Returns the agent's host PID.
 pub fn own_host_pid() -> u32 {
     let link = fs::read_link(host_proc().join("self")).ok();
     link.and_then(|link| link.to_str()?.parse().ok())
         .unwrap_or_else(std::process::id)
 }
 
-/// Returns whether the agent has the PID namespace of the host, as far as it can know.
+/// Returns whether the agent appears to be in the host PID namespace.
 pub fn has_host_pids() -> bool {
     own_host_pid() == std::process::id()
 }
 
-/// Returns the directory below which the agent finds this file of the host.
-pub fn host_root_of(path: &Path) -> &'static Path {
+/// Returns the root directory under which the agent can reach a host path.
+pub fn host_root_for(path: &Path) -> &'static Path {
     let root = ROOTS
         .iter()
         .find(|root| resolve_in(root, path).is_some())
@@ -149,12 +152,12 @@ pub fn host_root_of(path: &Path) -> &'static Path {
     root.map_or(Path::new("/"), PathBuf::as_path)
 }
 
-/// Returns the path at which the agent can open a file of the host. `path` must not contain links.
+/// Maps a host path to a path that the agent can open. `path` must not contain symlinks.
 pub fn host_path(path: &Path) -> PathBuf {
-    below(host_root_of(path), path)
+    join_root(host_root_for(path), path)
 }
 
-/// Resolves all links in the path of a file of the host; `None` if it does not exist.
+/// Resolves all symlinks in a host path. Returns `None` if the file doesn't exist.
 pub fn resolve_on_host(path: &Path) -> Option<PathBuf> {
     if !is_in_pod() {
         return fs::canonicalize(path).ok();
@@ -162,11 +165,11 @@ pub fn resolve_on_host(path: &Path) -> Option<PathBuf> {
     ROOTS.iter().find_map(|root| resolve_in(root, path))
 }
 
-/// Resolves all links in a path as if `root` were the root directory. Links in /proc are not
-/// followed, because they differ between processes.
+/// Resolves all symlinks in a path as if `root` were the root directory. Symlinks in `/proc` aren't
+/// followed because they differ between processes.
 ///
 /// The file itself is never opened. Other monitors on the same kernel, such as Falco or the agent
-/// of the machine that contains this node, would report even an open with `O_PATH` as a read.
+/// on a nested node's parent host, would report even an `O_PATH` open as a read.
 fn resolve_in(root: &Path, path: &Path) -> Option<PathBuf> {
     let mut path = Path::new("/").join(path);
 
@@ -177,7 +180,7 @@ fn resolve_in(root: &Path, path: &Path) -> Option<PathBuf> {
         let directory = resolve_directory_in(root, parent)?;
         let entry = directory.join(name);
 
-        let location = below(root, &entry);
+        let location = join_root(root, &entry);
         if !fs::symlink_metadata(&location).ok()?.is_symlink() || entry.starts_with("/proc") {
             return Some(entry);
         }
@@ -186,7 +189,7 @@ fn resolve_in(root: &Path, path: &Path) -> Option<PathBuf> {
     None
 }
 
-/// Lets the kernel resolve the path of a directory, so that links cannot lead out of `root`.
+/// Resolves a directory path in the kernel, so that symlinks can't escape `root`.
 fn resolve_directory_in(root: &Path, path: &Path) -> Option<PathBuf> {
     let how = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
@@ -197,7 +200,7 @@ fn resolve_directory_in(root: &Path, path: &Path) -> Option<PathBuf> {
     Some(Path::new("/").join(resolved.strip_prefix(root).unwrap_or(&resolved)))
 }
 
-fn below(root: &Path, path: &Path) -> PathBuf {
+fn join_root(root: &Path, path: &Path) -> PathBuf {
     root.join(path.strip_prefix("/").unwrap_or(path))
 }
 
@@ -218,7 +221,7 @@ mod tests {
             ("etc/absolute", "/etc/relative"),
             ("etc/upwards", "../../../etc/static"),
             ("etc/outside", "/etc/passwd"),
-            ("etc/circle", "circle"),
+            ("etc/loop", "loop"),
         ] {
             symlink(target, root.join(link)).unwrap();
         }
@@ -230,8 +233,8 @@ mod tests {
             ("/etc/absolute", Some("/etc/static/secret")),
             ("/etc/upwards/secret", Some("/etc/static/secret")),
             ("/etc/outside", None),
-            ("/etc/circle", None),
-            ("/etc/static/secret/below", None),
+            ("/etc/loop", None),
+            ("/etc/static/secret/child", None),
         ] {
             let resolved = resolve_in(&root, Path::new(path));
             assert_eq!(resolved.as_deref(), expected.map(Path::new), "{path}");

@@ -1,4 +1,4 @@
-//! Finds the files that the paths in rules refer to, so that they are recognised under other names.
+//! Resolves the paths in rules to inodes, so that the files can be recognized under other names.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -11,15 +11,15 @@ use tiercel_alert::Text;
 use super::mounts::Mounts;
 use super::{host_path, resolve_on_host};
 
-/// Limit of paths that are looked up. A lookup of this many takes about 15 ms. The official rules
-/// contain about 150 paths.
+/// The maximum number of paths to look up. Resolving this many takes about 15ms. Falco's official
+/// rules contain about 150.
 pub const NAMED_PATHS_MAX: usize = 1_024;
 
-/// A file whose path is in a rule.
+/// A file that a rule references by path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedFile {
     pub path: Text,
-    /// The device of the file's file system, encoded as in `stat`.
+    /// The filesystem's device number, in `stat` encoding.
     pub device: u64,
     /// The inode number.
     pub inode: u64,
@@ -29,16 +29,15 @@ pub struct NamedFile {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NamedFilesQuery {
     pub paths: Vec<Text>,
-    /// If `stat` reports another device for a file than the BPF programs do, as for a subvolume of
-    /// btrfs, the file is returned a second time with the device of `stat`.
+    /// Whether to return a second entry with the `stat` device number when it differs from the one
+    /// that the BPF programs report, as on a btrfs subvolume.
     pub with_volumes: bool,
-    /// Files that were created after this time are left out, if their file system stores the time
-    /// of creation.
+    /// Excludes files created after this time, if their filesystem records creation times.
     pub until: Option<SystemTime>,
 }
 
 /// Returns the files that currently exist at the paths, with the device numbers that the BPF
-/// programs report. This function can block on a file system that does not respond.
+/// programs report. Can block on an unresponsive filesystem.
 pub(crate) fn named_files(query: NamedFilesQuery) -> Vec<NamedFile> {
     let mounts = Mounts::read();
     let mut files = Vec::new();
@@ -68,7 +67,7 @@ fn named_file(path: &Text, until: Option<SystemTime>, mounts: &Mounts) -> Option
         .ok()
         .filter(fs::Metadata::is_file)?;
 
-    // A creation time in the future shows only that the clock was set back, so it is ignored.
+    // Ignore creation times in the future, which just mean that the clock was set back.
     if let Some(until) = until
         && let Ok(created) = metadata.created()
         && until < created
@@ -79,7 +78,7 @@ fn named_file(path: &Text, until: Option<SystemTime>, mounts: &Mounts) -> Option
 
     let file = NamedFile {
         path: path.clone(),
-        device: mounts.device_of(&canonical, metadata.dev()),
+        device: mounts.bpf_device(&canonical, metadata.dev()),
         inode: metadata.ino(),
     };
     Some((file, metadata.dev()))

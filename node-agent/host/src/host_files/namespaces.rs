@@ -1,17 +1,17 @@
-//! Reads the namespaces of processes from /proc.
+//! Reads process namespaces from `/proc`.
 
 use std::path::Path;
 
 use super::host_proc;
 
-/// Positions in the array that [`namespaces`] returns. Kernel events use the same order.
+/// Indexes into the array returned by [`namespaces`]. Kernel events use the same order.
 pub const PID_NAMESPACE: usize = 0;
 pub const MOUNT_NAMESPACE: usize = 1;
 pub const NET_NAMESPACE: usize = 2;
 pub const USER_NAMESPACE: usize = 3;
 
-/// Returns the inode numbers of the pid, mount, net and user namespaces of a process; 0 for those
-/// that cannot be read.
+/// Returns the inode numbers of a process's PID, mount, network and user namespaces, with 0 for any
+/// that can't be read.
 pub fn namespaces(pid: u32) -> [u32; 4] {
     ["pid", "mnt", "net", "user"].map(|name| namespace(pid, name))
 }
@@ -23,22 +23,22 @@ pub fn mount_namespace(pid: u32) -> u32 {
 fn namespace(pid: u32, name: &str) -> u32 {
     let link = host_proc().join(format!("{pid}/ns/{name}"));
     let target = std::fs::read_link(link).unwrap_or_default();
-    inode(&target).unwrap_or(0)
+    parse_inode(&target).unwrap_or(0)
 }
 
-/// Returns the namespaces of the host. If init has more capabilities than the agent, its namespaces
-/// are hidden. The function then reads the namespaces of kthreadd, which are the same.
+/// Returns the host's namespaces. If init has more capabilities than the agent, its namespaces are
+/// unreadable, so this falls back to kthreadd, which shares them.
 pub fn host_namespaces() -> [u32; 4] {
     const INIT_AND_KTHREADD: [u32; 2] = [1, 2];
     INIT_AND_KTHREADD
         .into_iter()
         .map(namespaces)
-        .find(|found| found[PID_NAMESPACE] != 0)
+        .find(|inodes| inodes[PID_NAMESPACE] != 0)
         .unwrap_or_default()
 }
 
 /// Parses a link such as `pid:[4026531836]`.
-fn inode(link: &Path) -> Option<u32> {
+fn parse_inode(link: &Path) -> Option<u32> {
     let (_, rest) = link.to_str()?.split_once(":[")?;
     rest.strip_suffix(']')?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Nodes that are containers themselves, as in kind, k3d, minikube and LXC.
+//! Detects nodes that are themselves containers, as in kind, k3d, minikube and LXC.
 
 use std::sync::LazyLock;
 
@@ -10,9 +10,9 @@ use super::{INITIAL_PID_NAMESPACE, has_host_pids, host_proc, own_host_pid};
 
 const INIT: u32 = 1;
 
-/// 0 if the agent may not read the namespace.
-static PID_NAMESPACE_OF_NODE: LazyLock<u32> = LazyLock::new(|| {
-    // The namespaces of init can be hidden from the agent, but its own never are.
+/// The inode number of the node's PID namespace, or 0 if the agent isn't allowed to read it.
+static NODE_PID_NAMESPACE: LazyLock<u32> = LazyLock::new(|| {
+    // The agent can always read its own namespaces, but not necessarily init's.
     if has_host_pids() {
         namespaces(own_host_pid())[PID_NAMESPACE]
     } else {
@@ -20,57 +20,57 @@ static PID_NAMESPACE_OF_NODE: LazyLock<u32> = LazyLock::new(|| {
     }
 });
 
-/// Returns the inode number of the node's PID namespace, if that is not the initial one of the
-/// kernel. The node consists of the processes that [`host_proc`] lists.
+/// Returns the inode number of the node's PID namespace, unless it's the kernel's initial
+/// namespace. The node consists of the processes listed in [`host_proc`].
 pub fn nested_pid_namespace() -> Option<u32> {
-    Some(*PID_NAMESPACE_OF_NODE).filter(|inode| ![0, INITIAL_PID_NAMESPACE].contains(inode))
+    Some(*NODE_PID_NAMESPACE).filter(|inode| ![0, INITIAL_PID_NAMESPACE].contains(inode))
 }
 
-/// Returns whether the node is nested, but the agent may not read which PID namespace it has.
+/// Returns whether the node is nested but the agent isn't allowed to read its PID namespace.
 pub fn is_nested_namespace_hidden() -> bool {
-    // Only the initial namespace contains the threads of the kernel.
+    // Kernel threads only appear in the initial namespace.
     let is_nested = || {
         let name = std::fs::read_to_string(host_proc().join("2/comm"));
         !name.is_ok_and(|name| name == "kthreadd\n")
     };
-    *PID_NAMESPACE_OF_NODE == 0 && is_nested()
+    *NODE_PID_NAMESPACE == 0 && is_nested()
 }
 
-/// Returns whether the node is nested, and its init has started nothing but the agent. The node is
-/// then probably only the agent's own container or pod.
+/// Returns whether the node is nested and its init has started only the agent. If so, the node is
+/// probably just the agent's own container or pod.
 ///
-/// Processes that have entered from outside, as by `kubectl exec`, do not count. Neither do the
-/// other processes of Tiercel, so that `doctor` agrees with a running agent.
+/// Ignores processes started from outside, such as by `kubectl exec`. Also ignores other Tiercel
+/// processes, so that `doctor` agrees with a running agent.
 pub fn is_agent_alone() -> bool {
     if nested_pid_namespace().is_none() {
         return false;
     }
 
-    // `line` has the PIDs of the agent and of its ancestors. It does not include init if one of
-    // these processes has entered the node from outside.
+    // The lineage doesn't include init if the agent or an ancestor was started from outside the
+    // node.
     let agent = own_host_pid();
-    let line: Vec<u32> = std::iter::successors(Some(agent), |pid| parent_of(*pid)).collect();
-    let starters = if line.contains(&INIT) {
-        &line[1..]
+    let lineage: Vec<u32> = std::iter::successors(Some(agent), |pid| parent_pid(*pid)).collect();
+    let ancestors = if lineage.contains(&INIT) {
+        &lineage[1..]
     } else {
         &[INIT]
     };
 
     !processes().any(|process| {
-        starters.contains(&process.parent)
-            && !line.contains(&process.pid)
+        ancestors.contains(&process.parent)
+            && !lineage.contains(&process.pid)
             && !process.name.starts_with("tiercel")
     })
 }
 
-/// A process of the node, as its file `stat` describes it.
-struct Entry {
+/// The fields that we need from `/proc/<pid>/stat`.
+struct ProcessStat {
     pid: u32,
     parent: u32,
     name: String,
 }
 
-impl Entry {
+impl ProcessStat {
     fn read(process: ProcResult<Process>) -> Option<Self> {
         let stat = process.ok()?.stat().ok()?;
         Some(Self {
@@ -81,20 +81,20 @@ impl Entry {
     }
 }
 
-/// Returns `None` for a parent outside of the node, which /proc shows as 0.
-fn parent_of(pid: u32) -> Option<u32> {
+/// Returns `None` if the parent is outside the node, which `/proc` reports as PID 0.
+fn parent_pid(pid: u32) -> Option<u32> {
     let process = Process::new_with_root(host_proc().join(pid.to_string()));
-    Entry::read(process)
-        .map(|entry| entry.parent)
+    ProcessStat::read(process)
+        .map(|stat| stat.parent)
         .filter(|parent| *parent != 0)
 }
 
-fn processes() -> impl Iterator<Item = Entry> {
+fn processes() -> impl Iterator<Item = ProcessStat> {
     let all = procfs::process::all_processes_with_root(host_proc());
-    all.into_iter().flatten().filter_map(Entry::read)
+    all.into_iter().flatten().filter_map(ProcessStat::read)
 }
 
-/// Returns (process, parent) for all readable processes of the node.
+/// Returns `(pid, parent_pid)` for every readable process on the node.
 pub fn parents() -> impl Iterator<Item = (u32, u32)> {
     processes().map(|process| (process.pid, process.parent))
 }

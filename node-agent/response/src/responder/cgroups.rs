@@ -1,4 +1,5 @@
-//! Freezes and kills cgroups of version 2. No process is ever moved, because its sockets would stay behind.
+//! Freezes and kills cgroups (v2 only). Processes are never moved between cgroups, because their
+//! sockets wouldn't move with them.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -9,14 +10,14 @@ use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 use tiercel_agent_host::host_files::cgroup_roots;
 
-/// Limit for the cgroups that are searched for the processes below one cgroup.
+/// The maximum number of cgroups to visit when listing a subtree's processes.
 const DESCENDANTS_MAX: usize = 1_024;
 
-/// The directory of the cgroup that contains all processes of the node.
+/// The directory of the node's root cgroup.
 #[derive(Debug)]
 pub(super) struct CgroupRoot(PathBuf);
 
-/// One cgroup. Another one can have the same path later, but not the same inode.
+/// Identifies a cgroup. Paths can be reused, but inodes can't.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Cgroup {
     /// Relative to the root.
@@ -32,13 +33,13 @@ impl CgroupRoot {
         cgroup_roots().find(is_writable).map(Self)
     }
 
-    /// Returns the cgroup with a path such as `/system.slice/a.scope`, if it exists and is not the root.
-    /// A path that was too long for an event has lost its beginning, and names nothing.
+    /// Looks up a non-root cgroup by path, such as `/system.slice/a.scope`. Paths that were too
+    /// long to fit in an event are missing their beginning and never match.
     pub(super) fn cgroup(&self, path: &str) -> Option<Cgroup> {
-        let path = PathBuf::from(path.strip_prefix('/').filter(|it| !it.is_empty())?);
+        let path = PathBuf::from(path.strip_prefix('/').filter(|rest| !rest.is_empty())?);
         if !path
             .components()
-            .all(|it| matches!(it, Component::Normal(_)))
+            .all(|component| matches!(component, Component::Normal(_)))
         {
             return None;
         }
@@ -54,7 +55,7 @@ impl CgroupRoot {
         File::open(self.0.join(&cgroup.path))
     }
 
-    /// Returns whether any process is in the cgroup or below it.
+    /// Returns whether the cgroup or its descendants contain any processes.
     pub(super) fn is_populated(&self, cgroup: &Cgroup) -> bool {
         let events = fs::read_to_string(self.file(cgroup, "cgroup.events"));
         events.is_ok_and(|events| events.lines().any(|line| line == "populated 1"))
@@ -64,18 +65,18 @@ impl CgroupRoot {
         fs::read(self.file(cgroup, "cgroup.freeze")).is_ok_and(|state| state == b"1\n")
     }
 
-    /// Linux 5.14 has added `cgroup.kill`.
+    /// `cgroup.kill` was added in Linux 5.14.
     pub(super) fn can_kill(&self, cgroup: &Cgroup) -> bool {
         self.file(cgroup, "cgroup.kill").exists()
     }
 
-    /// Returns whether the kernel can kill cgroups, as far as an existing one shows that.
-    pub(super) fn can_kill_any(&self) -> bool {
+    /// Returns whether the kernel supports `cgroup.kill`, judging by the existing cgroups.
+    pub(super) fn supports_kill(&self) -> bool {
         let mut children = subdirectories(&self.0).peekable();
         children.peek().is_none() || children.any(|child| child.join("cgroup.kill").exists())
     }
 
-    /// Returns the processes in a cgroup and below it.
+    /// Returns the PIDs in a cgroup and its descendants.
     pub(super) fn pids(&self, cgroup: &Cgroup) -> Vec<u32> {
         let mut directories = vec![self.0.join(&cgroup.path)];
         let mut pids = Vec::new();
@@ -83,8 +84,8 @@ impl CgroupRoot {
             let Some(directory) = directories.pop() else {
                 break;
             };
-            let listed = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
-            pids.extend(listed.lines().filter_map(|pid| pid.parse::<u32>().ok()));
+            let procs = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+            pids.extend(procs.lines().filter_map(|pid| pid.parse::<u32>().ok()));
             directories.extend(subdirectories(&directory));
         }
         pids
@@ -102,11 +103,11 @@ impl CgroupRoot {
         self.write(cgroup, "cgroup.freeze", "0")
     }
 
-    /// A cgroup that no longer exists needs no change, so that is no error.
+    /// Writes a control file. This is a no-op if the cgroup no longer exists.
     fn write(&self, cgroup: &Cgroup, name: &str, value: &str) -> io::Result<()> {
         let exists = || match fs::metadata(self.0.join(&cgroup.path)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            found => Ok::<_, io::Error>(found?.ino() == cgroup.inode),
+            result => Ok::<_, io::Error>(result?.ino() == cgroup.inode),
         };
         if !exists()? {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The checks of a request that need no look at its target.
+//! Request checks that don't need to inspect the target.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,22 +7,23 @@ use tiercel_agent_host::clock::boot_ns;
 
 use super::ledger::Ledger;
 use crate::config::ResponderSettings;
-use crate::messages::{Cause, Reach, Request, Verdict};
+use crate::messages::{ActionScope, Cause, Request, Verdict};
 
-/// After this time, an automatic action could hit something that has nothing to do with the event.
+/// The maximum event age for automatic actions. Acting any later could affect something unrelated
+/// to the event.
 const EVENT_AGE_MAX: Duration = Duration::from_secs(10);
 
 const TICKET_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// How long the ID of a request is remembered. A client repeats a request with a new ticket.
-const ID_KEPT: Duration = Duration::from_mins(15);
+/// How long request IDs are kept for deduplication. Clients retry with a new ticket.
+const ID_TTL: Duration = Duration::from_mins(15);
 const IDS_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub(super) struct Checks {
-    /// Identifies this start of this responder in tickets.
+    /// Identifies this responder run in tickets.
     pub(super) run: u64,
-    /// The IDs of the requests of people, the oldest first, each with its time since boot.
+    /// Recent user request IDs with their boot-time timestamps, oldest first.
     seen: VecDeque<(String, u64)>,
 }
 
@@ -34,7 +35,7 @@ impl Checks {
         }
     }
 
-    /// Refuses a request that is stale or repeated, or that the settings do not permit.
+    /// Rejects requests that are stale, duplicated or not allowed by the settings.
     pub(super) fn admit(
         &mut self,
         request: &Request,
@@ -43,13 +44,15 @@ impl Checks {
     ) -> Result<(), Verdict> {
         let action = request.action();
         if !settings.actions.contains(&action) {
-            return reject(&format!("`response.actions` of the node lacks `{action}`"));
+            return reject(&format!(
+                "the node's `response.actions` does not include `{action}`"
+            ));
         }
 
-        let is_in_container =
-            request.subject.container.is_some() && !matches!(request.reach, Reach::Login { .. });
-        if !settings.permits_host && !is_in_container {
-            return reject("`response.targets` of the node is `containers`");
+        let is_in_container = request.subject.container.is_some()
+            && !matches!(request.scope, ActionScope::Login { .. });
+        if !settings.allows_host && !is_in_container {
+            return reject("the node's `response.targets` is `containers`");
         }
 
         match request.cause {
@@ -57,41 +60,44 @@ impl Checks {
                 reject("the event is older than 10 seconds")
             }
             Cause::Policy { .. } => Ok(()),
-            Cause::User { .. } if !settings.manual.contains(&action) => {
-                reject(&format!("`response.manual` of the node lacks `{action}`"))
-            }
+            Cause::User { .. } if !settings.manual.contains(&action) => reject(&format!(
+                "the node's `response.manual` does not include `{action}`"
+            )),
             Cause::User { run, .. } if run != self.run => {
                 reject("the request is for another node, or the agent was restarted")
             }
             Cause::User { issued_boot_ns, .. } if age(issued_boot_ns) > TICKET_AGE_MAX => {
                 reject("the request has expired")
             }
-            Cause::User { .. } if !ledger.has_offended(&request.entry.origin) => {
-                reject("its origin has raised no alert on this node within 24 hours")
+            Cause::User { .. } if !ledger.is_offender(&request.entry.origin) => {
+                reject("its origin has not raised an alert on this node in the last 24 hours")
             }
             Cause::User {
                 is_preview: true, ..
             } => Ok(()),
-            Cause::User { .. } => self.remember(&request.entry.record.id, ledger),
+            Cause::User { .. } => self.deduplicate(&request.entry.record.id, ledger),
         }
     }
 
-    fn remember(&mut self, id: &str, ledger: &Ledger) -> Result<(), Verdict> {
-        self.seen.retain(|(_, at)| age(*at) < ID_KEPT);
+    fn deduplicate(&mut self, id: &str, ledger: &Ledger) -> Result<(), Verdict> {
+        self.seen.retain(|(_, at)| age(*at) < ID_TTL);
 
-        let is_active = ledger.active().iter().any(|it| it.entry.record.id == id);
+        let is_active = ledger
+            .active()
+            .iter()
+            .any(|action| action.entry.record.id == id);
         if is_active || self.seen.iter().any(|(seen, _)| seen == id) {
             return reject("the node has already handled this request");
         }
         if self.seen.len() >= IDS_MAX {
-            return reject("the node gets too many requests");
+            return reject("the node is receiving too many requests");
         }
         self.seen.push_back((id.to_owned(), boot_ns()));
         Ok(())
     }
 }
 
-/// A time in the future counts as very old.
+/// Treats a timestamp in the future as infinitely old.
 fn age(at_boot_ns: u64) -> Duration {
     boot_ns()
         .checked_sub(at_boot_ns)

@@ -1,8 +1,8 @@
-//! The action `collect`: writes a directory with facts about a process, and with its program.
+//! The `collect` action, which saves a process's details and executable to a new *case* directory.
 //!
-//! The environment and the memory are left out, because they contain secrets. The files of a process can be
-//! on a file system that hangs, so a *collector*, a fork of the responder, reads them. The responder waits
-//! only a moment, until the collector has what a kill would destroy.
+//! The environment and memory are omitted because they contain secrets. A process's files may be on
+//! a hung filesystem, so the responder forks a *collector* to read them. The responder waits only
+//! briefly, until the collector has captured the state that a kill would destroy.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -18,7 +18,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat, openat2};
 use rustix::net::{RecvFlags, recv};
 use serde::{Deserialize, Serialize};
 use tiercel_agent_enrich::ip_sockets;
-use tiercel_agent_host::helper::{READING, keep_only};
+use tiercel_agent_host::helper::{READ_CAPABILITIES, drop_capabilities_except};
 use tiercel_agent_host::host_files::host_proc;
 use tiercel_detection::event::ProcessKey;
 use tiercel_proto::response::Outcome;
@@ -27,20 +27,20 @@ use super::fork::run_in_child;
 use super::ledger::seconds_now;
 use crate::messages::{self, Instance, Verdict};
 
-/// Limits for all evidence. The oldest makes room, unless it is too young: a flood must not erase what
-/// was collected just before it.
+/// Evidence retention limits. The oldest evidence is evicted first, but never before `AGE_MIN`, so
+/// that a flood can't erase what was just collected.
 const TOTAL_BYTES_MAX: u64 = 512 << 20;
 const DIRECTORIES_MAX: usize = 500;
 const AGE_MAX: Duration = Duration::from_hours(14 * 24);
 const AGE_MIN: Duration = Duration::from_hours(24);
-const CLEANING_INTERVAL: Duration = Duration::from_hours(1);
+const CLEANUP_INTERVAL: Duration = Duration::from_hours(1);
 
-/// Limits for a program, and for each file with facts.
+/// Size limits for each program and each file of process details.
 const PROGRAM_BYTES_MAX: u64 = 128 << 20;
-const FACTS_BYTES_MAX: u64 = 1 << 20;
+const DETAILS_BYTES_MAX: u64 = 1 << 20;
 const DESCRIPTORS_MAX: usize = 1_024;
 
-/// Limit for the threads that are tried until one has the executable.
+/// The maximum number of threads to try when looking for the executable.
 const THREADS_MAX: usize = 16;
 
 const COLLECTORS_MAX: usize = 4;
@@ -49,14 +49,15 @@ const COLLECTORS_MAX: usize = 4;
 const HEAD_START: Duration = Duration::from_millis(250);
 const TIMEOUT_SECONDS: u32 = 20;
 
-/// Finds a file without opening it, which no file system can block.
-const FIND: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
+/// Gets a handle to a file without opening it, so a hung filesystem can't block the call.
+const PATH_ONLY: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 
-/// A process whose executable stays readable, even after it has exited and the file was deleted.
+/// A handle that keeps a process's executable readable, even after the process exits and the file
+/// is deleted.
 #[derive(Debug)]
 pub(super) struct Source {
     instance: Instance,
-    /// Its directory in `/proc`, which never leads to another process with the same PID.
+    /// The process's `/proc` directory. Holding it open guards against PID reuse.
     directory: OwnedFd,
     executable: OwnedFd,
     ancestors: String,
@@ -65,19 +66,19 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Opens the process that now has the PID of `instance`. The PID may have been reused, so the
-    /// caller must check afterwards that `instance` is still running.
+    /// Opens the process that currently has `instance`'s PID. The PID may have been reused, so the
+    /// caller must then check that `instance` is still running.
     pub(super) fn open(
         instance: Instance,
         ancestors: &str,
         script: Option<&str>,
         user: u32,
     ) -> Option<Self> {
-        // The first thread can have exited while the others run.
+        // The main thread may have exited while others are still running.
         let threads = fs::read_dir(host_proc().join(format!("{}/task", instance.pid))).ok()?;
         let (directory, executable) = threads.flatten().take(THREADS_MAX).find_map(|thread| {
-            let directory = open(thread.path(), FIND, Mode::empty()).ok()?;
-            let executable = openat(&directory, "exe", FIND, Mode::empty()).ok()?;
+            let directory = open(thread.path(), PATH_ONLY, Mode::empty()).ok()?;
+            let executable = openat(&directory, "exe", PATH_ONLY, Mode::empty()).ok()?;
             Some((directory, executable))
         })?;
 
@@ -92,14 +93,14 @@ impl Source {
     }
 }
 
-/// The directory of all evidence.
+/// The evidence directory.
 #[derive(Debug)]
 pub(super) struct Evidence {
     directory: PathBuf,
     cleaned_at: Option<Instant>,
 }
 
-/// A collector at work.
+/// A running collector.
 #[derive(Debug)]
 pub(super) struct Collection {
     socket: UnixStream,
@@ -108,40 +109,42 @@ pub(super) struct Collection {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum CollectorReport {
-    /// The process may be killed now.
-    HasFacts,
-    Ended(Verdict),
+    /// It's now safe to kill the process.
+    Captured,
+    Finished(Verdict),
 }
 
 impl Evidence {
-    pub(super) fn new(directory_of_responder: &Path) -> Self {
+    pub(super) fn new(responder_directory: &Path) -> Self {
         Self {
-            directory: directory_of_responder.join("evidence"),
+            directory: responder_directory.join("evidence"),
             cleaned_at: None,
         }
     }
 
-    /// Starts a collector. `running` is the number of those that have not ended.
+    /// Starts a collector. `running` is the number of collectors already running.
     pub(super) fn collect(&self, source: &Source, running: usize) -> Result<Collection, Verdict> {
         if running >= COLLECTORS_MAX {
-            return Err(Verdict::rejected("too much is being collected"));
+            return Err(Verdict::rejected(
+                "too many evidence collections are in progress",
+            ));
         }
         let (ours, theirs) = UnixStream::pair().map_err(Verdict::failed)?;
         ours.set_read_timeout(Some(HEAD_START))
             .map_err(Verdict::failed)?;
 
-        // The collector closes all other descriptors. If it hangs, it must not hold open the links
-        // of an isolation, the lock of the ledger, or the socket to the agent.
-        let kept = [
+        // The collector closes all other file descriptors. If it hangs, it must not hold on to
+        // isolation links, the ledger lock or the agent socket.
+        let keep_fds = [
             theirs.as_raw_fd(),
             source.directory.as_raw_fd(),
             source.executable.as_raw_fd(),
         ];
-        let collector = |limited| self.run_collector(limited, source, &theirs);
-        run_in_child(&kept, TIMEOUT_SECONDS, collector).map_err(Verdict::failed)?;
+        let collector = |sandbox_result| self.run_collector(sandbox_result, source, &theirs);
+        run_in_child(&keep_fds, TIMEOUT_SECONDS, collector).map_err(Verdict::failed)?;
         drop(theirs);
 
-        // This returns at the first report of the collector, at its end, or after the timeout.
+        // Wait until the collector reports, exits or times out.
         recv(&ours, &mut [0], RecvFlags::PEEK).ok();
         let deadline = Instant::now() + Duration::from_secs(TIMEOUT_SECONDS.into());
         Ok(Collection {
@@ -153,19 +156,19 @@ impl Evidence {
     pub(super) fn delete_old(&mut self) {
         if self
             .cleaned_at
-            .is_some_and(|at| at.elapsed() < CLEANING_INTERVAL)
+            .is_some_and(|at| at.elapsed() < CLEANUP_INTERVAL)
         {
             return;
         }
         self.cleaned_at = Some(Instant::now());
 
         for case in self.cases().into_iter().filter(|case| case.age > AGE_MAX) {
-            // The next cleaning tries again.
+            // Failures are retried on the next cleanup.
             drop(fs::remove_dir_all(case.directory));
         }
     }
 
-    /// Returns the directories of evidence, the oldest last.
+    /// Returns the stored cases, newest first.
     fn cases(&self) -> Vec<Case> {
         let entries = fs::read_dir(&self.directory)
             .into_iter()
@@ -179,7 +182,7 @@ impl Evidence {
     fn make_room(&self, bytes: u64) -> anyhow::Result<()> {
         let mut cases = self.cases();
         while cases.len() >= DIRECTORIES_MAX
-            || cases.iter().map(|it| it.bytes).sum::<u64>() + bytes > TOTAL_BYTES_MAX
+            || cases.iter().map(|case| case.bytes).sum::<u64>() + bytes > TOTAL_BYTES_MAX
         {
             let Some(oldest) = cases.pop().filter(|case| case.age > AGE_MIN) else {
                 bail!("{} is full of recent evidence", self.directory.display());
@@ -189,34 +192,43 @@ impl Evidence {
         Ok(())
     }
 
-    /// The main function of a collector. It collects nothing unless it was `limited` successfully.
-    fn run_collector(&self, limited: io::Result<()>, source: &Source, responder: &UnixStream) {
-        let result = limited
-            .and_then(|()| keep_only(READING))
+    /// The collector's entry point. Collects nothing if sandboxing failed.
+    fn run_collector(
+        &self,
+        sandbox_result: io::Result<()>,
+        source: &Source,
+        responder: &UnixStream,
+    ) {
+        let result = sandbox_result
+            .and_then(|()| drop_capabilities_except(READ_CAPABILITIES))
             .map_err(anyhow::Error::new)
             .and_then(|()| self.write_case(source, responder));
 
         let verdict = result.map_or_else(Verdict::failed, |detail| {
             Verdict::new(Outcome::Applied, detail)
         });
-        drop(messages::send(responder, &CollectorReport::Ended(verdict)));
+        drop(messages::send(
+            responder,
+            &CollectorReport::Finished(verdict),
+        ));
     }
 
-    /// Returns the text for the record: the directory, and the size and hash of each program.
+    /// Saves the evidence and returns the record's detail: the directory, plus each program's size
+    /// and hash.
     fn write_case(&self, source: &Source, responder: &UnixStream) -> anyhow::Result<String> {
-        let process = path_of(&source.directory);
+        let process = fd_path(&source.directory);
         let Instance {
             pid,
             started_boot_ns,
         } = source.instance;
-        let root = open(process.join("root"), FIND, Mode::empty());
-        let facts = [
+        let root = open(process.join("root"), PATH_ONLY, Mode::empty());
+        let process_details = [
             ("ancestors", source.ancestors.clone().into_bytes()),
             ("descriptors", descriptors(&process).into_bytes()),
-            ("maps", read_facts(&process.join("maps"))),
+            ("maps", read_details(&process.join("maps"))),
             (
                 "sockets",
-                lines(ip_sockets(ProcessKey {
+                join_lines(ip_sockets(ProcessKey {
                     pid,
                     started_boot_ns,
                 }))
@@ -225,23 +237,23 @@ impl Evidence {
         ];
         let script = source.script.as_ref().map(|path| {
             let how = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-            openat2(&root?, path, FIND, Mode::empty(), how)
+            openat2(&root?, path, PATH_ONLY, Mode::empty(), how)
         });
-        messages::send(responder, &CollectorReport::HasFacts)?;
+        messages::send(responder, &CollectorReport::Captured)?;
 
         let mut programs = vec![("executable", open_program(&source.executable))];
-        programs.extend(script.map(|found| {
+        programs.extend(script.map(|result| {
             (
                 "script",
-                found
+                result
                     .map_err(Into::into)
-                    .and_then(|it| open_script(&it, source.user)),
+                    .and_then(|fd| open_script(&fd, source.user)),
             )
         }));
         let sizes = programs
             .iter()
             .filter_map(|(_, opened)| Some(opened.as_ref().ok()?.1));
-        self.make_room(sizes.sum::<u64>() + FACTS_BYTES_MAX)?;
+        self.make_room(sizes.sum::<u64>() + DETAILS_BYTES_MAX)?;
 
         let name = format!("{}-{pid}-{:x}", seconds_now(), std::process::id());
         let directory = self.directory.join(name);
@@ -249,15 +261,15 @@ impl Evidence {
             .recursive(true)
             .mode(0o700)
             .create(&directory)?;
-        for (name, bytes) in facts {
+        for (name, bytes) in process_details {
             create(&directory.join(name))?.write_all(&bytes)?;
         }
 
         let mut detail = directory.display().to_string();
         for (name, opened) in programs {
             match opened.and_then(|(file, size)| copy(&file, size, &directory.join(name))) {
-                Ok(facts) => detail += &format!("; {name}: {facts}"),
-                Err(error) => detail += &format!("; no {name}: {error}"),
+                Ok(summary) => detail += &format!("; {name}: {summary}"),
+                Err(error) => detail += &format!("; {name} not saved: {error}"),
             }
         }
         Ok(detail)
@@ -269,9 +281,10 @@ impl Collection {
         &self.socket
     }
 
-    /// Returns how the collection has ended, or `None` while it goes on.
+    /// Returns the verdict, or `None` if the collector is still running.
     pub(super) fn result(&self) -> Option<Verdict> {
-        let late = || Verdict::failed("the collector did not finish; a file system may hang");
+        let timed_out =
+            || Verdict::failed("the collector did not finish; a filesystem may be hung");
         loop {
             let peeked = recv(
                 &self.socket,
@@ -279,18 +292,18 @@ impl Collection {
                 RecvFlags::PEEK | RecvFlags::DONTWAIT,
             );
             if peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
-                return (Instant::now() >= self.deadline).then(late);
+                return (Instant::now() >= self.deadline).then(timed_out);
             }
             match messages::receive(&self.socket) {
-                Ok(CollectorReport::HasFacts) => {}
-                Ok(CollectorReport::Ended(verdict)) => return Some(verdict),
-                Err(_) => return Some(late()),
+                Ok(CollectorReport::Captured) => {}
+                Ok(CollectorReport::Finished(verdict)) => return Some(verdict),
+                Err(_) => return Some(timed_out()),
             }
         }
     }
 }
 
-/// The evidence of one collection.
+/// The evidence from one collection.
 #[derive(Debug)]
 struct Case {
     directory: PathBuf,
@@ -318,12 +331,12 @@ impl Case {
     }
 }
 
-fn path_of(descriptor: &OwnedFd) -> PathBuf {
+fn fd_path(descriptor: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", descriptor.as_raw_fd()).into()
 }
 
-fn lines(texts: impl IntoIterator<Item = String>) -> String {
-    texts.into_iter().map(|text| text + "\n").collect()
+fn join_lines(lines: impl IntoIterator<Item = String>) -> String {
+    lines.into_iter().map(|line| line + "\n").collect()
 }
 
 fn descriptors(process: &Path) -> String {
@@ -331,43 +344,43 @@ fn descriptors(process: &Path) -> String {
         .into_iter()
         .flatten()
         .flatten();
-    lines(entries.take(DESCRIPTORS_MAX).filter_map(|entry| {
+    join_lines(entries.take(DESCRIPTORS_MAX).filter_map(|entry| {
         let target = fs::read_link(entry.path()).ok()?;
         Some(format!("{} {target:?}", entry.file_name().display()))
     }))
 }
 
-/// What was read before an error is kept.
-fn read_facts(path: &Path) -> Vec<u8> {
+/// Returns whatever was read, even on error.
+fn read_details(path: &Path) -> Vec<u8> {
     let mut bytes = Vec::new();
-    drop(File::open(path).and_then(|file| file.take(FACTS_BYTES_MAX).read_to_end(&mut bytes)));
+    drop(File::open(path).and_then(|file| file.take(DETAILS_BYTES_MAX).read_to_end(&mut bytes)));
     bytes
 }
 
-/// Opens a file for reading, and returns it with its size. Devices and pipes are not opened.
-fn open_program(found: &OwnedFd) -> anyhow::Result<(File, u64)> {
-    let metadata = fs::metadata(path_of(found))?;
-    ensure!(metadata.is_file(), "it is no regular file");
+/// Opens a regular file for reading and returns it with its size. Never opens devices or pipes.
+fn open_program(fd: &OwnedFd) -> anyhow::Result<(File, u64)> {
+    let metadata = fs::metadata(fd_path(fd))?;
+    ensure!(metadata.is_file(), "not a regular file");
     ensure!(
         metadata.len() <= PROGRAM_BYTES_MAX,
-        "it has {} bytes, which is too large",
+        "file is too large ({} bytes)",
         metadata.len()
     );
-    Ok((File::open(path_of(found))?, metadata.len()))
+    Ok((File::open(fd_path(fd))?, metadata.len()))
 }
 
-/// A process can replace its script by a link to a secret, whose hash would then be in the record. So the
-/// file must be one that its user can read.
-fn open_script(found: &OwnedFd, user: u32) -> anyhow::Result<(File, u64)> {
-    const READABLE_BY_ALL: u32 = 0o004;
+/// Opens a script only if the process's user can read it. Otherwise the process could replace its
+/// script with a link to a secret, leaking the secret's hash into the record.
+fn open_script(fd: &OwnedFd, user: u32) -> anyhow::Result<(File, u64)> {
+    const WORLD_READABLE: u32 = 0o004;
 
-    let metadata = fs::metadata(path_of(found))?;
-    let may_read = [0, metadata.uid()].contains(&user) || metadata.mode() & READABLE_BY_ALL != 0;
-    ensure!(may_read, "its path now leads to a file of another user");
-    open_program(found)
+    let metadata = fs::metadata(fd_path(fd))?;
+    let may_read = [0, metadata.uid()].contains(&user) || metadata.mode() & WORLD_READABLE != 0;
+    ensure!(may_read, "the path now points to another user's file");
+    open_program(fd)
 }
 
-/// Nobody can execute a file of evidence.
+/// Creates a read-only, non-executable evidence file.
 fn create(path: &Path) -> anyhow::Result<File> {
     let file = OpenOptions::new()
         .write(true)
@@ -377,7 +390,7 @@ fn create(path: &Path) -> anyhow::Result<File> {
     file.with_context(|| format!("failed to create {}", path.display()))
 }
 
-/// Returns the size and the hash of the copy, as a text.
+/// Copies a file and returns a summary of the copy's size and hash.
 fn copy(file: &File, size: u64, to: &Path) -> anyhow::Result<String> {
     let mut target = create(to)?;
     let mut source = file.take(size);
@@ -406,7 +419,7 @@ mod tests {
     fn evidence_is_deleted_after_two_weeks() {
         let directory = tempfile::tempdir().unwrap();
         let mut evidence = Evidence::new(directory.path());
-        let [young, old] = [13, 15].map(|days| {
+        let [recent, old] = [13, 15].map(|days| {
             let case = evidence.directory.join(days.to_string());
             fs::create_dir_all(&case).unwrap();
             create(&case.join("program")).unwrap();
@@ -420,7 +433,7 @@ mod tests {
 
         evidence.delete_old();
 
-        assert!(young.exists());
+        assert!(recent.exists());
         assert!(!old.exists());
     }
 }

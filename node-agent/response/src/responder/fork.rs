@@ -1,4 +1,4 @@
-//! The system calls by which the responder forks a collector. This is its only unsafe code.
+//! The syscalls for forking a collector. This is the responder's only unsafe code.
 
 use std::fs;
 use std::io;
@@ -7,48 +7,48 @@ use std::os::fd::RawFd;
 use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{ForkResult, fork};
 
-/// Lets the kernel reap all children of this process.
+/// Makes the kernel reap this process's children automatically.
 pub(super) fn reap_children() -> io::Result<()> {
-    // SAFETY: ignoring a signal installs no handler.
+    // SAFETY: Ignoring a signal doesn't install a handler.
     unsafe { signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
     Ok(())
 }
 
-/// Runs `work` in a child that has only the descriptors in `kept`, and that the kernel ends after
-/// `seconds`. The argument of `work` says whether these limits are in force.
+/// Runs `work` in a child process that has only `keep_fds` open and is killed after `seconds`.
+/// `work` receives the result of applying these restrictions.
 ///
-/// The calling process must have one thread, and `work` must use no other descriptor that it has inherited.
+/// The caller must be single-threaded, and `work` must not use any other inherited file descriptor.
 pub(super) fn run_in_child(
-    kept: &[RawFd],
+    keep_fds: &[RawFd],
     seconds: u32,
     work: impl FnOnce(io::Result<()>),
 ) -> io::Result<()> {
-    // SAFETY: the responder has one thread, so the child inherits no lock that is held.
+    // SAFETY: The responder is single-threaded, so the child can't inherit a held lock.
     if let ForkResult::Parent { .. } = unsafe { fork() }? {
         return Ok(());
     }
 
-    end_after(seconds);
-    work(close_all_but(kept));
+    terminate_after(seconds);
+    work(close_all_but(keep_fds));
 
-    // SAFETY: `_exit` runs no destructor, which would close descriptors a second time.
+    // SAFETY: `_exit` skips destructors, which would double-close file descriptors.
     unsafe { libc::_exit(0) }
 }
 
-fn close_all_but(kept: &[RawFd]) -> io::Result<()> {
+fn close_all_but(keep_fds: &[RawFd]) -> io::Result<()> {
     let names = fs::read_dir("/proc/self/fd")?
         .flatten()
         .map(|entry| entry.file_name());
-    let open = Vec::from_iter(names.filter_map(|name| name.to_str()?.parse::<RawFd>().ok()));
-    for descriptor in open.into_iter().filter(|it| !kept.contains(it)) {
-        // SAFETY: the owners of these descriptors are neither used nor dropped in this process.
+    let open_fds = Vec::from_iter(names.filter_map(|name| name.to_str()?.parse::<RawFd>().ok()));
+    for descriptor in open_fds.into_iter().filter(|fd| !keep_fds.contains(fd)) {
+        // SAFETY: The owners of these file descriptors are never used or dropped in this process.
         unsafe { libc::close(descriptor) };
     }
     Ok(())
 }
 
-/// Lets the kernel send SIGALRM, which ends the process.
-fn end_after(seconds: u32) {
+/// Schedules a SIGALRM, which terminates the process.
+fn terminate_after(seconds: u32) {
     let limit = libc::itimerval {
         it_interval: libc::timeval {
             tv_sec: 0,
@@ -59,7 +59,7 @@ fn end_after(seconds: u32) {
             tv_usec: 0,
         },
     };
-    // SAFETY: `limit` is a complete value, and the old one is not asked for.
+    // SAFETY: `limit` is fully initialized, and the old-value pointer may be null.
     unsafe {
         libc::syscall(
             libc::SYS_setitimer,

@@ -1,4 +1,4 @@
-//! Lists and undoes actions on the node itself, without a cluster and even without an agent.
+//! Lists and undoes actions locally. Works without a cluster or even a running agent.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,8 @@ use tiercel_config::TimeSpan;
 use tiercel_proto::response::Outcome;
 
 use super::cgroups::CgroupRoot;
-use super::ledger::{Content, Ledger, seconds_now};
-use crate::messages::{Entry, Verdict};
+use super::ledger::{Ledger, LedgerState, seconds_now};
+use crate::messages::{ResponseEntry, Verdict};
 
 pub(super) const UNDONE_LOCALLY: &str = "`tiercel-agent response undo` was run on the node";
 
@@ -20,7 +20,7 @@ const REQUEST_FILE: &str = "undo-all";
 
 const UNDO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request to undo all actions. Dropping it tells the one who has asked that this was done.
+/// A request to undo all actions. Dropping it signals completion to the requester.
 #[derive(Debug)]
 pub(super) struct UndoRequest(PathBuf);
 
@@ -37,27 +37,27 @@ impl Drop for UndoRequest {
     }
 }
 
-fn read(directory: &Path) -> anyhow::Result<Content> {
-    Content::read(directory)
+fn read(directory: &Path) -> anyhow::Result<LedgerState> {
+    LedgerState::read(directory)
         .with_context(|| format!("failed to read the ledger in {}", directory.display()))
 }
 
 /// Returns lines that describe the active actions and the budget.
 ///
 /// # Errors
-/// If the ledger cannot be read.
+/// Fails if the ledger can't be read.
 pub fn list(directory: &Path) -> anyhow::Result<Vec<String>> {
-    let mut content = read(directory)?;
-    content.forget_until(seconds_now());
+    let mut state = read(directory)?;
+    state.prune(seconds_now());
 
     let mut lines = Vec::new();
-    for active in &content.active {
+    for active in &state.active {
         let record = &active.entry.record;
-        let remaining = Duration::from_nanos(active.ends_boot_ns.saturating_sub(boot_ns()));
+        let remaining = Duration::from_nanos(active.expires_boot_ns.saturating_sub(boot_ns()));
         let remaining = TimeSpan(Duration::from_secs(remaining.as_secs()));
         let requester = &record.requester;
         lines.push(format!(
-            "{:8} {}, by {requester}, ends in {remaining}",
+            "{:8} {}, by {requester}, expires in {remaining}",
             record.action, record.target
         ));
     }
@@ -65,17 +65,17 @@ pub fn list(directory: &Path) -> anyhow::Result<Vec<String>> {
     if lines.is_empty() {
         lines.push("nothing is paused or isolated".to_owned());
     }
-    lines.push(format!("actions in the last hour: {}", content.spent.len()));
-    if content.is_suspended {
+    lines.push(format!("actions in the last hour: {}", state.spent.len()));
+    if state.is_suspended {
         lines.push("response is suspended in the cluster".to_owned());
     }
     Ok(lines)
 }
 
-/// Undoes all actions, and returns their number.
+/// Undoes all actions and returns how many there were.
 ///
 /// # Errors
-/// If an action is still active afterwards.
+/// Fails if any action is still active afterward.
 pub fn undo_all(directory: &Path) -> anyhow::Result<usize> {
     let count = read(directory)?.active.len();
     if count == 0 {
@@ -83,19 +83,19 @@ pub fn undo_all(directory: &Path) -> anyhow::Result<usize> {
     }
 
     match Ledger::try_open(directory)? {
-        Some(mut ledger) => undo_in(&mut ledger, UNDONE_LOCALLY),
-        None => ask_responder(directory)?,
+        Some(mut ledger) => undo_active(&mut ledger, UNDONE_LOCALLY),
+        None => request_undo(directory)?,
     }
     if let Some(active) = read(directory)?.active.first() {
         bail!(
-            "{} is still affected; see the log of the agent",
+            "{} is still affected; check the agent log",
             active.entry.record.target
         );
     }
     Ok(count)
 }
 
-fn ask_responder(directory: &Path) -> anyhow::Result<()> {
+fn request_undo(directory: &Path) -> anyhow::Result<()> {
     let request = UndoRequest(directory.join(REQUEST_FILE));
     fs::write(&request.0, "")
         .with_context(|| format!("failed to create {}", request.0.display()))?;
@@ -104,7 +104,8 @@ fn ask_responder(directory: &Path) -> anyhow::Result<()> {
     while request.0.exists() {
         if Instant::now() >= deadline {
             bail!(
-                "the responder does not answer; kill the process tiercel-respond, which undoes its actions"
+                "the responder is unresponsive; kill the tiercel-respond process to undo its \
+                 actions"
             );
         }
         std::thread::sleep(Duration::from_millis(50));
@@ -112,10 +113,10 @@ fn ask_responder(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Undoes the actions of a responder that has died. Returns all records that it may not have reported.
-pub(crate) fn undo_abandoned(directory: &Path) -> anyhow::Result<Vec<Entry>> {
+/// Undoes a dead responder's actions. Returns all records that it may not have reported.
+pub(crate) fn undo_abandoned(directory: &Path) -> anyhow::Result<Vec<ResponseEntry>> {
     let mut ledger = Ledger::open(directory)?;
-    undo_in(&mut ledger, "the responder has ended");
+    undo_active(&mut ledger, "the responder exited");
 
     let unreported = ledger.unreported();
     for receipt in unreported.keys() {
@@ -125,18 +126,18 @@ pub(crate) fn undo_abandoned(directory: &Path) -> anyhow::Result<Vec<Entry>> {
     Ok(unreported.into_values().collect())
 }
 
-/// Ends the pauses of an earlier responder, for an agent that starts none.
+/// Undoes pauses left by a previous responder. Used when the agent starts without one.
 pub fn undo_leftovers(directory: &Path) -> anyhow::Result<()> {
-    let has_leftovers = Content::read(directory).is_ok_and(|content| !content.active.is_empty());
+    let has_leftovers = LedgerState::read(directory).is_ok_and(|state| !state.active.is_empty());
     if has_leftovers && let Some(mut ledger) = Ledger::try_open(directory)? {
-        tracing::warn!("undoing the actions of an earlier responder");
-        undo_in(&mut ledger, "response was switched off");
+        tracing::warn!("undoing actions left by a previous responder");
+        undo_active(&mut ledger, "response was disabled");
     }
     Ok(())
 }
 
-/// The records stay in the ledger, from which the next responder reports them.
-fn undo_in(ledger: &mut Ledger, reason: &str) {
+/// Undoes all active actions. Their records remain in the ledger until they're reported.
+fn undo_active(ledger: &mut Ledger, reason: &str) {
     let root = CgroupRoot::find();
     for active in ledger.active().to_vec() {
         let verdict = Verdict::new(Outcome::Undone, reason);

@@ -1,17 +1,17 @@
-//! The responder: the only process of the agent that can act on others.
+//! The responder is the only agent process that can act on other processes.
 //!
-//! It has one thread, no network and no TLS key, and it cannot start programs. It gets its settings once,
-//! so a request can only be within them or be rejected. [`Responder::decide`] is the path of a request:
-//! the checks (`checks.rs`, `protection.rs`), the intent in the ledger (`ledger.rs`), and then the action
-//! (`means.rs`, `evidence.rs`).
+//! It's single-threaded, has no network access or TLS key, and can't execute programs. Its settings
+//! are fixed at startup, and it rejects any request that they don't allow. [`Responder::decide`]
+//! checks each request (`checks.rs`, `protection.rs`), records the intent in the ledger
+//! (`ledger.rs`) and then performs the action (`executor.rs`, `evidence.rs`).
 
 mod cgroups;
 mod checks;
 mod evidence;
+mod executor;
 mod fork;
 mod ledger;
 mod local;
-mod means;
 mod processes;
 pub(super) mod protection;
 
@@ -24,40 +24,41 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::{CapabilitySet, capabilities};
 use tiercel_agent_capture::Links;
 use tiercel_agent_host::clock::boot_ns;
-use tiercel_agent_host::helper::{READING, become_child, keep_only};
+use tiercel_agent_host::helper::{READ_CAPABILITIES, drop_capabilities_except, init_child};
 use tiercel_agent_host::host_files::own_host_pid;
 use tiercel_agent_host::{memory, seccomp};
 use tiercel_proto::response::{Action, Outcome, Record};
 
 use self::checks::Checks;
 use self::evidence::{Collection, Evidence};
-use self::ledger::{Active, Ledger};
+pub use self::executor::preflight_errors;
+use self::executor::{Executor, Plan};
+use self::ledger::{ActiveAction, Ledger};
 pub(super) use self::local::undo_abandoned;
 pub use self::local::{list, undo_all, undo_leftovers};
-pub use self::means::obstacles;
-use self::means::{Means, Plan};
 use super::messages::{
-    self, Cause, Command, Decision, Entry, Greeting, ReplyNumber, Report, Request, Status, Verdict,
+    self, Cause, Command, Decision, Greeting, ReplyId, Report, Request, ResponseEntry, Status,
+    Verdict,
 };
 use crate::config::ResponderSettings;
 
 pub(super) const PROCESS_NAME: &CStr = c"tiercel-respond";
 
-/// How often expiries are checked, and the ledger is saved after a minor change.
+/// How often to check for expired actions and save minor ledger changes.
 const TICK: Duration = Duration::from_millis(500);
 
-/// An agent that reads nothing for this long counts as gone, so that it cannot prolong a pause.
+/// If the agent stops reading for this long, we treat it as dead so that it can't prolong a pause.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An undo that has failed is tried again after this time.
+/// The delay before retrying a failed undo.
 const UNDO_RETRY_NS: u64 = 60_000_000_000;
 
-/// Runs until the agent stops. This is the main function of the responder.
+/// The responder's entry point. Runs until the agent stops.
 ///
 /// # Errors
-/// If the connection to the agent fails.
+/// Fails if the connection to the agent is lost.
 pub fn serve() -> anyhow::Result<()> {
-    let socket = become_child(PROCESS_NAME)?;
+    let socket = init_child(PROCESS_NAME)?;
     socket.set_write_timeout(Some(SEND_TIMEOUT))?;
 
     let mut responder = match Responder::start(messages::receive(&socket)?, socket.try_clone()?) {
@@ -68,10 +69,10 @@ pub fn serve() -> anyhow::Result<()> {
         }
     };
 
-    // However the connection ends, nothing stays paused.
+    // Never leave anything paused, no matter how the connection ends.
     let result = responder.run();
-    responder.undo_all("the agent has stopped");
-    // The offenders since the last tick are not saved yet.
+    responder.undo_all("the agent stopped");
+    // Save any offenders recorded since the last tick.
     responder.ledger.maintain();
     Ok(result?)
 }
@@ -81,21 +82,21 @@ struct Responder {
     settings: ResponderSettings,
     agent: UnixStream,
     checks: Checks,
-    means: Means,
+    executor: Executor,
     ledger: Ledger,
     evidence: Evidence,
-    /// The links of each isolation, by its ID. The isolation ends when they are closed.
+    /// Each isolation's BPF links, by action ID. Closing the links lifts the isolation.
     isolations: Vec<(String, Links)>,
-    collections: Vec<(Collection, Entry, Option<ReplyNumber>)>,
-    /// The status that the agent knows.
-    reported: Status,
-    has_lost_agent: bool,
+    collections: Vec<(Collection, ResponseEntry, Option<ReplyId>)>,
+    /// The last status sent to the agent.
+    last_status: Status,
+    is_disconnected: bool,
 }
 
-/// What has become of a request that passed its checks.
+/// The state of a request that passed its checks.
 enum Progress {
-    /// With the receipt of the record in the ledger.
-    Ended(Verdict, u64),
+    /// The verdict and the record's ledger receipt.
+    Finished(Verdict, u64),
     Collecting(Collection),
 }
 
@@ -103,12 +104,12 @@ impl Responder {
     fn start(settings: ResponderSettings, agent: UnixStream) -> anyhow::Result<Self> {
         let ledger = Ledger::open(&settings.directory)?;
         memory::raise_locked_memory_limit();
-        let means = Means::open(&settings);
+        let executor = Executor::open(&settings);
 
-        keep_only(needed_capabilities(&settings)?)?;
+        drop_capabilities_except(needed_capabilities(&settings)?)?;
         fork::reap_children()?;
         seccomp::restrict_responder()?;
-        memory::release_free();
+        memory::trim_heap();
         memory::release_startup_code();
 
         Ok(Self {
@@ -116,36 +117,36 @@ impl Responder {
             evidence: Evidence::new(&settings.directory),
             settings,
             agent,
-            means,
+            executor,
             ledger,
             isolations: Vec::new(),
             collections: Vec::new(),
-            reported: Status::default(),
-            has_lost_agent: false,
+            last_status: Status::default(),
+            is_disconnected: false,
         })
     }
 
     fn run(&mut self) -> io::Result<()> {
-        self.reported = self.status();
+        self.last_status = self.status();
         let greeting = Greeting::Ready {
             pid: own_host_pid(),
             status: self.status(),
         };
         messages::send(&self.agent, &greeting)?;
 
-        // The previous run may have ended before its last records had reached the spool.
+        // The previous run may have exited before its last records reached the spool.
         for (receipt, entry) in self.ledger.unreported() {
             self.report(entry, None, Some(receipt));
         }
         self.undo_all("the responder was restarted");
 
         let mut ticked_at = Instant::now();
-        while !self.has_lost_agent {
+        while !self.is_disconnected {
             if self.wait_for_command()? {
                 match messages::receive(&self.agent)? {
                     Command::Act(request) => self.handle(*request),
                     Command::Undo { request, reply } => self.undo_for_user(*request, reply),
-                    Command::NoteOffender(origin) => self.ledger.note_offender(&origin),
+                    Command::RecordOffender(origin) => self.ledger.record_offender(&origin),
                     Command::Suspend(is_suspended) => self.suspend(is_suspended),
                     Command::Confirm(receipt) => self.ledger.confirm(receipt),
                     Command::Stop => break,
@@ -162,15 +163,19 @@ impl Responder {
         Ok(())
     }
 
-    /// Waits for the agent, for a collector, or for the next tick. Returns whether the agent has written.
+    /// Waits for the agent, a collector or the next tick. Returns whether the agent's socket is
+    /// readable.
     fn wait_for_command(&self) -> io::Result<bool> {
-        let collectors = self.collections.iter().map(|(it, _, _)| it.socket());
+        let collectors = self
+            .collections
+            .iter()
+            .map(|(collection, _, _)| collection.socket());
         let sockets = std::iter::once(&self.agent).chain(collectors);
-        let mut polled = Vec::from_iter(sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
+        let mut poll_fds = Vec::from_iter(sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
 
         let timeout = Timespec::try_from(TICK).map_err(io::Error::other)?;
-        rustix::io::retry_on_intr(|| poll(&mut polled, Some(&timeout)))?;
-        Ok(!polled[0].revents().is_empty())
+        rustix::io::retry_on_intr(|| poll(&mut poll_fds, Some(&timeout)))?;
+        Ok(!poll_fds[0].revents().is_empty())
     }
 
     fn tick(&mut self) {
@@ -179,11 +184,11 @@ impl Responder {
             .ledger
             .active()
             .iter()
-            .filter(|it| it.ends_boot_ns <= now);
-        for record in Vec::from_iter(expired.map(|it| it.entry.record.clone())) {
+            .filter(|action| action.expires_boot_ns <= now);
+        for record in Vec::from_iter(expired.map(|action| action.entry.record.clone())) {
             self.undo(
                 record,
-                Verdict::new(Outcome::Expired, "its time is over"),
+                Verdict::new(Outcome::Expired, "the action expired"),
                 None,
             );
         }
@@ -206,16 +211,16 @@ impl Responder {
         let progress = self.decide(&request, is_preview);
         let entry = request.entry;
         match progress {
-            Ok(Progress::Ended(verdict, receipt)) => {
-                let entry = entry.ending(verdict);
+            Ok(Progress::Finished(verdict, receipt)) => {
+                let entry = entry.with_verdict(verdict);
                 self.ledger.complete(receipt, &entry);
                 self.report(entry, reply, Some(receipt));
             }
             Ok(Progress::Collecting(collection)) => {
                 self.collections.push((collection, entry, reply))
             }
-            Err(verdict) => self.send(&Report::Decided(Box::new(Decision {
-                entry: entry.ending(verdict),
+            Err(verdict) => self.send(&Report::Decision(Box::new(Decision {
+                entry: entry.with_verdict(verdict),
                 reply,
                 is_preview,
                 receipt: None,
@@ -223,16 +228,16 @@ impl Responder {
         }
     }
 
-    /// Checks a request, and takes its action. The error says why nothing was done.
+    /// Checks a request and performs its action. On error, no action was taken.
     fn decide(&mut self, request: &Request, is_preview: bool) -> Result<Progress, Verdict> {
         self.checks.admit(request, &self.settings, &self.ledger)?;
-        let plan = self.means.plan(request, &self.settings.protect)?;
+        let plan = self.executor.plan(request, &self.settings.protect)?;
         let action = request.action();
         if self.ledger.is_active(action, plan.cgroups()) {
-            return Err(Verdict::rejected("that is already in effect"));
+            return Err(Verdict::rejected("the action is already in effect"));
         }
 
-        if let Some(reason) = self.dry_run_of(request, is_preview) {
+        if let Some(reason) = self.dry_run_reason(request, is_preview) {
             return Err(Verdict::new(Outcome::WouldApply, reason));
         }
         if let Plan::Collect(source) = plan {
@@ -240,12 +245,13 @@ impl Responder {
             return Ok(Progress::Collecting(collection));
         }
 
-        // No action without a record: if the responder dies now, the ledger says what it was doing.
+        // Record the intent first, so that the ledger shows what was in progress if the responder
+        // crashes.
         let duration = u64::try_from(self.settings.duration.as_nanos()).unwrap_or(u64::MAX);
-        let active = action.is_reversible().then(|| Active {
+        let active = action.is_reversible().then(|| ActiveAction {
             entry: request.entry.clone(),
             cgroups: plan.cgroups().to_vec(),
-            ends_boot_ns: boot_ns().saturating_add(duration),
+            expires_boot_ns: boot_ns().saturating_add(duration),
         });
         let receipt = self
             .ledger
@@ -253,18 +259,18 @@ impl Responder {
             .map_err(Verdict::failed)?;
 
         let id = &request.entry.record.id;
-        let verdict = match self.means.apply(plan, &self.settings.protect) {
-            Ok(applied) => {
+        let verdict = match self.executor.apply(plan, &self.settings.protect) {
+            Ok(result) => {
                 self.isolations
-                    .extend(applied.links.map(|links| (id.clone(), links)));
-                Verdict::new(Outcome::Applied, self.describe(action, applied.detail))
+                    .extend(result.links.map(|links| (id.clone(), links)));
+                Verdict::new(Outcome::Applied, self.describe(action, result.detail))
             }
             Err(verdict) => {
                 self.ledger.deactivate(id);
                 verdict
             }
         };
-        Ok(Progress::Ended(verdict, receipt))
+        Ok(Progress::Finished(verdict, receipt))
     }
 
     fn describe(&self, action: Action, detail: String) -> String {
@@ -275,9 +281,9 @@ impl Responder {
         }
     }
 
-    /// Returns why a request that has passed all checks is not carried out, if it is not.
-    fn dry_run_of(&mut self, request: &Request, is_preview: bool) -> Option<String> {
-        if let Some(reason) = self.dry_run_of_node() {
+    /// Returns the reason, if any, to treat a valid request as a dry run.
+    fn dry_run_reason(&mut self, request: &Request, is_preview: bool) -> Option<String> {
+        if let Some(reason) = self.node_dry_run_reason() {
             return Some(reason);
         }
         if let Cause::Policy {
@@ -288,25 +294,25 @@ impl Responder {
             return Some(reason.clone());
         }
 
-        let Some(reason) = self.used_up_budget(request.action()) else {
+        let Some(reason) = self.exhausted_budget(request.action()) else {
             return is_preview.then(String::new);
         };
-        if !is_preview && self.ledger.take_budget_alarm() {
-            self.send(&Report::BudgetUsedUp(reason.clone()));
+        if !is_preview && self.ledger.take_budget_alert() {
+            self.send(&Report::BudgetExhausted(reason.clone()));
         }
         Some(reason)
     }
 
-    fn dry_run_of_node(&self) -> Option<String> {
+    fn node_dry_run_reason(&self) -> Option<String> {
         if !self.settings.is_enforced {
-            return Some("`response.mode` of the node is `dry_run`".to_owned());
+            return Some("the node's `response.mode` is `dry_run`".to_owned());
         }
         self.ledger
             .is_suspended()
             .then(|| "response is suspended in the cluster".to_owned())
     }
 
-    fn used_up_budget(&self, action: Action) -> Option<String> {
+    fn exhausted_budget(&self, action: Action) -> Option<String> {
         let ResponderSettings {
             per_hour_max,
             active_max,
@@ -314,18 +320,18 @@ impl Responder {
         } = self.settings;
         if action != Action::Collect && self.ledger.spent_in_last_hour() >= per_hour_max {
             return Some(format!(
-                "the node has used up its budget of {per_hour_max} actions per hour"
+                "the node has exhausted its budget of {per_hour_max} actions per hour"
             ));
         }
-        let is_crowded = action.is_reversible() && self.ledger.active().len() >= active_max;
-        is_crowded
-            .then(|| format!("the node has used up its budget of {active_max} active actions"))
+        let is_at_limit = action.is_reversible() && self.ledger.active().len() >= active_max;
+        is_at_limit
+            .then(|| format!("the node has exhausted its budget of {active_max} active actions"))
     }
 
     fn finish_collections(&mut self) {
         for (collection, entry, reply) in std::mem::take(&mut self.collections) {
             match collection.result() {
-                Some(verdict) => self.report(entry.ending(verdict), reply, None),
+                Some(verdict) => self.report(entry.with_verdict(verdict), reply, None),
                 None => self.collections.push((collection, entry, reply)),
             }
         }
@@ -343,29 +349,29 @@ impl Responder {
             .ledger
             .active()
             .iter()
-            .map(|it| it.entry.record.clone());
+            .map(|action| action.entry.record.clone());
         for record in Vec::from_iter(records) {
             self.undo(record, Verdict::new(Outcome::Undone, reason), None);
         }
     }
 
-    fn undo_for_user(&mut self, request: Record, reply: ReplyNumber) {
+    fn undo_for_user(&mut self, request: Record, reply: ReplyId) {
         self.undo(request, Verdict::new(Outcome::Undone, ""), Some(reply));
     }
 
-    /// Ends the active action with the ID of `request`, which says who has asked for that.
-    fn undo(&mut self, request: Record, verdict: Verdict, reply: Option<ReplyNumber>) {
+    /// Undoes an active action. `request` identifies the action and the requester.
+    fn undo(&mut self, request: Record, verdict: Verdict, reply: Option<ReplyId>) {
         self.isolations.retain(|(id, _)| *id != request.id);
 
         let retry_at = boot_ns() + UNDO_RETRY_NS;
-        let root = self.means.cgroup_root();
+        let root = self.executor.cgroup_root();
         if let Some((receipt, entry)) = self.ledger.undo(request, verdict, root, retry_at) {
             self.report(entry, reply, Some(receipt));
         }
     }
 
     fn status(&self) -> Status {
-        let mut problems = self.means.problems(&self.settings.actions);
+        let mut problems = self.executor.problems(&self.settings.actions);
         problems.extend(self.ledger.problem());
 
         let active = self.ledger.active().iter();
@@ -373,25 +379,26 @@ impl Responder {
             run: self.checks.run,
             is_suspended: self.ledger.is_suspended(),
             dry_run: self
-                .dry_run_of_node()
-                .or_else(|| self.used_up_budget(Action::Kill)),
+                .node_dry_run_reason()
+                .or_else(|| self.exhausted_budget(Action::Kill)),
             problems,
             active: active
-                .map(|it| (it.entry.clone(), it.ends_boot_ns))
+                .map(|action| (action.entry.clone(), action.expires_boot_ns))
                 .collect(),
         }
     }
 
     fn report_status(&mut self) {
         let status = self.status();
-        if status != self.reported {
-            self.reported = status.clone();
+        if status != self.last_status {
+            self.last_status = status.clone();
             self.send(&Report::Status(status));
         }
     }
 
-    /// The status goes first, so that whoever gets the answer already finds the action in the list.
-    fn report(&mut self, entry: Entry, reply: Option<ReplyNumber>, receipt: Option<u64>) {
+    /// Sends the status first, so that the action is already listed when the requester gets the
+    /// reply.
+    fn report(&mut self, entry: ResponseEntry, reply: Option<ReplyId>, receipt: Option<u64>) {
         self.report_status();
         let decision = Decision {
             entry,
@@ -399,19 +406,19 @@ impl Responder {
             is_preview: false,
             receipt,
         };
-        self.send(&Report::Decided(Box::new(decision)));
+        self.send(&Report::Decision(Box::new(decision)));
     }
 
     fn send(&mut self, report: &Report) {
-        self.has_lost_agent = self.has_lost_agent || messages::send(&self.agent, report).is_err();
+        self.is_disconnected = self.is_disconnected || messages::send(&self.agent, report).is_err();
     }
 }
 
-/// Returns the capabilities for the permitted actions. The BPF programs are loaded by now.
+/// Returns the capabilities that the allowed actions need once the BPF programs are loaded.
 fn needed_capabilities(settings: &ResponderSettings) -> io::Result<CapabilitySet> {
     let has_cap_bpf = capabilities(None)?.permitted.contains(CapabilitySet::BPF);
 
-    let mut needed = READING | CapabilitySet::DAC_OVERRIDE | CapabilitySet::BPF;
+    let mut needed = READ_CAPABILITIES | CapabilitySet::DAC_OVERRIDE | CapabilitySet::BPF;
     needed.set(CapabilitySet::SYS_ADMIN, !has_cap_bpf);
     needed.set(
         CapabilitySet::KILL,

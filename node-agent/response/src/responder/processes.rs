@@ -1,7 +1,8 @@
-//! Finds and signals processes, without ever hitting another one with the same PID.
+//! Finds and signals processes without racing against PID reuse.
 //!
-//! A process is opened first and identified afterwards, by its start time in nanoseconds. `/proc` has that
-//! time only in ticks of 10 ms, within which a PID can be reused. So the time comes from a BPF iterator.
+//! We open a pidfd first, then verify the process's start time in nanoseconds. The start time comes
+//! from a BPF iterator, because `/proc` only reports it in 10ms ticks and a PID can be reused
+//! within one tick.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +14,7 @@ use procfs::process::{Process, StatFlags};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tiercel_agent_capture::ProcessIter;
-use tiercel_agent_enrich::{cgroup_of, ip_sockets};
+use tiercel_agent_enrich::{ip_sockets, select_cgroup};
 use tiercel_agent_host::host_files::host_proc;
 use tiercel_detection::event::cgroup::container_id_in_path;
 use tiercel_detection::event::{NANOSECONDS_PER_TICK, ProcessKey};
@@ -22,24 +23,24 @@ use tiercel_ebpf::abi::RunningProcess;
 use super::protection::{is_runtime, is_sshd};
 use crate::messages::{Identity, Instance};
 
-/// Limit for the processes that are open at a time, well below the usual limit for descriptors.
+/// The maximum number of open pidfds. Well below the typical file descriptor limit.
 const OPEN_MAX: usize = 256;
 
-/// Limit for the rounds of one kill. Each round takes a generation, or [`OPEN_MAX`] processes of it.
+/// The maximum number of rounds per kill. Each round handles up to [`OPEN_MAX`] processes and
+/// queues their children.
 const ROUNDS_MAX: usize = 256;
 
-/// The agent starts a supervisor, that starts workers, and these start `getent`.
+/// The agent spawns the supervisor, which spawns workers, which spawn `getent`.
 const HELPER_DEPTH_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct Processes(pub(super) ProcessIter);
 
-/// The result of a kill.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Killed {
+pub(super) struct KillResult {
     pub(super) killed: usize,
     pub(super) spared: usize,
-    /// Whether processes were left, because they multiply too fast.
+    /// Whether some processes survived because they forked too quickly.
     pub(super) truncated: bool,
 }
 
@@ -48,48 +49,52 @@ impl Processes {
         self.0.processes().map_err(io::Error::other)
     }
 
-    /// Returns those of the instances that run now. Kernel threads never do.
+    /// Returns the instances that are still running. Never includes kernel threads.
     pub(super) fn alive(&mut self, instances: &[Instance]) -> io::Result<Vec<Instance>> {
         let mut running = self.running()?;
         running.sort_unstable_by_key(|process| process.pid);
 
         let is_alive = |instance: &&Instance| {
             let found = running.binary_search_by_key(&instance.pid, |process| process.pid);
-            found.is_ok_and(|index| has_start(instance, running[index].started_boot_ns))
+            found.is_ok_and(|index| matches_start_time(instance, running[index].started_boot_ns))
         };
         Ok(instances.iter().filter(is_alive).copied().collect())
     }
 
-    /// Kills processes with all their descendants, but neither those that `is_spared` names nor theirs.
+    /// Kills processes and all their descendants, skipping any subtree whose root matches
+    /// `is_spared`.
     ///
-    /// Each process is stopped before its children are listed, so that it cannot fork a further one.
+    /// Each process is stopped before its children are listed, so that it can't fork again.
     pub(super) fn kill(
         &mut self,
         roots: Vec<Instance>,
         is_spared: impl Fn(u32) -> bool,
-    ) -> io::Result<Killed> {
-        let mut result = Killed::default();
+    ) -> io::Result<KillResult> {
+        let mut result = KillResult::default();
         let mut seen = BTreeSet::from_iter(roots.iter().map(|root| root.pid));
-        let mut waiting = roots;
+        let mut pending = roots;
 
         for _ in 0..ROUNDS_MAX {
-            if waiting.is_empty() {
+            if pending.is_empty() {
                 break;
             }
-            let batch = Vec::from_iter(waiting.drain(..waiting.len().min(OPEN_MAX)));
-            let mut opened = self.open(&batch)?;
-            result.spared += opened.extract_if(.., |(pid, _)| is_spared(*pid)).count();
+            let batch = Vec::from_iter(pending.drain(..pending.len().min(OPEN_MAX)));
+            let mut pidfds = self.open(&batch)?;
+            result.spared += pidfds.extract_if(.., |(pid, _)| is_spared(*pid)).count();
 
-            // Whatever fails from here on, no process is left stopped.
-            let stopped = signal_all(&opened, Signal::STOP);
+            // Defer errors until after the kill, so that no process is left stopped.
+            let stop_result = signal_all(&pidfds, Signal::STOP);
             let running = self.running();
-            result.killed += signal_all(&opened, Signal::KILL)?;
-            stopped?;
+            result.killed += signal_all(&pidfds, Signal::KILL)?;
+            stop_result?;
 
-            let is_parent = |pid| opened.iter().any(|(opened, _)| *opened == pid);
-            for child in running?.into_iter().filter(|it| is_parent(it.parent_pid)) {
+            let is_parent = |pid| pidfds.iter().any(|(candidate, _)| *candidate == pid);
+            for child in running?
+                .into_iter()
+                .filter(|process| is_parent(process.parent_pid))
+            {
                 if seen.insert(child.pid) {
-                    waiting.push(Instance {
+                    pending.push(Instance {
                         pid: child.pid,
                         started_boot_ns: child.started_boot_ns,
                     });
@@ -97,110 +102,110 @@ impl Processes {
             }
         }
 
-        result.truncated = !waiting.is_empty();
+        result.truncated = !pending.is_empty();
         Ok(result)
     }
 
-    /// Returns the PID and a descriptor of each instance that still runs.
+    /// Returns the PID and a pidfd for each instance that is still running.
     fn open(&mut self, instances: &[Instance]) -> io::Result<Vec<(u32, OwnedFd)>> {
-        let mut opened = Vec::new();
+        let mut pidfds = Vec::new();
         for instance in instances {
             let pid = i32::try_from(instance.pid).ok().and_then(Pid::from_raw);
             match pid.map(|pid| pidfd_open(pid, PidfdFlags::empty())) {
-                Some(Ok(descriptor)) => opened.push((instance.pid, descriptor)),
-                // The PID is free, or by now that of a thread.
+                Some(Ok(pidfd)) => pidfds.push((instance.pid, pidfd)),
+                // The PID is unused or now belongs to a thread.
                 None | Some(Err(Errno::SRCH | Errno::NOENT | Errno::INVAL)) => {}
                 Some(Err(error)) => return Err(error.into()),
             }
         }
 
-        // An instance that has its PID now also had it when the descriptor was opened.
+        // If an instance still owns its PID, it also owned it when we opened the pidfd.
         let alive = self.alive(instances)?;
-        opened.retain(|(pid, _)| alive.iter().any(|instance| instance.pid == *pid));
-        Ok(opened)
+        pidfds.retain(|(pid, _)| alive.iter().any(|instance| instance.pid == *pid));
+        Ok(pidfds)
     }
 }
 
 /// Returns whether an instance has this start time, either exactly or rounded down to a clock tick.
-/// For a process that is older than the agent, the agent has only the rounded time from `/proc`.
-fn has_start(instance: &Instance, started_boot_ns: u64) -> bool {
-    let in_ticks = started_boot_ns - started_boot_ns % NANOSECONDS_PER_TICK;
-    [started_boot_ns, in_ticks].contains(&instance.started_boot_ns)
+/// For processes that predate the agent, we only have the rounded time from `/proc`.
+fn matches_start_time(instance: &Instance, started_boot_ns: u64) -> bool {
+    let rounded_ns = started_boot_ns - started_boot_ns % NANOSECONDS_PER_TICK;
+    [started_boot_ns, rounded_ns].contains(&instance.started_boot_ns)
 }
 
-/// Signals all processes, even if one fails. Returns how many got the signal.
-fn signal_all(opened: &[(u32, OwnedFd)], signal: Signal) -> io::Result<usize> {
-    let mut signalled = 0;
+/// Signals every process, continuing past errors. Returns the number signaled.
+fn signal_all(pidfds: &[(u32, OwnedFd)], signal: Signal) -> io::Result<usize> {
+    let mut signaled = 0;
     let mut failure = None;
-    for (_, descriptor) in opened {
-        match pidfd_send_signal(descriptor, signal) {
-            Ok(()) => signalled += 1,
+    for (_, pidfd) in pidfds {
+        match pidfd_send_signal(pidfd, signal) {
+            Ok(()) => signaled += 1,
             Err(Errno::SRCH) => {}
             Err(error) => failure = Some(error),
         }
     }
-    failure.map_or(Ok(signalled), |error| Err(error.into()))
+    failure.map_or(Ok(signaled), |error| Err(error.into()))
 }
 
-/// Returns what a process is now, and what its parent is.
+/// Returns the current identities of a process and its parent.
 ///
-/// Reading `/proc/PID/stat` blocks while the process is in an exec, which a user's file system can
-/// hold up for ever. So that file is read only for a child of a runtime and for root's sshd.
+/// Reading `/proc/PID/stat` blocks during an exec, which a user-controlled filesystem can stall
+/// forever. We therefore only read it for a runtime's children and for sshd running as root.
 pub(super) fn identify(pid: u32) -> Option<(Identity, Option<Identity>)> {
     let mut identity = read_identity(pid)?;
-    let parent_pid = parent_of(pid)?;
+    let parent_pid = read_parent_pid(pid)?;
 
     let agent = std::os::unix::process::parent_id();
-    let ancestors = std::iter::successors(Some(parent_pid), |pid| parent_of(*pid));
-    identity.is_below_agent = ancestors.take(HELPER_DEPTH_MAX).any(|pid| pid == agent);
+    let ancestors = std::iter::successors(Some(parent_pid), |pid| read_parent_pid(*pid));
+    identity.is_agent_descendant = ancestors.take(HELPER_DEPTH_MAX).any(|pid| pid == agent);
 
-    // A look into the agent would be reported as an attack on it.
+    // Inspecting the agent would be reported as tampering.
     let parent = Some(parent_pid)
         .filter(|pid| *pid != agent)
         .and_then(read_identity);
     if parent.as_ref().is_some_and(is_runtime) {
-        let stat = Process::new_with_root(directory_of(pid)).and_then(|process| process.stat());
+        let stat = Process::new_with_root(proc_directory(pid)).and_then(|process| process.stat());
         identity.is_fork = stat.is_ok_and(|stat| stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0);
     }
     if is_sshd(&identity) {
-        // The name of a connected socket contains `->`, and that of a listening socket does not.
+        // Only connected sockets have `->` in their names.
         let sockets = ip_sockets(ProcessKey {
             pid,
             started_boot_ns: 0,
         });
         identity.serves_connection =
-            !sockets.is_empty() && sockets.iter().all(|it| it.contains("->"));
+            !sockets.is_empty() && sockets.iter().all(|name| name.contains("->"));
     }
     Some((identity, parent))
 }
 
-fn directory_of(pid: u32) -> PathBuf {
+fn proc_directory(pid: u32) -> PathBuf {
     host_proc().join(pid.to_string())
 }
 
-/// Returns one of the numbers in a line of the file `status`.
+/// Parses a numeric field from `/proc/PID/status`.
 fn status_number(pid: u32, key: &str, position: usize) -> Option<u32> {
-    let status = fs::read(directory_of(pid).join("status")).ok()?;
+    let status = fs::read(proc_directory(pid).join("status")).ok()?;
     let status = String::from_utf8_lossy(&status);
     let numbers = status.lines().find_map(|line| line.strip_prefix(key))?;
     numbers.split_whitespace().nth(position)?.parse().ok()
 }
 
-fn parent_of(pid: u32) -> Option<u32> {
+fn read_parent_pid(pid: u32) -> Option<u32> {
     status_number(pid, "PPid:", 0)
 }
 
 fn read_identity(pid: u32) -> Option<Identity> {
-    let directory = directory_of(pid);
+    let directory = proc_directory(pid);
     let effective_user = status_number(pid, "Uid:", 1)?;
 
-    // An upgrade replaces the program of a service that keeps running.
+    // An upgrade can replace the executable of a running service.
     let exe = fs::read_link(directory.join("exe")).unwrap_or_default();
     let exe = exe.to_string_lossy();
     let exe_path = exe.strip_suffix(" (deleted)").unwrap_or(&exe).to_owned();
 
-    let cgroup = cgroup_of(&fs::read_to_string(directory.join("cgroup")).unwrap_or_default());
-    let shares = |namespace| {
+    let cgroup = select_cgroup(&fs::read_to_string(directory.join("cgroup")).unwrap_or_default());
+    let shares_namespace = |namespace| {
         let own = fs::read_link(Path::new("/proc/self").join(namespace)).ok();
         fs::read_link(directory.join(namespace)).ok() == own
     };
@@ -208,9 +213,9 @@ fn read_identity(pid: u32) -> Option<Identity> {
     Some(Identity {
         pid,
         exe_path,
-        is_of_host: container_id_in_path(&cgroup).is_none()
-            && shares("ns/pid")
-            && shares("ns/user"),
+        is_on_host: container_id_in_path(&cgroup).is_none()
+            && shares_namespace("ns/pid")
+            && shares_namespace("ns/user"),
         is_root: effective_user == 0,
         cgroup: cgroup.to_string(),
         ..Identity::default()
@@ -223,9 +228,9 @@ mod tests {
 
     use super::*;
 
-    /// Starts a process that waits for a minute, with this PID unless it is 0.
+    /// Starts a process that sleeps for a minute. If `pid` is nonzero, the process gets that PID.
     fn start(pid: i32) -> Option<nix::unistd::Pid> {
-        // These are the members of `struct clone_args` up to `set_tid_size`.
+        // The fields of `struct clone_args`, up to `set_tid_size`.
         let mut arguments = [0_u64; 10];
         arguments[4] = libc::SIGCHLD.unsigned_abs().into();
         if pid != 0 {
@@ -233,7 +238,8 @@ mod tests {
             arguments[9] = 1;
         }
 
-        // SAFETY: the arguments are complete, and the child calls only async-signal-safe functions.
+        // SAFETY: The arguments are fully initialized, and the child only calls async-signal-safe
+        // functions.
         let child = unsafe {
             let child = libc::syscall(
                 libc::SYS_clone3,
@@ -260,8 +266,8 @@ mod tests {
     }
 
     #[test]
-    fn process_that_reuses_a_pid_gets_no_signal() {
-        let Ok(iterator) = ProcessIter::load_alone() else {
+    fn does_not_signal_a_reused_pid() {
+        let Ok(iterator) = ProcessIter::load_standalone() else {
             return tiercel_skip::skip("needs root and BTF");
         };
         let mut processes = Processes(iterator);
@@ -274,8 +280,9 @@ mod tests {
             nix::sys::signal::kill(pid, nix::sys::signal::SIGKILL).unwrap();
             waitpid(pid, None).unwrap();
 
-            // The kernel hands out PIDs in a circle, so it gives this one to nobody else meanwhile.
-            start(pid.as_raw()).expect("choosing a PID needs CAP_SYS_ADMIN");
+            // The kernel allocates PIDs cyclically, so no other process takes this one in the
+            // meantime.
+            start(pid.as_raw()).expect("choosing a PID requires CAP_SYS_ADMIN");
             let new = instance(&mut processes, pid);
             reuses += 1;
             within_one_tick += u32::from(
@@ -285,10 +292,10 @@ mod tests {
 
             assert_eq!(
                 processes.kill(vec![old], |_| false).unwrap(),
-                Killed::default()
+                KillResult::default()
             );
-            let unchanged = waitpid(pid, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED));
-            assert_eq!(unchanged, Ok(WaitStatus::StillAlive));
+            let status = waitpid(pid, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED));
+            assert_eq!(status, Ok(WaitStatus::StillAlive));
 
             assert_eq!(processes.kill(vec![new], |_| false).unwrap().killed, 1);
             assert!(matches!(waitpid(pid, None), Ok(WaitStatus::Signaled(..))));

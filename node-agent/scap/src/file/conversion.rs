@@ -1,54 +1,54 @@
-//! Rules that convert older forms of an event to the current one.
+//! Rules for converting legacy events to the current format.
 
-/// What to do with an event of an older form.
+/// How to handle a legacy event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConversionRule {
-    /// Keep the parameters of this enter event for its exit event, and do not return the event.
+    /// Save this enter event's parameters for its exit event, and skip the event.
     Store,
     /// Return the event unchanged.
     Pass,
-    /// Keep the parameters of this enter event for its exit event, and return the event as well.
+    /// Save this enter event's parameters for its exit event, and also return the event.
     StoreAndPass,
     /// Append the parameters that the steps describe.
     Extend,
-    /// Replace the event by one with this code, whose parameters the steps describe.
+    /// Change the event to this code, and rebuild its parameters from the steps.
     Become(u16),
 }
 
-/// Where one parameter of the converted event comes from.
+/// The source of one parameter in a converted event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Parameter of the event itself.
+    /// One of the event's own parameters.
     Own(u8),
-    /// Parameter of the enter event, or zero if there is none.
-    Entry(u8),
-    /// Parameter of the enter event, or empty if there is none.
-    EntryOrEmpty(u8),
+    /// A parameter from the enter event, or zero if that event is missing.
+    Enter(u8),
+    /// A parameter from the enter event, or empty if that event is missing.
+    EnterOrEmpty(u8),
     Empty,
-    /// The value zero.
+    /// A zero value.
     Default,
-    /// JSON description of a container, built from the parameters of the older event.
+    /// A container's JSON description, built from the legacy event's parameters.
     ContainerJson,
 }
 
-/// Conversion of events with this code and number of parameters.
+/// The conversion for events with a given code and parameter count.
 #[derive(Debug)]
 pub(super) struct Conversion {
     pub(super) code: u16,
-    pub(super) parameters: u8,
+    pub(super) parameter_count: u8,
     pub(super) rule: ConversionRule,
     pub(super) steps: &'static [Step],
 }
 
 pub(super) const fn conversion(
     code: u16,
-    parameters: u8,
+    parameter_count: u8,
     rule: ConversionRule,
     steps: &'static [Step],
 ) -> Conversion {
     Conversion {
         code,
-        parameters,
+        parameter_count,
         rule,
         steps,
     }

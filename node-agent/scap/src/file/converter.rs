@@ -1,5 +1,5 @@
-//! Converts events of older `.scap` files to their current form: an enter and an exit event become
-//! one event, and parameters that were added later get a default.
+//! Converts events from older `.scap` files to the current format by merging enter and exit events
+//! and filling in defaults for newer parameters.
 
 use rustc_hash::FxHashMap;
 use serde_json::json;
@@ -8,65 +8,64 @@ use super::conversion::{ConversionRule, Step};
 use super::tables::{self, EventRow};
 use super::{CapturedEvent, Values};
 
-/// The limit for stored enter events that wait for their exit event. Each thread has at most one.
-const ENTRIES_MAX: usize = 65_536;
+/// The maximum number of enter events waiting for their exit events. Each thread has at most one.
+const ENTER_EVENTS_MAX: usize = 65_536;
 
-/// Limit of conversions of one event; the longest chain in the table has three.
+/// The maximum number of conversions per event. Must cover the longest chain in the table.
 const CONVERSIONS_MAX: usize = 16;
 
-/// The bytes of the value zero, which is the default of numeric parameters.
+/// Backing bytes for numeric parameters that default to zero.
 static ZEROS: [u8; 16] = [0; 16];
 
-/// Keeps enter events until their exit events.
+/// Holds each enter event until its exit event arrives.
 #[derive(Debug, Default)]
 pub(super) struct Converter {
-    entries: FxHashMap<i64, Entry>,
-    /// Memory of the enter event that was removed last, for reuse.
+    enter_events: FxHashMap<i64, EnterEvent>,
+    /// The most recently removed enter event's buffer, kept for reuse.
     spare: Values,
 }
 
-/// An enter event.
 #[derive(Debug)]
-struct Entry {
+struct EnterEvent {
     exit_code: u16,
     values: Values,
 }
 
 impl Converter {
-    /// Converts an event of an older file to its current form. Returns false if the event must be
-    /// skipped, because it is obsolete or only part of another event.
+    /// Converts a legacy event to the current format. Returns `false` if the event should be
+    /// skipped because it's obsolete or will be merged into another event.
     ///
-    /// Older files split a system call into an enter event and an exit event. Today the exit event
-    /// has all parameters. `tables` describes each type of event (a row) and its conversions.
+    /// Older files split each syscall into an enter event and an exit event. In the current format,
+    /// the exit event carries all the parameters. `tables` describes each event type and its
+    /// conversions.
     pub(super) fn convert(&mut self, event: &mut CapturedEvent) -> bool {
-        // Each round applies one conversion, because an old event may need several.
+        // A legacy event may need a chain of conversions.
         for _ in 0..CONVERSIONS_MAX {
             let Some(row) = tables::event(event.code).filter(|row| !row.is_unused()) else {
                 return false;
             };
 
-            // Enter events have even codes. A type that needs no conversion is returned unchanged,
-            // unless it is an obsolete enter event.
+            // Enter events have even codes. Types that need no conversion pass through, except for
+            // obsolete enter events.
             let is_enter = event.code.is_multiple_of(2);
-            let may_need_conversion = row.is_managed();
+            let may_need_conversion = row.is_converter_managed();
             if !may_need_conversion {
-                return !(is_enter && row.is_old());
+                return !(is_enter && row.is_legacy());
             }
 
             let count = event.values.len();
-            let is_current = !is_enter && !row.is_old() && count >= row.parameters.len();
+            let is_current = !is_enter && !row.is_legacy() && count >= row.parameters.len();
             if is_current {
                 return true;
             }
             let Some(conversion) = tables::conversion(event.code, count) else {
-                // An enter event with an unknown form is useless; an exit event may still have
-                // useful parameters.
+                // An enter event with an unknown layout is useless, but an exit event may still
+                // have useful parameters.
                 return !is_enter;
             };
 
             match conversion.rule {
-                // The parameters of this enter event are kept for its exit event. `event` gets
-                // spare memory in exchange, which saves an allocation.
+                // Swap in the spare buffer to avoid an allocation.
                 ConversionRule::Store => {
                     let values =
                         std::mem::replace(&mut event.values, std::mem::take(&mut self.spare));
@@ -79,8 +78,7 @@ impl Converter {
                     return true;
                 }
                 ConversionRule::Extend => self.append(event, row, count, conversion.steps),
-                // The event gets another type. The new parameters are appended first, because they
-                // are built from the old ones.
+                // Append the new parameters before removing the old ones that they're built from.
                 ConversionRule::Become(code) => {
                     let Some(row) = tables::event(code) else {
                         return false;
@@ -95,34 +93,34 @@ impl Converter {
     }
 
     fn store(&mut self, event: &CapturedEvent, values: Values) {
-        if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&event.tid) {
-            self.entries.clear();
+        if self.enter_events.len() >= ENTER_EVENTS_MAX
+            && !self.enter_events.contains_key(&event.tid)
+        {
+            self.enter_events.clear();
         }
-        let entry = Entry {
+        let enter = EnterEvent {
             exit_code: event.code + 1,
             values,
         };
-        if let Some(replaced) = self.entries.insert(event.tid, entry) {
+        if let Some(replaced) = self.enter_events.insert(event.tid, enter) {
             self.spare = replaced.values;
         }
     }
 
-    /// Appends one parameter for each step. `first` is the position in `row` of the first parameter
-    /// that is appended. A step copies a parameter of the event itself (`Own`) or of its stored
-    /// enter event (`Entry`), or supplies a value.
+    /// Appends one parameter per step. `first` is the index in `row` of the first new parameter.
     fn append(&mut self, event: &mut CapturedEvent, row: &EventRow, first: usize, steps: &[Step]) {
-        let uses_entry = steps
+        let uses_enter = steps
             .iter()
-            .any(|step| matches!(step, Step::Entry(_) | Step::EntryOrEmpty(_)));
-        let entry = if uses_entry {
-            self.take_entry(event)
+            .any(|step| matches!(step, Step::Enter(_) | Step::EnterOrEmpty(_)));
+        let enter = if uses_enter {
+            self.take_enter_event(event)
         } else {
             None
         };
 
-        // Without a stored enter event, `entry_value` is `None`, and the step supplies a default.
-        let entry_value =
-            |index: u8| entry.map(|entry| entry.get(index.into()).unwrap_or_default());
+        // If no enter event was stored, this returns `None` and the step falls back to its default.
+        let enter_value =
+            |index: u8| enter.map(|values| values.get(index.into()).unwrap_or_default());
 
         let values = &mut event.values;
         let original_count = values.len();
@@ -133,33 +131,32 @@ impl Converter {
                     values.repeat(index.into())
                 }
                 Step::Own(_) | Step::Empty => values.push(&[]),
-                Step::Entry(index) => values.push(entry_value(index).unwrap_or_else(zero)),
-                Step::EntryOrEmpty(index) => values.push(entry_value(index).unwrap_or_default()),
+                Step::Enter(index) => values.push(enter_value(index).unwrap_or_else(zero)),
+                Step::EnterOrEmpty(index) => values.push(enter_value(index).unwrap_or_default()),
                 Step::Default => values.push(zero()),
                 Step::ContainerJson => values.push(&container_json(values)),
             }
         }
     }
 
-    /// Removes the enter event of an exit event, so that a later exit event does not use its
+    /// Removes and returns the matching enter event, so that a later exit event can't reuse its
     /// parameters.
-    fn take_entry(&mut self, event: &CapturedEvent) -> Option<&Values> {
-        self.entries
+    fn take_enter_event(&mut self, event: &CapturedEvent) -> Option<&Values> {
+        self.enter_events
             .get(&event.tid)
-            .filter(|entry| entry.exit_code == event.code)?;
-        self.spare = self.entries.remove(&event.tid)?.values;
+            .filter(|enter| enter.exit_code == event.code)?;
+        self.spare = self.enter_events.remove(&event.tid)?.values;
         Some(&self.spare)
     }
 }
 
-/// Returns the value zero in the size of the parameter at this position.
+/// Returns a zero value with the width of the parameter at `position`.
 fn zero_value(row: &EventRow, position: usize) -> &'static [u8] {
     let parameter = row.parameters.get(position);
     &ZEROS[..parameter.map_or(0, |parameter| parameter.kind.width())]
 }
 
-/// Builds the JSON description of a container from an older event, whose parameters are the ID, the
-/// type, the name and the image.
+/// Builds a container's JSON description from a legacy event's ID, type, name and image parameters.
 fn container_json(values: &Values) -> Vec<u8> {
     let text = |index: usize| {
         let bytes = values

@@ -1,10 +1,10 @@
-//! Reads the content of a block with bounds checks.
+//! Bounds-checked reads from a block.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::ScapError;
 
-/// A position in a block that knows its offset in the file.
+/// A read position within a block. Tracks the file offset for error messages.
 #[derive(Debug, Clone)]
 pub(super) struct Cursor<'a> {
     rest: &'a [u8],
@@ -21,15 +21,15 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the number of remaining bytes.
-    pub(super) fn left(&self) -> usize {
+    pub(super) fn remaining(&self) -> usize {
         self.rest.len()
     }
 
     /// Returns an error for the current offset.
-    pub(super) fn malformed(&self, what: &'static str) -> ScapError {
+    pub(super) fn malformed(&self, reason: &'static str) -> ScapError {
         ScapError::Malformed {
             offset: self.offset,
-            what,
+            reason,
         }
     }
 
@@ -37,7 +37,7 @@ impl<'a> Cursor<'a> {
     #[inline]
     pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], ScapError> {
         let Some((taken, rest)) = self.rest.split_at_checked(count) else {
-            return Err(self.malformed("a length exceeds the block"));
+            return Err(self.malformed("length exceeds the block size"));
         };
         self.rest = rest;
         self.offset += count as u64;
@@ -45,7 +45,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns a cursor for the next `count` bytes.
-    pub(super) fn part(&mut self, count: usize) -> Result<Self, ScapError> {
+    pub(super) fn subcursor(&mut self, count: usize) -> Result<Self, ScapError> {
         let offset = self.offset;
         Ok(Self {
             rest: self.take(count)?,
@@ -84,14 +84,14 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads bytes with a 16-bit length prefix.
-    pub(super) fn counted(&mut self) -> Result<&'a [u8], ScapError> {
+    pub(super) fn read_length_prefixed(&mut self) -> Result<&'a [u8], ScapError> {
         let length = self.u16()?;
         self.take(usize::from(length))
     }
 
-    /// Reads text with a 16-bit length prefix.
-    pub(super) fn text(&mut self) -> Result<String, ScapError> {
-        self.counted()
+    /// Reads a string with a 16-bit length prefix.
+    pub(super) fn string(&mut self) -> Result<String, ScapError> {
+        self.read_length_prefixed()
             .map(|bytes| String::from_utf8_lossy(bytes).into_owned())
     }
 

@@ -1,10 +1,10 @@
-//! File descriptor lists of a `.scap` file.
+//! File descriptor lists in `.scap` files.
 
 use std::net::IpAddr;
 
 use super::ScapError;
 use super::cursor::Cursor;
-use super::host::{ENTRY_BYTES_MIN, sized_entry};
+use super::host::{ENTRY_BYTES_MIN, read_prefixed_entry};
 
 /// Transport protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum L4 {
 pub enum DescriptorTarget {
     /// A connected IP socket.
     Connection {
-        /// The endpoint that the file calls source.
+        /// The endpoint recorded as the source.
         source: (IpAddr, u16),
         /// The other endpoint.
         destination: (IpAddr, u16),
@@ -65,55 +65,54 @@ pub struct DescriptorEntry {
     pub fd: i64,
     /// Inode number.
     pub inode: u64,
-    /// Falco's number for the type of the file descriptor.
+    /// Falco's file descriptor type code.
     pub kind: u8,
-    /// The object that it refers to.
+    /// The object that the descriptor refers to.
     pub target: DescriptorTarget,
 }
 
-/// Reads a file descriptor list: the ID of the thread and its file descriptors. `sized` says
-/// whether each entry starts with its length, as in newer files.
-pub(super) fn descriptors(
+/// Reads a thread's ID and file descriptors. In newer files, entries are length-prefixed.
+pub(super) fn read_descriptors(
     mut cursor: Cursor<'_>,
-    sized: bool,
+    length_prefixed: bool,
 ) -> Result<(i64, Vec<DescriptorEntry>), ScapError> {
     let tid = cursor.i64()?;
-    let mut found = Vec::new();
-    while cursor.left() >= ENTRY_BYTES_MIN {
-        if sized {
-            let mut entry = sized_entry(&mut cursor)?;
-            found.push(descriptor(&mut entry, true)?);
+    let mut entries = Vec::new();
+    while cursor.remaining() >= ENTRY_BYTES_MIN {
+        if length_prefixed {
+            let mut entry = read_prefixed_entry(&mut cursor)?;
+            entries.push(read_descriptor(&mut entry, true)?);
         } else {
-            found.push(descriptor(&mut cursor, false)?);
+            entries.push(read_descriptor(&mut cursor, false)?);
         }
     }
-    Ok((tid, found))
+    Ok((tid, entries))
 }
 
-/// Reads one file descriptor of a process. `sized` says whether the entry has a length, as in newer
-/// files.
-fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, ScapError> {
+fn read_descriptor(
+    entry: &mut Cursor<'_>,
+    length_prefixed: bool,
+) -> Result<DescriptorEntry, ScapError> {
     let fd = entry.i64()?;
     let inode = entry.u64()?;
     let kind = entry.u8()?;
 
-    // The numbers are those of `scap_fd_type` in Falco's libraries. `counted` reads bytes with a
-    // length prefix.
+    // These values come from `scap_fd_type` in Falco's libraries.
     let target = match kind {
-        3 => connection(entry, Cursor::ipv4)?,
-        4 => connection(entry, Cursor::ipv6)?,
-        5 => server(entry, Cursor::ipv4)?,
-        6 => server(entry, Cursor::ipv6)?,
+        3 => read_connection(entry, Cursor::ipv4)?,
+        4 => read_connection(entry, Cursor::ipv6)?,
+        5 => read_server(entry, Cursor::ipv4)?,
+        6 => read_server(entry, Cursor::ipv6)?,
         8 => DescriptorTarget::Unix {
             source: entry.u64()?,
             destination: entry.u64()?,
-            path: entry.counted()?.to_vec(),
+            path: entry.read_length_prefixed()?.to_vec(),
         },
-        // A file with its open flags. Only newer entries also have its device.
+        // A file with its open flags. Only newer entries include the device.
         16 => DescriptorTarget::File {
             flags: entry.u32()?,
-            name: entry.counted()?.to_vec(),
-            device: if sized && entry.left() >= 4 {
+            name: entry.read_length_prefixed()?.to_vec(),
+            device: if length_prefixed && entry.remaining() >= 4 {
                 entry.u32()?
             } else {
                 0
@@ -121,11 +120,11 @@ fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, Sc
         },
         // All other known types store only a name.
         1 | 2 | 7 | 9..=15 | 17..=21 => DescriptorTarget::Named {
-            name: entry.counted()?.to_vec(),
+            name: entry.read_length_prefixed()?.to_vec(),
         },
-        // A type that was added later. The entry can be skipped because it has a length.
-        _ if sized => DescriptorTarget::Named { name: Vec::new() },
-        _ => return Err(entry.malformed("unknown type of a file descriptor")),
+        // A newer, unknown type. The length prefix lets us skip it.
+        _ if length_prefixed => DescriptorTarget::Named { name: Vec::new() },
+        _ => return Err(entry.malformed("unknown file descriptor type")),
     };
     Ok(DescriptorEntry {
         fd,
@@ -135,11 +134,11 @@ fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, Sc
     })
 }
 
-type Address<'a> = fn(&mut Cursor<'a>) -> Result<IpAddr, ScapError>;
+type AddressReader<'a> = fn(&mut Cursor<'a>) -> Result<IpAddr, ScapError>;
 
-fn connection<'a>(
+fn read_connection<'a>(
     entry: &mut Cursor<'a>,
-    address: Address<'a>,
+    address: AddressReader<'a>,
 ) -> Result<DescriptorTarget, ScapError> {
     let source = address(entry)?;
     let destination = address(entry)?;
@@ -148,18 +147,21 @@ fn connection<'a>(
     Ok(DescriptorTarget::Connection {
         source: (source, source_port),
         destination: (destination, destination_port),
-        l4: l4(entry)?,
+        l4: read_l4(entry)?,
     })
 }
 
-fn server<'a>(entry: &mut Cursor<'a>, address: Address<'a>) -> Result<DescriptorTarget, ScapError> {
+fn read_server<'a>(
+    entry: &mut Cursor<'a>,
+    address: AddressReader<'a>,
+) -> Result<DescriptorTarget, ScapError> {
     Ok(DescriptorTarget::Server {
         address: (address(entry)?, entry.u16()?),
-        l4: l4(entry)?,
+        l4: read_l4(entry)?,
     })
 }
 
-fn l4(entry: &mut Cursor<'_>) -> Result<L4, ScapError> {
+fn read_l4(entry: &mut Cursor<'_>) -> Result<L4, ScapError> {
     Ok(match entry.u8()? {
         2 => L4::Tcp,
         3 => L4::Udp,

@@ -1,4 +1,4 @@
-//! Errors of `.scap` files.
+//! Errors from reading `.scap` files.
 
 use std::path::PathBuf;
 
@@ -12,8 +12,8 @@ pub enum ScapError {
         #[source]
         source: std::io::Error,
     },
-    /// The file is truncated, or its compression is corrupt.
-    #[error("failed to read capture file at offset {offset} of the uncompressed content")]
+    /// The file is truncated, or its compressed data is corrupt.
+    #[error("failed to read capture file at offset {offset} (uncompressed)")]
     Read {
         /// Offset in the uncompressed file.
         offset: u64,
@@ -21,10 +21,10 @@ pub enum ScapError {
         source: std::io::Error,
     },
     /// The content does not conform to the format.
-    #[error("failed to read capture file at offset {offset}: {what}")]
+    #[error("failed to read capture file at offset {offset}: {reason}")]
     Malformed {
         /// Offset in the uncompressed file.
         offset: u64,
-        what: &'static str,
+        reason: &'static str,
     },
 }

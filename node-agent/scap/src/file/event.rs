@@ -1,4 +1,4 @@
-//! Event blocks of a `.scap` file.
+//! Event blocks in `.scap` files.
 
 use std::sync::Arc;
 
@@ -6,42 +6,40 @@ use super::block::Block;
 use super::cursor::Cursor;
 use super::{Metadata, ScapError, Values, tables};
 
-/// The event types whose stored length is [`EXCESS`] bytes too large, because of a bug in the
-/// capture tools that wrote them.
+/// Event types whose stored length is [`EXCESS_BYTES`] too large, due to a bug in the tools that
+/// wrote them.
 const CODES_WITH_WRONG_LENGTH: [u16; 3] = [280, 284, 286];
-const EXCESS: usize = 3;
+const EXCESS_BYTES: usize = 3;
 
-/// Flag of an event that only updates state.
+/// The flag for an event that only updates state.
 const STATE_ONLY: u32 = 1;
 
-/// Size of the event header, without and with the number of parameters.
+/// The event header size, without and with the parameter count.
 const HEADER_BYTES: [usize; 2] = [22, 26];
 
-/// An event of a `.scap` file, converted to its current form.
+/// An event from a `.scap` file, converted to the current format.
 #[derive(Debug, Clone, Default)]
 pub struct CapturedEvent {
     /// Nanoseconds since the Unix epoch; 0 or all ones if unset.
     pub time_ns: u64,
-    /// ID of the thread.
+    /// Thread ID.
     pub tid: i64,
     /// CPU number.
     pub cpu: u16,
-    /// Index in [`tables::event`].
+    /// The event type code. See [`tables::event`].
     pub code: u16,
-    /// The event only updates state; the filter of the program that wrote the file has excluded it.
+    /// Whether the capture tool's filter excluded the event, so that it only updates state.
     pub state_only: bool,
-    /// State of the host, if another capture starts with this event. A file may contain several
-    /// captures.
+    /// The host state, if this event starts a new capture. A file can contain several captures.
     pub new_capture: Option<Arc<Metadata>>,
-    /// Values of the parameters. Parameters at the end may be missing; an empty value means that
-    /// there is none.
+    /// Parameter values. Trailing parameters may be missing, and an empty value means unset.
     pub values: Values,
 }
 
 /// Layout of an event block.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Layout {
-    /// The header contains the number of parameters.
+    /// The header includes the parameter count.
     pub(super) has_parameter_count: bool,
     /// The CPU number is followed by flags.
     pub(super) has_flags: bool,
@@ -57,20 +55,18 @@ pub(super) fn read(
 ) -> Result<bool, ScapError> {
     let mut cursor = Cursor::new(block.body, block.offset);
     event.cpu = cursor.u16()?;
-    // An event with this flag only updates the state, and rules do not see it.
     event.state_only = layout.has_flags && cursor.u32()? & STATE_ONLY != 0;
 
-    // The event itself begins here, and its `length` counts from here.
-    let available = cursor.left();
+    // The event's `length` is measured from here.
+    let available = cursor.remaining();
     event.time_ns = cursor.u64()?;
     event.tid = cursor.i64()?;
     let length = cursor.u32()? as usize;
     event.code = cursor.u16()?;
 
-    // For a few event types, the length in the file is too large. Correct it.
     let has_wrong_length = CODES_WITH_WRONG_LENGTH.contains(&event.code);
     let length = if has_wrong_length {
-        length.saturating_sub(EXCESS)
+        length.saturating_sub(EXCESS_BYTES)
     } else {
         length
     };
@@ -89,16 +85,16 @@ pub(super) fn read(
         return Ok(false);
     };
 
-    // `width` is the number of bytes in which the length of a parameter is stored.
+    // The size of each parameter length field, in bytes.
     let width = if layout.allows_large_payload && row.has_large_payload() {
         4
     } else {
         2
     };
 
-    // The content has the length of each parameter, followed by the values of all parameters. Older
-    // files do not store the number of parameters, so it must be guessed.
-    let rest = &block.body[block.body.len() - cursor.left()..];
+    // The content holds all the parameter lengths, followed by all the values. Older files don't
+    // store the parameter count, so we have to infer it.
+    let rest = &block.body[block.body.len() - cursor.remaining()..];
     let content = &rest[..length - header_bytes];
     let mismatch = || cursor.malformed("the parameter lengths do not match the event length");
     let lengths = match parameter_count {
@@ -107,24 +103,24 @@ pub(super) fn read(
         None => Lengths::guess(content, row.parameters.len(), width).ok_or_else(mismatch)?,
     };
 
-    // The values must end where the event ends. For the types with a wrong length, they only have
-    // to be within the block, so they are taken from `rest`.
+    // The values must end exactly where the event does. For types with a wrong length, they only
+    // have to fit in the block, so read them from `rest`.
     let end = lengths.end();
     if end != content.len() && !has_wrong_length {
         return Err(mismatch());
     }
     let values = rest
         .get(lengths.bytes.len()..end)
-        .ok_or_else(|| cursor.malformed("a parameter exceeds its event"))?;
+        .ok_or_else(|| cursor.malformed("parameter extends past the end of the event"))?;
     event.values.replace(values, lengths.iter());
     Ok(true)
 }
 
-/// The lengths of the parameters, which are followed by their values.
+/// The array of parameter lengths that precedes the values.
 #[derive(Clone, Copy)]
 struct Lengths<'a> {
     bytes: &'a [u8],
-    /// Size of one length: 2 or 4.
+    /// Bytes per length: 2 or 4.
     width: usize,
 }
 
@@ -136,8 +132,8 @@ impl<'a> Lengths<'a> {
         })
     }
 
-    /// Finds the lengths in the first format, which does not contain the number of parameters. Uses
-    /// the largest number for which the lengths add up to the size of the content.
+    /// Infers the parameter count for the oldest format, which doesn't store it. Picks the largest
+    /// count for which the lengths add up to the content size.
     fn guess(content: &'a [u8], count_max: usize, width: usize) -> Option<Self> {
         (0..=count_max)
             .rev()
@@ -165,7 +161,7 @@ impl<'a> Lengths<'a> {
         )
     }
 
-    /// Returns the size of lengths and values together.
+    /// Returns the combined size of the lengths and values.
     fn end(self) -> usize {
         self.bytes.len() + self.iter().sum::<usize>()
     }

@@ -5,29 +5,29 @@ use std::net::{IpAddr, Ipv4Addr};
 use super::ScapError;
 use super::cursor::Cursor;
 
-/// Size of the host name field.
-const HOST_NAME_BYTES: usize = 128;
+/// The size of the hostname field.
+const HOSTNAME_BYTES: usize = 128;
 
-/// The size of the smallest entry of a list. Fewer bytes at the end of a list are padding.
+/// The minimum size of a list entry. Anything shorter at the end of a list is padding.
 pub(super) const ENTRY_BYTES_MIN: usize = 4;
 
-/// The host.
+/// Information about the captured host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachineEntry {
     /// Number of CPUs.
-    pub processors: u32,
-    /// Size of the memory in bytes.
+    pub cpu_count: u32,
+    /// Total memory in bytes.
     pub memory_bytes: u64,
-    /// Host name.
+    /// Hostname.
     pub hostname: String,
-    /// Boot time, nanoseconds since the Unix epoch; 0 in older files.
+    /// Boot time in nanoseconds since the Unix epoch, or 0 in older files.
     pub booted_at_ns: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserEntry {
     pub uid: u32,
-    /// ID of the primary group.
+    /// Primary group ID.
     pub gid: u32,
     pub name: String,
     pub home: String,
@@ -41,48 +41,51 @@ pub struct GroupEntry {
     pub name: String,
 }
 
-/// An address of a network interface.
+/// A network interface address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
     pub name: String,
     pub address: IpAddr,
-    /// Netmask of an IPv4 address.
+    /// The netmask. Only set for IPv4.
     pub netmask: Ipv4Addr,
 }
 
-/// Reads the host block.
-pub(super) fn machine(mut cursor: Cursor<'_>) -> Result<MachineEntry, ScapError> {
-    let processors = cursor.u32()?;
+/// Reads the machine info block.
+pub(super) fn read_machine(mut cursor: Cursor<'_>) -> Result<MachineEntry, ScapError> {
+    let cpu_count = cursor.u32()?;
     let memory_bytes = cursor.u64()?;
-    // The highest process ID is not needed.
+    // Skip the maximum PID.
     cursor.u64()?;
-    let name = cursor.take(HOST_NAME_BYTES)?;
+    let name = cursor.take(HOSTNAME_BYTES)?;
     let end = name
         .iter()
         .position(|byte| *byte == 0)
         .unwrap_or(name.len());
     let hostname = String::from_utf8_lossy(&name[..end]).into_owned();
-    // Old files end here or have other fields; only the boot time is used.
-    let booted_at_ns = if cursor.left() >= 8 { cursor.u64()? } else { 0 };
+    // Older files end here or have different fields. We only need the boot time.
+    let booted_at_ns = if cursor.remaining() >= 8 {
+        cursor.u64()?
+    } else {
+        0
+    };
     Ok(MachineEntry {
-        processors,
+        cpu_count,
         memory_bytes,
         hostname,
         booted_at_ns,
     })
 }
 
-/// Reads a block of users and groups. `sized` says whether each entry starts with its length, as in
-/// newer files.
-pub(super) fn accounts(
+/// Reads a block of users and groups. In newer files, entries are length-prefixed.
+pub(super) fn read_accounts(
     mut cursor: Cursor<'_>,
-    sized: bool,
+    length_prefixed: bool,
     users: &mut Vec<UserEntry>,
     groups: &mut Vec<GroupEntry>,
 ) -> Result<(), ScapError> {
-    while cursor.left() >= ENTRY_BYTES_MIN {
-        let mut entry = if sized {
-            sized_entry(&mut cursor)?
+    while cursor.remaining() >= ENTRY_BYTES_MIN {
+        let mut entry = if length_prefixed {
+            read_prefixed_entry(&mut cursor)?
         } else {
             cursor.clone()
         };
@@ -92,75 +95,77 @@ pub(super) fn accounts(
             0 => users.push(UserEntry {
                 uid: entry.u32()?,
                 gid: entry.u32()?,
-                name: entry.text()?,
-                home: entry.text()?,
-                shell: entry.text()?,
+                name: entry.string()?,
+                home: entry.string()?,
+                shell: entry.string()?,
             }),
             1 => groups.push(GroupEntry {
                 gid: entry.u32()?,
-                name: entry.text()?,
+                name: entry.string()?,
             }),
-            _ => return Err(entry.malformed("invalid type of a user or group")),
+            _ => return Err(entry.malformed("invalid user or group entry type")),
         }
-        // An entry without a length ends where its fields end.
-        if !sized {
+        // Without a length prefix, the next entry starts right after the last field.
+        if !length_prefixed {
             cursor = entry;
         }
     }
     Ok(())
 }
 
-/// Reads an entry with a length prefix, which includes its own four bytes.
-pub(super) fn sized_entry<'a>(cursor: &mut Cursor<'a>) -> Result<Cursor<'a>, ScapError> {
+/// Reads a length-prefixed entry. The length includes the four-byte prefix.
+pub(super) fn read_prefixed_entry<'a>(cursor: &mut Cursor<'a>) -> Result<Cursor<'a>, ScapError> {
     let length = cursor.u32()?;
     match length.checked_sub(4) {
-        Some(length) => cursor.part(length as usize),
+        Some(length) => cursor.subcursor(length as usize),
         None => Err(cursor.malformed("invalid entry length")),
     }
 }
 
 /// Reads an interface list block.
-pub(super) fn interfaces(mut cursor: Cursor<'_>, sized: bool) -> Result<Vec<Interface>, ScapError> {
-    let mut found = Vec::new();
-    while cursor.left() >= ENTRY_BYTES_MIN {
-        let mut entry = if sized {
+pub(super) fn read_interfaces(
+    mut cursor: Cursor<'_>,
+    length_prefixed: bool,
+) -> Result<Vec<Interface>, ScapError> {
+    let mut entries = Vec::new();
+    while cursor.remaining() >= ENTRY_BYTES_MIN {
+        let mut entry = if length_prefixed {
             let length = cursor.u32()?;
-            cursor.part(length as usize)?
+            cursor.subcursor(length as usize)?
         } else {
             cursor.clone()
         };
-        found.push(interface(&mut entry)?);
-        if !sized {
+        entries.push(read_interface(&mut entry)?);
+        if !length_prefixed {
             cursor = entry;
         }
     }
-    Ok(found)
+    Ok(entries)
 }
 
-/// Reads one network interface of the captured host.
-fn interface(entry: &mut Cursor<'_>) -> Result<Interface, ScapError> {
+fn read_interface(entry: &mut Cursor<'_>) -> Result<Interface, ScapError> {
     let kind = entry.u16()?;
     let name_length = entry.u16()?;
 
-    // The types 1 and 2 are IPv4 and IPv6 with a link speed; 3 and 4 are the same without it.
+    // Types 1 and 2 are IPv4 and IPv6 with a link speed. Types 3 and 4 omit the link speed.
     let (address, netmask) = match kind {
         1 | 3 => {
             let address = entry.ipv4()?;
             let mask = entry.u32()?.to_le_bytes();
-            // Skips the broadcast address.
+            // Skip the broadcast address.
             entry.take(4)?;
             (address, Ipv4Addr::from(mask))
         }
         2 | 4 => {
             let address = entry.ipv6()?;
-            // Skips the netmask, which is always empty, and the broadcast address.
+            // Skip the netmask, which is always empty, and the broadcast address.
             entry.take(32)?;
             (address, Ipv4Addr::UNSPECIFIED)
         }
-        _ => return Err(entry.malformed("invalid type of a network interface")),
+        _ => return Err(entry.malformed("invalid network interface type")),
     };
 
-    // Skips the link speed.
+    // Skip the link speed.
     if kind < 3 {
         entry.take(8)?;
     }

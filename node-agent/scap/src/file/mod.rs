@@ -1,8 +1,7 @@
-//! Reads `.scap` files, the capture format of Falco and sysdig: host state, then events in their
-//! current form.
+//! Decodes the `.scap` capture format used by Falco and sysdig: host state, followed by events.
 //!
-//! Files may be truncated, corrupt or malicious: every length is checked before it is used, and
-//! every error contains the offset.
+//! Files may be truncated, corrupt or malicious, so every length is validated before use and every
+//! error includes the offset.
 
 mod block;
 mod conversion;

@@ -1,10 +1,10 @@
-//! Process lists of a `.scap` file.
+//! Process lists in `.scap` files.
 
 use super::ScapError;
 use super::cursor::Cursor;
-use super::host::{ENTRY_BYTES_MIN, sized_entry};
+use super::host::{ENTRY_BYTES_MIN, read_prefixed_entry};
 
-/// Maximum number of bytes after `root` in files without the start time of the PID namespace.
+/// The maximum number of bytes after `root` in files that don't store the PID namespace start time.
 const OLD_TAIL_BYTES: usize = 29;
 
 /// A thread at the start of the capture.
@@ -13,7 +13,7 @@ pub struct ProcessEntry {
     /// Thread ID.
     pub tid: i64,
     pub pid: i64,
-    /// Process ID of the parent.
+    /// Parent process ID.
     pub ptid: i64,
     /// Session ID; -1 if it was not recorded.
     pub sid: i64,
@@ -27,21 +27,21 @@ pub struct ProcessEntry {
     pub vpid: i64,
     /// Command name.
     pub comm: Vec<u8>,
-    /// First argument.
+    /// The value of `argv[0]`.
     pub exe: Vec<u8>,
-    /// Path of the executable.
+    /// Executable path.
     pub exe_path: Vec<u8>,
-    /// Further arguments, separated by zero bytes.
+    /// Arguments after `argv[0]`, NUL-separated.
     pub arguments: Vec<u8>,
     pub cwd: Vec<u8>,
-    /// Environment variables, separated by zero bytes.
+    /// Environment variables, NUL-separated.
     pub environment: Vec<u8>,
-    /// Cgroups as `subsystem=path`, separated by zero bytes.
+    /// Cgroups as `subsystem=path`, NUL-separated.
     pub cgroups: Vec<u8>,
     pub root: Vec<u8>,
-    /// Limit of open files.
+    /// Open file limit.
     pub fd_limit: i64,
-    /// Flags of the `clone` that created it, in Falco's encoding.
+    /// The thread's `clone` flags, in Falco's encoding.
     pub flags: u32,
     /// Effective user ID.
     pub uid: u32,
@@ -51,49 +51,49 @@ pub struct ProcessEntry {
     pub memory_kib: [u32; 3],
     /// Page faults: major, minor.
     pub page_faults: [u64; 2],
-    /// Start time of the init process of its PID namespace.
+    /// Start time of the PID namespace's init process.
     pub pid_namespace_started_ns: u64,
     /// Controlling terminal.
     pub tty: u32,
     /// Audit user ID.
     pub login_uid: u32,
-    /// The user had write permission for the executable.
+    /// Whether the user had write permission for the executable.
     pub exe_writable: bool,
     /// Capabilities: inheritable, permitted, effective.
     pub capabilities: [u64; 3],
-    /// The executable was in the upper layer of an overlay.
+    /// Whether the executable was in the upper layer of an overlay filesystem.
     pub exe_upper_layer: bool,
-    /// The executable was in a lower layer of an overlay.
+    /// Whether the executable was in a lower layer of an overlay filesystem.
     pub exe_lower_layer: bool,
-    /// The executable was a memfd.
+    /// Whether the executable was a memfd.
     pub exe_from_memfd: bool,
-    /// Inode number, change time and modification time of the executable.
+    /// The executable's inode number, ctime and mtime.
     pub exe_inode: [u64; 3],
 }
 
-/// Reads a process list with format version 1 to 9.
-pub(super) fn processes(
+/// Reads a process list. Supports format versions 1 through 9.
+pub(super) fn read_processes(
     mut cursor: Cursor<'_>,
     version: u8,
 ) -> Result<Vec<ProcessEntry>, ScapError> {
-    let mut found = Vec::new();
-    while cursor.left() >= ENTRY_BYTES_MIN {
+    let mut entries = Vec::new();
+    while cursor.remaining() >= ENTRY_BYTES_MIN {
         if version >= 9 {
-            let mut entry = sized_entry(&mut cursor)?;
-            let mut process = process(&mut entry, version)?;
-            tail(&mut entry, &mut process)?;
-            found.push(process);
+            let mut entry = read_prefixed_entry(&mut cursor)?;
+            let mut process = read_process(&mut entry, version)?;
+            read_tail(&mut entry, &mut process)?;
+            entries.push(process);
         } else {
-            found.push(process(&mut cursor, version)?);
+            entries.push(read_process(&mut cursor, version)?);
         }
     }
-    Ok(found)
+    Ok(entries)
 }
 
-/// Reads the fields of format versions 1 to 8, in their order in the file. Fields that `version`
-/// does not have get a default. So do the fields that were added later, which `tail` reads.
-fn process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapError> {
-    let bytes = |entry: &mut Cursor<'_>| entry.counted().map(<[u8]>::to_vec);
+/// Reads the fields defined by format versions 1 through 8. Fields missing from `version` get
+/// defaults, as do the newer fields that `read_tail` fills in.
+fn read_process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapError> {
+    let bytes = |entry: &mut Cursor<'_>| entry.read_length_prefixed().map(<[u8]>::to_vec);
     let since = |first: u8| version >= first;
 
     let tid = entry.i64()?;
@@ -166,37 +166,35 @@ fn process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapErro
     })
 }
 
-/// Reads the fields that were added after format version 8, as far as the entry contains them.
-fn tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapError> {
-    // The start time of the PID namespace and the terminal were inserted before the other fields,
-    // so only the length of the entry tells whether they are present.
-    if entry.left() > OLD_TAIL_BYTES {
+/// Reads any fields added after format version 8 that the entry contains.
+fn read_tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapError> {
+    // The PID namespace start time and TTY were inserted before the other fields, so we can only
+    // detect them from the entry's length.
+    if entry.remaining() > OLD_TAIL_BYTES {
         process.pid_namespace_started_ns = entry.u64()?;
         process.tty = entry.u32()?;
     }
-    if entry.left() >= 4 {
+    if entry.remaining() >= 4 {
         process.login_uid = entry.u32()?;
     }
 
-    // A flag or a number after the end of the entry is false or 0.
-    let flag = |entry: &mut Cursor<'_>| Ok(entry.left() >= 1 && entry.u8()? != 0);
+    // Fields past the end of the entry default to `false` or 0.
+    let flag = |entry: &mut Cursor<'_>| Ok(entry.remaining() >= 1 && entry.u8()? != 0);
     let number = |entry: &mut Cursor<'_>| {
-        if entry.left() >= 8 {
+        if entry.remaining() >= 8 {
             entry.u64()
         } else {
             Ok(0)
         }
     };
 
-    // The capabilities are the inheritable, permitted and effective sets. `exe_inode` is the
-    // inode's number, its change time and its modification time.
     process.exe_writable = flag(entry)?;
     process.capabilities = [number(entry)?, number(entry)?, number(entry)?];
     process.exe_upper_layer = flag(entry)?;
     process.exe_inode = [number(entry)?, number(entry)?, number(entry)?];
     process.exe_from_memfd = flag(entry)?;
     process.exe_lower_layer = flag(entry)?;
-    if entry.left() >= 8 {
+    if entry.remaining() >= 8 {
         process.pgid = entry.i64()?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Reads a `.scap` file: the state of the host first, then the events.
+//! Reads a `.scap` file: the host state first, then the events.
 
 use std::io::BufRead;
 use std::path::Path;
@@ -7,10 +7,10 @@ use std::sync::Arc;
 use super::block::{Block, Blocks, is_capture};
 use super::converter::Converter;
 use super::cursor::Cursor;
-use super::descriptor::descriptors;
+use super::descriptor::read_descriptors;
 use super::event::{self, Layout};
-use super::host::{accounts, interfaces, machine};
-use super::process::processes;
+use super::host::{read_accounts, read_interfaces, read_machine};
+use super::process::read_processes;
 use super::{
     CapturedEvent, DescriptorEntry, GroupEntry, Interface, MachineEntry, ProcessEntry, ScapError,
     UserEntry,
@@ -18,11 +18,11 @@ use super::{
 
 const SECTION: u32 = 0x0a0d_0d0a;
 const SECTION_MAGIC: u32 = 0x1a2b_3c4d;
-/// Magic number of a file with the other byte order.
+/// The magic number in a file with the opposite byte order.
 const SECTION_MAGIC_SWAPPED: u32 = SECTION_MAGIC.swap_bytes();
 const MAJOR_VERSION_MAX: u16 = 1;
 
-/// State of the host at the start of a capture.
+/// The host state at the start of a capture.
 #[derive(Debug, Clone, Default)]
 pub struct Metadata {
     /// The host.
@@ -37,20 +37,20 @@ pub struct Metadata {
     pub interfaces: Vec<Interface>,
 }
 
-/// What a block contains. `sized` says whether each entry of a list starts with its length.
-enum Content {
+/// A decoded block type.
+enum BlockType {
     Section,
     Machine,
-    /// A process list, with the version of its format.
+    /// A process list and its format version.
     Processes(u8),
     Descriptors {
-        sized: bool,
+        length_prefixed: bool,
     },
     Interfaces {
-        sized: bool,
+        length_prefixed: bool,
     },
     Accounts {
-        sized: bool,
+        length_prefixed: bool,
     },
     Events(Layout),
     Unknown,
@@ -61,23 +61,23 @@ enum Content {
 pub struct Reader {
     blocks: Blocks,
     converter: Converter,
-    /// The host's state at the start of a further capture in the same file. It is kept here until
-    /// it is attached to that capture's first event.
+    /// The host state for the next capture in the file, held until it can be attached to that
+    /// capture's first event.
     new_capture: Option<Arc<Metadata>>,
 }
 
 impl Reader {
-    /// Opens a file and reads the state of the host.
+    /// Opens a file and reads the initial host state.
     pub fn open(path: &Path) -> Result<(Self, Metadata), ScapError> {
         Self::start(Blocks::open(path)?)
     }
 
-    /// Returns whether a file starts like a `.scap` file.
+    /// Returns whether a file looks like a `.scap` file, based on its magic number.
     pub fn is_capture(path: &Path) -> Result<bool, ScapError> {
         is_capture(path)
     }
 
-    /// Reads from any input.
+    /// Like [`Self::open`], but reads from any buffered reader.
     pub fn from_input(input: impl BufRead + Send + 'static) -> Result<(Self, Metadata), ScapError> {
         Self::start(Blocks::new(input)?)
     }
@@ -85,10 +85,10 @@ impl Reader {
     fn start(mut blocks: Blocks) -> Result<(Self, Metadata), ScapError> {
         let first = blocks.next()?.ok_or(ScapError::Malformed {
             offset: 0,
-            what: "the file is empty",
+            reason: "the file is empty",
         })?;
-        section(&first)?;
-        let metadata = metadata(&mut blocks)?;
+        validate_section(&first)?;
+        let metadata = read_metadata(&mut blocks)?;
         let reader = Self {
             blocks,
             converter: Converter::default(),
@@ -99,46 +99,45 @@ impl Reader {
 
     /// Starts another capture in the same file, which replaces all previous state.
     fn start_next_capture(&mut self) -> Result<(), ScapError> {
-        let metadata = metadata(&mut self.blocks)?;
+        let metadata = read_metadata(&mut self.blocks)?;
         self.new_capture = Some(Arc::new(metadata));
         self.converter = Converter::default();
         Ok(())
     }
 
-    /// Returns the next event in its current form; `None` at the end of the file.
+    /// Returns the next event in the current format, or `None` at the end of the file.
     pub fn next_event(&mut self) -> Result<Option<CapturedEvent>, ScapError> {
         let mut event = CapturedEvent::default();
         Ok(self.read_event(&mut event)?.then_some(event))
     }
 
-    /// Replaces `event` by the next one, and reuses its memory. Returns false at the end of the
+    /// Reads the next event into `event`, reusing its buffers. Returns `false` at the end of the
     /// file.
     pub fn read_event(&mut self, event: &mut CapturedEvent) -> Result<bool, ScapError> {
         while let Some(block) = self.blocks.next()? {
-            let layout = match content(block.kind) {
-                Content::Events(layout) => layout,
-                // A section header among the events begins another capture in the same file.
-                Content::Section => {
-                    section(&block)?;
+            let layout = match block_type(block.kind) {
+                BlockType::Events(layout) => layout,
+                // A section header between events starts a new capture in the same file.
+                BlockType::Section => {
+                    validate_section(&block)?;
                     self.start_next_capture()?;
                     continue;
                 }
-                Content::Machine
-                | Content::Processes(_)
-                | Content::Descriptors { .. }
-                | Content::Interfaces { .. }
-                | Content::Accounts { .. }
-                | Content::Unknown => {
-                    let what = "unexpected block between events";
+                BlockType::Machine
+                | BlockType::Processes(_)
+                | BlockType::Descriptors { .. }
+                | BlockType::Interfaces { .. }
+                | BlockType::Accounts { .. }
+                | BlockType::Unknown => {
+                    let reason = "unexpected block between events";
                     return Err(ScapError::Malformed {
                         offset: block.offset,
-                        what,
+                        reason,
                     });
                 }
             };
 
-            // Events of an unknown type are skipped, and so are those that the converter only keeps
-            // as a part of a later event.
+            // Skip unknown event types, and events that the converter will merge into a later one.
             if event::read(&block, layout, event)? && self.converter.convert(event) {
                 event.new_capture = self.new_capture.take();
                 return Ok(true);
@@ -148,11 +147,13 @@ impl Reader {
     }
 }
 
-/// Reads the state of the host, up to the first event block.
-fn metadata(blocks: &mut Blocks) -> Result<Metadata, ScapError> {
+/// Reads the host state, stopping at the first event block.
+fn read_metadata(blocks: &mut Blocks) -> Result<Metadata, ScapError> {
     let mut metadata = Metadata::default();
-    while !matches!(blocks.next_kind()?.map(content), Some(Content::Events(_)))
-        && let Some(block) = blocks.next()?
+    while !matches!(
+        blocks.next_kind()?.map(block_type),
+        Some(BlockType::Events(_))
+    ) && let Some(block) = blocks.next()?
     {
         metadata.add(&block)?;
     }
@@ -162,80 +163,95 @@ fn metadata(blocks: &mut Blocks) -> Result<Metadata, ScapError> {
 impl Metadata {
     fn add(&mut self, block: &Block<'_>) -> Result<(), ScapError> {
         let cursor = Cursor::new(block.body, block.offset);
-        match content(block.kind) {
-            Content::Section => section(block)?,
-            Content::Machine => self.machine = machine(cursor)?,
-            Content::Processes(version) => self.processes.extend(processes(cursor, version)?),
-            Content::Descriptors { sized } => self.descriptors.push(descriptors(cursor, sized)?),
-            Content::Interfaces { sized } => self.interfaces.extend(interfaces(cursor, sized)?),
-            Content::Accounts { sized } => {
-                accounts(cursor, sized, &mut self.users, &mut self.groups)?
+        match block_type(block.kind) {
+            BlockType::Section => validate_section(block)?,
+            BlockType::Machine => self.machine = read_machine(cursor)?,
+            BlockType::Processes(version) => {
+                self.processes.extend(read_processes(cursor, version)?)
             }
-            // Block types that were added later are skipped before the first event.
-            Content::Events(_) | Content::Unknown => {}
+            BlockType::Descriptors { length_prefixed } => self
+                .descriptors
+                .push(read_descriptors(cursor, length_prefixed)?),
+            BlockType::Interfaces { length_prefixed } => self
+                .interfaces
+                .extend(read_interfaces(cursor, length_prefixed)?),
+            BlockType::Accounts { length_prefixed } => {
+                read_accounts(cursor, length_prefixed, &mut self.users, &mut self.groups)?
+            }
+            // Before the first event, ignore block types from newer versions.
+            BlockType::Events(_) | BlockType::Unknown => {}
         }
         Ok(())
     }
 }
 
-/// Checks the section block, with which each capture starts.
-fn section(block: &Block<'_>) -> Result<(), ScapError> {
+/// Validates the section header block that starts each capture.
+fn validate_section(block: &Block<'_>) -> Result<(), ScapError> {
     let mut cursor = Cursor::new(block.body, block.offset);
-    let malformed = |what| {
+    let malformed = |reason| {
         Err(ScapError::Malformed {
             offset: block.offset,
-            what,
+            reason,
         })
     };
     match cursor.u32() {
         Ok(SECTION_MAGIC) if block.kind == SECTION => {}
         Ok(SECTION_MAGIC_SWAPPED) if block.kind == SECTION => {
-            return malformed("the file was written on a host with another byte order");
+            return malformed("the file was written on a host with a different byte order");
         }
         _ => return malformed("not a .scap file"),
     }
     if cursor.u16()? > MAJOR_VERSION_MAX {
-        return Err(cursor.malformed("the format version is not supported"));
+        return Err(cursor.malformed("unsupported format version"));
     }
     Ok(())
 }
 
-/// Returns what a block of this type contains. The numbers are those of the file format, and types
-/// above 0x80000000 are from early versions. `sized` means that each entry starts with its length.
-fn content(kind: u32) -> Content {
+/// Decodes a block type code. Codes above 0x80000000 come from early versions of the format.
+fn block_type(kind: u32) -> BlockType {
     let layout = |has_parameter_count, has_flags, allows_large_payload| {
-        Content::Events(Layout {
+        BlockType::Events(Layout {
             has_parameter_count,
             has_flags,
             allows_large_payload,
         })
     };
     match kind {
-        SECTION => Content::Section,
-        0x201 | 0x8002_abcd => Content::Machine,
-        // The number is the version of the format of the process list.
-        0x202 | 0x8000_abcd => Content::Processes(1),
-        0x207 | 0x8013_abcd => Content::Processes(2),
-        0x209 | 0x8014_abcd => Content::Processes(3),
-        0x210 => Content::Processes(4),
-        0x211 => Content::Processes(5),
-        0x212 => Content::Processes(6),
-        0x213 => Content::Processes(7),
-        0x214 => Content::Processes(8),
-        0x215 => Content::Processes(9),
-        0x203 | 0x8001_abcd => Content::Descriptors { sized: false },
-        0x218 => Content::Descriptors { sized: true },
-        0x205 | 0x8011_abcd => Content::Interfaces { sized: false },
-        0x219 => Content::Interfaces { sized: true },
-        0x206 | 0x8012_abcd => Content::Accounts { sized: false },
-        0x220 => Content::Accounts { sized: true },
-        // The arguments say whether an event has a count of parameters, flags, and 32-bit lengths.
+        SECTION => BlockType::Section,
+        0x201 | 0x8002_abcd => BlockType::Machine,
+        0x202 | 0x8000_abcd => BlockType::Processes(1),
+        0x207 | 0x8013_abcd => BlockType::Processes(2),
+        0x209 | 0x8014_abcd => BlockType::Processes(3),
+        0x210 => BlockType::Processes(4),
+        0x211 => BlockType::Processes(5),
+        0x212 => BlockType::Processes(6),
+        0x213 => BlockType::Processes(7),
+        0x214 => BlockType::Processes(8),
+        0x215 => BlockType::Processes(9),
+        0x203 | 0x8001_abcd => BlockType::Descriptors {
+            length_prefixed: false,
+        },
+        0x218 => BlockType::Descriptors {
+            length_prefixed: true,
+        },
+        0x205 | 0x8011_abcd => BlockType::Interfaces {
+            length_prefixed: false,
+        },
+        0x219 => BlockType::Interfaces {
+            length_prefixed: true,
+        },
+        0x206 | 0x8012_abcd => BlockType::Accounts {
+            length_prefixed: false,
+        },
+        0x220 => BlockType::Accounts {
+            length_prefixed: true,
+        },
         0x204 | 0x8010_abcd => layout(false, false, false),
         0x208 => layout(false, true, false),
         0x216 => layout(true, false, false),
         0x217 => layout(true, true, false),
         0x221 => layout(true, false, true),
         0x222 => layout(true, true, true),
-        _ => Content::Unknown,
+        _ => BlockType::Unknown,
     }
 }

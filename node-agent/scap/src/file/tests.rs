@@ -1,4 +1,4 @@
-//! Reads a generated file, intact and corrupt.
+//! Reader tests using a synthetic capture file and corrupted copies of it.
 
 use std::io::Cursor;
 
@@ -21,7 +21,7 @@ fn block(kind: u32, body: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-fn text(text: &str) -> Vec<u8> {
+fn length_prefixed(text: &str) -> Vec<u8> {
     [
         &u16::try_from(text.len()).unwrap().to_le_bytes()[..],
         text.as_bytes(),
@@ -36,14 +36,14 @@ fn section() -> Vec<u8> {
     block(0x0a0d_0d0a, &body)
 }
 
-/// A process list of version 1 with the process `cat`, ID 7, parent 1.
+/// Builds a v1 process list containing `cat` with PID 7 and parent PID 1.
 fn process_list() -> Vec<u8> {
     let mut body = Vec::new();
     for id in [7_i64, 7, 1] {
         body.extend(id.to_le_bytes());
     }
     for part in ["cat", "/bin/cat", "/etc/passwd\0", "/root"] {
-        body.extend(text(part));
+        body.extend(length_prefixed(part));
     }
     body.extend(1024_i64.to_le_bytes());
     for number in [0_u32, 500, 500] {
@@ -57,7 +57,7 @@ fn descriptor_list() -> Vec<u8> {
     body.extend(3_i64.to_le_bytes());
     body.extend(42_u64.to_le_bytes());
     body.push(1);
-    body.extend(text("/etc/passwd"));
+    body.extend(length_prefixed("/etc/passwd"));
     block(0x203, &body)
 }
 
@@ -66,12 +66,12 @@ fn users() -> Vec<u8> {
     body.extend(500_u32.to_le_bytes());
     body.extend(500_u32.to_le_bytes());
     for part in ["ann", "/home/ann", "/bin/sh"] {
-        body.extend(text(part));
+        body.extend(length_prefixed(part));
     }
     block(0x206, &body)
 }
 
-/// An event of the first format.
+/// Builds a v1 event block.
 fn event(code: u16, values: &[&[u8]]) -> Vec<u8> {
     let data: usize = values.iter().map(|value| value.len() + 2).sum();
     let mut body = 0_u16.to_le_bytes().to_vec();
@@ -87,16 +87,16 @@ fn event(code: u16, values: &[&[u8]]) -> Vec<u8> {
 }
 
 fn capture() -> Vec<u8> {
-    let close = event(4, &[&3_i64.to_le_bytes()]);
-    let closed = event(5, &[&0_i64.to_le_bytes()]);
+    let close_enter = event(4, &[&3_i64.to_le_bytes()]);
+    let close_exit = event(5, &[&0_i64.to_le_bytes()]);
     [
         section(),
         process_list(),
         descriptor_list(),
         users(),
         block(0x7777, b"later"),
-        close,
-        closed,
+        close_enter,
+        close_exit,
     ]
     .concat()
 }
@@ -128,17 +128,17 @@ fn enter_and_exit_events_are_merged() {
     let values: Vec<i64> = events[0]
         .values
         .iter()
-        .map(|it| i64::from_le_bytes(*it.first_chunk().unwrap()))
+        .map(|value| i64::from_le_bytes(*value.first_chunk().unwrap()))
         .collect();
     assert_eq!((events.len(), events[0].code, values), (1, 5, vec![0, 3]));
 }
 
 #[test]
-fn compressed_file_is_read() {
+fn reads_gzipped_file() {
     use std::io::Write as _;
-    let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    packer.write_all(&capture()).unwrap();
-    let (metadata, events) = read(packer.finish().unwrap()).unwrap();
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(&capture()).unwrap();
+    let (metadata, events) = read(encoder.finish().unwrap()).unwrap();
     assert_eq!((metadata.processes.len(), events.len()), (1, 1));
 }
 
@@ -161,13 +161,15 @@ fn errors_contain_the_offset() {
         [capture(), block(0x7777, b"later")].concat(),
         "unexpected block between events",
     );
-    let mut wrong_end = section();
-    *wrong_end.last_mut().unwrap() = 1;
-    check_error(wrong_end, "offset 0: the two lengths of a block differ");
+    let mut bad_trailer = section();
+    *bad_trailer.last_mut().unwrap() = 1;
+    check_error(
+        bad_trailer,
+        "offset 0: block header and trailer lengths do not match",
+    );
 }
 
 proptest! {
-    /// Corrupt files cause an error or other events, but no panic.
     #[test]
     fn corrupt_files_do_not_panic(flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..12), keep in any::<prop::sample::Index>()) {
         let mut bytes = capture();

@@ -2,12 +2,11 @@
 
 use std::ops::Range;
 
-/// The largest buffer that is reused. Few events need more, and a larger buffer would waste memory
-/// if the next event in it is stored for a long time.
+/// The largest buffer to reuse. Few events need more, and an oversized buffer wastes memory if it's
+/// reused for a long-lived event.
 const CAPACITY_MAX: usize = 4096;
 
-/// The encoded values of the parameters of an event, in memory that can be reused for another
-/// event.
+/// An event's encoded parameter values, stored in a reusable buffer.
 #[derive(Debug, Clone, Default)]
 pub struct Values {
     bytes: Vec<u8>,
@@ -31,8 +30,8 @@ impl Values {
         self.ranges.len()
     }
 
-    /// Replaces all values by consecutive parts of `bytes`. The lengths must add up to the length
-    /// of `bytes`.
+    /// Replaces all values with consecutive slices of `bytes`. `lengths` must add up to
+    /// `bytes.len()`.
     pub(super) fn replace(&mut self, bytes: &[u8], lengths: impl Iterator<Item = usize>) {
         if self.bytes.capacity().max(self.ranges.capacity()) > CAPACITY_MAX {
             *self = Self::default();
@@ -55,7 +54,7 @@ impl Values {
         self.bytes.extend_from_slice(value);
     }
 
-    /// Appends an existing value again.
+    /// Appends a copy of the value at `index`.
     pub(super) fn repeat(&mut self, index: usize) {
         self.ranges.push(self.ranges[index].clone());
     }

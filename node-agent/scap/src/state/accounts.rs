@@ -1,5 +1,4 @@
-//! Users and groups in a `.scap` file: those of the host, and those that events report for
-//! containers.
+//! Tracks the host and container users and groups in a `.scap` file.
 
 use std::sync::Arc;
 
@@ -9,7 +8,7 @@ use tiercel_detection::event::User;
 
 use crate::file::Metadata;
 
-/// Falco's name for an ID without an entry.
+/// Falco's placeholder name for an unknown ID.
 const UNKNOWN: &str = "<NA>";
 
 /// Users and groups by container (empty for the host) and ID.
@@ -20,7 +19,7 @@ pub(super) struct Accounts {
 }
 
 impl Accounts {
-    /// Returns the users and groups of the host.
+    /// Loads the host's users and groups from the capture metadata.
     pub(super) fn new(metadata: &Metadata) -> Self {
         let mut accounts = Self::default();
         for user in &metadata.users {

@@ -29,7 +29,7 @@ pub(super) enum Tuple {
         /// Whether it is an IPv6 connection.
         v6: bool,
     },
-    /// A connection of Unix sockets.
+    /// A Unix socket connection.
     Unix {
         /// Kernel address of this socket.
         source: u64,
@@ -44,14 +44,14 @@ pub(super) fn address(bytes: &[u8]) -> Option<Address> {
     let (family, rest) = bytes.split_first()?;
     match *family {
         FAMILY_UNIX => Some(Address::Unix(text(rest))),
-        FAMILY_IPV4 => endpoint4(rest).map(|(end, _)| Address::Ip(end)),
-        FAMILY_IPV6 => endpoint6(rest).map(|(end, _)| Address::Ip(unmapped(end))),
+        FAMILY_IPV4 => endpoint4(rest).map(|(endpoint, _)| Address::Ip(endpoint)),
+        FAMILY_IPV6 => endpoint6(rest).map(|(endpoint, _)| Address::Ip(unmapped(endpoint))),
         _ => None,
     }
 }
 
 /// Decodes an endpoint and returns the remaining bytes.
-type ReadEnd = fn(&[u8]) -> Option<(Endpoint, &[u8])>;
+type ReadEndpoint = fn(&[u8]) -> Option<(Endpoint, &[u8])>;
 
 /// Decodes a tuple parameter.
 pub(super) fn tuple(bytes: &[u8]) -> Option<Tuple> {
@@ -73,12 +73,12 @@ pub(super) fn tuple(bytes: &[u8]) -> Option<Tuple> {
 }
 
 /// Decodes the two endpoints of an IP connection.
-fn ip_tuple(bytes: &[u8], read: ReadEnd, v6: bool) -> Option<Tuple> {
+fn ip_tuple(bytes: &[u8], read: ReadEndpoint, v6: bool) -> Option<Tuple> {
     let (source, rest) = read(bytes)?;
     let (destination, _) = read(rest)?;
 
-    // As in Falco, an IPv6 connection counts as IPv4 only if both addresses are IPv4-mapped.
-    let is_ipv4 = |end: Endpoint| end.address.to_canonical().is_ipv4();
+    // As in Falco, an IPv6 connection is treated as IPv4 only if both addresses are IPv4-mapped.
+    let is_ipv4 = |endpoint: Endpoint| endpoint.address.to_canonical().is_ipv4();
     Some(if is_ipv4(source) && is_ipv4(destination) {
         Tuple::Ip {
             source: unmapped(source),
@@ -119,10 +119,10 @@ fn endpoint6(bytes: &[u8]) -> Option<(Endpoint, &[u8])> {
 }
 
 /// Converts an IPv4-mapped address to IPv4.
-pub(super) fn unmapped(end: Endpoint) -> Endpoint {
+pub(super) fn unmapped(endpoint: Endpoint) -> Endpoint {
     Endpoint {
-        address: end.address.to_canonical(),
-        ..end
+        address: endpoint.address.to_canonical(),
+        ..endpoint
     }
 }
 
@@ -135,14 +135,14 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Formats a connection as `source->destination`.
-pub(super) fn ends_text(source: Endpoint, destination: Endpoint) -> String {
+pub(super) fn format_endpoints(source: Endpoint, destination: Endpoint) -> String {
     format!("{source}->{destination}")
 }
 
 impl std::fmt::Display for Address {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Ip(end) => write!(f, "{end}"),
+            Self::Ip(endpoint) => write!(f, "{endpoint}"),
             Self::Unix(path) => f.write_str(path),
         }
     }
@@ -155,7 +155,7 @@ impl std::fmt::Display for Tuple {
                 source,
                 destination,
                 ..
-            } => f.write_str(&ends_text(*source, *destination)),
+            } => f.write_str(&format_endpoints(*source, *destination)),
             Self::Unix {
                 source,
                 destination,

@@ -1,4 +1,4 @@
-//! Access to the parameters of an event by name.
+//! Looks up event parameters by name.
 
 use std::borrow::Cow;
 
@@ -15,16 +15,16 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Returns `None` if the type of the event is unknown.
+    /// Returns `None` if the event type is unknown.
     pub(super) fn new(event: &'a CapturedEvent) -> Option<Self> {
         Some(Self {
             event,
             row: tables::event(event.code)?,
-            event_type: EventType::of(event.code)?,
+            event_type: EventType::from_code(event.code)?,
         })
     }
 
-    /// Returns the bytes of a parameter; `None` if it is missing or empty.
+    /// Returns a parameter's raw bytes, or `None` if it's missing or empty.
     #[inline]
     pub(super) fn bytes(self, name: &str) -> Option<&'a [u8]> {
         self.event
@@ -33,13 +33,13 @@ impl<'a> Call<'a> {
             .filter(|value| !value.is_empty())
     }
 
-    /// Returns a number of any size.
+    /// Returns an integer parameter of any width.
     #[inline]
     pub(super) fn number(self, name: &str) -> Option<i64> {
         self.number_at(self.row.position(name)?)
     }
 
-    /// Returns the number in the parameter at this position.
+    /// Returns the integer parameter at `position`.
     pub(super) fn number_at(self, position: usize) -> Option<i64> {
         signed(
             self.row.parameters[position].kind,
@@ -47,30 +47,30 @@ impl<'a> Call<'a> {
         )
     }
 
-    /// Returns an unsigned number.
+    /// Returns an unsigned integer parameter.
     #[inline]
     pub(super) fn unsigned(self, name: &str) -> Option<u64> {
         self.bytes(name).and_then(unsigned)
     }
 
-    /// Returns an unsigned 32-bit number.
+    /// Returns an unsigned integer parameter if it fits in 32 bits.
     #[inline]
     pub(super) fn word(self, name: &str) -> Option<u32> {
         u32::try_from(self.unsigned(name)?).ok()
     }
 
-    /// Returns text up to its zero byte.
+    /// Returns a NUL-terminated string parameter.
     #[inline]
     pub(super) fn text(self, name: &str) -> Option<Cow<'a, str>> {
         self.bytes(name).map(text)
     }
 
-    /// Returns whether the event has a return value, and that value is not an error.
-    pub(super) fn has_succeeded(self) -> bool {
+    /// Returns whether the syscall has a non-negative return value.
+    pub(super) fn succeeded(self) -> bool {
         self.result().is_some_and(|result| result >= 0)
     }
 
-    /// Returns the return value of the system call.
+    /// Returns the syscall's result.
     pub(super) fn result(self) -> Option<i64> {
         if self.event_type.has_result {
             self.number_at(0)
@@ -80,13 +80,13 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Converts bytes up to the first zero byte to text.
+/// Decodes a string, stopping at the first NUL.
 pub(super) fn text(bytes: &[u8]) -> Cow<'_, str> {
     replace_invalid(&bytes[..memchr::memchr(0, bytes).unwrap_or(bytes.len())])
 }
 
-/// Splits zero-terminated texts; the last terminator may be missing.
-pub(super) fn split_zero_terminated(bytes: &[u8]) -> Vec<Cow<'_, str>> {
+/// Splits a list of NUL-terminated strings. The final terminator is optional.
+pub(super) fn split_nul_terminated(bytes: &[u8]) -> Vec<Cow<'_, str>> {
     if bytes.is_empty() {
         return Vec::new();
     }
@@ -97,9 +97,9 @@ pub(super) fn split_zero_terminated(bytes: &[u8]) -> Vec<Cow<'_, str>> {
         .collect()
 }
 
-/// Replaces invalid UTF-8 and control characters by U+FFFD.
+/// Replaces invalid UTF-8 and control characters with U+FFFD.
 fn replace_invalid(bytes: &[u8]) -> Cow<'_, str> {
-    // `fold` has no early exit, unlike `all`, so the compiler can test many bytes at once.
+    // Unlike `all`, `fold` doesn't short-circuit, so the compiler can vectorize it.
     let is_printable = bytes
         .iter()
         .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
@@ -122,15 +122,15 @@ pub(super) fn unsigned(bytes: &[u8]) -> Option<u64> {
     })
 }
 
-/// Decodes a number with the sign of its type.
+/// Decodes an integer, sign-extending it if its type is signed.
 pub(super) fn signed(kind: ParameterKind, bytes: &[u8]) -> Option<i64> {
     use ParameterKind::*;
     if let Ok(wide) = bytes.try_into() {
         return Some(i64::from_le_bytes(wide));
     }
     let number = unsigned(bytes)?;
-    let narrow = matches!(kind, I8 | I16 | I32 | Fd32 | Pid32);
-    Some(match (narrow, bytes.len()) {
+    let needs_sign_extension = matches!(kind, I8 | I16 | I32 | Fd32 | Pid32);
+    Some(match (needs_sign_extension, bytes.len()) {
         (true, 1) => i64::from(i8::from_le_bytes(*bytes.first_chunk()?)),
         (true, 2) => i64::from(i16::from_le_bytes(*bytes.first_chunk()?)),
         (true, 4) => i64::from(i32::from_le_bytes(*bytes.first_chunk()?)),

@@ -1,4 +1,4 @@
-//! Containers in a `.scap` file: which threads belong to them, and their metadata.
+//! Tracks container membership and metadata in a `.scap` file.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use tiercel_alert::Text;
 use tiercel_detection::event::cgroup::{Membership, membership, short_id};
 use tiercel_detection::event::{Container, Mount};
 
-use super::call::split_zero_terminated;
+use super::call::split_nul_terminated;
 
-/// Limit of the cache of parsed cgroups, which is emptied when it is full. A host has about one
-/// entry for each service.
-const PARSED_MAX: usize = 1024;
+/// Capacity of the cgroup cache, which is cleared when full. A host needs about one entry per
+/// service.
+const CGROUP_CACHE_MAX: usize = 1024;
 
 /// The cgroups of a thread.
 #[derive(Debug, Clone, Default)]
@@ -24,16 +24,15 @@ pub(super) struct Cgroups {
 }
 
 impl Cgroups {
-    /// Parses zero-terminated texts of the form `subsystem=path`, and converts old names of
-    /// subsystems.
+    /// Parses NUL-terminated `subsystem=path` strings.
     fn parse(bytes: &[u8]) -> Self {
-        let lines: Vec<String> = split_zero_terminated(bytes)
+        let lines: Vec<String> = split_nul_terminated(bytes)
             .iter()
-            .map(|line| with_current_subsystem(line))
+            .map(|line| normalize_subsystem(line))
             .collect();
         let container = lines
             .iter()
-            .find_map(|line| by_cgroup(line.split_once('=')?.1));
+            .find_map(|line| container_from_cgroup(line.split_once('=')?.1));
         Self {
             text: lines.join(" ").into(),
             container,
@@ -41,8 +40,8 @@ impl Cgroups {
     }
 }
 
-/// Replaces an old name of the subsystem in `subsystem=path` with its current name.
-fn with_current_subsystem(line: &str) -> String {
+/// Replaces a legacy subsystem name in `subsystem=path` with the current name.
+fn normalize_subsystem(line: &str) -> String {
     let Some((subsystem, path)) = line.split_once('=') else {
         return line.to_owned();
     };
@@ -55,68 +54,66 @@ fn with_current_subsystem(line: &str) -> String {
     format!("{subsystem}={path}")
 }
 
-/// The containers of the captured host.
+/// The containers on the captured host.
 #[derive(Debug, Default)]
 pub(super) struct Containers {
-    /// The containers that an event has described, by short ID.
-    described: FxHashMap<Text, Arc<Container>>,
-    /// A cache of parsed cgroups, by their bytes in the file.
-    parsed: FxHashMap<Box<[u8]>, Cgroups>,
+    /// Metadata from container events, keyed by short ID.
+    by_id: FxHashMap<Text, Arc<Container>>,
+    /// Parsed cgroups, keyed by their raw bytes.
+    cgroup_cache: FxHashMap<Box<[u8]>, Cgroups>,
 }
 
 impl Containers {
-    /// Returns the cgroups in the description of a thread.
+    /// Parses a thread's cgroup list, caching the result.
     pub(super) fn cgroups(&mut self, bytes: &[u8]) -> Cgroups {
-        if let Some(known) = self.parsed.get(bytes) {
-            return known.clone();
+        if let Some(cached) = self.cgroup_cache.get(bytes) {
+            return cached.clone();
         }
-        if self.parsed.len() >= PARSED_MAX {
-            self.parsed.clear();
+        if self.cgroup_cache.len() >= CGROUP_CACHE_MAX {
+            self.cgroup_cache.clear();
         }
-        self.parsed
+        self.cgroup_cache
             .entry(bytes.into())
             .or_insert(Cgroups::parse(bytes))
             .clone()
     }
 
-    /// Returns the container of a thread.
-    pub(super) fn of<'a>(&'a self, cgroups: &'a Cgroups) -> Option<&'a Arc<Container>> {
-        let found = cgroups.container.as_ref()?;
-        Some(self.described.get(&found.id).unwrap_or(found))
+    /// Returns the container that `cgroups` belong to.
+    pub(super) fn for_cgroups<'a>(&'a self, cgroups: &'a Cgroups) -> Option<&'a Arc<Container>> {
+        let container = cgroups.container.as_ref()?;
+        Some(self.by_id.get(&container.id).unwrap_or(container))
     }
 
     /// Returns the container that a JSON document refers to, if its metadata is known.
-    pub(super) fn in_document(&self, document: &[u8]) -> Option<Arc<Container>> {
-        let document = serde_json::from_slice::<Value>(trimmed(document)).ok()?;
-        self.described
+    pub(super) fn for_document(&self, document: &[u8]) -> Option<Arc<Container>> {
+        let document = serde_json::from_slice::<Value>(strip_trailing_nul(document)).ok()?;
+        self.by_id
             .get(document.get("container")?.get("id")?.as_str()?)
             .cloned()
     }
 
-    /// Stores the metadata in a JSON document.
+    /// Parses a JSON document and stores its container metadata.
     pub(super) fn add(&mut self, document: &[u8]) {
-        let Ok(document) = serde_json::from_slice::<Value>(trimmed(document)) else {
+        let Ok(document) = serde_json::from_slice::<Value>(strip_trailing_nul(document)) else {
             return;
         };
         let Some(container) = document.get("container").and_then(parse) else {
             return;
         };
-        self.described
-            .insert(container.id.clone(), Arc::new(container));
+        self.by_id.insert(container.id.clone(), Arc::new(container));
     }
 }
 
-/// Removes the zero byte at the end of a document.
-fn trimmed(document: &[u8]) -> &[u8] {
+fn strip_trailing_nul(document: &[u8]) -> &[u8] {
     document.strip_suffix(b"\0").unwrap_or(document)
 }
 
-/// Returns the container that a cgroup belongs to. Only its ID is known until an event describes
-/// it.
-fn by_cgroup(path: &str) -> Option<Arc<Container>> {
+/// Returns the container that a cgroup belongs to, with only its ID set. The metadata arrives in a
+/// container event.
+fn container_from_cgroup(path: &str) -> Option<Arc<Container>> {
     let id = match membership(path) {
         Membership::Container { id, .. } => short_id(&id).into(),
-        Membership::Host | Membership::Candidate(_) => name_in_path(path)?,
+        Membership::Host | Membership::Candidate(_) => containerd_id(path)?,
     };
     Some(Arc::new(Container {
         id,
@@ -124,10 +121,10 @@ fn by_cgroup(path: &str) -> Option<Arc<Container>> {
     }))
 }
 
-/// Extracts the short ID of a containerd container from a cgroup path, as Falco does. The ID
-/// follows the first directory whose name is a valid containerd namespace. Systemd units are
-/// excluded, unless a line feed follows their name, as in some older files.
-fn name_in_path(path: &str) -> Option<Text> {
+/// Extracts a containerd short ID from a cgroup path, as Falco does. The ID follows the first
+/// component that is a valid containerd namespace. systemd units are excluded unless the name has a
+/// trailing newline, as in some older files.
+fn containerd_id(path: &str) -> Option<Text> {
     const SHORT_ID_BYTES: usize = 12;
     if [".service", ".slice", ".scope"]
         .iter()
@@ -140,25 +137,25 @@ fn name_in_path(path: &str) -> Option<Text> {
         .strip_prefix('/')
         .or_else(|| path.split_once('/').map(|(_, rest)| rest))?;
     loop {
-        let (directory, below) = rest.split_once('/')?;
+        let (directory, tail) = rest.split_once('/')?;
         if is_namespace(directory) {
-            let end = below.floor_char_boundary(SHORT_ID_BYTES);
-            return (end > 0).then(|| below[..end].into());
+            let end = tail.floor_char_boundary(SHORT_ID_BYTES);
+            return (end > 0).then(|| tail[..end].into());
         }
-        rest = below;
+        rest = tail;
     }
 }
 
-/// Returns whether the text consists of letters and digits, with single dots, dashes and
-/// underscores in between.
+/// Returns whether `text` consists of alphanumeric parts separated by single dots, dashes or
+/// underscores.
 fn is_namespace(text: &str) -> bool {
-    let plain =
+    let is_alphanumeric =
         |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    text.split(['.', '_', '-']).all(plain)
+    text.split(['.', '_', '-']).all(is_alphanumeric)
 }
 
-/// Parses the JSON description of a container. A missing field counts as empty and not as unknown,
-/// because Falco wrote the description after it had asked the container runtime.
+/// Parses a container's JSON metadata. Missing fields are treated as empty rather than unknown,
+/// because Falco wrote the metadata after querying the container runtime.
 fn parse(value: &Value) -> Option<Container> {
     let text = |key: &str| Text::from(value[key].as_str().unwrap_or_default());
     let id = text("id");
@@ -204,7 +201,7 @@ fn mount(value: &Value) -> Mount {
     }
 }
 
-/// Returns Falco's name of an engine.
+/// Returns Falco's name for a container engine type.
 fn engine(number: u64) -> &'static str {
     match number {
         0 => "docker",
@@ -225,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn container_ids_are_determined_as_in_falco() {
+    fn container_ids_match_falco() {
         for (path, expected) in [
             ("/", None),
             ("/init.scope", None),
@@ -241,7 +238,9 @@ mod tests {
             ("/default/", None),
         ] {
             assert_eq!(
-                by_cgroup(path).map(|it| it.id.to_string()).as_deref(),
+                container_from_cgroup(path)
+                    .map(|container| container.id.to_string())
+                    .as_deref(),
                 expected,
                 "{path:?}"
             );

@@ -1,4 +1,4 @@
-//! Builds the events for the rules.
+//! Builds the events that rules evaluate.
 
 use std::sync::Arc;
 
@@ -6,20 +6,20 @@ use smallvec::SmallVec;
 use tiercel_alert::Timestamp;
 use tiercel_detection::event::{
     CaptureDetails, Container, Endpoint, Event, EventContext, EventKind, FdKind, FileDescriptor,
-    Polled, Process, Role, Socket, SyscallInterface, Trust, kinds,
+    PolledFd, Process, Role, Socket, SyscallInterface, Trust, kinds,
 };
 
 use super::CaptureState;
 use super::call::Call;
-use super::descriptor::{Descriptor, Ends, LOWER_LAYER, UPPER_LAYER};
+use super::descriptor::{Descriptor, Endpoints, LOWER_LAYER, UPPER_LAYER};
 use super::family::Family;
 use super::parameters::{self, polled_descriptors};
 use super::state_update::absolute_name;
 
-/// Builds the event for the rules. The state must already be updated with the event.
+/// Builds a rule engine event. `call` must already have been applied to `state`.
 ///
-/// `old_name` is the name that the file descriptor of the event had before the update, and
-/// `previous_ns` is the time of the previous event.
+/// `old_name` is the file descriptor's name before the update. `previous_ns` is the previous
+/// event's timestamp, or 0 for the first event.
 pub(super) fn build(
     state: &mut CaptureState,
     call: Call<'_>,
@@ -34,7 +34,7 @@ pub(super) fn build(
         leaders,
     } = state.family(tid);
     let mut details = details(state, call, leaders, previous_ns);
-    if state.needed.resources.contains(kind) {
+    if state.requirements.resources.contains(kind) {
         add_resources(state, tid, &mut details);
     }
     if let Some(container) = event_container(state, call) {
@@ -42,7 +42,7 @@ pub(super) fn build(
     }
 
     Event {
-        number: state.number,
+        number: state.event_count,
         time: Timestamp(call.event.time_ns),
         cpu: call.event.cpu,
         kind,
@@ -65,17 +65,16 @@ pub(super) fn build(
     }
 }
 
-/// Returns the container that the event describes.
+/// Returns the container that a `container` event describes, or `None` for other events.
 fn event_container(state: &CaptureState, call: Call<'_>) -> Option<Arc<Container>> {
     if call.row.name == "container" {
-        state.containers.in_document(call.bytes("json")?)
+        state.containers.for_document(call.bytes("json")?)
     } else {
         None
     }
 }
 
-/// Returns the fields that only events from capture files have. `leaders` are the leaders of the
-/// process's session and groups. `previous_ns` is the time of the previous event, or 0 for none.
+/// Builds the fields that are specific to events from capture files.
 fn details(
     state: &CaptureState,
     call: Call<'_>,
@@ -83,18 +82,18 @@ fn details(
     previous_ns: u64,
 ) -> Box<CaptureDetails> {
     let thread = state.threads.get(call.event.tid);
-    // A PID of -1 means that the process of the thread is unknown.
+    // A PID of -1 means that the thread's process is unknown.
     let table = thread
         .filter(|thread| thread.pid != -1)
         .and_then(|thread| state.threads.descriptors(thread.tid));
 
-    // As in Falco, an unset time is the largest possible value, so the differences can wrap around.
+    // As in Falco, an unset timestamp is `u64::MAX`, so the deltas can wrap around.
     Box::new(CaptureDetails {
-        without_process: thread.is_none(),
-        // Falco uses the type `syscall` for calls of which it records only the number.
+        unknown_thread: thread.is_none(),
+        // Falco uses the `syscall` event type when it records only the syscall number.
         generic: call.row.name == "syscall",
         leaders,
-        notice: call.event_type.is_meta_event.then(|| call.row.name.into()),
+        async_type: call.event_type.is_meta_event.then(|| call.row.name.into()),
         since_first_ns: call.event.time_ns.wrapping_sub(state.first_ns.unwrap_or(0)),
         since_previous_ns: if previous_ns == 0 {
             0
@@ -116,8 +115,8 @@ fn add_resources(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
     let Some(thread) = state.threads.get(tid) else {
         return;
     };
-    let main = state.threads.main_of(thread).unwrap_or(thread);
-    details.threads = state.threads.running(thread.pid);
+    let main = state.threads.main_thread(thread).unwrap_or(thread);
+    details.threads = state.threads.live_thread_count(thread.pid);
     details.fd_limit = main.activity.fd_limit;
     details.memory_kib = main.activity.memory_kib;
     details.page_faults = thread.activity.page_faults;
@@ -125,7 +124,7 @@ fn add_resources(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
     let Some(table) = state.threads.descriptors(tid) else {
         return;
     };
-    details.standard = [0, 1, 2].map(|fd| {
+    details.stdio = [0, 1, 2].map(|fd| {
         table
             .get(fd)
             .map(|descriptor| (descriptor.kind, descriptor.name.clone()))
@@ -138,25 +137,29 @@ fn add_resources(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
 }
 
 /// Returns the file descriptors that the event polls.
-fn polled(state: &CaptureState, call: Call<'_>) -> Vec<Polled> {
+fn polled(state: &CaptureState, call: Call<'_>) -> Vec<PolledFd> {
     let table = state.threads.descriptors(call.event.tid);
 
     let mut polled = Vec::new();
     for (number, _) in polled_descriptors(call) {
-        let known = table.and_then(|table| table.get(number));
-        let ends = known.and_then(|descriptor| match descriptor.ends {
-            Ends::Pair(client, server) => Some((client, server)),
-            Ends::None | Ends::Bound(_) => None,
+        let descriptor = table.and_then(|table| table.get(number));
+        let endpoints = descriptor.and_then(|descriptor| match descriptor.endpoints {
+            Endpoints::Pair(client, server) => Some((client, server)),
+            Endpoints::None | Endpoints::Bound(_) => None,
         });
-        let name = known
+        let name = descriptor
             .map(|descriptor| descriptor.name.clone())
             .filter(|name| !name.is_empty());
-        polled.push(Polled { number, name, ends });
+        polled.push(PolledFd {
+            number,
+            name,
+            endpoints,
+        });
     }
     polled
 }
 
-/// Returns the file descriptor of the event. `old_name` is the name that it had before the event.
+/// Describes the event's file descriptor.
 fn descriptor(
     state: &CaptureState,
     call: Call<'_>,
@@ -168,39 +171,43 @@ fn descriptor(
         .threads
         .get(tid)
         .map_or(-1, |thread| thread.activity.last_fd);
-    let found = state
+    let descriptor = state
         .threads
         .descriptors(tid)
         .and_then(|table| table.get(number));
 
-    match found {
-        Some(found) => FileDescriptor {
+    match descriptor {
+        Some(descriptor) => FileDescriptor {
             number,
-            kind: Some(found.kind),
-            name: found.name.clone(),
-            raw_name: found.raw_name.clone(),
-            device: found.device,
-            inode: found.inode,
+            kind: Some(descriptor.kind),
+            name: descriptor.name.clone(),
+            raw_name: descriptor.raw_name.clone(),
+            device: descriptor.device,
+            inode: descriptor.inode,
             generation: 0,
-            upper_layer: found.open_flags & UPPER_LAYER != 0,
-            lower_layer: found.open_flags & LOWER_LAYER != 0,
-            name_changed: *found.name != *old_name,
-            socket: socket(state, tid, found),
+            upper_layer: descriptor.open_flags & UPPER_LAYER != 0,
+            lower_layer: descriptor.open_flags & LOWER_LAYER != 0,
+            name_changed: *descriptor.name != *old_name,
+            socket: socket(state, tid, descriptor),
             aliases: SmallVec::new(),
         },
-        // There is no such descriptor, as after a failed open. Describe what the call asked for.
-        None => requested(state, call, kind, number),
+        None => requested_file(state, call, kind, number),
     }
 }
 
-/// Describes the file that a call asked for, when no file descriptor exists for it.
-fn requested(state: &CaptureState, call: Call<'_>, kind: EventKind, number: i64) -> FileDescriptor {
+/// Describes the target of a syscall that has no file descriptor, such as a failed `open`.
+fn requested_file(
+    state: &CaptureState,
+    call: Call<'_>,
+    kind: EventKind,
+    number: i64,
+) -> FileDescriptor {
     let (name, raw_name) = match kind {
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT | kinds::OPEN_BY_HANDLE_AT => {
-            let given = call.text("name").unwrap_or_default();
+            let path = call.text("name").unwrap_or_default();
             (
-                absolute_name(state, call, &given, call.number("dirfd")).into(),
-                given.into(),
+                absolute_name(state, call, &path, call.number("dirfd")).into(),
+                path.into(),
             )
         }
         kinds::ACCEPT | kinds::ACCEPT4 | kinds::CONNECT => {
@@ -212,10 +219,10 @@ fn requested(state: &CaptureState, call: Call<'_>, kind: EventKind, number: i64)
     FileDescriptor::named(number, name, raw_name)
 }
 
-/// Describes a file descriptor that is a socket.
+/// Returns the socket details, or `None` for anything other than an IP or Unix socket.
 ///
-/// As in Falco, the local endpoint is the client if the client's address belongs to the host, and
-/// otherwise the server.
+/// As in Falco, the client is the local endpoint if its address belongs to the host. Otherwise, the
+/// server is.
 fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Socket> {
     if !descriptor.is_ip() && descriptor.kind != FdKind::Unix {
         return None;
@@ -229,24 +236,23 @@ fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Soc
         ..Socket::default()
     };
 
-    match descriptor.ends {
-        // Without an address, an IPv6 socket counts as local, an IPv4 socket does not.
-        Ends::None => socket.server_is_local = Some(descriptor.kind == FdKind::Ipv6),
-        Ends::Bound(end) => {
-            socket.local = Some(end);
+    match descriptor.endpoints {
+        // A socket without an address is considered local if it's IPv6, but not if it's IPv4.
+        Endpoints::None => socket.server_is_local = Some(descriptor.kind == FdKind::Ipv6),
+        Endpoints::Bound(endpoint) => {
+            socket.local = Some(endpoint);
             socket.server_is_local = Some(true);
         }
-        Ends::Pair(client, server) => {
+        Endpoints::Pair(client, server) => {
             socket.server_is_local = Some(state.is_local(tid, server));
             let local_role = if state.is_local(tid, client) {
                 Role::Client
             } else {
                 Role::Server
             };
-            (socket.local, socket.remote) = ends_of(local_role, client, server);
+            (socket.local, socket.remote) = local_and_remote(local_role, client, server);
 
-            // A known role is replaced, so that it agrees with the choice of the local endpoint. An
-            // unknown role stays unknown.
+            // If the role is known, keep it consistent with the local endpoint chosen above.
             if descriptor.role != Role::Unknown {
                 socket.role = local_role;
             }
@@ -255,7 +261,7 @@ fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Soc
     Some(socket)
 }
 
-fn ends_of(
+fn local_and_remote(
     local_role: Role,
     client: Endpoint,
     server: Endpoint,

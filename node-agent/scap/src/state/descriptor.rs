@@ -1,4 +1,4 @@
-//! File descriptors of a process.
+//! Per-process file descriptor tables.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +6,21 @@ use rustc_hash::FxHashSet;
 use tiercel_alert::Text;
 use tiercel_detection::event::{Endpoint, FdKind, L4Protocol, Role};
 
-use super::address::{ends_text, unmapped};
+use super::address::{format_endpoints, unmapped};
 use super::call::text;
 use super::interfaces::Interfaces;
 use crate::file::{DescriptorEntry, DescriptorTarget, L4};
 
-/// Limit of file descriptors per process; the same as in Falco.
+/// Per-process file descriptor limit. Matches Falco's.
 const DESCRIPTORS_MAX: usize = 4096;
 
-/// Open flags in Falco's encoding: the file is in the upper or in a lower layer of an overlay.
+/// Falco's open flags for files in the upper or a lower overlayfs layer.
 pub(super) const UPPER_LAYER: u32 = 0x8000;
 pub(super) const LOWER_LAYER: u32 = 0x1_0000;
 
 /// Endpoints of an IP socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ends {
+pub(super) enum Endpoints {
     /// Neither connected nor bound.
     None,
     Bound(Endpoint),
@@ -38,18 +38,16 @@ pub(super) struct Descriptor {
     pub(super) device: u64,
     pub(super) inode: u64,
     pub(super) l4: L4Protocol,
-    pub(super) ends: Ends,
+    pub(super) endpoints: Endpoints,
     pub(super) role: Role,
     pub(super) connected: bool,
 }
 
 impl Descriptor {
-    /// Creates an object without a name.
-    pub(super) fn of(kind: FdKind) -> Self {
+    pub(super) fn new(kind: FdKind) -> Self {
         Self::named(kind, Text::default())
     }
 
-    /// Creates an object with a name.
     pub(super) fn named(kind: FdKind, name: Text) -> Self {
         Self {
             kind,
@@ -59,7 +57,7 @@ impl Descriptor {
             device: 0,
             inode: 0,
             l4: L4Protocol::Unknown,
-            ends: Ends::None,
+            endpoints: Endpoints::None,
             role: Role::Unknown,
             connected: false,
         }
@@ -70,48 +68,51 @@ impl Descriptor {
         matches!(self.kind, FdKind::Ipv4 | FdKind::Ipv6)
     }
 
-    /// Returns the transport protocol as reported by Falco: unknown until the socket has a role.
+    /// Returns the transport protocol that Falco would report. Except for bound and raw sockets,
+    /// it's unknown until the socket has a role.
     pub(super) fn reported_l4(&self) -> L4Protocol {
-        match self.ends {
-            Ends::Bound(_) => self.l4,
-            Ends::None | Ends::Pair(..) if self.l4 == L4Protocol::Raw => L4Protocol::Raw,
-            Ends::None | Ends::Pair(..) if self.role == Role::Unknown => L4Protocol::Unknown,
-            Ends::None | Ends::Pair(..) => self.l4,
+        match self.endpoints {
+            Endpoints::Bound(_) => self.l4,
+            Endpoints::None | Endpoints::Pair(..) if self.l4 == L4Protocol::Raw => L4Protocol::Raw,
+            Endpoints::None | Endpoints::Pair(..) if self.role == Role::Unknown => {
+                L4Protocol::Unknown
+            }
+            Endpoints::None | Endpoints::Pair(..) => self.l4,
         }
     }
 
     /// Returns the port on which the socket listens.
     pub(super) fn listening_port(&self) -> Option<u16> {
-        match self.ends {
-            Ends::Bound(end) => Some(end.port),
-            Ends::None | Ends::Pair(..) => None,
+        match self.endpoints {
+            Endpoints::Bound(endpoint) => Some(endpoint.port),
+            Endpoints::None | Endpoints::Pair(..) => None,
         }
     }
 
-    /// Determines the role of a socket that was connected before the capture.
-    pub(super) fn assign_role(&mut self, listening: &FxHashSet<u16>) {
-        let Ends::Pair(source, destination) = self.ends else {
+    /// Infers the role of a socket that connected before the capture started.
+    pub(super) fn assign_role(&mut self, listening_ports: &FxHashSet<u16>) {
+        let Endpoints::Pair(source, destination) = self.endpoints else {
             return;
         };
         if self.kind != FdKind::Ipv4 {
             return;
         }
 
-        let is_server = listening.contains(&source.port);
+        let is_server = listening_ports.contains(&source.port);
         self.role = if is_server {
             Role::Server
         } else {
             Role::Client
         };
         if is_server {
-            self.ends = Ends::Pair(destination, source);
-            self.name = ends_text(destination, source).into();
+            self.endpoints = Endpoints::Pair(destination, source);
+            self.name = format_endpoints(destination, source).into();
         }
     }
 
-    /// Converts a file descriptor in the list at the start of a capture.
-    pub(super) fn captured(entry: &DescriptorEntry, interfaces: &Interfaces) -> Self {
-        let mut descriptor = Self::of(kind_of(entry.kind));
+    /// Converts an entry from the capture's initial file descriptor list.
+    pub(super) fn from_entry(entry: &DescriptorEntry, interfaces: &Interfaces) -> Self {
+        let mut descriptor = Self::new(fd_kind(entry.kind));
         descriptor.inode = entry.inode;
 
         match &entry.target {
@@ -129,19 +130,20 @@ impl Descriptor {
             }
             DescriptorTarget::Server { address, l4 } => {
                 descriptor.l4 = protocol(*l4);
-                // Clients bind UDP sockets too. The first message shows the role.
+                // Clients bind UDP sockets too, so the role is inferred from the first message.
                 descriptor.role = if descriptor.l4 == L4Protocol::Tcp {
                     Role::Server
                 } else {
                     Role::Unknown
                 };
-                descriptor.ends = Ends::Bound(endpoint(*address));
+                descriptor.endpoints = Endpoints::Bound(endpoint(*address));
                 descriptor.name = endpoint(*address).to_string().into();
             }
             DescriptorTarget::Unix { path, .. } => {
                 descriptor.name = text(path).into();
 
-                // A socket with a path is taken for a server, because clients rarely bind one.
+                // Assume that a socket with a path is a server, since clients rarely bind to a
+                // path.
                 descriptor.role = if descriptor.name.is_empty() {
                     Role::Client
                 } else {
@@ -162,7 +164,7 @@ impl Descriptor {
         descriptor
     }
 
-    /// Sets the endpoints of a socket that was connected before the capture.
+    /// Sets the endpoints of a socket that connected before the capture started.
     fn set_connection(
         &mut self,
         mut source: Endpoint,
@@ -170,18 +172,19 @@ impl Descriptor {
         l4: L4Protocol,
         interfaces: &Interfaces,
     ) {
-        let is_ipv4 = |end: Endpoint| end.address.to_canonical().is_ipv4();
+        let is_ipv4 = |endpoint: Endpoint| endpoint.address.to_canonical().is_ipv4();
         if is_ipv4(source) && is_ipv4(destination) {
             self.kind = FdKind::Ipv4;
-            (source, destination) = interfaces.complete(unmapped(source), unmapped(destination));
+            (source, destination) =
+                interfaces.fill_unspecified(unmapped(source), unmapped(destination));
         } else {
             self.kind = FdKind::Ipv6;
         }
 
         self.l4 = l4;
-        self.ends = Ends::Pair(source, destination);
+        self.endpoints = Endpoints::Pair(source, destination);
         self.connected = l4 == L4Protocol::Tcp;
-        self.name = ends_text(source, destination).into();
+        self.name = format_endpoints(source, destination).into();
     }
 }
 
@@ -199,8 +202,8 @@ fn protocol(l4: L4) -> L4Protocol {
     }
 }
 
-/// Returns the type for its number in `.scap` files.
-fn kind_of(number: u8) -> FdKind {
+/// Decodes a `.scap` file descriptor type.
+fn fd_kind(number: u8) -> FdKind {
     match number {
         1 | 16 => FdKind::File,
         2 => FdKind::Directory,
@@ -236,7 +239,7 @@ impl DescriptorTable {
         self.0.get_mut(&fd)
     }
 
-    /// Adds or replaces a file descriptor. If the table is full, a new one is ignored.
+    /// Adds or replaces a file descriptor. New descriptors are ignored once the table is full.
     pub(super) fn insert(&mut self, fd: i64, descriptor: Descriptor) {
         if self.0.len() < DESCRIPTORS_MAX || self.0.contains_key(&fd) {
             self.0.insert(fd, descriptor);
@@ -251,8 +254,8 @@ impl DescriptorTable {
         self.0.retain(|_, descriptor| keep(descriptor));
     }
 
-    pub(super) fn each_mut(&mut self, change: impl Fn(&mut Descriptor)) {
-        self.0.values_mut().for_each(change);
+    pub(super) fn for_each_mut(&mut self, update: impl Fn(&mut Descriptor)) {
+        self.0.values_mut().for_each(update);
     }
 
     pub(super) fn len(&self) -> usize {

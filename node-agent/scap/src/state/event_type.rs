@@ -1,5 +1,5 @@
-//! Properties of event types that follow from names. They are computed once, because every event
-//! needs them.
+//! Event type properties derived from event and parameter names. They're precomputed because
+//! they're needed on the hot path.
 
 use std::sync::LazyLock;
 
@@ -10,36 +10,33 @@ use crate::file::tables::{self, EventRow, ParameterKind};
 /// Properties of an event type.
 #[derive(Debug)]
 pub(super) struct EventType {
-    /// The kind with the same name.
+    /// The rule engine's event kind with the same name, if any.
     pub(super) kind: Option<EventKind>,
-    /// The event describes a container, user or group. At the start of a capture, such events only
-    /// provide state.
+    /// Whether the event describes a container, user or group. At the start of a capture, these
+    /// events only update state.
     pub(super) is_inventory: bool,
-    /// The event is about the capture or the host instead of a process.
+    /// Whether the event describes the capture or the host rather than a process.
     pub(super) is_meta_event: bool,
-    /// The thread of the event is added if it is unknown.
+    /// Whether to start tracking the event's thread if it's unknown.
     pub(super) needs_thread: bool,
-    /// The first parameter is the return value of the system call.
+    /// Whether the first parameter is the syscall's return value.
     pub(super) has_result: bool,
-    /// The parameters that can contain the file descriptor of the event, in the order of
+    /// Positions of the parameters that can hold the event's file descriptor, in order of
     /// precedence.
     pub(super) fd_positions: Vec<usize>,
 }
 
 impl EventType {
-    /// Returns the properties of the type with this code.
-    pub(super) fn of(code: u16) -> Option<&'static Self> {
+    pub(super) fn from_code(code: u16) -> Option<&'static Self> {
         static TYPES: LazyLock<Vec<EventType>> =
             LazyLock::new(|| (0..).map_while(tables::event).map(EventType::new).collect());
         TYPES.get(usize::from(code))
     }
 
-    /// Derives the properties of an event type from its row in Falco's table of events.
+    /// Derives the properties from a row of Falco's event table.
     fn new(row: &EventRow) -> Self {
         let name = row.name;
 
-        // Inventory events describe a container, a user or a group. Notices are about the capture
-        // or the host. Neither is about a process.
         let is_inventory = matches!(
             name,
             "container" | "useradded" | "userdeleted" | "groupadded" | "groupdeleted"
@@ -48,11 +45,10 @@ impl EventType {
             name,
             "cpu_hotplug" | "drop" | "infra" | "notification" | "procinfo" | "scapevent"
         );
-        // These events must not add an unknown thread in advance. The handlers of clone and fork
-        // add threads themselves, and a context switch needs no thread.
+        // Don't add unknown threads up front for these events. The clone and fork handlers add
+        // their own, and a context switch doesn't need a thread.
         let is_clone_or_switch = matches!(name, "clone" | "clone3" | "fork" | "vfork" | "switch");
 
-        // The parameters that can hold the file descriptor of an event, in order of precedence.
         let fd_names = ["fd", "out_fd", "fd_in", "fdout", "fd1"];
 
         Self {
@@ -72,8 +68,8 @@ impl EventType {
     }
 }
 
-/// Returns whether the first parameter of an event type is the return value. That is so if it has a
-/// usual name for a result, or if it is an ID and the only parameter, as for `getuid`.
+/// Returns whether the event type's first parameter is the return value: either it has a
+/// conventional result name, or it's a lone UID or GID, as with `getuid`.
 fn has_result(row: &EventRow) -> bool {
     match row.parameters {
         [only] if matches!(only.kind, ParameterKind::Uid | ParameterKind::Gid) => true,

@@ -1,5 +1,5 @@
-//! Builds the process of an event and its relatives. They are cached until the state that they were
-//! built from changes.
+//! Builds an event's process, ancestors and leaders, caching them until the underlying state
+//! changes.
 
 use std::sync::Arc;
 
@@ -8,19 +8,18 @@ use tiercel_detection::event::Process;
 use super::CaptureState;
 use super::thread::{Thread, key};
 
-/// The processes in the events of a thread.
+/// The processes attached to a thread's events.
 #[derive(Debug, Clone)]
 pub(super) struct Family {
     pub(super) process: Arc<Process>,
     /// The ancestors, parent first.
     pub(super) lineage: Arc<[Arc<Process>]>,
-    /// The leaders of the session, of the process group in the PID namespace, and of the process
-    /// group.
+    /// The session leader, the process group leader within the PID namespace, and the process group
+    /// leader on the host.
     pub(super) leaders: [Option<Arc<Process>>; 3],
 }
 
-/// The process and the family that were last built for a thread, each with the versions of the
-/// state that it was built from.
+/// A thread's cached process and family, each tagged with the state versions it was built from.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     process: Option<([Option<u64>; 3], Arc<Process>)>,
@@ -28,7 +27,7 @@ pub(super) struct Cache {
 }
 
 impl CaptureState {
-    /// Returns the processes for an event of the thread.
+    /// Returns the thread's family, rebuilding it if the cache is stale.
     pub(super) fn family(&mut self, tid: i64) -> Family {
         let versions = [self.threads.version(), self.inventory_version];
         if let Some(thread) = self.threads.get(tid)
@@ -60,12 +59,12 @@ impl CaptureState {
         }
     }
 
-    /// Returns the thread ID of the leader of a session or process group. `id` reads the ID of the
-    /// session or group, and `on_host` says whether that ID is always one of the host.
+    /// Returns the TID of a session or process group leader. `id` extracts the session or group ID,
+    /// and `on_host` is true if that ID is always in the host PID namespace.
     ///
-    /// On the host, the leader is the process whose PID equals that ID. In a PID namespace, or if
-    /// that process has exited, the search walks up the ancestors for as long as they have the same
-    /// session or group ID. The last of them is the leader.
+    /// On the host, the leader is the process whose PID equals the ID. In a PID namespace, or if
+    /// that process has exited, the leader is the oldest in the unbroken chain of ancestors that
+    /// share the ID.
     fn leader(
         &self,
         tid: i64,
@@ -74,19 +73,19 @@ impl CaptureState {
         on_host: bool,
     ) -> Option<i64> {
         let thread = self.threads.get(tid)?;
-        let main = self.threads.main_of(thread)?;
-        let wanted = id(&thread.process);
-        if wanted == -1 {
+        let main = self.threads.main_thread(thread)?;
+        let leader_id = id(&thread.process);
+        if leader_id == -1 {
             return None;
         }
 
         let is_host_id = on_host || main.process.virtual_pid == main.pid;
-        if is_host_id && let Some(leader) = self.threads.get(wanted) {
+        if is_host_id && let Some(leader) = self.threads.get(leader_id) {
             return Some(leader.tid);
         }
         let members = ancestors
             .iter()
-            .take_while(|ancestor| id(&ancestor.process) == wanted);
+            .take_while(|ancestor| id(&ancestor.process) == leader_id);
         members.last().map(|oldest| oldest.tid)
     }
 
@@ -94,7 +93,7 @@ impl CaptureState {
         let Some(thread) = self.threads.get(tid) else {
             return Arc::new(Process::unknown(0));
         };
-        let main = self.threads.main_of(thread);
+        let main = self.threads.main_thread(thread);
         let versions = [
             Some(thread.version),
             main.map(|main| main.version),
@@ -114,7 +113,7 @@ impl CaptureState {
     }
 
     fn build_process(&self, thread: &Thread, main: &Thread) -> Process {
-        let container = self.containers.of(&thread.cgroups);
+        let container = self.containers.for_cgroups(&thread.cgroups);
         let container_id = container.map_or("", |container| &container.id);
         let process = Process {
             key: key(thread.pid),

@@ -1,5 +1,4 @@
-//! Network interfaces of the captured host. They complete the addresses of sockets without a local
-//! address.
+//! The captured host's network interfaces, used to fill in missing local socket addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -7,7 +6,7 @@ use tiercel_detection::event::Endpoint;
 
 use crate::file::Metadata;
 
-/// Size of the network part of an IPv6 address.
+/// Length of an IPv6 network prefix.
 const IPV6_NETWORK_BYTES: usize = 8;
 
 /// Addresses and netmasks.
@@ -15,7 +14,7 @@ const IPV6_NETWORK_BYTES: usize = 8;
 pub(super) struct Interfaces(Vec<(IpAddr, Ipv4Addr)>);
 
 impl Interfaces {
-    /// Returns the interfaces in the file and the loopback addresses.
+    /// Collects the capture's interface addresses, plus the loopback addresses.
     pub(super) fn new(metadata: &Metadata) -> Self {
         let captured = metadata
             .interfaces
@@ -32,17 +31,22 @@ impl Interfaces {
         )
     }
 
-    /// Returns whether an address belongs to the host; for IPv6, only the network is compared.
-    pub(super) fn has(&self, address: IpAddr) -> bool {
+    /// Returns whether an address belongs to the host. For IPv6, only the network prefix is
+    /// compared.
+    pub(super) fn contains(&self, address: IpAddr) -> bool {
         let exact = Ipv4Addr::BROADCAST;
         self.0
             .iter()
-            .any(|(own, _)| same_network(*own, address, exact))
+            .any(|(local, _)| same_network(*local, address, exact))
     }
 
-    /// Completes a connection in which one endpoint has no address, with the address of the host
-    /// that is nearest to the other endpoint.
-    pub(super) fn complete(&self, source: Endpoint, destination: Endpoint) -> (Endpoint, Endpoint) {
+    /// Replaces an unspecified endpoint address with the host address nearest to the other
+    /// endpoint.
+    pub(super) fn fill_unspecified(
+        &self,
+        source: Endpoint,
+        destination: Endpoint,
+    ) -> (Endpoint, Endpoint) {
         let (incomplete, other) = match (
             source.address.is_unspecified(),
             destination.address.is_unspecified(),
@@ -69,32 +73,33 @@ impl Interfaces {
         }
     }
 
-    /// Returns the address of the host that is nearest to `other`: the same address, or else one in
-    /// the same network, or else the first one that is not a loopback address.
+    /// Returns the host address nearest to `other`. Prefers an exact match, then an address on the
+    /// same network, then the first non-loopback address.
     fn nearest(&self, other: IpAddr) -> IpAddr {
-        let family = || {
+        let same_family = || {
             self.0
                 .iter()
-                .filter(|(own, _)| own.is_ipv4() == other.is_ipv4())
+                .filter(|(local, _)| local.is_ipv4() == other.is_ipv4())
         };
-        let same = family().find(|(own, _)| *own == other);
-        let near = same.or_else(|| family().find(|(own, mask)| same_network(*own, other, *mask)));
-        let found = near.or_else(|| family().find(|(own, _)| !own.is_loopback()));
+        let exact = same_family().find(|(local, _)| *local == other);
+        let on_link = exact
+            .or_else(|| same_family().find(|(local, mask)| same_network(*local, other, *mask)));
+        let found = on_link.or_else(|| same_family().find(|(local, _)| !local.is_loopback()));
 
-        let none = if other.is_ipv4() {
+        let unspecified = if other.is_ipv4() {
             Ipv4Addr::UNSPECIFIED.into()
         } else {
             Ipv6Addr::UNSPECIFIED.into()
         };
-        found.map_or(none, |(own, _)| *own)
+        found.map_or(unspecified, |(local, _)| *local)
     }
 }
 
-fn same_network(one: IpAddr, other: IpAddr, mask: Ipv4Addr) -> bool {
-    match (one, other) {
-        (IpAddr::V4(one), IpAddr::V4(other)) => one & mask == other & mask,
-        (IpAddr::V6(one), IpAddr::V6(other)) => {
-            one.octets()[..IPV6_NETWORK_BYTES] == other.octets()[..IPV6_NETWORK_BYTES]
+fn same_network(a: IpAddr, b: IpAddr, mask: Ipv4Addr) -> bool {
+    match (a, b) {
+        (IpAddr::V4(a), IpAddr::V4(b)) => a & mask == b & mask,
+        (IpAddr::V6(a), IpAddr::V6(b)) => {
+            a.octets()[..IPV6_NETWORK_BYTES] == b.octets()[..IPV6_NETWORK_BYTES]
         }
         _ => false,
     }
@@ -105,7 +110,7 @@ mod tests {
     use super::*;
     use crate::file::Interface;
 
-    fn end(text: &str) -> Endpoint {
+    fn endpoint(text: &str) -> Endpoint {
         let address: std::net::SocketAddr = text.parse().unwrap();
         Endpoint {
             address: address.ip(),
@@ -114,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_address_is_that_of_the_nearest_interface() {
+    fn unspecified_address_uses_nearest_interface() {
         let interface = |address: &str, mask: [u8; 4]| Interface {
             name: "any".into(),
             address: address.parse().unwrap(),
@@ -131,10 +136,6 @@ mod tests {
             ..Metadata::default()
         });
 
-        // An unspecified address becomes that of the interface in the same network as the other
-        // end, or else of the first one that is not loopback. It stays unspecified if the socket
-        // would then be connected to itself. Each case has a source, a destination, and the
-        // completed `SOURCE->DESTINATION`.
         for (source, destination, expected) in [
             ("0.0.0.0:5", "127.0.0.1:53", "127.0.0.1:5->127.0.0.1:53"),
             ("0.0.0.0:5", "127.0.0.53:53", "127.0.0.1:5->127.0.0.53:53"),
@@ -149,9 +150,10 @@ mod tests {
                 "2001:db8::5:5->2001:db8::9:53",
             ),
         ] {
-            let (source, destination) = interfaces.complete(end(source), end(destination));
+            let (source, destination) =
+                interfaces.fill_unspecified(endpoint(source), endpoint(destination));
             assert_eq!(
-                super::super::address::ends_text(source, destination),
+                super::super::address::format_endpoints(source, destination),
                 expected
             );
         }

@@ -1,5 +1,5 @@
-//! Converts events of `.scap` files into events for the rules. Threads, file descriptors, users and
-//! groups are tracked in the same way as in Falco, so that rules have the same results.
+//! Converts `.scap` events into rule engine events. Threads, file descriptors, users and groups are
+//! tracked the way Falco tracks them, so rules produce the same results.
 
 mod accounts;
 mod address;
@@ -18,7 +18,7 @@ mod threads;
 
 use tiercel_alert::Text;
 use tiercel_detection::RuleSet;
-use tiercel_detection::event::{Endpoint, Event, EventKind, KindSet, kind_of, kinds};
+use tiercel_detection::event::{Endpoint, Event, EventKind, KindSet, kind_for_syscall, kinds};
 use tiercel_detection::field::{FieldFlags, FieldId};
 
 use self::accounts::Accounts;
@@ -29,7 +29,7 @@ use self::thread::Thread;
 use self::threads::Threads;
 use crate::file::{CapturedEvent, Metadata, tables};
 
-/// Timestamp of an event without a time.
+/// Sentinel for an event without a timestamp.
 const TIME_UNSET: u64 = u64::MAX;
 
 /// Threads, file descriptors, users, groups and containers of the captured host.
@@ -38,35 +38,34 @@ pub struct CaptureState {
     threads: Threads,
     accounts: Accounts,
     containers: Containers,
-    /// Number of events that have changed a container, user or group.
+    /// Incremented whenever an event changes a container, user or group.
     inventory_version: u64,
     interfaces: Interfaces,
-    /// Boot time of the host, nanoseconds since the Unix epoch.
+    /// Host boot time, in nanoseconds since the Unix epoch.
     booted_at_ns: u64,
-    needed: Needed,
-    /// Whether the initial descriptions of containers, users and groups are complete.
+    requirements: Requirements,
+    /// Whether we're past the initial container, user and group events.
     has_started: bool,
     /// Number of events so far, including filtered ones.
-    number: u64,
-    /// Time of the first event with a timestamp.
+    event_count: u64,
+    /// Timestamp of the first event that has one.
     first_ns: Option<u64>,
-    /// Time of the previous event; 0 at the start.
+    /// Timestamp of the previous event, initially 0.
     previous_ns: u64,
-    /// Threads and file descriptors that are removed after the current event.
     pending_removal: PendingRemoval,
 }
 
-/// What the rules need.
+/// The data that the loaded rules depend on.
 #[derive(Debug)]
-struct Needed {
+struct Requirements {
     events: KindSet,
-    /// The kinds of events for which a rule reads the threads or file descriptors of the process. A
-    /// process can have thousands of them.
+    /// Event kinds for which a rule reads the process's threads or file descriptors, which can
+    /// number in the thousands.
     resources: KindSet,
 }
 
-/// Objects that are removed before the next event, because rules still need them for the current
-/// one.
+/// Removals deferred until the next event, because rules still need the objects to evaluate the
+/// current event.
 #[derive(Debug, Default)]
 struct PendingRemoval {
     thread: Option<i64>,
@@ -85,23 +84,23 @@ impl CaptureState {
             inventory_version: 0,
             interfaces: Interfaces::new(metadata),
             booted_at_ns: metadata.machine.booted_at_ns,
-            needed: Needed {
+            requirements: Requirements {
                 events: KindSet::all(),
                 resources: KindSet::all(),
             },
             has_started: false,
-            number: 0,
+            event_count: 0,
             first_ns: None,
             previous_ns: 0,
             pending_removal: PendingRemoval::default(),
         }
     }
 
-    /// Limits the events and their fields to what the rules need; the other events still update the
-    /// state.
+    /// Restricts the output to the events and fields that `rules` need. Other events still update
+    /// the state.
     pub fn set_rules(&mut self, rules: &RuleSet) {
         let is_resource = |field: FieldId| field.field().flags.has(FieldFlags::LATE);
-        self.needed = Needed {
+        self.requirements = Requirements {
             events: rules.required_kinds(),
             resources: rules.kinds_that_read(is_resource),
         };
@@ -109,22 +108,19 @@ impl CaptureState {
 
     /// Updates the state and returns the event, unless its type is not needed.
     pub fn handle(&mut self, event: &CapturedEvent) -> Option<Event> {
-        // A thread or file descriptor that the previous event has ended is removed only now,
-        // because that event still had to describe it.
         self.remove_pending();
 
-        // A file can hold several captures. Each starts with a new state, but the numbering
-        // continues.
+        // A file can hold several captures. Each one resets the state, but not the event numbering.
         if let Some(metadata) = &event.new_capture {
             let previous = std::mem::replace(self, Self::new(metadata));
-            self.needed = previous.needed;
-            self.number = previous.number;
+            self.requirements = previous.requirements;
+            self.event_count = previous.event_count;
         }
 
-        self.number += 1;
+        self.event_count += 1;
         let call = Call::new(event)?;
 
-        // The capture begins with the first event that is about a process and has a time.
+        // The capture starts at the first timestamped event that isn't a meta event.
         if !call.event_type.is_meta_event && !matches!(event.time_ns, 0 | TIME_UNSET) {
             self.first_ns.get_or_insert(event.time_ns);
         }
@@ -132,24 +128,23 @@ impl CaptureState {
         // Enter events, which have even codes, only update state; the exit events contain the same
         // data.
         if call.row.syscall && event.code.is_multiple_of(2) {
-            self.store_entry(call);
+            self.store_enter_event(call);
             return None;
         }
 
-        // Rules do not see the inventory events (containers and accounts) at the start of a
-        // capture. `kind` is `None` for every event that rules do not see. Such an event still
-        // updates the state.
+        // Hide the initial inventory events (containers and accounts) from rules. Hidden events
+        // have no `kind`, but still update the state.
         self.has_started |= !call.event_type.is_inventory;
         self.inventory_version += u64::from(call.event_type.is_inventory);
         let kind = kind(call).filter(|kind| {
-            self.has_started && !event.state_only && self.needed.events.contains(*kind)
+            self.has_started && !event.state_only && self.requirements.events.contains(*kind)
         });
 
-        // `entry` is the stored enter event of this call. The name of the file descriptor is read
-        // before the update, so that rules can tell whether the call has changed it.
-        let entry = self.prepare(call);
+        // Read the file descriptor's name before the update so rules can see whether the syscall
+        // changed it.
+        let enter_event = self.prepare(call);
         let old_name = kind.and_then(|_| self.descriptor_name(call));
-        state_update::update(self, call, entry.as_ref());
+        state_update::update(self, call, enter_event.as_ref());
 
         let previous_ns = self.previous_ns;
         if self.has_started && event.time_ns != TIME_UNSET {
@@ -164,13 +159,13 @@ impl CaptureState {
         ))
     }
 
-    /// Stores the enter event of a system call whose exit event may be incomplete.
-    fn store_entry(&mut self, call: Call<'_>) {
-        let is_stored = matches!(
+    /// Saves the enter event of a syscall whose exit event may be incomplete.
+    fn store_enter_event(&mut self, call: Call<'_>) {
+        let should_store = matches!(
             call.row.name,
             "open" | "openat" | "openat2" | "creat" | "execve" | "execveat" | "connect"
         );
-        if !is_stored {
+        if !should_store {
             return;
         }
         let tid = call.event.tid;
@@ -181,12 +176,12 @@ impl CaptureState {
             let first_value = call.event.values.get(0);
             let has_data =
                 call.row.name == "execveat" || first_value.is_some_and(|value| !value.is_empty());
-            activity.entry = has_data.then(|| call.event.clone());
+            activity.enter_event = has_data.then(|| call.event.clone());
         }
     }
 
-    /// Adds the thread of the event if it is unknown, and records the file descriptor of the event.
-    /// Returns the stored enter event that belongs to the event.
+    /// Starts tracking the event's thread if necessary and records the event's file descriptor.
+    /// Returns the matching enter event, if one was saved.
     fn prepare(&mut self, call: Call<'_>) -> Option<CapturedEvent> {
         let tid = call.event.tid;
         if call.event_type.needs_thread && tid >= 0 && self.threads.get(tid).is_none() {
@@ -194,18 +189,18 @@ impl CaptureState {
         }
         let activity = self.threads.activity_mut(tid)?;
         if call.row.has_fd() {
-            activity.last_fd = used_fd(call);
+            activity.last_fd = event_fd(call);
         }
 
-        // Only an exit event, which has an odd code, ends the system call. Meta events in between
-        // have even codes.
-        let entry = activity
-            .entry
+        // Only an exit event (odd code) completes the syscall. Intervening meta events have even
+        // codes.
+        let enter_event = activity
+            .enter_event
             .take_if(|_| !call.event.code.is_multiple_of(2))?;
-        // A successful execveat ends with the exit event of execve.
+        // A successful `execveat` produces an `execve` exit event.
         let is_execveat =
-            (call.row.name, tables::event(entry.code)?.name) == ("execve", "execveat");
-        (entry.code + 1 == call.event.code || is_execveat).then_some(entry)
+            (call.row.name, tables::event(enter_event.code)?.name) == ("execve", "execveat");
+        (enter_event.code + 1 == call.event.code || is_execveat).then_some(enter_event)
     }
 
     /// Returns the name of the event's file descriptor before the event is applied. Returns `None`
@@ -214,7 +209,7 @@ impl CaptureState {
         if !call.row.has_fd() || creates_file(call) {
             return None;
         }
-        let fd = call.number("oldfd").unwrap_or_else(|| used_fd(call));
+        let fd = call.number("oldfd").unwrap_or_else(|| event_fd(call));
         let table = self.threads.descriptors(call.event.tid)?;
         Some(table.get(fd)?.name.clone())
     }
@@ -230,17 +225,17 @@ impl CaptureState {
         }
     }
 
-    /// Returns whether an address belongs to the host, or to the thread's container if that has its
-    /// own address.
-    fn is_local(&self, tid: i64, end: Endpoint) -> bool {
+    /// Returns whether an address belongs to the thread's container or, if there is no container
+    /// IP, to the host.
+    fn is_local(&self, tid: i64, endpoint: Endpoint) -> bool {
         let container = self
             .threads
             .get(tid)
-            .and_then(|thread| self.containers.of(&thread.cgroups));
-        if let Some(own) = container.and_then(|container| container.ip.as_ref()) {
-            return end.address.is_loopback() || own.parse() == Ok(end.address);
+            .and_then(|thread| self.containers.for_cgroups(&thread.cgroups));
+        if let Some(container_ip) = container.and_then(|container| container.ip.as_ref()) {
+            return endpoint.address.is_loopback() || container_ip.parse() == Ok(endpoint.address);
         }
-        self.interfaces.has(end.address)
+        self.interfaces.contains(endpoint.address)
     }
 }
 
@@ -249,30 +244,30 @@ fn creates_file(call: Call<'_>) -> bool {
     call.row.creates_fd() && !matches!(call.row.name, "dup" | "dup2" | "dup3")
 }
 
-/// Returns the file descriptor of the event; -1 if it has none.
-fn used_fd(call: Call<'_>) -> i64 {
-    let named = call
+/// Returns the event's file descriptor, or -1 if there isn't one.
+fn event_fd(call: Call<'_>) -> i64 {
+    let explicit_fd = call
         .event_type
         .fd_positions
         .iter()
         .find_map(|position| call.number_at(*position));
     match call.row.name {
         "dup" | "dup2" | "dup3" => call.result(),
-        _ if named.is_some() => named,
+        _ if explicit_fd.is_some() => explicit_fd,
         _ if call.row.creates_fd() => call.result(),
         _ => call.number("dirfd").or_else(|| call.number("linkdirfd")),
     }
     .unwrap_or(-1)
 }
 
-/// Returns the event type as known to the rules.
+/// Returns the event kind that rules see.
 fn kind(call: Call<'_>) -> Option<EventKind> {
     let code = |name| u16::try_from(call.word(name)?).ok();
     match call.event_type.kind? {
         kinds::EXECVEAT if call.result() == Some(0) => Some(kinds::EXECVE),
         kinds::SYSCALL => code("ID")
-            .and_then(tables::call_kind)
-            .or_else(|| kind_of(code("nativeID")?.into())),
+            .and_then(tables::syscall_kind)
+            .or_else(|| kind_for_syscall(code("nativeID")?.into())),
         kind => Some(kind),
     }
 }

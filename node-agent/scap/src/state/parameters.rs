@@ -1,4 +1,4 @@
-//! Parameters of events.
+//! Decodes event parameters.
 
 use tiercel_alert::Text;
 use tiercel_detection::event::flags::SIGNALS;
@@ -10,7 +10,7 @@ use super::state_update::absolute_name;
 use super::{CaptureState, address};
 use crate::file::tables::{self, Format, ParameterKind, ParameterRow};
 
-/// Falco's name for missing data or a missing tuple.
+/// Falco's placeholder for a missing buffer or tuple.
 const NULL: &str = "NULL";
 
 /// File descriptor number for the current directory.
@@ -18,8 +18,8 @@ const AT_FDCWD: i64 = -100;
 
 /// Returns all parameters in order.
 pub(super) fn parameters(state: &CaptureState, call: Call<'_>) -> Parameters {
-    let known = call.row.parameters.iter().zip(call.event.values.iter());
-    known
+    let encoded = call.row.parameters.iter().zip(call.event.values.iter());
+    encoded
         .map(|(row, bytes)| Parameter {
             name: row.name,
             value: value(state, call, row, bytes),
@@ -27,7 +27,7 @@ pub(super) fn parameters(state: &CaptureState, call: Call<'_>) -> Parameters {
         .collect()
 }
 
-/// Decodes one parameter. IDs and file descriptors are resolved to their names with the state.
+/// Decodes one parameter, using `state` to resolve IDs and file descriptors to names.
 fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8]) -> ParameterValue {
     use ParameterKind::*;
     let number = call::unsigned(bytes);
@@ -43,7 +43,7 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
             let base = row.base.and_then(|base| call.number_at(base));
             Some(path(state, call, &call::text(bytes), base))
         }
-        TextList => Some(text(&call::split_zero_terminated(bytes).join(" "))),
+        TextList => Some(text(&call::split_nul_terminated(bytes).join(" "))),
         Address => address::address(bytes).map(|address| text(&address.to_string())),
         FdList => Some(text(&descriptor_list(state, call, bytes))),
         Dynamic => dynamic(state, call, row, bytes),
@@ -60,7 +60,7 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
             name: group(state, call, id),
         }),
         Signal => number.map(|number| ParameterValue::Enum(number, SIGNALS)),
-        SyscallId => number.map(system_call),
+        SyscallId => number.map(syscall_id),
         Duration => number.map(duration),
         Bool => number.map(|number| text(if number == 0 { "false" } else { "true" })),
         Flags8 | Flags16 | Flags32 => number.map(|number| match row.names {
@@ -72,8 +72,8 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
             None => ParameterValue::Unsigned(number),
         }),
         Mode => word().map(ParameterValue::Mode),
-        I8 | I16 | I32 | I64 | U8 | U16 | U32 | U64 | Time | Port => plain(row, bytes),
-        Ipv4 | Ipv6 => address_only(bytes),
+        I8 | I16 | I32 | I64 | U8 | U16 | U32 | U64 | Time | Port => integer(row, bytes),
+        Ipv4 | Ipv6 => ip_address(bytes),
     };
     converted.unwrap_or(ParameterValue::Empty)
 }
@@ -87,12 +87,12 @@ fn text(text: &str) -> ParameterValue {
     ParameterValue::Text(text.into())
 }
 
-fn plain(row: &ParameterRow, bytes: &[u8]) -> Option<ParameterValue> {
+fn integer(row: &ParameterRow, bytes: &[u8]) -> Option<ParameterValue> {
     let number = call::unsigned(bytes)?;
     Some(match row.format {
         Format::Hex => ParameterValue::Hex(number),
         Format::Octal => ParameterValue::Octal(number),
-        // Falco prints 64-bit numbers as signed, whatever their type is.
+        // Falco prints 64-bit numbers as signed regardless of their type.
         Format::Decimal => match i64::try_from(number) {
             Ok(_) if signed(row.kind, bytes)? >= 0 => ParameterValue::Unsigned(number),
             _ => ParameterValue::Signed(signed(row.kind, bytes)?),
@@ -100,7 +100,7 @@ fn plain(row: &ParameterRow, bytes: &[u8]) -> Option<ParameterValue> {
     })
 }
 
-fn address_only(bytes: &[u8]) -> Option<ParameterValue> {
+fn ip_address(bytes: &[u8]) -> Option<ParameterValue> {
     let address: std::net::IpAddr = match bytes.len() {
         4 => (*bytes.first_chunk::<4>()?).into(),
         16 => (*bytes.first_chunk::<16>()?).into(),
@@ -109,7 +109,7 @@ fn address_only(bytes: &[u8]) -> Option<ParameterValue> {
     Some(text(&address.to_string()))
 }
 
-/// Creates a parameter for a path; a relative path also has its absolute form.
+/// Creates a path parameter, including the resolved form if the path is relative.
 fn path(state: &CaptureState, call: Call<'_>, given: &str, base: Option<i64>) -> ParameterValue {
     let resolved = (!given.is_empty() && !given.starts_with('/'))
         .then(|| absolute_name(state, call, given, base));
@@ -119,13 +119,13 @@ fn path(state: &CaptureState, call: Call<'_>, given: &str, base: Option<i64>) ->
     }
 }
 
-fn known<'a>(state: &'a CaptureState, call: Call<'_>, fd: i64) -> Option<&'a Descriptor> {
+fn find_descriptor<'a>(state: &'a CaptureState, call: Call<'_>, fd: i64) -> Option<&'a Descriptor> {
     state.threads.descriptors(call.event.tid)?.get(fd)
 }
 
 fn descriptor(state: &CaptureState, call: Call<'_>, number: i64) -> ParameterValue {
     let found = (number != AT_FDCWD)
-        .then(|| known(state, call, number))
+        .then(|| find_descriptor(state, call, number))
         .flatten();
     ParameterValue::Fd {
         number,
@@ -135,36 +135,36 @@ fn descriptor(state: &CaptureState, call: Call<'_>, number: i64) -> ParameterVal
     }
 }
 
-/// Creates a parameter for a process ID and the name of the process; ID 0 has no name.
+/// Creates a PID parameter, including the process name. PID 0 has no name.
 fn process(state: &CaptureState, id: i64) -> ParameterValue {
-    let known = state.threads.get(id).filter(|_| id != 0);
+    let thread = state.threads.get(id).filter(|_| id != 0);
     ParameterValue::Pid {
         id,
-        name: known.map(|thread| thread.name().clone()),
+        name: thread.map(|thread| thread.name().clone()),
     }
 }
 
-fn container_of<'a>(state: &'a CaptureState, call: Call<'_>) -> &'a str {
+fn container_id<'a>(state: &'a CaptureState, call: Call<'_>) -> &'a str {
     let thread = state.threads.get(call.event.tid);
-    let container = thread.and_then(|thread| state.containers.of(&thread.cgroups));
+    let container = thread.and_then(|thread| state.containers.for_cgroups(&thread.cgroups));
     container.map_or("", |container| &container.id)
 }
 
 fn user(state: &CaptureState, call: Call<'_>, id: u32) -> Option<Text> {
-    state.accounts.user_name(container_of(state, call), id)
+    state.accounts.user_name(container_id(state, call), id)
 }
 
 fn group(state: &CaptureState, call: Call<'_>, id: u32) -> Option<Text> {
-    state.accounts.group_name(container_of(state, call), id)
+    state.accounts.group_name(container_id(state, call), id)
 }
 
-/// Creates a parameter for a system call without its own event type.
-fn system_call(code: u64) -> ParameterValue {
+/// Creates a syscall ID parameter, used for syscalls that don't have their own event type.
+fn syscall_id(code: u64) -> ParameterValue {
     let name = u16::try_from(code)
         .ok()
-        .and_then(tables::call)
+        .and_then(tables::syscall_name)
         .unwrap_or("unknown");
-    ParameterValue::Shown {
+    ParameterValue::Preformatted {
         raw: code.to_string().into(),
         resolved: name.into(),
     }
@@ -172,32 +172,35 @@ fn system_call(code: u64) -> ParameterValue {
 
 /// Creates a parameter for a duration in nanoseconds, which is also printed in seconds.
 fn duration(ns: u64) -> ParameterValue {
-    #[expect(clippy::cast_precision_loss, reason = "six digits are printed")]
+    #[expect(clippy::cast_precision_loss, reason = "only six digits are printed")]
     let seconds = ns as f64 / 1e9;
-    ParameterValue::Shown {
+    ParameterValue::Preformatted {
         raw: ns.to_string().into(),
-        resolved: format!("{}s", six_digits(seconds)).into(),
+        resolved: format!("{}s", format_g(seconds)).into(),
     }
 }
 
 /// Formats a non-negative number with up to six significant digits, like `%g` in C.
-fn six_digits(number: f64) -> String {
+fn format_g(number: f64) -> String {
     let rounded = format!("{number:.5e}");
-    let (mantissa, exponent) = rounded.split_once('e').expect("the format has an exponent");
-    let exponent: i32 = exponent.parse().expect("an exponent is a number");
+    let (mantissa, exponent) = rounded
+        .split_once('e')
+        .expect("scientific notation has an exponent");
+    let exponent: i32 = exponent.parse().expect("exponent is an integer");
     match usize::try_from(5 - exponent) {
-        Ok(decimals) if exponent >= -4 => without_zeros(&format!("{number:.decimals$}")).to_owned(),
+        Ok(decimals) if exponent >= -4 => {
+            trim_trailing_zeros(&format!("{number:.decimals$}")).to_owned()
+        }
         _ => format!(
             "{}e{}{:02}",
-            without_zeros(mantissa),
+            trim_trailing_zeros(mantissa),
             if exponent < 0 { '-' } else { '+' },
             exponent.abs()
         ),
     }
 }
 
-/// Removes trailing zeros of a decimal number.
-fn without_zeros(text: &str) -> &str {
+fn trim_trailing_zeros(text: &str) -> &str {
     if text.contains('.') {
         text.trim_end_matches('0').trim_end_matches('.')
     } else {
@@ -205,7 +208,7 @@ fn without_zeros(text: &str) -> &str {
     }
 }
 
-/// Converts a value whose first byte selects its type.
+/// Decodes a value whose first byte selects its type.
 fn dynamic(
     state: &CaptureState,
     call: Call<'_>,
@@ -215,32 +218,32 @@ fn dynamic(
     let (choice, bytes) = bytes.split_first()?;
     row.choices
         .get(usize::from(*choice))
-        .map(|chosen| value(state, call, chosen, bytes))
+        .map(|variant| value(state, call, variant, bytes))
 }
 
 /// Returns the file descriptors that the event polls, with their flags.
 pub(super) fn polled_descriptors(call: Call<'_>) -> Vec<(i64, u16)> {
-    let lists = call
+    let list_index = call
         .row
         .parameters
         .iter()
         .position(|row| row.kind == ParameterKind::FdList);
-    let bytes = lists.and_then(|index| call.event.values.get(index));
-    bytes.map(pairs).unwrap_or_default()
+    let bytes = list_index.and_then(|index| call.event.values.get(index));
+    bytes.map(decode_fd_list).unwrap_or_default()
 }
 
-/// Decodes a list of file descriptors with flags: a 16-bit count, and then the entries.
-fn pairs(bytes: &[u8]) -> Vec<(i64, u16)> {
+/// Decodes a 16-bit count followed by that many pairs of file descriptor and flags.
+fn decode_fd_list(bytes: &[u8]) -> Vec<(i64, u16)> {
     let Some((count, rest)) = bytes.split_first_chunk() else {
         return Vec::new();
     };
     rest.chunks_exact(size_of::<i64>() + size_of::<u16>())
         .take(usize::from(u16::from_le_bytes(*count)))
-        .filter_map(pair)
+        .filter_map(decode_fd_entry)
         .collect()
 }
 
-fn pair(entry: &[u8]) -> Option<(i64, u16)> {
+fn decode_fd_entry(entry: &[u8]) -> Option<(i64, u16)> {
     let (fd, flags) = entry.split_first_chunk()?;
     Some((
         i64::from_le_bytes(*fd),
@@ -248,15 +251,15 @@ fn pair(entry: &[u8]) -> Option<(i64, u16)> {
     ))
 }
 
-/// Formats a list as `number:type flags`, separated by spaces.
+/// Formats a file descriptor list as space-separated `<fd>:<type><flags>` items.
 fn descriptor_list(state: &CaptureState, call: Call<'_>, bytes: &[u8]) -> String {
-    let one = |(fd, flags): (i64, u16)| {
-        let kind = known(state, call, fd).map_or("", |found| found.kind.character());
+    let format_entry = |(fd, flags): (i64, u16)| {
+        let kind = find_descriptor(state, call, fd).map_or("", |found| found.kind.type_char());
         format!("{fd}:{kind}{flags:x}")
     };
-    pairs(bytes)
+    decode_fd_list(bytes)
         .into_iter()
-        .map(one)
+        .map(format_entry)
         .collect::<Vec<_>>()
         .join(" ")
 }
@@ -265,10 +268,10 @@ fn descriptor_list(state: &CaptureState, call: Call<'_>, bytes: &[u8]) -> String
 mod tests {
     use super::*;
 
-    /// The expected texts are those of `%g` in C: six significant digits without trailing zeros,
-    /// and an exponent if the rounded number is below 0.0001 or at least a million.
+    /// C's `%g` prints six significant digits without trailing zeros, and switches to scientific
+    /// notation if the rounded value is below 0.0001 or at least a million.
     #[test]
-    fn seconds_are_formatted_as_in_c() {
+    fn seconds_format_matches_printf() {
         let printed = [
             0.0,
             1.0,
@@ -279,7 +282,7 @@ mod tests {
             12_345_678.0,
             999_999.95,
         ]
-        .map(six_digits);
+        .map(format_g);
         assert_eq!(
             printed,
             [
@@ -301,7 +304,7 @@ mod tests {
         bytes.extend(5_i64.to_le_bytes());
         bytes.extend(1_u16.to_le_bytes());
         bytes.extend([7; 4]);
-        assert_eq!(pairs(&bytes), [(5, 1)]);
-        assert_eq!(pairs(&[1]), []);
+        assert_eq!(decode_fd_list(&bytes), [(5, 1)]);
+        assert_eq!(decode_fd_list(&[1]), []);
     }
 }

@@ -1,16 +1,15 @@
-//! Joins paths as Falco does for `.scap` files: without a known directory, the path remains
+//! Joins paths the way Falco does for `.scap` files. If the directory is unknown, the path remains
 //! relative.
 
 use std::borrow::Cow;
 
-/// Maximum length of a path.
 const PATH_BYTES_MAX: usize = 1024;
 
-/// Falco's replacement for a longer path.
+/// Falco's placeholder for a path that exceeds `PATH_BYTES_MAX`.
 const TOO_LONG: &str = "/DIR_TOO_LONG/FILENAME_TOO_LONG";
 
-/// Joins a directory and a relative path, and normalises the result without access to the file
-/// system.
+/// Joins a directory and a relative path, and normalizes the result without touching the
+/// filesystem.
 pub(super) fn join<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
     if directory.len() + path.len() + 1 > PATH_BYTES_MAX {
         return TOO_LONG.into();
@@ -38,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_joined_and_normalised() {
+    fn joins_and_normalizes_paths() {
         for (directory, path, expected) in [
             ("/root/", "/etc//passwd", "/etc/passwd"),
             ("/root/", "../tmp/./x", "/tmp/x"),

@@ -1,32 +1,32 @@
-//! A thread of the captured host.
+//! A thread on the captured host.
 
 use std::sync::Arc;
 
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{Capabilities, Process, ProcessKey};
 
-use super::call::{split_zero_terminated, text};
+use super::call::{split_nul_terminated, text};
 use super::containers::{Cgroups, Containers};
 use super::descriptor::DescriptorTable;
 use super::family::Cache;
 use crate::file::{CapturedEvent, ProcessEntry};
 
-/// Flags of clone in Falco's encoding.
+/// Falco's encoding of the `clone` flags.
 pub(super) mod clone {
     pub(in super::super) const FILES: u32 = 1;
     pub(in super::super) const NEWPID: u32 = 1 << 6;
     pub(in super::super) const PARENT: u32 = 1 << 8;
     pub(in super::super) const THREAD: u32 = 1 << 13;
-    /// Marks a thread that was added by its own clone event, before the event of its parent. This
-    /// is not a flag of the system call. Falco calls it `CLONE_INVERTED`.
+    /// Marks a thread that was added by its own clone event, before the parent's event arrived.
+    /// This isn't a real syscall flag. Falco calls it `CLONE_INVERTED`.
     pub(in super::super) const ADDED_BY_OWN_EVENT: u32 = 1 << 16;
     pub(in super::super) const NEWUSER: u32 = 1 << 20;
     pub(in super::super) const VFORK: u32 = 1 << 27;
-    /// The child is in another PID namespace than the host.
+    /// The child isn't in the host PID namespace.
     pub(in super::super) const CHILD_IN_PIDNS: u32 = 1 << 29;
 }
 
-/// A thread with everything that is known about it. An unknown ID is -1.
+/// The tracked state of a thread. Unknown IDs are -1.
 #[derive(Debug)]
 pub(super) struct Thread {
     pub(super) tid: i64,
@@ -34,8 +34,8 @@ pub(super) struct Thread {
     pub(super) ptid: i64,
     pub(super) vtid: i64,
     pub(super) flags: u32,
-    /// Attributes for the rules; users, groups, container, environment and current directory are
-    /// set when an event is built.
+    /// The attributes exposed to rules. The users, group, container, environment and working
+    /// directory are filled in when an event is built.
     pub(super) process: Process,
     pub(super) uid: u32,
     pub(super) gid: u32,
@@ -43,17 +43,17 @@ pub(super) struct Thread {
     pub(super) cwd: String,
     pub(super) cgroups: Cgroups,
     pub(super) descriptors: DescriptorTable,
-    /// The thread has exited. It is removed before the next event, or, if it is a main thread,
-    /// after its last thread.
+    /// An exited thread is removed before the next event, except for a main thread, which is kept
+    /// until the whole process exits.
     pub(super) has_exited: bool,
-    /// The new parent of the thread's children, if its exit event names one.
+    /// The thread that adopts this thread's children, if the exit event reports one.
     pub(super) reaper: Option<i64>,
-    /// The value of [`super::threads::Threads::version`] after the latest change of this thread.
+    /// The value of [`super::threads::Threads::version`] when this thread last changed.
     pub(super) version: u64,
     pub(super) activity: Activity,
 }
 
-/// The state of a thread that changes often and is not part of its [`Process`].
+/// Frequently changing thread state that isn't part of the [`Process`].
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     /// File descriptor of the latest event.
@@ -62,17 +62,17 @@ pub(super) struct Activity {
     pub(super) memory_kib: [u64; 3],
     pub(super) page_faults: [u64; 2],
     pub(super) cache: Cache,
-    /// Stored enter event of the current system call.
-    pub(super) entry: Option<CapturedEvent>,
+    /// The saved enter event of the syscall in progress.
+    pub(super) enter_event: Option<CapturedEvent>,
 }
 
 impl Thread {
-    /// Creates a thread about which nothing is known.
+    /// Creates a placeholder for an unknown thread.
     pub(super) fn unknown(tid: i64) -> Self {
         Self::new(tid, Process::unknown(0))
     }
 
-    /// Creates a thread of which only these attributes are known.
+    /// Creates a thread with the given process attributes. Everything else is unknown.
     pub(super) fn new(tid: i64, mut process: Process) -> Self {
         process.key = key(tid);
         Self {
@@ -98,8 +98,8 @@ impl Thread {
         }
     }
 
-    /// Converts a thread in the list at the start of a capture.
-    pub(super) fn captured(entry: &ProcessEntry, containers: &mut Containers) -> Self {
+    /// Converts an entry from the capture's initial thread list.
+    pub(super) fn from_entry(entry: &ProcessEntry, containers: &mut Containers) -> Self {
         let mut thread = Self::unknown(entry.tid);
         thread.pid = entry.pid;
         thread.ptid = entry.ptid;
@@ -122,7 +122,7 @@ impl Thread {
         process.tty = entry.tty;
         process.name = text(&entry.comm).into();
         process.exe = text(&entry.exe).into();
-        process.environment = texts(&entry.environment);
+        process.environment = string_list(&entry.environment);
         let [inheritable, permitted, effective] = entry.capabilities;
         process.capabilities = Capabilities {
             permitted,
@@ -145,12 +145,12 @@ impl Thread {
         thread
     }
 
-    /// Returns whether the process or the parent of the thread is unknown.
-    pub(super) fn is_unplaced(&self) -> bool {
+    /// Returns whether the thread's process or parent is unknown.
+    pub(super) fn has_unknown_ids(&self) -> bool {
         self.tid < 0 || self.pid < 0 || self.ptid < 0
     }
 
-    /// Returns whether the thread is in another PID namespace than the host.
+    /// Returns whether the thread is in a PID namespace other than the host's.
     pub(super) fn is_in_pid_namespace(&self) -> bool {
         self.flags & clone::CHILD_IN_PIDNS != 0 || (self.tid != self.vtid && self.vtid >= 0)
     }
@@ -160,9 +160,9 @@ impl Thread {
         self.tid == self.pid
     }
 
-    /// Sets the arguments after the first one, given as zero-terminated texts.
+    /// Sets `argv[1..]` from NUL-terminated strings.
     pub(super) fn set_arguments(&mut self, bytes: &[u8]) {
-        self.process.arguments = texts(bytes);
+        self.process.arguments = string_list(bytes);
         self.process.arguments_text = self.process.arguments.join(" ").into();
         self.update_command_line();
     }
@@ -181,7 +181,7 @@ impl Thread {
         };
     }
 
-    /// Sets the path of the executable without the suffix for deleted files.
+    /// Sets the executable path, stripping any `(deleted)` suffix.
     pub(super) fn set_exe_path(&mut self, path: &str) {
         self.process.exe_path = path.strip_suffix(" (deleted)").unwrap_or(path).into();
     }
@@ -201,8 +201,7 @@ impl Thread {
     }
 }
 
-/// Returns the key of a process. `.scap` files contain no start times, so it consists only of the
-/// ID.
+/// Returns a process key based on the PID alone, because `.scap` files don't record start times.
 pub(super) fn key(pid: i64) -> ProcessKey {
     ProcessKey {
         pid: u32::try_from(pid).unwrap_or(0),
@@ -210,9 +209,9 @@ pub(super) fn key(pid: i64) -> ProcessKey {
     }
 }
 
-/// Splits zero-terminated texts.
-pub(super) fn texts(bytes: &[u8]) -> Arc<[Text]> {
-    split_zero_terminated(bytes)
+/// Splits a list of NUL-terminated strings.
+pub(super) fn string_list(bytes: &[u8]) -> Arc<[Text]> {
+    split_nul_terminated(bytes)
         .into_iter()
         .map(Text::from)
         .collect()

@@ -1,4 +1,4 @@
-//! All threads of the captured host.
+//! The captured host's thread table.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use super::interfaces::Interfaces;
 use super::thread::{Activity, Thread, clone};
 use crate::file::Metadata;
 
-/// Limit of threads; the same as in Falco.
+/// Maximum number of tracked threads. Matches Falco's limit.
 const THREADS_MAX: usize = 262_144;
 
-/// Limit of ancestors, in case the parents form a cycle.
+/// Maximum ancestry depth, in case the parent links form a cycle.
 const DEPTH_MAX: usize = 128;
 
 /// Threads by ID.
@@ -24,35 +24,34 @@ pub(super) struct Threads {
     processes: FxHashMap<i64, BTreeSet<i64>>,
     /// Thread IDs by parent.
     children: FxHashMap<i64, BTreeSet<i64>>,
-    /// Processes that become the parent of orphaned descendants.
+    /// Processes that adopt orphaned descendants.
     reapers: FxHashSet<i64>,
     version: u64,
 }
 
 impl Threads {
-    /// Returns the threads at the start of a capture.
+    /// Builds the table from the capture's initial thread and file descriptor lists.
     pub(super) fn new(metadata: &Metadata, containers: &mut Containers) -> Self {
         let interfaces = Interfaces::new(metadata);
-        let mut known: FxHashMap<i64, Box<Thread>> = metadata
+        let mut by_tid: FxHashMap<i64, Box<Thread>> = metadata
             .processes
             .iter()
-            .map(|entry| (entry.tid, Box::new(Thread::captured(entry, containers))))
+            .map(|entry| (entry.tid, Box::new(Thread::from_entry(entry, containers))))
             .collect();
         for (tid, entries) in &metadata.descriptors {
-            if let Some(thread) = known.get_mut(tid) {
+            if let Some(thread) = by_tid.get_mut(tid) {
                 for entry in entries {
                     thread
                         .descriptors
-                        .insert(entry.fd, Descriptor::captured(entry, &interfaces));
+                        .insert(entry.fd, Descriptor::from_entry(entry, &interfaces));
                 }
             }
         }
 
-        // When all threads are known, each connected socket gets its role as a client or a server,
-        // and each thread is linked to its process and its parent.
-        let ids: Vec<i64> = known.keys().copied().collect();
+        // Assigning socket roles and linking threads both require the complete table.
+        let ids: Vec<i64> = by_tid.keys().copied().collect();
         let mut threads = Self {
-            threads: known,
+            threads: by_tid,
             ..Self::default()
         };
         threads.assign_roles();
@@ -62,15 +61,15 @@ impl Threads {
         threads
     }
 
-    /// Adds a thread to its process and its parent. An unknown parent is treated as none.
+    /// Indexes a thread by process and parent. An unknown parent is reset to 0.
     fn link(&mut self, tid: i64) {
-        let Some(thread) = self.get(tid).filter(|thread| !thread.is_unplaced()) else {
+        let Some(thread) = self.get(tid).filter(|thread| !thread.has_unknown_ids()) else {
             return;
         };
         let pid = thread.pid;
         let ptid = thread.ptid;
 
-        // The first process of a PID namespace adopts its orphans.
+        // A PID namespace's init process adopts the orphans in that namespace.
         let is_init = thread.pid == 1 || thread.process.virtual_pid == 1;
         if is_init && !self.processes.contains_key(&pid) {
             self.reapers.insert(pid);
@@ -80,7 +79,7 @@ impl Threads {
         if pid == 1 {
             return;
         }
-        if self.get(ptid).is_none_or(Thread::is_unplaced) {
+        if self.get(ptid).is_none_or(Thread::has_unknown_ids) {
             self.set_parent(tid, 0);
         } else {
             self.children.entry(ptid).or_default().insert(tid);
@@ -93,7 +92,7 @@ impl Threads {
         }
     }
 
-    /// Removes a thread from its process and its parent, before it is replaced or moved.
+    /// Removes a thread from the process and parent indexes.
     fn unlink(&mut self, tid: i64) {
         let Some(thread) = self.get(tid) else { return };
         let pid = thread.pid;
@@ -118,7 +117,7 @@ impl Threads {
         self.link(tid);
     }
 
-    pub(super) fn of_process(&self, pid: i64) -> impl Iterator<Item = &Thread> {
+    pub(super) fn in_process(&self, pid: i64) -> impl Iterator<Item = &Thread> {
         self.processes
             .get(&pid)
             .into_iter()
@@ -126,7 +125,7 @@ impl Threads {
             .filter_map(|tid| self.get(*tid))
     }
 
-    /// Sets whether a process becomes the parent of orphaned descendants.
+    /// Sets whether a process adopts orphaned descendants.
     pub(super) fn set_reaper(&mut self, pid: i64, is_reaper: bool) {
         if is_reaper {
             self.reapers.insert(pid);
@@ -135,18 +134,19 @@ impl Threads {
         }
     }
 
-    /// Determines the role of connected sockets: server if the local port is a listening one,
-    /// otherwise client.
+    /// Marks each connected socket as a server if its local port is a listening port, and as a
+    /// client otherwise.
     fn assign_roles(&mut self) {
-        let tables = self
+        let descriptors = self
             .threads
             .values()
             .flat_map(|thread| thread.descriptors.iter());
-        let listening: FxHashSet<u16> = tables.filter_map(Descriptor::listening_port).collect();
+        let listening_ports: FxHashSet<u16> =
+            descriptors.filter_map(Descriptor::listening_port).collect();
         for thread in self.threads.values_mut() {
             thread
                 .descriptors
-                .each_mut(|descriptor| descriptor.assign_role(&listening));
+                .for_each_mut(|descriptor| descriptor.assign_role(&listening_ports));
         }
     }
 
@@ -154,7 +154,7 @@ impl Threads {
         self.threads.get(&tid).map(Box::as_ref)
     }
 
-    /// Returns a thread to change it. The cached processes that were built from it become outdated.
+    /// Returns a mutable reference to a thread, invalidating any cached processes built from it.
     pub(super) fn get_mut(&mut self, tid: i64) -> Option<&mut Thread> {
         let thread = self.threads.get_mut(&tid)?;
         self.version += 1;
@@ -168,13 +168,13 @@ impl Threads {
             .map(|thread| &mut thread.activity)
     }
 
-    /// Returns a number that increases when a thread is added, removed or changed, except for its
-    /// activity and its file descriptors.
+    /// Returns a counter that is incremented whenever a thread is added, removed or modified.
+    /// Changes to activity and file descriptors don't affect it.
     pub(super) fn version(&self) -> u64 {
         self.version
     }
 
-    /// Adds or replaces a thread. If the table is full, a new one is ignored.
+    /// Adds or replaces a thread. New threads are ignored once the table is full.
     pub(super) fn insert(&mut self, mut thread: Thread) {
         if self.threads.len() < THREADS_MAX || self.threads.contains_key(&thread.tid) {
             let tid = thread.tid;
@@ -186,16 +186,15 @@ impl Threads {
         }
     }
 
-    /// Removes a thread. Its children get another parent; the process is removed with its last
-    /// thread. A main thread is kept as long as there are others, because they use its file
-    /// descriptors.
+    /// Removes a thread and reparents its children. The main thread is kept until the last thread
+    /// in the process exits, because the other threads share its file descriptors.
     pub(super) fn remove(&mut self, tid: i64) {
         let Some(thread) = self.get_mut(tid) else {
             return;
         };
 
         // A thread whose process or parent is unknown was never linked to either.
-        if thread.is_unplaced() {
+        if thread.has_unknown_ids() {
             self.threads.remove(&tid);
             return;
         }
@@ -207,9 +206,7 @@ impl Threads {
             self.reparent(tid, children);
         }
 
-        // The main thread has the ID `pid`, and is removed with the last thread. `reapers` are the
-        // processes that adopt orphans.
-        let was_last_thread = self.running(pid) == 0;
+        let was_last_thread = self.live_thread_count(pid) == 0;
         if was_last_thread {
             self.unlink(pid);
             self.threads.remove(&pid);
@@ -221,15 +218,15 @@ impl Threads {
         }
     }
 
-    /// Moves the children of an exited thread to the new parent in its exit event, or to the one
-    /// that the kernel would select.
+    /// Moves an exited thread's children to the reaper reported in its exit event, falling back to
+    /// the reaper that the kernel would choose.
     fn reparent(&mut self, tid: i64, children: BTreeSet<i64>) {
         let reported = self.get(tid).and_then(|thread| thread.reaper);
         let reported = reported.filter(|reaper| {
             self.get(*reaper)
-                .is_some_and(|thread| !thread.is_unplaced())
+                .is_some_and(|thread| !thread.has_unknown_ids())
         });
-        let reaper = reported.or_else(|| self.new_reaper(tid)).unwrap_or(0);
+        let reaper = reported.or_else(|| self.find_new_reaper(tid)).unwrap_or(0);
 
         // If a different process adopts the children, remember it as a reaper.
         if let Some(reaper_pid) = self.get(reaper).map(|thread| thread.pid)
@@ -246,11 +243,11 @@ impl Threads {
         }
     }
 
-    /// Returns another thread of the process, or a thread of the next ancestor that is a reaper in
-    /// the same PID namespace.
-    fn new_reaper(&self, tid: i64) -> Option<i64> {
+    /// Returns another thread in the same process or, failing that, a thread of the nearest reaper
+    /// ancestor in the same PID namespace.
+    fn find_new_reaper(&self, tid: i64) -> Option<i64> {
         let thread = self.get(tid)?;
-        if let Some(sibling) = self.running_thread(thread.pid) {
+        if let Some(sibling) = self.live_thread(thread.pid) {
             return Some(sibling);
         }
 
@@ -261,7 +258,7 @@ impl Threads {
                 return None;
             }
             if self.reapers.contains(&ancestor.pid)
-                && let Some(reaper) = self.running_thread(ancestor.pid)
+                && let Some(reaper) = self.live_thread(ancestor.pid)
             {
                 return Some(reaper);
             }
@@ -270,14 +267,13 @@ impl Threads {
         None
     }
 
-    /// Returns the ID of a thread of the process that has not exited.
-    fn running_thread(&self, pid: i64) -> Option<i64> {
-        let running = self.of_process(pid).find(|thread| !thread.has_exited)?;
-        Some(running.tid)
+    /// Returns the TID of any live thread in the process.
+    fn live_thread(&self, pid: i64) -> Option<i64> {
+        let live = self.in_process(pid).find(|thread| !thread.has_exited)?;
+        Some(live.tid)
     }
 
-    /// Returns the main thread of the thread's process.
-    pub(super) fn main_of<'a>(&'a self, thread: &'a Thread) -> Option<&'a Thread> {
+    pub(super) fn main_thread<'a>(&'a self, thread: &'a Thread) -> Option<&'a Thread> {
         if thread.is_main() {
             Some(thread)
         } else {
@@ -285,12 +281,12 @@ impl Threads {
         }
     }
 
-    /// Returns the thread whose file descriptors a thread uses.
+    /// Returns the thread that owns the file descriptor table used by `tid`.
     fn descriptor_owner(&self, tid: i64) -> Option<&Thread> {
         let thread = self.get(tid)?;
         match thread.flags & clone::FILES {
             0 => Some(thread),
-            _ => self.main_of(thread),
+            _ => self.main_thread(thread),
         }
     }
 
@@ -305,9 +301,10 @@ impl Threads {
             .map(|thread| &mut thread.descriptors)
     }
 
-    /// Returns the thread whose current directory a thread uses, which is its main thread.
+    /// Returns the thread that owns the working directory used by `tid`. This is always the main
+    /// thread.
     pub(super) fn directory_owner(&self, tid: i64) -> Option<i64> {
-        self.main_of(self.get(tid)?).map(|main| main.tid)
+        self.main_thread(self.get(tid)?).map(|main| main.tid)
     }
 
     pub(super) fn cwd(&self, tid: i64) -> &str {
@@ -319,27 +316,26 @@ impl Threads {
 
     /// Returns the main threads of all ancestors, starting with the parent.
     pub(super) fn ancestors(&self, tid: i64) -> Vec<&Thread> {
-        let mut found: Vec<&Thread> = Vec::new();
-        let mut next = self.get(tid).and_then(|thread| self.main_of(thread));
+        let mut chain: Vec<&Thread> = Vec::new();
+        let mut next = self.get(tid).and_then(|thread| self.main_thread(thread));
         while let Some(thread) = next {
             let parent = self
                 .get(thread.ptid)
-                .and_then(|parent| self.main_of(parent));
+                .and_then(|parent| self.main_thread(parent));
             let Some(parent) = parent else { break };
-            let looped =
-                parent.tid == tid || found.iter().any(|ancestor| ancestor.tid == parent.tid);
-            if looped || found.len() == DEPTH_MAX {
+            let is_cycle =
+                parent.tid == tid || chain.iter().any(|ancestor| ancestor.tid == parent.tid);
+            if is_cycle || chain.len() == DEPTH_MAX {
                 break;
             }
-            found.push(parent);
+            chain.push(parent);
             next = Some(parent);
         }
-        found
+        chain
     }
 
-    /// Returns the number of running threads of a process.
-    pub(super) fn running(&self, pid: i64) -> u64 {
-        self.of_process(pid)
+    pub(super) fn live_thread_count(&self, pid: i64) -> u64 {
+        self.in_process(pid)
             .filter(|thread| !thread.has_exited)
             .count() as u64
     }

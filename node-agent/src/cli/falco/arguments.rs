@@ -4,21 +4,22 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args, ValueEnum};
 
-/// Falco's flags, with the same meaning.
+/// Falco-compatible command-line flags.
 #[derive(Debug, Clone, Args)]
 #[command(
     override_usage = "falco [OPTION...]",
-    after_help = "Supports these settings of falco.yaml: rules, outputs, JSON and time formats, and engine.kind replay and \
-                  nodriver. With any other engine.kind, tiercel-agent uses its own BPF programs. Other keys are ignored."
+    after_help = "Supported falco.yaml settings: rules, outputs, JSON and time formats, and the replay and \
+         nodriver values of engine.kind. For any other engine.kind, tiercel-agent uses its own BPF \
+         programs. Other keys are ignored."
 )]
 pub(in super::super) struct Arguments {
     /// Configuration file [default: /etc/falco/falco.yaml if it exists]
     #[arg(short = 'c', value_name = "PATH")]
     pub(super) config: Option<PathBuf>,
-    /// Print the JSON schema of the configuration (not supported)
+    /// Print the configuration JSON schema (not supported)
     #[arg(long)]
     pub(super) config_schema: bool,
-    /// Print the JSON schema of rules files (not supported)
+    /// Print the rules file JSON schema (not supported)
     #[arg(long)]
     pub(super) rule_schema: bool,
     /// Disable an event source. Can be repeated
@@ -27,7 +28,7 @@ pub(in super::super) struct Arguments {
     /// Enable only this event source. Can be repeated
     #[arg(long, value_name = "SOURCE")]
     pub(super) enable_source: Vec<String>,
-    /// Validate the configuration and the rules, and exit
+    /// Validate the configuration and rules, then exit
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Print the event types that are not captured
@@ -39,13 +40,13 @@ pub(in super::super) struct Arguments {
     /// Print the name and description of one rule
     #[arg(short = 'l', value_name = "RULE")]
     pub(super) describe_rule: Option<String>,
-    /// Print the fields for conditions and outputs, of one source or of all
+    /// Print the fields available in conditions and outputs, optionally for a single source
     #[arg(long, value_name = "SOURCE", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub(super) list: Option<String>,
-    /// With --list: print only names
+    /// Print only field names with --list
     #[arg(short = 'N')]
     pub(super) names_only: bool,
-    /// Print the event types for conditions
+    /// Print the event types available in conditions
     #[arg(long)]
     pub(super) list_events: bool,
     /// Print the built-in plugins
@@ -54,25 +55,25 @@ pub(in super::super) struct Arguments {
     /// Print the properties of a built-in plugin
     #[arg(long, value_name = "NAME")]
     pub(super) plugin_info: Option<String>,
-    /// Format of lists
+    /// Output format for lists
     #[arg(long, value_enum)]
     pub(super) format: Option<ListFormat>,
-    /// The same as --format markdown (deprecated)
+    /// Same as --format markdown (deprecated)
     #[arg(long)]
     pub(super) markdown: bool,
-    /// Stop after this number of seconds
+    /// Stop after this many seconds
     #[arg(short = 'M', value_name = "SECONDS")]
     pub(super) seconds: Option<u64>,
     /// Set a configuration value: key.subkey[0]=value. Can be repeated
     #[arg(short = 'o', long = "option", value_name = "KEY=VAL")]
     pub(super) options: Vec<String>,
-    /// Append a text to the output of every rule (deprecated, use append_output in falco.yaml)
+    /// Append text to every rule's output (deprecated; use append_output in falco.yaml)
     #[arg(short = 'p', long = "print", value_name = "FORMAT")]
     pub(super) print: Option<String>,
     /// Write the process ID to this file
     #[arg(short = 'P', long = "pidfile", value_name = "FILE")]
     pub(super) pidfile: Option<PathBuf>,
-    /// Rules file or directory, instead of the configured ones. Can be repeated
+    /// Rules file or directory to load instead of the configured rules. Can be repeated
     #[arg(short = 'r', value_name = "PATH")]
     pub(super) rules: Vec<PathBuf>,
     /// Print information for a bug report
@@ -87,15 +88,15 @@ pub(in super::super) struct Arguments {
     /// Log debug messages
     #[arg(short = 'v')]
     pub(super) verbose: bool,
-    /// Print versions
+    /// Print version information
     #[arg(long, action = ArgAction::SetTrue)]
     pub(super) version: bool,
-    /// Print the size of a memory page
+    /// Print the system page size
     #[arg(long)]
     pub(super) page_size: bool,
 }
 
-/// Format of lists.
+/// Output format for lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum ListFormat {
     /// Human-readable text.
@@ -107,7 +108,7 @@ pub(super) enum ListFormat {
 }
 
 impl Arguments {
-    /// Returns the format of lists: the requested format or, by default, the format of the alerts.
+    /// Returns the requested list format, defaulting to the alert output format.
     pub(super) fn list_format(&self, json_output: bool) -> ListFormat {
         match self.format {
             Some(format) => format,

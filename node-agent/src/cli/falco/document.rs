@@ -1,4 +1,4 @@
-//! Reads `falco.yaml` with its additional files, expands variables, and applies `-o` options.
+//! Reads `falco.yaml` and the files it includes, expands variables, and applies `-o` options.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail};
 use serde_json::{Map, Value};
 
-/// Largest configuration file.
+/// Maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// How a file changes keys of earlier files.
+/// How an included file is merged into the files before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Strategy {
+enum MergeStrategy {
     /// Appends to lists, and replaces all other values.
     Append,
     /// Replaces all values.
@@ -20,13 +20,13 @@ enum Strategy {
     AddOnly,
 }
 
-/// Reads the file and its `config_files`. Returns the merged tree and the files in the order of
-/// reading.
+/// Reads the file and its `config_files`. Returns the merged tree and the paths in the order they
+/// were read.
 pub(super) fn read(path: &Path) -> anyhow::Result<(Value, Vec<PathBuf>)> {
     let mut tree = parse_file(path)?;
     let mut files = vec![path.to_owned()];
-    for (path, strategy) in additional_files(&tree)? {
-        for file in expand(&path)? {
+    for (path, strategy) in included_files(&tree)? {
+        for file in expand_path(&path)? {
             merge(&mut tree, parse_file(&file)?, strategy);
             files.push(file);
         }
@@ -35,15 +35,15 @@ pub(super) fn read(path: &Path) -> anyhow::Result<(Value, Vec<PathBuf>)> {
 }
 
 fn parse_file(path: &Path) -> anyhow::Result<Value> {
-    let failed = || format!("failed to read {}", path.display());
-    if fs::metadata(path).with_context(failed)?.len() > FILE_BYTES_MAX {
+    let read_error = || format!("failed to read {}", path.display());
+    if fs::metadata(path).with_context(read_error)?.len() > FILE_BYTES_MAX {
         bail!(
             "{}: file is larger than {FILE_BYTES_MAX} bytes",
             path.display()
         );
     }
 
-    let text = fs::read_to_string(path).with_context(failed)?;
+    let text = fs::read_to_string(path).with_context(read_error)?;
     let mut tree = parse(&text).with_context(|| format!("failed to parse {}", path.display()))?;
     expand_variables(&mut tree, &|name| std::env::var(name).ok());
     match tree {
@@ -61,8 +61,7 @@ fn parse(text: &str) -> anyhow::Result<Value> {
     Ok(tree.unwrap_or(Value::Null))
 }
 
-/// Parses the `init_config` of each plugin that has it as a text with a YAML or JSON mapping, and
-/// replaces the text with that mapping.
+/// Parses, in place, each plugin `init_config` that is a string containing a YAML or JSON mapping.
 pub(super) fn parse_init_configs(tree: &mut Value) {
     let plugins = tree
         .get_mut("plugins")
@@ -80,20 +79,20 @@ pub(super) fn parse_init_configs(tree: &mut Value) {
 }
 
 /// Returns the entries of `config_files`.
-fn additional_files(tree: &Value) -> anyhow::Result<Vec<(PathBuf, Strategy)>> {
+fn included_files(tree: &Value) -> anyhow::Result<Vec<(PathBuf, MergeStrategy)>> {
     let entries = tree.get("config_files").and_then(Value::as_array);
-    entries.into_iter().flatten().map(additional_file).collect()
+    entries.into_iter().flatten().map(parse_include).collect()
 }
 
 /// Reads an entry of `config_files`: a path, or a mapping with `path` and `strategy`.
-fn additional_file(entry: &Value) -> anyhow::Result<(PathBuf, Strategy)> {
+fn parse_include(entry: &Value) -> anyhow::Result<(PathBuf, MergeStrategy)> {
     let path = entry.as_str().or_else(|| entry.get("path")?.as_str());
     let path =
         path.ok_or_else(|| anyhow!("config_files: expected a path or {{path, strategy}}"))?;
     let strategy = match entry.get("strategy").and_then(Value::as_str) {
-        None | Some("append") => Strategy::Append,
-        Some("override") => Strategy::Override,
-        Some("add-only") => Strategy::AddOnly,
+        None | Some("append") => MergeStrategy::Append,
+        Some("override") => MergeStrategy::Override,
+        Some("add-only") => MergeStrategy::AddOnly,
         Some(other) => {
             bail!("config_files: unknown strategy `{other}`: expected append, override or add-only")
         }
@@ -101,9 +100,9 @@ fn additional_file(entry: &Value) -> anyhow::Result<(PathBuf, Strategy)> {
     Ok((PathBuf::from(path), strategy))
 }
 
-/// Returns the YAML files of a directory in alphabetical order, the path itself if it is a file, or
-/// nothing if it does not exist.
-fn expand(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
+/// Expands a directory to its YAML files in alphabetical order. A file expands to itself, and a
+/// missing path to nothing.
+fn expand_path(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(if path.exists() {
             vec![path.to_owned()]
@@ -112,10 +111,10 @@ fn expand(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
         });
     }
 
-    let failed = || format!("failed to read {}", path.display());
+    let read_error = || format!("failed to read {}", path.display());
     let mut files = Vec::new();
-    for entry in fs::read_dir(path).with_context(failed)? {
-        let path = entry.with_context(failed)?.path();
+    for entry in fs::read_dir(path).with_context(read_error)? {
+        let path = entry.with_context(read_error)?.path();
         let is_yaml = path
             .extension()
             .is_some_and(|extension| extension == "yaml" || extension == "yml");
@@ -127,40 +126,42 @@ fn expand(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn merge(tree: &mut Value, other: Value, strategy: Strategy) {
+fn merge(tree: &mut Value, other: Value, strategy: MergeStrategy) {
     let (Value::Object(tree), Value::Object(other)) = (tree, other) else {
         return;
     };
     for (key, value) in other {
         match (strategy, tree.get_mut(&key), value) {
-            // Only the first file can name additional ones.
+            // Only the main file can include other files.
             _ if key == "config_files" => {}
-            (Strategy::AddOnly, Some(_), _) => {}
-            (Strategy::Append, Some(Value::Array(items)), Value::Array(more)) => items.extend(more),
+            (MergeStrategy::AddOnly, Some(_), _) => {}
+            (MergeStrategy::Append, Some(Value::Array(items)), Value::Array(new_items)) => {
+                items.extend(new_items)
+            }
             (_, _, value) => drop(tree.insert(key, value)),
         }
     }
 }
 
-/// Replaces `${NAME}` in all texts with the value of the variable, and `$${NAME}` with `${NAME}`.
-fn expand_variables(value: &mut Value, variable: &impl Fn(&str) -> Option<String>) {
+/// In every string, replaces `${NAME}` with the variable's value and `$${NAME}` with `${NAME}`.
+fn expand_variables(value: &mut Value, lookup: &impl Fn(&str) -> Option<String>) {
     match value {
         Value::String(text) => {
             if text.contains("${") {
-                *text = expanded(text, variable);
+                *text = expand_string(text, lookup);
             }
         }
         Value::Array(items) => items
             .iter_mut()
-            .for_each(|item| expand_variables(item, variable)),
+            .for_each(|item| expand_variables(item, lookup)),
         Value::Object(entries) => entries
             .values_mut()
-            .for_each(|entry| expand_variables(entry, variable)),
+            .for_each(|entry| expand_variables(entry, lookup)),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
-fn expanded(text: &str, variable: &impl Fn(&str) -> Option<String>) -> String {
+fn expand_string(text: &str, lookup: &impl Fn(&str) -> Option<String>) -> String {
     let mut result = String::new();
     let mut rest = text;
     while let Some(start) = rest.find("${") {
@@ -169,11 +170,11 @@ fn expanded(text: &str, variable: &impl Fn(&str) -> Option<String>) -> String {
         };
         let token = &rest[start..=start + length];
         match rest[..start].strip_suffix('$') {
-            // `$${NAME}` is an escape for the text `${NAME}`.
+            // `$${NAME}` is an escape for a literal `${NAME}`.
             Some(before) => result.extend([before, token]),
             None => {
                 result.push_str(&rest[..start]);
-                result.push_str(&variable(&token[2..token.len() - 1]).unwrap_or_default());
+                result.push_str(&lookup(&token[2..token.len() - 1]).unwrap_or_default());
             }
         }
         rest = &rest[start + length + 1..];
@@ -181,24 +182,24 @@ fn expanded(text: &str, variable: &impl Fn(&str) -> Option<String>) -> String {
     result + rest
 }
 
-/// A component of the key in `-o`.
+/// One component of a `-o` key path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
     Key(String),
     Index(usize),
     /// `[]`: appends an item.
-    Next,
+    Append,
 }
 
 /// Applies one `-o key.sub[0].other=value`.
 pub(super) fn assign(tree: &mut Value, option: &str) -> anyhow::Result<()> {
-    let wrong = || {
+    let syntax_error = || {
         format!(
             "Error parsing config option \"{option}\". Must be of the form key=val or key.subkey=val"
         )
     };
-    let (path, text) = option.split_once('=').with_context(wrong)?;
-    let steps = steps(path).with_context(wrong)?;
+    let (path, text) = option.split_once('=').with_context(syntax_error)?;
+    let steps = parse_steps(path).with_context(syntax_error)?;
 
     let value = if text.starts_with(['{', '[']) {
         parse(text).with_context(|| format!("failed to parse the value of {path}"))?
@@ -211,7 +212,7 @@ pub(super) fn assign(tree: &mut Value, option: &str) -> anyhow::Result<()> {
 
 /// Splits a key such as `a.b[0].c` into its steps. A backslash escapes the next character. Returns
 /// `None` if the key is malformed.
-fn steps(path: &str) -> Option<Vec<Step>> {
+fn parse_steps(path: &str) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     let mut key = String::new();
     let mut characters = path.chars();
@@ -227,7 +228,7 @@ fn steps(path: &str) -> Option<Vec<Step>> {
                     .take_while(|character| *character != ']')
                     .collect();
                 steps.push(if index.is_empty() {
-                    Step::Next
+                    Step::Append
                 } else {
                     Step::Index(index.trim().parse().ok()?)
                 });
@@ -246,8 +247,8 @@ fn finish_key(key: &mut String, steps: &mut Vec<Step>) {
     }
 }
 
-/// Sets the value at the end of the steps. Creates the mappings and lists on the way, in place of
-/// any other value that is there.
+/// Sets the value at the given path. Creates intermediate mappings and lists, overwriting any value
+/// of a different type.
 fn set(target: &mut Value, steps: &[Step], value: Value) {
     let Some((step, rest)) = steps.split_first() else {
         *target = value;
@@ -259,20 +260,20 @@ fn set(target: &mut Value, steps: &[Step], value: Value) {
             if !target.is_object() {
                 *target = Value::Object(Map::new());
             }
-            let entries = target.as_object_mut().expect("the value was just created");
+            let entries = target.as_object_mut().expect("target should be an object");
             let entry = entries.entry(key.clone()).or_insert(Value::Null);
             set(entry, rest, value);
         }
-        Step::Index(_) | Step::Next => {
+        Step::Index(_) | Step::Append => {
             if !target.is_array() {
                 *target = Value::Array(Vec::new());
             }
-            let items = target.as_array_mut().expect("the value was just created");
+            let items = target.as_array_mut().expect("target should be an array");
             match step {
                 Step::Index(index) if *index < items.len() => set(&mut items[*index], rest, value),
-                // An index after the end appends one item, so that a large index does not create a
+                // An out-of-range index appends a single item, so that a large index can't create a
                 // huge list.
-                Step::Index(_) | Step::Next | Step::Key(_) => {
+                Step::Index(_) | Step::Append | Step::Key(_) => {
                     items.push(Value::Null);
                     let item = items.last_mut().expect("an item was just added");
                     set(item, rest, value);
@@ -297,9 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn options_set_all_kinds_of_keys() {
-        // `check` applies the options to a fixed document, and compares the result as JSON. The
-        // document has `a: {b: [1, 2]}` and the `append_output` shown in `rest`.
+    fn options_set_nested_keys() {
         let rest = r#""append_output":[{"suggested_output":true}]"#;
 
         // An index replaces an item, and `[]` appends an item.
@@ -309,7 +308,7 @@ mod tests {
             &format!(r#"{{"a":{{"b":[1,2,"x"]}},{rest}}}"#),
         );
 
-        // A backslash makes a dot a part of the key.
+        // A backslash escapes a dot in a key.
         check(
             &["a.c\\.d=x"],
             &format!(r#"{{"a":{{"b":[1,2],"c.d":"x"}},{rest}}}"#),
@@ -329,20 +328,20 @@ mod tests {
             r#"{"a":{"b":[1,2]},"append_output":[{"suggested_output":true},{"match":{"source":"syscall"},"extra_output":"x=y"}]}"#,
         );
 
-        // A key below a list replaces the list with a mapping.
+        // Setting a key on a list replaces the list with a mapping.
         check(
             &["append_output.suggested_output=false"],
             r#"{"a":{"b":[1,2]},"append_output":{"suggested_output":"false"}}"#,
         );
 
-        // An option needs a `=`, and must begin with a key.
+        // An option must contain `=` and start with a key.
         assert!(assign(&mut Value::Null, "no value").is_err());
         assert!(assign(&mut Value::Null, "[0]=x").is_err());
     }
 
     #[test]
     fn variables_are_expanded() {
-        let variable = |name: &str| (name == "HOME").then(|| "/root".to_owned());
+        let lookup = |name: &str| (name == "HOME").then(|| "/root".to_owned());
         let cases = [
             ("${HOME}/x", "/root/x"),
             ("a${NONE}b", "ab"),
@@ -351,26 +350,26 @@ mod tests {
             ("$HOME", "$HOME"),
         ];
         for (text, expected) in cases {
-            assert_eq!(expanded(text, &variable), expected, "{text}");
+            assert_eq!(expand_string(text, &lookup), expected, "{text}");
         }
     }
 
     #[test]
-    fn additional_files_are_merged_by_their_strategy() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+    fn included_files_follow_merge_strategy() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
         for (strategy, expected) in [
             ("append", r#""list":[1,2],"text":"new","more":true"#),
             ("override", r#""list":[2],"text":"new","more":true"#),
             ("add-only", r#""list":[1],"text":"old","more":true"#),
         ] {
-            let more = path("more.yaml");
-            let first = format!(
+            let included = path("more.yaml");
+            let main_config = format!(
                 "config_files: [{{path: {}, strategy: {strategy}}}]\nlist: [1]\ntext: old\n",
-                more.display()
+                included.display()
             );
-            fs::write(path("falco.yaml"), first).unwrap();
-            fs::write(&more, "list: [2]\ntext: new\nmore: true\n").unwrap();
+            fs::write(path("falco.yaml"), main_config).unwrap();
+            fs::write(&included, "list: [2]\ntext: new\nmore: true\n").unwrap();
             let (tree, files) = read(&path("falco.yaml")).unwrap();
             assert!(
                 tree.to_string().ends_with(&format!("{expected}}}")),

@@ -1,5 +1,5 @@
-//! Reads values of `falco.yaml`, and records which values were read. All other values have no
-//! effect, and get a warning.
+//! Reads `falco.yaml` values and tracks which ones were used, so that we can warn about settings
+//! that have no effect.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use anyhow::{anyhow, bail};
 use serde_json::Value;
 
-/// The defaults in Falco's own file for the keys that the agent does not always read, as
-/// `key=value`; `key=` is an empty value. An unread key with its default gets no warning, because
-/// nobody has chosen that value.
+/// Values from Falco's stock `falco.yaml` for keys that the agent may not read, as space-separated
+/// `key=value` pairs. An unread key that still has its default value doesn't trigger a warning,
+/// because the user didn't choose it.
 pub(super) const DEFAULTS: &str = "base_syscalls.all=false base_syscalls.custom_set= base_syscalls.repair=false \
     buffer_format_base64=false buffered_outputs=false capture.default_duration=5000 capture.enabled=false capture.mode=rules \
     capture.path_prefix=/tmp/falco engine.ebpf.buf_size_preset=4 engine.ebpf.drop_failed_exit=false engine.gvisor.config= \
@@ -37,7 +37,7 @@ pub(super) const DEFAULTS: &str = "base_syscalls.all=false base_syscalls.custom_
     webserver.listen_port=8765 webserver.prometheus_metrics_enabled=false webserver.ssl_certificate=/etc/falco/falco.pem \
     webserver.ssl_enabled=false webserver.threadiness=0";
 
-/// Records which values of the tree were read, by their addresses in memory, and collects warnings.
+/// Tracks which values were read, identified by memory address, and collects warnings.
 #[derive(Default)]
 pub(super) struct Usage {
     read: RefCell<BTreeSet<usize>>,
@@ -45,22 +45,22 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Returns all warnings, including one for each value that was not read. The warnings contain
-    /// no values, because these can be secrets.
+    /// Returns all warnings, including one for each unread value. The warnings omit the values,
+    /// which may be secrets.
     pub(super) fn finish(self, tree: &Value) -> Vec<String> {
-        self.check("", tree);
+        self.warn_unread("", tree);
         self.warnings.into_inner()
     }
 
     /// Adds a warning for each unread scalar in `value`, which is at `path` in the tree.
-    fn check(&self, path: &str, value: &Value) {
+    fn warn_unread(&self, path: &str, value: &Value) {
         match value {
             _ if self.read.borrow().contains(&address(value)) => {}
             Value::Null => {}
-            Value::Array(items) => items.iter().for_each(|item| self.check(path, item)),
+            Value::Array(items) => items.iter().for_each(|item| self.warn_unread(path, item)),
             Value::Object(entries) => {
                 for (key, entry) in entries {
-                    self.check(format!("{path}.{key}").trim_start_matches('.'), entry);
+                    self.warn_unread(format!("{path}.{key}").trim_start_matches('.'), entry);
                 }
             }
             Value::Bool(_) | Value::Number(_) | Value::String(_) => {
@@ -80,12 +80,12 @@ fn warning(path: &str, value: &str) -> Option<String> {
         .peekable();
     if defaults.peek().is_none() {
         return Some(format!(
-            "{path} has no effect: the key is unknown, misspelt or of the wrong type"
+            "{path} has no effect: the key is unknown, misspelled or of the wrong type"
         ));
     }
 
-    // The default of `program_output.program` is a long example command. `DEFAULTS` abbreviates it
-    // as `jq*`.
+    // `program_output.program` defaults to a long example command, which `DEFAULTS` abbreviates as
+    // `jq*`.
     let is_example = |default: &str| default == "jq*" && value.ends_with("/services/XXX");
     let is_default = defaults.any(|default| default == value || is_example(default));
     (!is_default).then(|| {
@@ -97,8 +97,8 @@ fn address(value: &Value) -> usize {
     std::ptr::from_ref(value).addr()
 }
 
-/// A part of the configuration tree that records what is read from it. Its scalars may be typed, as
-/// in a file, or texts, as from `-o`.
+/// A configuration subtree that records which values are read. Scalars may be typed (from a file)
+/// or strings (from `-o`).
 #[derive(Clone, Copy)]
 pub(super) struct Keys<'a> {
     pub(super) tree: &'a Value,
@@ -116,7 +116,7 @@ impl<'a> Keys<'a> {
             .map(|tree| Self { tree, ..self })
     }
 
-    /// Returns the whole tree, which then counts as read.
+    /// Returns the entire subtree and marks it as read.
     pub(super) fn take(self) -> &'a Value {
         self.usage.read.borrow_mut().insert(address(self.tree));
         self.tree
@@ -126,17 +126,17 @@ impl<'a> Keys<'a> {
         self.usage.warnings.borrow_mut().push(warning);
     }
 
-    /// Returns this value as a text and marks it as read, if it is a scalar.
+    /// If this value is a scalar, marks it as read and returns it as a string.
     pub(super) fn scalar(self) -> Option<String> {
         scalar(self.tree).and_then(|_| scalar(self.take()))
     }
 
-    pub(super) fn text(self, path: &str) -> Option<String> {
+    pub(super) fn string(self, path: &str) -> Option<String> {
         self.get(path)?.scalar()
     }
 
     pub(super) fn boolean(self, path: &str, default: bool) -> anyhow::Result<bool> {
-        let Some(text) = self.text(path) else {
+        let Some(text) = self.string(path) else {
             return Ok(default);
         };
         match text.to_ascii_lowercase().as_str() {
@@ -147,14 +147,14 @@ impl<'a> Keys<'a> {
     }
 
     pub(super) fn number<T: std::str::FromStr>(self, path: &str, default: T) -> anyhow::Result<T> {
-        let Some(text) = self.text(path) else {
+        let Some(text) = self.string(path) else {
             return Ok(default);
         };
         text.parse()
             .map_err(|_| anyhow!("{path}: expected a number, found `{text}`"))
     }
 
-    /// Returns the items of a list. A single value counts as a list with one item.
+    /// Returns the items of a list. A single value is treated as a one-item list.
     pub(super) fn list(self, path: &str) -> Vec<Self> {
         let Some(found) = self.get(path) else {
             return Vec::new();
@@ -165,7 +165,7 @@ impl<'a> Keys<'a> {
         )
     }
 
-    pub(super) fn texts(self, path: &str) -> Vec<String> {
+    pub(super) fn strings(self, path: &str) -> Vec<String> {
         self.list(path)
             .into_iter()
             .filter_map(Self::scalar)

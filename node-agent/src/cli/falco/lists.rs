@@ -12,8 +12,8 @@ use tiercel_detection::field::{ArgumentRule, Class, Field, FieldFlags, FieldId};
 
 use super::arguments::ListFormat;
 
-/// Prints the fields of a source, or of all sources if it is empty. Omits hidden and deprecated
-/// fields.
+/// Prints the fields for `source`, or for all sources if `source` is empty. Omits hidden and
+/// deprecated fields.
 pub(super) fn fields(
     out: &mut impl Write,
     source: &str,
@@ -29,8 +29,9 @@ pub(super) fn fields(
     let is_listed = |field: &&Field| {
         !field.flags.has(FieldFlags::HIDDEN) && !field.flags.has(FieldFlags::DEPRECATED)
     };
-    let of_source = FieldId::all().filter(|id| source.is_none_or(|source| id.is_of(source)));
-    let fields: Vec<&Field> = of_source.map(FieldId::field).filter(is_listed).collect();
+    let field_ids =
+        FieldId::all().filter(|id| source.is_none_or(|source| id.is_supported_by(source)));
+    let fields: Vec<&Field> = field_ids.map(FieldId::field).filter(is_listed).collect();
     if names_only {
         for field in fields {
             writeln!(out, "{}", field.name)?;
@@ -100,7 +101,7 @@ fn print_class_markdown(out: &mut impl Write, class: Class, fields: &[&Field]) -
     writeln!(out)
 }
 
-/// Returns the common prefix of the field names.
+/// Returns the class's field name prefix, such as `proc`, taken from its first field.
 fn prefix<'a>(fields: &[&'a Field]) -> &'a str {
     fields
         .first()
@@ -113,14 +114,14 @@ fn class_json(class: Class, fields: &[&Field]) -> Value {
     json!({"name": class.title(), "desc": class.title(), "event_sources": sources(class), "fields": fields})
 }
 
-/// Returns the sources whose events have fields of the class.
+/// Returns the event sources that provide fields in `class`.
 fn sources(class: Class) -> Vec<&'static str> {
-    let has = |source: EventSource| {
-        FieldId::all().any(|id| id.field().class == class && id.is_of(source))
+    let has_class = |source: EventSource| {
+        FieldId::all().any(|id| id.field().class == class && id.is_supported_by(source))
     };
     EventSource::ALL
         .into_iter()
-        .filter(|source| has(*source))
+        .filter(|source| has_class(*source))
         .map(EventSource::name)
         .collect()
 }
@@ -140,7 +141,7 @@ fn field_json(field: &Field) -> Value {
     })
 }
 
-/// Prints the event types for conditions.
+/// Prints the event types available in conditions.
 pub(super) fn events(out: &mut impl Write, format: ListFormat) -> io::Result<()> {
     match format {
         ListFormat::Json => {
@@ -175,7 +176,7 @@ pub(super) fn rules<'a>(
         "Rule", "----"
     )?;
     for rule in rules {
-        for (index, line) in wrapped(&rule.description).iter().enumerate() {
+        for (index, line) in wrap(&rule.description).iter().enumerate() {
             writeln!(
                 out,
                 "{:<50} {line}",
@@ -186,8 +187,8 @@ pub(super) fn rules<'a>(
     Ok(())
 }
 
-/// Wraps the text after 110 characters, as Falco does.
-fn wrapped(text: &str) -> Vec<String> {
+/// Wraps text at 110 characters, as Falco does.
+fn wrap(text: &str) -> Vec<String> {
     const LINE_CHARACTERS_MAX: usize = 110;
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {

@@ -1,4 +1,4 @@
-//! The log in Falco's format: time, colon, message.
+//! Logging in Falco's `<time>: <message>` format.
 
 use std::fmt;
 use std::io;
@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 
 use super::settings::Settings;
 
-/// Initialises the log of the process.
+/// Initializes the global logger.
 pub(super) fn start(settings: &Settings, verbose: bool) {
     let level = match settings.log_level.to_ascii_lowercase().as_str() {
         _ if !settings.log_stderr => "off",
@@ -21,10 +21,11 @@ pub(super) fn start(settings: &Settings, verbose: bool) {
         _ => "info",
     };
 
-    // Libraries log only warnings and errors, because Falco's log has none of their other messages.
-    let others = if level == "off" { "off" } else { "warn" };
+    // Limit dependencies to warnings and errors, since their other messages have no equivalent in
+    // Falco's log.
+    let dependency_level = if level == "off" { "off" } else { "warn" };
     // Targets match by prefix, so `tiercel_agent` covers all agent crates.
-    let filter = EnvFilter::new(format!("{others},tiercel_agent={level}"));
+    let filter = EnvFilter::new(format!("{dependency_level},tiercel_agent={level}"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr)
@@ -36,7 +37,8 @@ pub(super) fn start(settings: &Settings, verbose: bool) {
         .init();
 }
 
-/// `Wed Nov 25 04:00:29 2026:` or, in UTC, `2026-11-25T04:00:29+0000:`.
+/// Formats timestamps as `Wed Nov 25 04:00:29 2026:` in local time, or as
+/// `2026-11-25T04:00:29+0000:` in UTC.
 struct FalcoTime(TimeFormat);
 
 impl FormatTime for FalcoTime {

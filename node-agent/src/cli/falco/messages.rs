@@ -1,25 +1,25 @@
-//! Converts messages to Falco's wording, for scripts that search for it.
+//! Rewrites messages to match Falco's wording, for scripts that depend on it.
 
 use tiercel_detection::LoadReport;
 use tiercel_detection::rule::Code;
 
-/// Errors of the YAML parser with the texts of Falco's parser.
+/// Maps our YAML parser's error messages to Falco's.
 const YAML_ERRORS: [(&str, &str); 1] = [(
     "mapping values are not allowed in this context",
     "illegal map value",
 )];
 
-/// Replaces the texts of YAML errors in the report.
+/// Rewrites the YAML error messages in the report.
 pub(super) fn adapt(report: &mut LoadReport) {
     let errors = report.files.iter_mut().flat_map(|file| &mut file.errors);
     for error in errors.filter(|error| error.code == Code::YamlParse) {
-        if let Some(message) = yaml(&error.message) {
+        if let Some(message) = translate_yaml_error(&error.message) {
             error.message = message;
         }
     }
 }
 
-fn yaml(message: &str) -> Option<String> {
+fn translate_yaml_error(message: &str) -> Option<String> {
     let (error, position) = message.rsplit_once(" at line ")?;
     let error = YAML_ERRORS
         .iter()
@@ -33,12 +33,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn yaml_errors_have_the_text_of_falco() {
+    fn yaml_errors_match_falco() {
         let ours = "mapping values are not allowed in this context at line 1, column 11";
         assert_eq!(
-            yaml(ours).as_deref(),
+            translate_yaml_error(ours).as_deref(),
             Some("yaml-cpp: error at line 1, column 11: illegal map value")
         );
-        assert_eq!(yaml("something else"), None);
+        assert_eq!(translate_yaml_error("something else"), None);
     }
 }

@@ -1,5 +1,5 @@
-//! `falco`: Falco's command line, for users who migrate from Falco. It configures the same agent as
-//! `run`.
+//! `falco`: a Falco-compatible command line for users migrating from Falco. It starts the same
+//! agent as `run`.
 
 mod arguments;
 mod document;
@@ -30,7 +30,7 @@ use self::settings::{EngineKind, Settings};
 use self::translation::FalcoConfig;
 use super::shared::is_broken_pipe;
 
-/// Runs the command. Returns false for exit code 1.
+/// Runs the command. Returns false if the process should exit with code 1.
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     match execute(arguments) {
         Err(error) if !is_broken_pipe(&error) => {
@@ -41,8 +41,8 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     }
 }
 
-/// Does what the flags ask for: prints information, validates or describes rules, or detects.
-/// Returns false if the command has failed without an error, as with invalid rules.
+/// Prints information, validates or describes rules, or runs detection, depending on the flags.
+/// Returns false for a failure that was already reported, such as invalid rules.
 fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
     // Not locked, because the output thread writes to stdout as well.
     let out = &mut io::stdout();
@@ -63,23 +63,23 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
         return validate(out, &rules::read(&arguments.validate)?, settings);
     }
 
-    let selected = falco.rules()?;
-    let texts = rules::read(&selected.files)?;
+    let rules_config = falco.rules()?;
+    let rule_files = rules::read(&rules_config.files)?;
     if arguments.support {
-        let texts: Vec<_> = texts
+        let contents: Vec<_> = rule_files
             .into_iter()
             .map(|file| (file.name.into(), file.text))
             .collect();
-        writeln!(out, "{}", versions::support(tree, &texts))?;
+        writeln!(out, "{}", versions::support(tree, &contents))?;
         return Ok(true);
     }
 
-    let rules = load(&texts, settings)?;
+    let rules = load(&rule_files, settings)?;
     if arguments.describe_rules || arguments.describe_rule.is_some() {
         return describe(out, arguments, &rules, settings.json_output);
     }
 
-    let config = falco.translate(selected)?;
+    let config = falco.translate(rules_config)?;
     if arguments.dry_run {
         info!("Dry run: configuration and rules are valid");
         return Ok(true);
@@ -90,10 +90,10 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
             .with_context(|| format!("failed to write the process ID to {}", path.display()))?;
     }
 
-    // The texts of the rules would otherwise stay in memory for as long as the agent runs.
-    drop(texts);
+    // Don't keep the rule file contents in memory for the lifetime of the agent.
+    drop(rule_files);
 
-    // A run is incomplete only if a simulated drop of events has ended it.
+    // A run is incomplete only if a simulated event drop aborted it.
     let (statistics, is_complete) = detect(falco, &config, rules)?;
     statistics.print(out)?;
     Ok(is_complete)
@@ -114,8 +114,8 @@ fn log_configuration(files: &[PathBuf], settings: &Settings) {
     }
 }
 
-/// Executes a flag that only prints information and needs no rules. Returns `None` if no such flag
-/// is given, and otherwise the result of the whole command, where true means success.
+/// Handles the informational flags that don't need rules. Returns the command's result, or `None`
+/// if none of them is set.
 fn print_information(
     out: &mut impl Write,
     arguments: &Arguments,
@@ -161,7 +161,7 @@ fn validate(out: &mut impl Write, files: &[RuleFile], settings: &Settings) -> an
     Ok(report.is_ok())
 }
 
-/// Loads the rules. Unlike `tiercel-agent run`, Falco does not start with an invalid rule.
+/// Loads the rules. Like Falco, and unlike `tiercel-agent run`, this fails if any rule is invalid.
 fn load(files: &[RuleFile], settings: &Settings) -> anyhow::Result<RuleSet> {
     info!("Loading rules from:");
     files.iter().for_each(|file| info!("   {}", file.name));
@@ -185,7 +185,7 @@ fn log_warnings(report: &LoadReport) {
     }
 }
 
-/// Prints the rule that `-l` names, or all rules for `-L`.
+/// Prints the rule passed to `-l`, or all rules for `-L`.
 fn describe(
     out: &mut impl Write,
     arguments: &Arguments,
@@ -212,8 +212,8 @@ fn describe(
     Ok(true)
 }
 
-/// Runs the agent, or evaluates files if there is no live source. Returns false if a simulated drop
-/// has ended the run.
+/// Runs the agent, or replays files if there is no live source. Returns the statistics and whether
+/// the run completed, which is false if a simulated drop aborted it.
 fn detect(
     falco: FalcoConfig,
     config: &Config,
@@ -224,7 +224,7 @@ fn detect(
         (true, EngineKind::Replay(file)) => {
             return replay::run(config, rules, Some(file), settings.simulate_drops);
         }
-        (false, _) if config.kubernetes_audit.reads_old_events => {
+        (false, _) if config.kubernetes_audit.read_from_start => {
             return replay::run(config, rules, None, false);
         }
         _ if settings.simulate_drops => {

@@ -1,4 +1,4 @@
-//! `plugins` and `load_plugins`: Falco's plugins whose features are built in.
+//! Maps Falco's `plugins` and `load_plugins` settings to the equivalent built-in features.
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -11,10 +11,10 @@ use super::keys::Keys;
 /// The plugin that reads Kubernetes audit events.
 const AUDIT: &str = "k8saudit";
 
-/// The default file for the certificate and the key of each server.
-pub(super) const CERTIFICATE: &str = "/etc/falco/falco.pem";
+/// The default combined certificate and key file for all servers.
+pub(super) const DEFAULT_CERTIFICATE: &str = "/etc/falco/falco.pem";
 
-/// The engines of the container plugin, with the protocols of their sockets.
+/// The container plugin's engines and their socket protocols.
 const ENGINES: [(&str, Engine); 4] = [
     ("docker", Engine::Docker),
     ("podman", Engine::Podman),
@@ -22,15 +22,15 @@ const ENGINES: [(&str, Engine); 4] = [
     ("containerd", Engine::Cri),
 ];
 
-/// The settings of all plugins.
+/// Settings from all configured plugins.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Plugins {
     /// The source of Kubernetes audit events, if it is enabled.
     pub(super) audit: Option<AuditInput>,
     pub(super) label_max_len: Option<usize>,
-    /// The configured sockets, which replace the default sockets of their protocol.
+    /// The configured sockets, which replace the defaults for their protocol.
     pub(super) sockets: Vec<(Engine, Vec<PathBuf>)>,
-    /// Set if `k8smeta` is loaded: the name of this node, or an empty text for the host name.
+    /// The node name, if `k8smeta` is loaded. An empty string means the hostname.
     pub(super) kubernetes_node: Option<String>,
     pub(super) has_unsupported: bool,
 }
@@ -38,32 +38,32 @@ pub(super) struct Plugins {
 /// The source of Kubernetes audit events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AuditInput {
-    /// A log file, which is read from its start.
+    /// A log file, read from the beginning.
     File(PathBuf),
-    /// A log file, of which only new events are read.
+    /// A log file, tailed for new events only.
     Tail(PathBuf),
     /// A webhook for the API server.
     Webhook {
         /// The address to listen on.
         listen: SocketAddr,
-        /// The path of the URL.
+        /// The URL path.
         path: String,
-        /// A PEM file with the certificate and the key, for TLS.
+        /// A PEM file containing the TLS certificate and key.
         certificate: Option<PathBuf>,
     },
 }
 
 impl Plugins {
-    /// Reads the entries of `plugins` that `load_plugins` selects, and warns about the others.
-    /// Without `load_plugins`, all entries are selected.
+    /// Reads the `plugins` entries listed in `load_plugins` and warns about the rest. If
+    /// `load_plugins` is unset, all entries are loaded.
     pub(super) fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
         let entries = keys.list("plugins").into_iter();
         let mut entries: Vec<_> = entries
-            .map(|entry| (entry.text("name").unwrap_or_default(), entry))
+            .map(|entry| (entry.string("name").unwrap_or_default(), entry))
             .collect();
         let loaded = match keys.get("load_plugins") {
             None => entries.iter().map(|(name, _)| name.clone()).collect(),
-            Some(names) if names.tree.is_array() => keys.texts("load_plugins"),
+            Some(names) if names.tree.is_array() => keys.strings("load_plugins"),
             Some(other) => bail!(
                 "load_plugins: expected a list of names, found {}",
                 other.tree
@@ -71,15 +71,16 @@ impl Plugins {
         };
 
         let mut plugins = Self::default();
-        // The container plugin counts even if it is not loaded, because its fields are built in.
+        // The container plugin's settings apply even if it isn't loaded, because its fields are
+        // built in.
         for (_, entry) in entries.extract_if(.., |(name, _)| name == "container") {
             plugins.read_container(entry)?;
         }
 
         for name in &loaded {
-            let entry = entries.iter().find(|(known, _)| known == name);
+            let entry = entries.iter().find(|(entry_name, _)| entry_name == name);
             match (name.as_str(), entry.map(|(_, entry)| *entry)) {
-                // Built-in plugins need no entry with the path of their library.
+                // Built-in plugins have no library path, so they don't need an entry.
                 ("container" | "json", _) => {}
                 (_, None) => {
                     bail!("Cannot load plugin '{name}': plugin config not found for given name")
@@ -87,12 +88,14 @@ impl Plugins {
                 (AUDIT, Some(entry)) => plugins.audit = Some(audit_input(entry)?),
                 ("k8smeta", Some(entry)) => {
                     plugins.kubernetes_node =
-                        Some(entry.text("init_config.nodeName").unwrap_or_default());
+                        Some(entry.string("init_config.nodeName").unwrap_or_default());
                 }
                 (_, Some(entry)) => {
-                    // Marks the entry as read, so that its keys cause no further warnings.
+                    // Mark the entry as read to avoid an additional warning for each key.
                     entry.take();
-                    keys.warn(format!("plugin {name} is not supported: its rules are omitted, all others are loaded"));
+                    keys.warn(format!(
+                        "plugin {name} is not supported: skipping its rules and loading the rest"
+                    ));
                     plugins.has_unsupported = true;
                 }
             }
@@ -107,15 +110,14 @@ impl Plugins {
         Ok(plugins)
     }
 
-    /// Reads the length limit for labels and the runtime sockets from the entry of the container
-    /// plugin.
+    /// Reads the label length limit and runtime sockets from the container plugin's entry.
     fn read_container(&mut self, entry: Keys<'_>) -> anyhow::Result<()> {
-        const LIMIT: &str = "init_config.label_max_len";
+        const LIMIT_KEY: &str = "init_config.label_max_len";
 
-        // Without the key, the limit is `None`. So the default of 0 is never used.
+        // The default of 0 is never used, because a missing key yields `None`.
         self.label_max_len = entry
-            .get(LIMIT)
-            .map(|_| entry.number(LIMIT, 0))
+            .get(LIMIT_KEY)
+            .map(|_| entry.number(LIMIT_KEY, 0))
             .transpose()?;
 
         for (name, engine) in ENGINES {
@@ -124,13 +126,13 @@ impl Plugins {
             };
             let is_enabled = keys.boolean("enabled", true)?;
             let sockets = if is_enabled {
-                keys.texts("sockets")
+                keys.strings("sockets")
             } else {
                 Vec::new()
             };
 
-            // An empty list disables the default sockets of a protocol. Disabling containerd must
-            // not do that, because containerd shares the CRI protocol with other engines.
+            // An empty list disables a protocol's default sockets. Don't do that for containerd,
+            // which shares the CRI protocol with other engines.
             let disables_defaults = !is_enabled && name != "containerd";
             if !sockets.is_empty() || disables_defaults {
                 self.sockets
@@ -141,23 +143,23 @@ impl Plugins {
     }
 }
 
-/// Reads the entry of the plugin `k8saudit`.
+/// Reads the `k8saudit` plugin's entry.
 fn audit_input(entry: Keys<'_>) -> anyhow::Result<AuditInput> {
-    let parameters = entry.text("open_params").unwrap_or_default();
+    let parameters = entry.string("open_params").unwrap_or_default();
     let parameters = parameters.trim();
     match parameters.split_once("://") {
         Some(("http", rest)) => webhook(rest, None),
         Some(("https", rest)) => {
-            let certificate = entry.text("init_config.sslCertificate");
+            let certificate = entry.string("init_config.sslCertificate");
             webhook(
                 rest,
-                Some(certificate.as_deref().unwrap_or(CERTIFICATE).into()),
+                Some(certificate.as_deref().unwrap_or(DEFAULT_CERTIFICATE).into()),
             )
         }
         Some(("tail", path)) => Ok(AuditInput::Tail(path.into())),
         Some((scheme, _)) => bail!("plugin {AUDIT}: scheme \"{scheme}\" is not supported"),
         None if parameters.is_empty() => {
-            bail!("plugin {AUDIT}: open_params names neither a file nor a URL")
+            bail!("plugin {AUDIT}: open_params must be a file path or URL")
         }
         None => Ok(AuditInput::File(parameters.into())),
     }
@@ -166,7 +168,7 @@ fn audit_input(entry: Keys<'_>) -> anyhow::Result<AuditInput> {
 fn webhook(address: &str, certificate: Option<PathBuf>) -> anyhow::Result<AuditInput> {
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
     let listen = match host.strip_prefix(':') {
-        // As in Go, a port without a host means all addresses of this machine.
+        // As in Go, a port without a host listens on all addresses.
         Some(port) => port
             .parse()
             .map(|port| SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port))
@@ -191,17 +193,17 @@ mod tests {
     use crate::cli::falco::keys::Usage;
 
     fn check(tree: Value, expected: Result<Option<AuditInput>, &str>) {
-        let found = Plugins::read(Keys {
+        let actual = Plugins::read(Keys {
             tree: &tree,
             usage: &Usage::default(),
         });
-        let found = found
+        let actual = actual
             .map(|plugins| plugins.audit)
             .map_err(|error| error.to_string());
-        match (&found, &expected) {
-            (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{tree}"),
-            (Err(found), Err(expected)) => assert!(found.contains(expected), "{tree}: {found}"),
-            _ => panic!("{tree}: {found:?}"),
+        match (&actual, &expected) {
+            (Ok(actual), Ok(expected)) => assert_eq!(actual, expected, "{tree}"),
+            (Err(actual), Err(expected)) => assert!(actual.contains(expected), "{tree}: {actual}"),
+            _ => panic!("{tree}: {actual:?}"),
         }
     }
 
@@ -221,9 +223,7 @@ mod tests {
             }))
         };
 
-        // `tree` is a `falco.yaml` with these `open_params` for the audit plugin, and `check`
-        // compares the input that is read from it. A path selects a file, and a URL selects a
-        // webhook. A URL without a host listens on all addresses, and `https` uses Falco's default
+        // A URL without a host listens on all addresses, and `https` uses Falco's default
         // certificate.
         check(
             tree(" /var/log/audit.json "),
@@ -238,9 +238,8 @@ mod tests {
             webhook("127.0.0.1:1", "/a", Some("/etc/falco/falco.pem")),
         );
 
-        // Invalid parameters cause an error with this text.
         check(tree("ftp://x"), Err("scheme \"ftp\" is not supported"));
-        check(tree(""), Err("neither a file nor a URL"));
+        check(tree(""), Err("must be a file path or URL"));
         check(tree("http://nowhere/"), Err("expected address:port"));
     }
 

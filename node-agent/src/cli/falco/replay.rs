@@ -1,5 +1,5 @@
-//! Evaluates a capture file or an audit log once. Unlike the daemon, a replay waits for slow
-//! outputs, and ends at the end of its input.
+//! Replays a capture file or audit log. Unlike the daemon, a replay waits for slow outputs and
+//! exits at the end of its input.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,14 +18,14 @@ use tiercel_alert::{Alert, Priority, Timestamp, TokenBucket};
 use tiercel_detection::{Engine, OutputContext, RuleSet};
 use tracing::{error, info, warn};
 
-/// How long the outputs may take to write the queued alerts at the end.
+/// How long to wait for the outputs to flush queued alerts before exiting.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time between two simulated drops, measured by the timestamps of events.
+/// Interval between simulated drops, in event time.
 const DROP_INTERVAL_NS: u64 = 1_000_000_000;
 
-/// Evaluates the capture file, and then the audit log. Returns false if a simulated drop has ended
-/// the run.
+/// Replays the capture file and then the audit log. Returns the statistics and whether the run
+/// completed, which is false if a simulated drop aborted it.
 pub(super) fn run(
     config: &Config,
     rules: RuleSet,
@@ -33,7 +33,7 @@ pub(super) fn run(
     simulate_drops: bool,
 ) -> anyhow::Result<(Statistics, bool)> {
     if config.kubernetes_audit.webhook.is_some() {
-        warn!("the webhook of k8saudit has no effect with a capture file");
+        warn!("the k8saudit webhook has no effect when replaying a capture file");
     }
     privileges::restrict(config)?;
 
@@ -47,16 +47,16 @@ pub(super) fn run(
         context,
         outputs: Outputs::start(&config.outputs)?,
         statistics: Statistics::default(),
-        until: config.time_limit.map(|limit| Instant::now() + limit),
+        deadline: config.time_limit.map(|limit| Instant::now() + limit),
         drops: simulate_drops.then(|| SimulatedDrops::new(&config.capture.event_drops)),
         must_exit: false,
     };
-    seccomp::restrict(config.starts_programs());
+    seccomp::restrict(config.spawns_processes());
 
     let result = replay.evaluate(capture_file, config.kubernetes_audit.file.as_deref());
 
     if !replay.outputs.finish(Instant::now() + FINISH_TIMEOUT) {
-        error!("outputs did not write all alerts in time");
+        error!("timed out flushing alerts to the outputs");
     }
     if let Some(drops) = replay.drops.filter(|drops| drops.occurrences > 0) {
         eprintln!("event drop detected: {} occurrences", drops.occurrences);
@@ -70,7 +70,7 @@ struct Replay {
     context: OutputContext,
     outputs: Outputs,
     statistics: Statistics,
-    until: Option<Instant>,
+    deadline: Option<Instant>,
     drops: Option<SimulatedDrops>,
     must_exit: bool,
 }
@@ -82,19 +82,19 @@ impl Replay {
         audit_log: Option<&Path>,
     ) -> anyhow::Result<()> {
         if let Some(path) = capture_file {
-            self.capture_file(path)?;
+            self.replay_capture_file(path)?;
         }
         if let Some(path) = audit_log {
-            self.audit_log(path)?;
+            self.replay_audit_log(path)?;
         }
         Ok(())
     }
 
-    fn capture_file(&mut self, path: &Path) -> anyhow::Result<()> {
+    fn replay_capture_file(&mut self, path: &Path) -> anyhow::Result<()> {
         info!("Replaying capture file: {}", path.display());
         let (_, mut records) = scap::read(path, self.engine.rules())
             .with_context(|| format!("Unable to open capture file {}", path.display()))?;
-        while self.continues()
+        while self.should_continue()
             && let Some((time, event)) = records.next().transpose()?
         {
             let mut alerts = Vec::new();
@@ -111,10 +111,10 @@ impl Replay {
         Ok(())
     }
 
-    fn audit_log(&mut self, path: &Path) -> anyhow::Result<()> {
+    fn replay_audit_log(&mut self, path: &Path) -> anyhow::Result<()> {
         let mut file =
             AuditFile::open(path).with_context(|| format!("failed to open {}", path.display()))?;
-        while self.continues()
+        while self.should_continue()
             && let Some(event) = file.next_event().context("failed to read the audit log")?
         {
             let mut alerts = Vec::new();
@@ -124,8 +124,11 @@ impl Replay {
         Ok(())
     }
 
-    fn continues(&self) -> bool {
-        !self.must_exit && self.until.is_none_or(|until| Instant::now() < until)
+    fn should_continue(&self) -> bool {
+        !self.must_exit
+            && self
+                .deadline
+                .is_none_or(|deadline| Instant::now() < deadline)
     }
 
     fn send(&mut self, alerts: Vec<Alert>) {
@@ -161,7 +164,8 @@ impl Replay {
     }
 }
 
-/// `syscall_event_drops.simulate_drops`: one dropped event in each second of the capture file.
+/// Implements `syscall_event_drops.simulate_drops`, which simulates one dropped event per second of
+/// the capture.
 struct SimulatedDrops {
     actions: Vec<DropAction>,
     rate_limit: TokenBucket,
@@ -204,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn simulated_drops_cause_actions_within_the_rate_limit() {
+    fn simulated_drop_actions_are_rate_limited() {
         let mut drops = SimulatedDrops::new(&DropPolicy {
             rate: 0.25,
             max_burst: 2.0,

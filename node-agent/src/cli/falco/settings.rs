@@ -1,4 +1,4 @@
-//! The validated settings of `falco.yaml` that this program supports.
+//! Parses and validates the supported `falco.yaml` settings.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -17,18 +17,17 @@ use tiercel_detection::{LoadOptions, Matching, TimeFormat};
 use tiercel_http_client::HttpOptions;
 
 use super::keys::{Keys, Usage};
-use super::plugins::{CERTIFICATE, Plugins};
+use super::plugins::{DEFAULT_CERTIFICATE, Plugins};
 
-/// The socket of the system log.
 const SYSLOG_SOCKET: &str = "/dev/log";
 
-/// How long an output program may take for one alert.
+/// Per-alert timeout for the program output.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The shortest interval of metrics snapshots, as in Falco.
+/// Minimum interval between metrics snapshots, as in Falco.
 const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The switches for groups of values in metrics snapshots, each with the prefixes of its values.
+/// The key that enables each metric group in snapshots, and that group's name prefixes.
 const SNAPSHOT_GROUPS: [(&str, &[&str]); 4] = [
     ("metrics.kernel_event_counters_enabled", &["scap."]),
     (
@@ -45,20 +44,20 @@ const SNAPSHOT_GROUPS: [(&str, &[&str]); 4] = [
 /// The source of system calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum EngineKind {
-    /// The kernel of this machine, with the BPF programs of this agent instead of Falco's drivers.
+    /// The running kernel, using the agent's BPF programs instead of Falco's drivers.
     Live,
     /// A capture file.
     Replay(PathBuf),
     NoDriver,
 }
 
-/// The settings of a run.
+/// Validated `falco.yaml` settings.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Settings {
     pub(super) rules_files: Vec<PathBuf>,
     pub(super) load: LoadOptions,
     pub(super) engine: EngineKind,
-    /// Whether the source of system calls is enabled.
+    /// Whether the syscall event source is enabled.
     pub(super) syscalls: bool,
     pub(super) plugins: Plugins,
     pub(super) outputs: OutputsConfig,
@@ -69,11 +68,11 @@ pub(super) struct Settings {
     pub(super) log_level: String,
     pub(super) log_stderr: bool,
     pub(super) watch_files: bool,
-    /// The address of the web server, if it is enabled.
+    /// The web server's listen address, if it's enabled.
     pub(super) web_listen: Option<SocketAddr>,
     pub(super) webserver: WebserverOptions,
     pub(super) snapshots: Option<SnapshotConfig>,
-    /// What is configured but has no effect.
+    /// Warnings about settings that have no effect.
     pub(super) warnings: Vec<String>,
 }
 
@@ -91,10 +90,9 @@ impl Settings {
         })
     }
 
-    /// Reads the settings from the tree of `falco.yaml`. `keys` records which keys are read, so
-    /// that the caller can warn about the others. The second argument of `boolean` is the default.
+    /// Reads the settings. `keys` tracks what was read so that the caller can warn about the rest.
     fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
-        // `config_files` counts as read: these files are merged into the tree by now.
+        // Mark `config_files` as read, since those files have already been merged into the tree.
         keys.get("config_files").map(Keys::take);
 
         let json_output = keys.boolean("json_output", false)?;
@@ -115,7 +113,9 @@ impl Settings {
             },
             drops: drop_policy(keys)?,
             simulate_drops: keys.boolean("syscall_event_drops.simulate_drops", false)?,
-            log_level: keys.text("log_level").unwrap_or_else(|| "info".to_owned()),
+            log_level: keys
+                .string("log_level")
+                .unwrap_or_else(|| "info".to_owned()),
             log_stderr: keys.boolean("log_stderr", true)?,
             watch_files: keys.boolean("watch_config_files", true)?,
             web_listen,
@@ -133,8 +133,8 @@ impl Settings {
 }
 
 fn rules_files(keys: Keys<'_>) -> anyhow::Result<Vec<PathBuf>> {
-    let old = keys.texts("rules_file");
-    let new = keys.texts("rules_files");
+    let old = keys.strings("rules_file");
+    let new = keys.strings("rules_files");
     if !old.is_empty() && !new.is_empty() {
         bail!("Error reading config file: both 'rules_files' and deprecated 'rules_file' keys set");
     }
@@ -142,7 +142,7 @@ fn rules_files(keys: Keys<'_>) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 fn engine(keys: Keys<'_>) -> anyhow::Result<EngineKind> {
-    match keys.text("engine.kind").as_deref() {
+    match keys.string("engine.kind").as_deref() {
         None | Some("modern_ebpf") => Ok(EngineKind::Live),
         Some(driver @ ("kmod" | "ebpf")) => {
             keys.warn(format!(
@@ -153,7 +153,7 @@ fn engine(keys: Keys<'_>) -> anyhow::Result<EngineKind> {
         Some("nodriver") => Ok(EngineKind::NoDriver),
         Some("replay") => {
             let file = keys
-                .text("engine.replay.capture_file")
+                .string("engine.replay.capture_file")
                 .filter(|file| !file.is_empty());
             let file = file.context(
                 "Error reading config file: engine.kind is 'replay' but no engine.replay.capture_file specified",
@@ -169,14 +169,14 @@ fn engine(keys: Keys<'_>) -> anyhow::Result<EngineKind> {
 /// Returns the options for loading rules. Rules for audit events are loaded only if the audit
 /// plugin is enabled.
 fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions> {
-    let matching = match keys.text("rule_matching").as_deref() {
+    let matching = match keys.string("rule_matching").as_deref() {
         None | Some("first") => Matching::First,
         Some("all") => Matching::All,
         Some(other) => {
             bail!("Unknown rule matching strategy \"{other}\"--must be one of first, all")
         }
     };
-    let minimum_priority = match keys.text("priority") {
+    let minimum_priority = match keys.string("priority") {
         None => Priority::Debug,
         Some(name) => Priority::from_name(&name).with_context(|| {
             format!("Unknown priority \"{name}\"--must be one of emergency, alert, critical, error, warning, notice, informational, debug")
@@ -194,10 +194,10 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
 
     // With `suggested_output`, the static fields are printed before the other additions.
     if has_suggested_output {
-        let printed = static_fields
+        let static_additions = static_fields
             .iter()
-            .map(|(name, _)| print_static_field(name));
-        additions.splice(..0, printed);
+            .map(|(name, _)| static_field_addition(name));
+        additions.splice(..0, static_additions);
     }
 
     let overrides = keys
@@ -219,13 +219,13 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         overrides,
         sources,
         static_fields,
-        lacks_plugins: plugins.has_unsupported,
+        plugins_missing: plugins.has_unsupported,
         ..LoadOptions::default()
     })
 }
 
 /// Returns the addition that appends a static field to every output.
-fn print_static_field(name: &str) -> Addition {
+fn static_field_addition(name: &str) -> Addition {
     Addition {
         text: format!("static_{}=%static.{name}", name.replace('.', "_")),
         ..Addition::default()
@@ -234,35 +234,35 @@ fn print_static_field(name: &str) -> Addition {
 
 /// Reads an entry of `rules`.
 fn rule_override(entry: Keys<'_>) -> anyhow::Result<RuleOverride> {
-    let (enabled, what) = match (entry.get("enable"), entry.get("disable")) {
-        (Some(what), None) => (true, what),
-        (None, Some(what)) => (false, what),
+    let (enabled, target) = match (entry.get("enable"), entry.get("disable")) {
+        (Some(target), None) => (true, target),
+        (None, Some(target)) => (false, target),
         (Some(_), Some(_)) | (None, None) => bail!(
             "rules: expected `enable` or `disable`, found {}",
             entry.tree
         ),
     };
-    let selector = match (what.text("rule"), what.text("tag")) {
+    let selector = match (target.string("rule"), target.string("tag")) {
         (Some(rule), None) => Selector::Name(rule),
         (None, Some(tag)) => Selector::Tag(tag),
         (Some(_), Some(_)) | (None, None) => {
-            bail!("rules: expected `rule` or `tag`, found {}", what.tree)
+            bail!("rules: expected `rule` or `tag`, found {}", target.tree)
         }
     };
     Ok(RuleOverride { selector, enabled })
 }
 
-/// Returns whether the suggested fields are appended to outputs, and the other additions.
+/// Parses `append_output` into the `suggested_output` flag and the remaining additions.
 fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<Addition>)> {
     let mut suggested = false;
     let mut additions = Vec::new();
     for entry in keys.list("append_output") {
         suggested |= entry.boolean("suggested_output", false)?;
         let addition = Addition {
-            rule: entry.text("match.rule"),
-            source: entry.text("match.source"),
-            tags: entry.texts("match.tags"),
-            text: entry.text("extra_output").unwrap_or_default(),
+            rule: entry.string("match.rule"),
+            source: entry.string("match.source"),
+            tags: entry.strings("match.tags"),
+            text: entry.string("extra_output").unwrap_or_default(),
             fields: entry
                 .list("extra_fields")
                 .into_iter()
@@ -286,7 +286,7 @@ fn added_fields(entry: Keys<'_>) -> Vec<AddedField> {
         .collect()
 }
 
-/// Reads the sections of `falco.yaml` that enable outputs, such as `file_output`.
+/// Reads the output sections, such as `file_output`.
 fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
     let format = if json_output {
         Format::Json
@@ -323,7 +323,7 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
         (true, true) => outputs.grpc.push(grpc(keys)?),
         (false, false) => {}
         (true, false) | (false, true) => keys.warn(
-            "grpc.enabled and grpc_output.enabled have no effect without each other".to_owned(),
+            "grpc.enabled and grpc_output.enabled have no effect unless both are true".to_owned(),
         ),
     }
 
@@ -331,9 +331,9 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
     Ok(outputs)
 }
 
-/// Reads a text that an enabled output needs.
+/// Reads a string that is required when its output is enabled.
 fn required(keys: Keys<'_>, path: &str) -> anyhow::Result<String> {
-    let text = keys.text(path).filter(|text| !text.is_empty());
+    let text = keys.string(path).filter(|text| !text.is_empty());
     text.with_context(|| {
         format!("Error reading config file: {path} is required when the output is enabled")
     })
@@ -341,7 +341,7 @@ fn required(keys: Keys<'_>, path: &str) -> anyhow::Result<String> {
 
 fn grpc(keys: Keys<'_>) -> anyhow::Result<GrpcOutput> {
     let address = keys
-        .text("grpc.bind_address")
+        .string("grpc.bind_address")
         .unwrap_or_else(|| "0.0.0.0:5060".to_owned());
     if let Some(path) = address.strip_prefix("unix://") {
         return Ok(GrpcOutput::Unix(path.into()));
@@ -349,7 +349,7 @@ fn grpc(keys: Keys<'_>) -> anyhow::Result<GrpcOutput> {
 
     let directory = Path::new("/etc/falco/certs");
     let file = |key, default| {
-        keys.text(key)
+        keys.string(key)
             .map_or(directory.join(default), PathBuf::from)
     };
     let tls = TlsFiles {
@@ -366,17 +366,18 @@ fn grpc(keys: Keys<'_>) -> anyhow::Result<GrpcOutput> {
 fn http(keys: Keys<'_>, url: String, format: Format) -> anyhow::Result<HttpOutput> {
     if keys.boolean("http_output.insecure", false)? {
         bail!(
-            "http_output.insecure: not supported; add the certificate of the server to http_output.ca_cert"
+            "http_output.insecure: not supported; add the server's certificate to \
+             http_output.ca_cert"
         );
     }
 
-    let sends_certificate = keys.boolean("http_output.mtls", false)?;
+    let use_mtls = keys.boolean("http_output.mtls", false)?;
     let mut options = HttpOptions {
         url: Some(url),
         ca_file: optional_path(keys, "http_output.ca_cert"),
         ..HttpOptions::default()
     };
-    if sends_certificate {
+    if use_mtls {
         options.cert_file = optional_path(keys, "http_output.client_cert");
         options.key_file = optional_path(keys, "http_output.client_key");
     }
@@ -386,9 +387,9 @@ fn http(keys: Keys<'_>, url: String, format: Format) -> anyhow::Result<HttpOutpu
     Ok(output)
 }
 
-/// Reads a path. An empty text counts as no path.
+/// Reads a path, treating an empty string as unset.
 fn optional_path(keys: Keys<'_>, key: &str) -> Option<PathBuf> {
-    let path = keys.text(key).filter(|path| !path.is_empty());
+    let path = keys.string(key).filter(|path| !path.is_empty());
     path.map(PathBuf::from)
 }
 
@@ -412,10 +413,10 @@ fn web_listen(keys: Keys<'_>) -> anyhow::Result<Option<SocketAddr>> {
         return Ok(None);
     }
     let address = keys
-        .text("webserver.listen_address")
+        .string("webserver.listen_address")
         .unwrap_or_else(|| "0.0.0.0".to_owned());
     let port = keys
-        .text("webserver.listen_port")
+        .string("webserver.listen_port")
         .unwrap_or_else(|| "8765".to_owned());
     let address: IpAddr = address
         .parse()
@@ -429,13 +430,13 @@ fn web_listen(keys: Keys<'_>) -> anyhow::Result<Option<SocketAddr>> {
 fn webserver(keys: Keys<'_>) -> anyhow::Result<WebserverOptions> {
     let default = WebserverOptions::default();
     let certificate = || {
-        keys.text("webserver.ssl_certificate")
-            .unwrap_or_else(|| CERTIFICATE.to_owned())
+        keys.string("webserver.ssl_certificate")
+            .unwrap_or_else(|| DEFAULT_CERTIFICATE.to_owned())
             .into()
     };
     Ok(WebserverOptions {
         health_path: keys
-            .text("webserver.k8s_healthz_endpoint")
+            .string("webserver.k8s_healthz_endpoint")
             .unwrap_or(default.health_path),
         serves_metrics: keys.boolean(
             "webserver.prometheus_metrics_enabled",
@@ -448,10 +449,10 @@ fn webserver(keys: Keys<'_>) -> anyhow::Result<WebserverOptions> {
     })
 }
 
-/// Reads the section `metrics`, which configures periodic snapshots of the metrics.
+/// Reads the `metrics` section, which configures periodic metrics snapshots.
 fn snapshots(keys: Keys<'_>) -> anyhow::Result<SnapshotConfig> {
     let text = keys
-        .text("metrics.interval")
+        .string("metrics.interval")
         .unwrap_or_else(|| "5s".to_owned());
     // A number without a unit is in milliseconds.
     let interval = text
@@ -461,22 +462,24 @@ fn snapshots(keys: Keys<'_>) -> anyhow::Result<SnapshotConfig> {
         .or_else(|| humantime::parse_duration(&text).ok());
     let interval = interval.filter(|interval| *interval >= SNAPSHOT_INTERVAL_MIN);
 
-    // Each group of metrics has a switch. `omitted` gets the name prefixes of the disabled groups.
     let mut omitted = Vec::new();
-    for (group, prefixes) in SNAPSHOT_GROUPS {
-        if !keys.boolean(group, true)? {
+    for (key, prefixes) in SNAPSHOT_GROUPS {
+        if !keys.boolean(key, true)? {
             omitted.extend(prefixes);
         }
     }
 
     Ok(SnapshotConfig {
         interval: interval.with_context(|| {
-            format!("metrics.interval: expected at least 100ms, such as 1h, found `{text}`")
+            format!(
+                "metrics.interval: expected a duration of at least 100ms (for example, 1h), found \
+                 `{text}`"
+            )
         })?,
         as_alert: keys.boolean("metrics.output_rule", false)?,
         file: optional_path(keys, "metrics.output_file"),
         omitted,
-        with_zeros: keys.boolean("metrics.include_empty_values", false)?,
+        include_zeros: keys.boolean("metrics.include_empty_values", false)?,
         in_megabytes: keys.boolean("metrics.convert_memory_to_mb", true)?,
     })
 }
@@ -488,7 +491,7 @@ fn drop_policy(keys: Keys<'_>) -> anyhow::Result<DropPolicy> {
     }
     Ok(DropPolicy {
         threshold,
-        actions: drop_actions(&keys.texts("syscall_event_drops.actions"))?,
+        actions: drop_actions(&keys.strings("syscall_event_drops.actions"))?,
         rate: keys.number("syscall_event_drops.rate", 0.03333)?,
         max_burst: keys.number("syscall_event_drops.max_burst", 1.0)?,
     })
@@ -552,7 +555,7 @@ mod tests {
             Value::Array(items) => items
                 .iter()
                 .enumerate()
-                .map(|(at, child)| (at.to_string(), child))
+                .map(|(index, child)| (index.to_string(), child))
                 .collect(),
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
                 return vec![String::new()];
@@ -563,17 +566,16 @@ mod tests {
             .flat_map(|(key, child)| {
                 leaves(child)
                     .into_iter()
-                    .map(move |it| format!("/{key}{it}"))
+                    .map(move |suffix| format!("/{key}{suffix}"))
             })
             .collect()
     }
 
-    /// No key of `falco.yaml` is ignored silently: a changed value changes the settings, causes an
-    /// error, or is named in a warning. `TIERCEL_FALCO_YAML` can name the file of a release of
-    /// Falco, to be used instead of our list of its keys.
+    /// No `falco.yaml` key is silently ignored: changing a value must change the settings, cause an
+    /// error or trigger a warning about that key. Set `TIERCEL_FALCO_YAML` to test the `falco.yaml`
+    /// from a Falco release instead of our own key list.
     #[test]
-    fn each_changed_key_has_an_effect_or_is_named() {
-        // This list and `DEFAULTS` have `KEY=VALUE` pairs, separated by spaces.
+    fn no_key_is_silently_ignored() {
         const ALWAYS_READ: &str = "append_output[0].suggested_output=true engine.kind=modern_ebpf file_output.enabled=false \
             http_output.enabled=false json_include_message_property=false json_include_output_fields_property=true \
             json_include_output_property=true json_include_tags_property=true json_output=false log_level=info log_stderr=true \
@@ -582,13 +584,12 @@ mod tests {
             syscall_event_drops.rate=0 syscall_event_drops.simulate_drops=false syscall_event_drops.threshold=0 \
             syslog_output.enabled=true time_format_iso_8601=false watch_config_files=true webserver.enabled=true";
 
-        // Builds a configuration with all known keys, which causes no warning. `DEFAULTS` has the
-        // keys that the agent does not always read.
+        // Start from a configuration that sets every known key and produces no warnings.
         let mut tree = json!({});
         for option in ALWAYS_READ
             .split(' ')
             .chain(DEFAULTS.split(' '))
-            .filter(|it| !it.starts_with("plugins."))
+            .filter(|option| !option.starts_with("plugins."))
         {
             document::assign(&mut tree, option).unwrap();
         }
@@ -599,9 +600,8 @@ mod tests {
         let before = Settings::parse(&tree).unwrap();
         assert_eq!(before.warnings, [""; 0]);
 
-        // Changes one value at a time, and finds the values whose change goes unnoticed. `pointers`
-        // has the JSON pointer of each value. Its minimum length guards against a tree that is
-        // nearly empty.
+        // Change one value at a time and look for changes that go unnoticed. The length check keeps
+        // the test from passing trivially on a nearly empty tree.
         let pointers = leaves(&tree);
         assert!(pointers.len() > 90, "{pointers:?}");
         let has_no_effect = |pointer: &&String| {
@@ -614,14 +614,14 @@ mod tests {
                 _ => json!("other"),
             };
 
-            // The key is the last part of the pointer that is not an index of a list.
+            // The key is the last pointer segment that isn't a list index.
             let key = pointer
                 .rsplit('/')
                 .find(|key| key.parse::<usize>().is_err())
                 .unwrap();
             Settings::parse(&tree).is_ok_and(|after| {
-                let is_named = after.warnings.iter().any(|warning| warning.contains(key));
-                !is_named
+                let has_warning = after.warnings.iter().any(|warning| warning.contains(key));
+                !has_warning
                     && Settings {
                         warnings: Vec::new(),
                         ..after

@@ -1,4 +1,4 @@
-//! Translates Falco's flags and `falco.yaml` into the configuration of the agent.
+//! Translates Falco's flags and `falco.yaml` into an agent configuration.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,10 +22,10 @@ use super::settings::{EngineKind, Settings};
 
 const DEFAULT_CONFIG: &str = "/etc/falco/falco.yaml";
 
-/// Former presets of `-p`, which have no effect any more.
+/// Legacy `-p` presets, which are now ignored.
 const PRINT_PRESETS: [&str; 6] = ["c", "container", "k", "kubernetes", "m", "mesos"];
 
-/// The keys that a reload applies.
+/// The keys that take effect on reload.
 const RULE_KEYS: [&str; 9] = [
     "append_output",
     "config_files",
@@ -38,16 +38,16 @@ const RULE_KEYS: [&str; 9] = [
     "watch_config_files",
 ];
 
-/// The environment variables `TIERCEL_AGENT__...` that also apply to this command, because
-/// `falco.yaml` has no keys for their settings.
-const OWN_VARIABLES: [&str; 4] = [
+/// The `TIERCEL_AGENT__...` environment variables that also apply to this command, because they
+/// have no `falco.yaml` equivalent.
+const ALLOWED_VARIABLES: [&str; 4] = [
     "CAPTURE__RING_BUFFER_SIZE",
     "CAPTURE__SCOPE__",
     "CONTAINERS__",
     "SELF_PROTECTION__",
 ];
 
-/// The flags, and the configuration as it was read.
+/// The command-line flags and the loaded Falco configuration.
 #[derive(Debug)]
 pub(super) struct FalcoConfig {
     arguments: Arguments,
@@ -59,7 +59,7 @@ pub(super) struct FalcoConfig {
 
 impl FalcoConfig {
     pub(super) fn read(arguments: &Arguments) -> anyhow::Result<Self> {
-        let (tree, files) = configuration(arguments)?;
+        let (tree, files) = load_configuration(arguments)?;
         Ok(Self {
             arguments: arguments.clone(),
             settings: settings(arguments, &tree)?,
@@ -68,8 +68,8 @@ impl FalcoConfig {
         })
     }
 
-    /// Selects the rule files. As in Falco, a missing file is skipped if `falco.yaml` names it, but
-    /// is an error if `-r` does.
+    /// Selects the rule files. As in Falco, a missing file is skipped if it's listed in
+    /// `falco.yaml`, but is an error if it's passed to `-r`.
     pub(super) fn rules(&self) -> anyhow::Result<RulesConfig> {
         let (files, missing): (Vec<_>, Vec<_>) = if self.arguments.rules.is_empty() {
             let configured = self.settings.rules_files.iter().cloned();
@@ -78,7 +78,7 @@ impl FalcoConfig {
             (self.arguments.rules.clone(), Vec::new())
         };
         for path in &missing {
-            warn!("Skipping rules that do not exist: {}", path.display());
+            warn!("Skipping nonexistent rules path: {}", path.display());
         }
         if files.is_empty() {
             bail!(
@@ -94,14 +94,14 @@ impl FalcoConfig {
             pull: None,
             options: self.settings.load.clone(),
             watch: self.settings.watch_files,
-            // The files of the configuration (`self.files`) are watched. Missing rule files are
-            // watched too, so that they are loaded when they appear.
+            // Watch missing rule files along with the configuration files, so that they're loaded
+            // when they appear.
             settings_files: [&self.files[..], &missing].concat(),
             with_audit: self.settings.plugins.audit.is_some(),
         })
     }
 
-    /// Returns the configuration of the agent.
+    /// Builds the agent configuration.
     pub(super) fn translate(&self, rules: RulesConfig) -> anyhow::Result<Config> {
         let settings = &self.settings;
         let mut config = Config {
@@ -124,19 +124,16 @@ impl FalcoConfig {
         configure_containers(&mut config.containers, &settings.plugins);
         config.capture.event_drops = settings.drops.clone();
 
-        // Falco's alerts have only the fields of their outputs, so no hashes are added. Allow lists
-        // written for Falco rely on it to resolve the host names in rules, so the agent does that
-        // too.
+        // Match Falco's behavior. Its alerts contain only their output fields, so don't add hashes.
+        // It also resolves the hostnames in rules, which existing allowlists rely on.
         config.hash_timeout = Duration::ZERO;
         config.dns.resolve_names_in_rules = true;
 
-        // The kernel is not captured if system calls are disabled, or do not come from a live
-        // engine.
         if !settings.syscalls || settings.engine != EngineKind::Live {
-            config.capture.source = CaptureSource::Nothing;
+            config.capture.source = CaptureSource::Disabled;
         }
 
-        // As in Falco, a missing system log is not an error.
+        // As in Falco, a missing syslog socket isn't an error.
         let syslog = &mut config.outputs.syslog;
         if let Some(syslog) = syslog.take_if(|syslog| !syslog.socket.exists()) {
             warn!(
@@ -153,12 +150,12 @@ impl ConfigSource for FalcoConfig {
         self.files.clone()
     }
 
-    /// Reloads only the rules and their settings. Falco restarts itself instead, which a process
-    /// that has dropped its privileges cannot do.
+    /// Reloads only the rules and their settings. Falco restarts itself instead, but we can't do
+    /// that after dropping privileges.
     fn reload(&self) -> anyhow::Result<Option<RulesConfig>> {
         let new = Self::read(&self.arguments)?;
-        // Scripts search for the words "SIGHUP received, restarting", which are Falco's.
-        info!("SIGHUP received, restarting... only the rules, with their settings");
+        // Keep Falco's "SIGHUP received, restarting" wording, because scripts search for it.
+        info!("SIGHUP received, restarting... (reloading rules and rule settings only)");
         for warning in &new.settings.warnings {
             warn!("{warning}");
         }
@@ -174,14 +171,14 @@ impl ConfigSource for FalcoConfig {
             .into_iter()
             .filter(|key| !RULE_KEYS.contains(&key.as_str()))
         {
-            warn!("{key} has changed, but only rules are reloaded: restart the agent");
+            warn!("{key} changed, but only rules are reloaded; restart the agent to apply it");
         }
         new.rules().map(Some)
     }
 }
 
-/// Returns the configuration with the `-o` options, and its files.
-fn configuration(arguments: &Arguments) -> anyhow::Result<(Value, Vec<PathBuf>)> {
+/// Loads the configuration and applies the `-o` options. Also returns the files that were read.
+fn load_configuration(arguments: &Arguments) -> anyhow::Result<(Value, Vec<PathBuf>)> {
     let default = Path::new(DEFAULT_CONFIG);
     let (mut tree, files) = match &arguments.config {
         Some(path) => document::read(path)?,
@@ -195,7 +192,7 @@ fn configuration(arguments: &Arguments) -> anyhow::Result<(Value, Vec<PathBuf>)>
     Ok((tree, files))
 }
 
-/// Returns the settings of Falco's own file that differ from its built-in defaults.
+/// Returns the settings in Falco's stock `falco.yaml` that differ from its built-in defaults.
 fn default_configuration() -> Value {
     json!({"stdout_output": {"enabled": true}, "append_output": [{"suggested_output": true}]})
 }
@@ -222,11 +219,11 @@ fn select_sources(arguments: &Arguments, settings: &mut Settings) -> anyhow::Res
         .iter()
         .map(|source| source.name())
         .collect();
-    let mut named = arguments
+    let mut requested = arguments
         .disable_source
         .iter()
         .chain(&arguments.enable_source);
-    if let Some(unknown) = named.find(|source| !known.contains(&source.as_str())) {
+    if let Some(unknown) = requested.find(|source| !known.contains(&source.as_str())) {
         bail!("Attempted to enable or disable unknown event source: {unknown}");
     }
 
@@ -242,9 +239,9 @@ fn select_sources(arguments: &Arguments, settings: &mut Settings) -> anyhow::Res
 
 /// Returns whether `--enable-source` and `--disable-source` leave a source enabled.
 fn is_enabled(source: EventSource, arguments: &Arguments) -> bool {
-    let is_named = |names: &[String]| names.iter().any(|name| name == source.name());
-    !is_named(&arguments.disable_source)
-        && (arguments.enable_source.is_empty() || is_named(&arguments.enable_source))
+    let is_listed = |names: &[String]| names.iter().any(|name| name == source.name());
+    !is_listed(&arguments.disable_source)
+        && (arguments.enable_source.is_empty() || is_listed(&arguments.enable_source))
 }
 
 /// Applies the settings of Falco's container plugin.
@@ -270,8 +267,8 @@ fn configure_containers(options: &mut ContainerOptions, plugins: &Plugins) {
             .collect();
         if !configured.is_empty() {
             *sockets = configured.concat();
-            // An empty list of sockets disables an engine. Disabling Podman also disables the
-            // sockets of rootless Podman.
+            // An empty socket list disables the engine. For Podman, that includes the rootless
+            // sockets.
             if engine == Engine::Podman && sockets.is_empty() {
                 *podman_rootless = false;
             }
@@ -279,10 +276,10 @@ fn configure_containers(options: &mut ContainerOptions, plugins: &Plugins) {
     }
 }
 
-/// Returns the configuration of an agent without `agent.yaml`, from defaults and the environment.
+/// Builds an agent configuration from defaults and the environment, without `agent.yaml`.
 ///
-/// `kubernetes_node` is set if the plugin `k8smeta` is loaded. The agent then gets the metadata of
-/// pods from the API server, instead of from the collector of that plugin.
+/// `kubernetes_node` is set if the `k8smeta` plugin is loaded. In that case, the agent gets pod
+/// metadata from the API server instead of the plugin's collector.
 fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
     let mut variables = Vec::new();
     match kubernetes_node {
@@ -294,16 +291,19 @@ fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
             }
         }
         Some(_) => warn!(
-            "plugin k8smeta: outside of a pod, the owners of pods are missing unless containers.kubernetes_api is set"
+            "plugin k8smeta: not running in a pod, so pod owners are unavailable unless \
+             containers.kubernetes_api is set"
         ),
         None => {}
     }
 
-    // Of the agent's environment variables, only those in `OWN_VARIABLES` apply, because
-    // `falco.yaml` has no keys for their settings.
     for (name, value) in tiercel_config::environment() {
         match name.strip_prefix("TIERCEL_AGENT__") {
-            Some(key) if OWN_VARIABLES.iter().any(|own| key.starts_with(own)) => {
+            Some(key)
+                if ALLOWED_VARIABLES
+                    .iter()
+                    .any(|allowed| key.starts_with(allowed)) =>
+            {
                 variables.push((name, value))
             }
             Some(_) => warn!("{name} has no effect: use falco.yaml, or `tiercel-agent run`"),
@@ -316,18 +316,17 @@ fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
         .filter(|name| !name.is_empty())
         .unwrap_or_else(host_name);
 
-    // There is no file, so its name and its text are empty.
+    // There is no file, so pass an empty name and contents.
     Ok(Config::parse("", "", variables, &node_name)?)
 }
 
-/// Translates the input of Falco's audit plugin. A `File` is read from its start, and of a `Tail`,
-/// only new events are read.
+/// Translates the `k8saudit` plugin's input settings.
 fn audit(input: AuditInput) -> KubernetesAuditConfig {
     match input {
         AuditInput::File(path) => KubernetesAuditConfig {
             webhook: None,
             file: Some(path),
-            reads_old_events: true,
+            read_from_start: true,
         },
         AuditInput::Tail(path) => KubernetesAuditConfig {
             file: Some(path),

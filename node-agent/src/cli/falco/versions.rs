@@ -7,14 +7,13 @@ use anyhow::bail;
 use serde_json::{Value, json};
 use tiercel_detection::rule::ENGINE_VERSION;
 
-/// The Falco release with which this program is compatible.
+/// The Falco release that we're compatible with.
 pub(super) const FALCO_VERSION: &str = "0.44.1";
 
-/// The version of the libraries of that Falco release.
+/// The libs version in that Falco release.
 const LIBS_VERSION: &str = "0.25.4";
 
-/// The versions of Falco's plugin and driver interfaces. This program has neither, but tools expect
-/// these values.
+/// Falco's plugin and driver API versions. We implement neither API, but tools expect these values.
 const PLUGIN_API_VERSION: &str = "3.12.0";
 const DRIVER_API_VERSION: &str = "8.0.0";
 const DRIVER_SCHEMA_VERSION: &str = "4.5.1";
@@ -23,10 +22,10 @@ const DRIVER_VERSION: &str = "10.2.0+driver";
 /// The plugin whose features are built in.
 const CONTAINER: &str = "container";
 
-/// The plugin version with which the built-in fields are compatible.
+/// The plugin version that the built-in fields are compatible with.
 const CONTAINER_VERSION: &str = "0.7.4";
 
-/// Prints the versions.
+/// Prints the output of `--version`.
 pub(super) fn print(out: &mut impl Write, as_json: bool) -> io::Result<()> {
     if as_json {
         return writeln!(out, "{}", to_json());
@@ -98,7 +97,7 @@ fn describe_container(out: &mut impl Write) -> io::Result<()> {
 /// Returns the output of `--support`.
 pub(super) fn support(config: &Value, rules: &[(PathBuf, String)]) -> Value {
     let system = nix::sys::utsname::uname();
-    let part = |get: fn(&nix::sys::utsname::UtsName) -> &std::ffi::OsStr| {
+    let uname_field = |get: fn(&nix::sys::utsname::UtsName) -> &std::ffi::OsStr| {
         system
             .as_ref()
             .map(|names| get(names).to_string_lossy().into_owned())
@@ -116,11 +115,11 @@ pub(super) fn support(config: &Value, rules: &[(PathBuf, String)]) -> Value {
     json!({
         "version": FALCO_VERSION,
         "system_info": {
-            "sysname": part(|names| names.sysname()),
-            "nodename": part(|names| names.nodename()),
-            "release": part(|names| names.release()),
-            "version": part(|names| names.version()),
-            "machine": part(|names| names.machine()),
+            "sysname": uname_field(|names| names.sysname()),
+            "nodename": uname_field(|names| names.nodename()),
+            "release": uname_field(|names| names.release()),
+            "version": uname_field(|names| names.version()),
+            "machine": uname_field(|names| names.machine()),
         },
         "engine_info": {"engine_version": ENGINE_VERSION},
         "cmdline": arguments.join(" "),

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 use super::*;
 use crate::config::{GrpcOutput, TlsFiles};
 
-/// As in many guides for Falco: certificates of version 1, without alternative names.
-const CERTIFICATES: &str = "
+/// Generates X.509 v1 certificates without SANs, as many Falco guides do.
+const CERTIFICATE_SCRIPT: &str = "
     openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
     for name in server client; do
         openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout $name.key -out $name.csr
@@ -14,18 +14,17 @@ const CERTIFICATES: &str = "
     done";
 
 #[test]
-fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
+fn falco_client_reads_alerts_with_openssl_certificates() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let python = root.join(".tools/bin/python");
     if !root.join(".tools/bin/python-grpc-tools-protoc").exists() {
         return tiercel_skip::skip("grpcio-tools is not installed; `make setup` installs it");
     }
 
-    // OpenSSL creates the certificates, and the gRPC output starts with two alerts in its queue.
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let openssl = Command::new("sh")
-        .args(["-ec", CERTIFICATES])
-        .current_dir(&folder)
+        .args(["-ec", CERTIFICATE_SCRIPT])
+        .current_dir(&dir)
         .output()
         .unwrap();
     assert!(
@@ -33,7 +32,7 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
         "{}",
         String::from_utf8_lossy(&openssl.stderr)
     );
-    let file = |name: &str| folder.path().join(name);
+    let file = |name: &str| dir.path().join(name);
     let address = tiercel_ports::free_address().unwrap();
     let tls = TlsFiles {
         ca: file("ca.crt"),
@@ -48,14 +47,13 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
     .unwrap();
     outputs.try_send(&[alert("one"), alert("two")]);
 
-    // The Python client prints one line for each of its steps. It is rejected without a
-    // certificate. With one, it requests the version, and then the queued alerts with Falco's call
-    // `get`.
+    // The Python client prints one line per step. It first connects without a certificate, then
+    // uses one to fetch the version and the queued alerts.
     let mut client = Command::new(python)
         .arg(root.join("node-agent/src/outputs/tests/grpc_client.py"))
         .args([
             root.join("proto/proto"),
-            folder.path().to_owned(),
+            dir.path().to_owned(),
             PathBuf::from(address.port().to_string()),
         ])
         .stdout(Stdio::piped())
@@ -71,8 +69,7 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
     );
     assert_eq!(lines.next().unwrap(), "get: one, two");
 
-    // A client that has subscribed gets a new alert. It prints the text, and then the rule,
-    // priority, source, host and time that every `alert` of these tests has.
+    // A subscribed client receives new alerts.
     assert_eq!(lines.next().unwrap(), "subscribed");
     outputs.try_send(&[alert("three")]);
     assert_eq!(
@@ -80,5 +77,5 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
         "sub: three, Some rule, NOTICE, syscall, web-1, 1 s"
     );
     assert!(client.wait().unwrap().success());
-    assert!(outputs.finish(soon()));
+    assert!(outputs.finish(test_deadline()));
 }

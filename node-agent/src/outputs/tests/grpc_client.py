@@ -1,4 +1,7 @@
-"""Reads alerts like a client of Falco. Arguments: directories of the .proto files and the certificates, and the port."""
+"""Usage: grpc_client.py PROTO_DIR CERT_DIR PORT
+
+Reads alerts the way a Falco gRPC client would.
+"""
 
 import queue
 import sys
@@ -32,4 +35,4 @@ with grpc.secure_channel(address, grpc.ssl_channel_credentials(ca, key, certific
     priority = schema.priority.Name(alert.priority)
     print(f"sub: {alert.output}, {alert.rule}, {priority}, {alert.source}, {alert.hostname}, {alert.time.seconds} s")
     requests.put(None)
-    assert not list(alerts), "the server ends the stream after the client"
+    assert not list(alerts), "the server should close the stream when the client does"

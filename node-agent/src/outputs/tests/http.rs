@@ -12,7 +12,7 @@ use tiercel_tls::{Credentials, Role, ServerTls, TlsFiles};
 use super::*;
 use crate::config::HttpOutput;
 
-fn posting(url: &str, ca_file: Option<PathBuf>) -> Outputs {
+fn start_http_output(url: &str, ca_file: Option<PathBuf>) -> Outputs {
     let options = HttpOptions {
         url: Some(url.to_owned()),
         ca_file,
@@ -29,8 +29,8 @@ fn posting(url: &str, ca_file: Option<PathBuf>) -> Outputs {
     .unwrap()
 }
 
-/// Starts a server that responds with these statuses; returns its URL and the requests. It asks to
-/// wait a second after a 503.
+/// Starts a server that responds with `statuses` in order, adding `Retry-After: 1` to each 503.
+/// Returns its URL and the requests it receives.
 fn server(statuses: impl IntoIterator<Item = u16> + Send + 'static) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!(
@@ -41,13 +41,13 @@ fn server(statuses: impl IntoIterator<Item = u16> + Send + 'static) -> (String, 
     std::thread::spawn(move || {
         for status in statuses {
             let (stream, _) = listener.accept().unwrap();
-            answer(stream, status, &sender);
+            respond(stream, status, &sender);
         }
     });
     (url, requests)
 }
 
-fn answer(mut stream: impl Read + Write, status: u16, requests: &SyncSender<String>) {
+fn respond(mut stream: impl Read + Write, status: u16, requests: &SyncSender<String>) {
     let request = read_request(&mut stream);
     let retry_after = if status == 503 {
         "retry-after: 1\r\n"
@@ -68,32 +68,32 @@ fn read_request(stream: &mut impl Read) -> String {
     let mut buffer = [0; 4096];
     loop {
         let length = stream.read(&mut buffer).unwrap();
-        assert!(length > 0, "the request ended early: {request}");
+        assert!(length > 0, "truncated request: {request}");
         request.push_str(std::str::from_utf8(&buffer[..length]).unwrap());
         let Some((head, body)) = request.split_once("\r\n\r\n") else {
             continue;
         };
-        let announced = head.lines().find_map(|line| {
+        let content_length = head.lines().find_map(|line| {
             line.to_lowercase()
                 .strip_prefix("content-length: ")
                 .map(str::to_owned)
         });
-        if body.len() >= announced.unwrap().parse::<usize>().unwrap() {
+        if body.len() >= content_length.unwrap().parse::<usize>().unwrap() {
             return request;
         }
     }
 }
 
-fn next(requests: &Receiver<String>) -> String {
+fn next_request(requests: &Receiver<String>) -> String {
     requests.recv_timeout(Duration::from_secs(10)).unwrap()
 }
 
 #[test]
-fn alert_is_posted_as_it_is_printed() {
+fn posts_alert_as_falco_json() {
     let (url, requests) = server([200]);
-    let mut outputs = posting(&url, None);
+    let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("hello")]);
-    let request = next(&requests);
+    let request = next_request(&requests);
     assert!(
         request.starts_with("POST /alerts?token=secret HTTP/1.1\r\n"),
         "{request}"
@@ -108,70 +108,70 @@ fn alert_is_posted_as_it_is_printed() {
         request.ends_with(&format!("\r\n\r\n{}", alert("hello").to_falco_json())),
         "{request}"
     );
-    assert!(outputs.finish(soon()));
+    assert!(outputs.finish(test_deadline()));
 }
 
 #[test]
-fn failed_requests_are_repeated_in_order() {
+fn retries_failed_requests_in_order() {
     let (url, requests) = server([503, 429, 204, 200]);
-    let mut outputs = posting(&url, None);
+    let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("first"), alert("second")]);
-    let bodies: Vec<_> = (0..4).map(|_| next(&requests)).collect();
+    let bodies: Vec<_> = (0..4).map(|_| next_request(&requests)).collect();
     for (body, expected) in bodies.iter().zip(["first", "first", "first", "second"]) {
         assert!(
             body.contains(&format!("\"output\":\"{expected}\"")),
             "{body}"
         );
     }
-    assert!(outputs.finish(soon()));
+    assert!(outputs.finish(test_deadline()));
 }
 
 #[test]
-fn alert_is_kept_while_token_or_path_are_wrong() {
+fn retries_on_wrong_token_or_path() {
     let servers = [[401, 200], [403, 200], [404, 200], [405, 200], [407, 200]].map(|statuses| {
         let (url, requests) = server(statuses);
-        let outputs = posting(&url, None);
+        let outputs = start_http_output(&url, None);
         outputs.try_send(&[alert("kept")]);
         (outputs, requests)
     });
     for (mut outputs, requests) in servers {
-        assert_eq!(next(&requests), next(&requests));
-        assert!(outputs.finish(soon()));
+        assert_eq!(next_request(&requests), next_request(&requests));
+        assert!(outputs.finish(test_deadline()));
     }
 }
 
 #[test]
-fn alert_is_delivered_after_a_long_failure() {
+fn delivers_alert_after_repeated_failures() {
     let (url, requests) = server([401, 401, 503, 503, 200]);
-    let mut outputs = posting(&url, None);
+    let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("delivered")]);
-    assert!((0..5).all(|_| next(&requests).contains("\"output\":\"delivered\"")));
-    assert!(outputs.finish(soon()));
+    assert!((0..5).all(|_| next_request(&requests).contains("\"output\":\"delivered\"")));
+    assert!(outputs.finish(test_deadline()));
 }
 
 #[test]
-fn requested_delay_is_respected() {
+fn honors_retry_after() {
     let (url, requests) = server([503, 200]);
-    let mut outputs = posting(&url, None);
+    let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("delayed")]);
-    next(&requests);
+    next_request(&requests);
     let failed_at = Instant::now();
-    next(&requests);
+    next_request(&requests);
     assert!(
         failed_at.elapsed() >= Duration::from_millis(900),
-        "the default delay is 250 ms"
+        "should wait longer than the default 250ms delay"
     );
-    assert!(outputs.finish(soon()));
+    assert!(outputs.finish(test_deadline()));
 }
 
 #[test]
 fn permanently_rejected_alert_is_dropped() {
     let (url, requests) = server([400, 200]);
-    let mut outputs = posting(&url, None);
+    let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("rejected"), alert("taken")]);
-    assert!(next(&requests).contains("\"output\":\"rejected\""));
-    assert!(next(&requests).contains("\"output\":\"taken\""));
-    assert!(outputs.finish(soon()));
+    assert!(next_request(&requests).contains("\"output\":\"rejected\""));
+    assert!(next_request(&requests).contains("\"output\":\"taken\""));
+    assert!(outputs.finish(test_deadline()));
 }
 
 #[test]
@@ -179,30 +179,30 @@ fn alert_is_posted_once_the_server_is_started() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     drop(listener);
-    let mut outputs = posting(&format!("http://{address}/"), None);
+    let mut outputs = start_http_output(&format!("http://{address}/"), None);
     outputs.try_send(&[alert("waits")]);
     std::thread::sleep(Duration::from_millis(100));
     let listener = TcpListener::bind(address).unwrap();
     let (sender, requests) = mpsc::sync_channel(1);
-    std::thread::spawn(move || answer(listener.accept().unwrap().0, 200, &sender));
-    assert!(next(&requests).contains("\"output\":\"waits\""));
-    assert!(outputs.finish(soon()));
+    std::thread::spawn(move || respond(listener.accept().unwrap().0, 200, &sender));
+    assert!(next_request(&requests).contains("\"output\":\"waits\""));
+    assert!(outputs.finish(test_deadline()));
 }
 
 #[test]
-fn only_servers_with_a_certificate_of_the_ca_receive_alerts() {
-    let folder = tempfile::tempdir().unwrap();
+fn verifies_server_certificate() {
+    let dir = tempfile::tempdir().unwrap();
 
-    // There are two CAs, and the server has a certificate of the CA `ours`.
-    let issuer = |name: &str| {
+    // Create two CAs. The first one signs the server's certificate.
+    let create_ca = |name: &str| {
         let authority = Ca::create("tiercel", Validity::days(SystemTime::now(), 1)).unwrap();
-        let folder = folder.path().join(name);
-        fs::create_dir(&folder).unwrap();
-        authority.save(&folder).unwrap();
-        (authority, folder)
+        let dir = dir.path().join(name);
+        fs::create_dir(&dir).unwrap();
+        authority.save(&dir).unwrap();
+        (authority, dir)
     };
-    let (authority, ours) = issuer("ours");
-    let (_, foreign) = issuer("foreign");
+    let (authority, server_ca_dir) = create_ca("ours");
+    let (_, other_ca_dir) = create_ca("foreign");
     let request = Request {
         role: Role::Aggregator,
         name: "server".to_owned(),
@@ -213,10 +213,10 @@ fn only_servers_with_a_certificate_of_the_ca_receive_alerts() {
     let KeyPairFiles { certificate, key } = authority
         .issue(&request)
         .unwrap()
-        .save(&ours, Role::Aggregator, "server")
+        .save(&server_ca_dir, Role::Aggregator, "server")
         .unwrap();
     let files = TlsFiles {
-        ca: ours.join("ca.pem"),
+        ca: server_ca_dir.join("ca.pem"),
         certificate,
         key,
     };
@@ -237,24 +237,22 @@ fn only_servers_with_a_certificate_of_the_ca_receive_alerts() {
                 stream.unwrap(),
             );
             match stream.conn.complete_io(&mut stream.sock) {
-                Ok(_) => answer(stream, 200, &sender),
+                Ok(_) => respond(stream, 200, &sender),
                 Err(error) => sender.send(format!("rejected: {error}")).unwrap(),
             }
         }
     });
 
-    // An output that trusts the server's CA delivers its alert. `posting` starts an HTTP output
-    // with a URL and a CA file. `finish` returns whether the output has emptied its queue by the
-    // given deadline.
-    let mut outputs = posting(&url, Some(ours.join("ca.pem")));
+    // An output that trusts the server's CA delivers its alert.
+    let mut outputs = start_http_output(&url, Some(server_ca_dir.join("ca.pem")));
     outputs.try_send(&[alert("safe")]);
-    assert!(next(&requests).contains("\"output\":\"safe\""));
-    assert!(outputs.finish(soon()));
+    assert!(next_request(&requests).contains("\"output\":\"safe\""));
+    assert!(outputs.finish(test_deadline()));
 
-    // An output that trusts only the other CA ends the handshake, and its alert stays undelivered.
-    let mut outputs = posting(&url, Some(foreign.join("ca.pem")));
+    // An output that trusts only the other CA aborts the handshake and never delivers its alert.
+    let mut outputs = start_http_output(&url, Some(other_ca_dir.join("ca.pem")));
     outputs.try_send(&[alert("not for strangers")]);
-    let request = next(&requests);
+    let request = next_request(&requests);
     assert!(request.starts_with("rejected: "), "{request}");
     assert!(!outputs.finish(Instant::now()));
 }

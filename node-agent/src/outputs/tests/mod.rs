@@ -26,37 +26,37 @@ pub(super) fn alert(message: &str) -> Alert {
     }
 }
 
-fn to_file(file: FileOutput) -> OutputsConfig {
+fn file_config(file: FileOutput) -> OutputsConfig {
     OutputsConfig {
         file: Some(file),
         ..OutputsConfig::default()
     }
 }
 
-fn soon() -> Instant {
+fn test_deadline() -> Instant {
     Instant::now() + Duration::from_secs(10)
 }
 
 #[test]
 fn alerts_are_appended_to_the_file_in_order() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("alerts.log");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("alerts.log");
     fs::write(&path, "before\n").unwrap();
     let file = FileOutput {
         path: path.clone(),
         format: Format::Text,
     };
-    let mut outputs = Outputs::start(&to_file(file)).unwrap();
+    let mut outputs = Outputs::start(&file_config(file)).unwrap();
     outputs.try_send(&[alert("one"), alert("two")]);
-    assert!(outputs.finish(soon()));
+    assert!(outputs.finish(test_deadline()));
     assert_eq!(fs::read_to_string(&path).unwrap(), "before\none\ntwo\n");
 }
 
 #[test]
 fn fallback_output_counts_written_and_missing_alerts() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("alerts.log");
-    let config = to_file(FileOutput {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("alerts.log");
+    let config = file_config(FileOutput {
         path: path.clone(),
         format: Format::Text,
     });
@@ -66,7 +66,7 @@ fn fallback_output_counts_written_and_missing_alerts() {
         let output: &mut dyn FallbackOutput = &mut Outputs::start_fallback(&config).unwrap();
         output.count_missing(3);
         output.try_send(&[alert("one"), alert("two")]);
-        assert!(output.finish(soon()));
+        assert!(output.finish(test_deadline()));
         assert_eq!(output.completed(), 2);
     });
 
@@ -80,8 +80,8 @@ fn fallback_output_counts_written_and_missing_alerts() {
     }
 }
 
-fn text_file(path: &Path) -> Outputs {
-    Outputs::start(&to_file(FileOutput {
+fn start_file_output(path: &Path) -> Outputs {
+    Outputs::start(&file_config(FileOutput {
         path: path.to_owned(),
         format: Format::Text,
     }))
@@ -90,7 +90,7 @@ fn text_file(path: &Path) -> Outputs {
 
 #[track_caller]
 fn wait_for_completed(outputs: &Outputs, alerts: u64) {
-    let deadline = soon();
+    let deadline = test_deadline();
     while outputs.completed() < alerts {
         assert!(
             Instant::now() < deadline,
@@ -101,11 +101,11 @@ fn wait_for_completed(outputs: &Outputs, alerts: u64) {
     }
 }
 
-fn shell(folder: &Path, script: &str) {
+fn shell(dir: &Path, script: &str) {
     assert!(
         std::process::Command::new("sh")
             .args(["-ec", script])
-            .current_dir(folder)
+            .current_dir(dir)
             .status()
             .unwrap()
             .success()
@@ -118,9 +118,8 @@ fn tick(outputs: &mut Outputs) -> Vec<Alert> {
 }
 
 #[test]
-fn alerts_go_to_the_file_that_has_the_path_now() {
-    // Each case has a shell command that runs between two alerts, and whether the command must be
-    // reported as a removal of the file. A rotation is not a removal.
+fn reopens_rotated_or_removed_file() {
+    // Removals must be reported, but rotations must not.
     for (change, is_reported) in [
         ("mv log/alerts log/alerts.1", false),
         (
@@ -133,23 +132,22 @@ fn alerts_go_to_the_file_that_has_the_path_now() {
         ("touch empty; mv empty log/alerts", true),
         ("rm -r log; mkdir log", true),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        shell(folder.path(), "mkdir log");
-        let path = folder.path().join("log/alerts");
-        let mut outputs = text_file(&path);
+        let dir = tempfile::tempdir().unwrap();
+        shell(dir.path(), "mkdir log");
+        let path = dir.path().join("log/alerts");
+        let mut outputs = start_file_output(&path);
         outputs.try_send(&[alert("before")]);
         wait_for_completed(&outputs, 1);
-        shell(folder.path(), change);
+        shell(dir.path(), change);
         outputs.try_send(&[alert("after")]);
         wait_for_completed(&outputs, 2);
 
-        // Each command takes the first alert away from the path, so the file there has only the
-        // second. `tick` returns the internal alerts of the outputs.
+        // Every command moves or deletes the first alert, leaving only the second at this path.
         assert_eq!(fs::read_to_string(&path).unwrap(), "after\n", "{change}");
         assert_eq!(
             tick(&mut outputs)
                 .iter()
-                .any(|alert| *alert.rule == *FILE_REMOVED),
+                .any(|alert| *alert.rule == *FILE_REMOVED_RULE),
             is_reported,
             "{change}"
         );
@@ -158,73 +156,68 @@ fn alerts_go_to_the_file_that_has_the_path_now() {
 
 #[test]
 fn alerts_wait_until_the_file_can_be_written() {
-    for (obstacle, repair) in [
+    for (setup, repair) in [
         (":", "mkdir log"),
         ("mkdir -p log/alerts", "rmdir log/alerts"),
         ("mkdir log; mkfifo log/alerts", "rm log/alerts"),
         ("mkdir log; ln -s /dev/full log/alerts", "rm log/alerts"),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        shell(folder.path(), obstacle);
-        let path = folder.path().join("log/alerts");
-        let outputs = text_file(&path);
+        let dir = tempfile::tempdir().unwrap();
+        shell(dir.path(), setup);
+        let path = dir.path().join("log/alerts");
+        let outputs = start_file_output(&path);
         outputs.try_send(&[alert("one"), alert("two")]);
-        shell(folder.path(), &format!("sleep 0.05; {repair}"));
+        shell(dir.path(), &format!("sleep 0.05; {repair}"));
         wait_for_completed(&outputs, 2);
-        assert_eq!(
-            fs::read_to_string(&path).unwrap(),
-            "one\ntwo\n",
-            "{obstacle}"
-        );
+        assert_eq!(fs::read_to_string(&path).unwrap(), "one\ntwo\n", "{setup}");
     }
 }
 
 #[test]
-fn missing_file_delays_neither_a_replay_nor_the_shutdown() {
-    let mut outputs = text_file("/proc/nowhere/alerts.log".as_ref());
+fn missing_file_does_not_block_replay_or_shutdown() {
+    let mut outputs = start_file_output("/proc/nowhere/alerts.log".as_ref());
     (0..2 * LANE_ALERTS_MAX).for_each(|_| outputs.send(alert("lost")));
-    assert!(outputs.finish(soon()));
+    assert!(outputs.finish(test_deadline()));
 }
 
 #[test]
 fn grpc_server_starts_when_its_socket_can_be_created() {
-    let folder = tempfile::tempdir().unwrap();
-    let socket = folder.path().join("run/falco.sock");
-    shell(folder.path(), "touch run");
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("run/falco.sock");
+    shell(dir.path(), "touch run");
     let grpc = GrpcOutput::Unix(socket.clone());
     let _outputs = Outputs::start(&OutputsConfig {
         grpc: vec![grpc],
         ..OutputsConfig::default()
     })
     .unwrap();
-    shell(folder.path(), "rm run");
-    let deadline = soon();
+    shell(dir.path(), "rm run");
+    let deadline = test_deadline();
     while let Err(error) = std::os::unix::net::UnixStream::connect(&socket) {
         assert!(Instant::now() < deadline, "{error}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
-/// The queue of an output has a lane for each class of priorities. Each case floods it with alerts
-/// of the priority `cheap`, and adds a few with the priority `urgent`, which has a higher lane.
+/// In each case, `urgent` maps to a higher lane than `flood`.
 #[test]
 fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
     use Priority::{Critical, Debug, Emergency, Error, Notice, Warning};
-    for (cheap, urgent) in [
+    for (flood, urgent) in [
         (Notice, Critical),
         (Warning, Critical),
         (Error, Emergency),
         (Debug, Warning),
     ] {
-        // The directory `log` does not exist yet, so all alerts wait in the queue. The cheap alerts
-        // are twice as many as a lane holds, and 20 urgent alerts are among them.
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log/alerts");
-        let mut outputs = text_file(&path);
+        // The `log` directory doesn't exist yet, so everything stays queued. Send twice the lane
+        // capacity, with 20 urgent alerts mixed in.
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log/alerts");
+        let mut outputs = start_file_output(&path);
         for _ in 0..20 {
             outputs.try_send(&vec![
                 Alert {
-                    priority: cheap,
+                    priority: flood,
                     ..alert("cheap")
                 };
                 LANE_ALERTS_MAX / 10
@@ -235,25 +228,23 @@ fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
             }]);
         }
 
-        // The dropped alerts are reported once, and further drops cause no second report yet.
-        // `tick` returns the reports as internal alerts, which contain the text `DROPPED` and are
-        // sent to the same output.
+        // The drop report goes to the same output. More drops don't trigger a second report yet.
         let reports = tick(&mut outputs);
         outputs.try_send(&reports);
         outputs.try_send(&vec![
             Alert {
-                priority: cheap,
+                priority: flood,
                 ..alert("cheap")
             };
             100
         ]);
         assert!(tick(&mut outputs).is_empty(), "reports are rate-limited");
 
-        // When the file can be written, the 20 urgent alerts and the report come first.
-        shell(folder.path(), "sleep 0.1; mkdir log");
-        assert!(outputs.finish(soon()));
+        // Once the file is writable, the 20 urgent alerts and the report are written first.
+        shell(dir.path(), "sleep 0.1; mkdir log");
+        assert!(outputs.finish(test_deadline()));
         let written = fs::read_to_string(&path).unwrap();
-        // One cheap alert may have left the queue before them, so the first 22 lines are searched.
+        // One flood alert may already be in flight, so search the first 22 lines.
         let count_at_start = |text| {
             written
                 .lines()
@@ -262,9 +253,9 @@ fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
                 .count()
         };
         assert_eq!(
-            (count_at_start("urgent"), count_at_start(DROPPED)),
+            (count_at_start("urgent"), count_at_start(DROP_RULE)),
             (20, 1),
-            "{cheap:?}"
+            "{flood:?}"
         );
     }
 }
@@ -273,5 +264,5 @@ fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
 fn alerts_without_outputs_are_ignored() {
     let mut outputs = Outputs::start(&OutputsConfig::default()).unwrap();
     outputs.try_send(&[alert("dropped")]);
-    assert!(outputs.finish(soon()));
+    assert!(outputs.finish(test_deadline()));
 }

@@ -3,7 +3,7 @@ use std::os::unix::net::UnixDatagram;
 use super::*;
 use crate::config::SyslogOutput;
 
-fn to_socket(socket: &std::path::Path) -> OutputsConfig {
+fn syslog_config(socket: &std::path::Path) -> OutputsConfig {
     let syslog = SyslogOutput {
         socket: socket.to_owned(),
         format: Format::Text,
@@ -14,7 +14,7 @@ fn to_socket(socket: &std::path::Path) -> OutputsConfig {
     }
 }
 
-fn received(socket: &UnixDatagram) -> String {
+fn receive(socket: &UnixDatagram) -> String {
     socket
         .set_read_timeout(Some(Duration::from_secs(10)))
         .unwrap();
@@ -25,41 +25,41 @@ fn received(socket: &UnixDatagram) -> String {
 
 #[test]
 fn alerts_arrive_with_facility_and_severity() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
     let daemon = UnixDatagram::bind(&path).unwrap();
-    let mut outputs = Outputs::start(&to_socket(&path)).unwrap();
+    let mut outputs = Outputs::start(&syslog_config(&path)).unwrap();
     outputs.try_send(&[alert("the output")]);
-    let message = received(&daemon);
+    let message = receive(&daemon);
     assert!(message.starts_with("<13>Jan  1 "), "{message}");
-    let sender = format!(" tiercel-agent[{}]: the output", std::process::id());
-    assert!(message.ends_with(&sender), "{message}");
-    assert!(outputs.finish(soon()));
+    let expected_suffix = format!(" tiercel-agent[{}]: the output", std::process::id());
+    assert!(message.ends_with(&expected_suffix), "{message}");
+    assert!(outputs.finish(test_deadline()));
 }
 
 #[test]
 fn restarted_log_daemon_receives_later_alerts() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
     let daemon = UnixDatagram::bind(&path).unwrap();
-    let mut outputs = Outputs::start(&to_socket(&path)).unwrap();
+    let mut outputs = Outputs::start(&syslog_config(&path)).unwrap();
     outputs.try_send(&[alert("before")]);
-    assert!(received(&daemon).ends_with(": before"));
+    assert!(receive(&daemon).ends_with(": before"));
     drop(daemon);
     fs::remove_file(&path).unwrap();
     let daemon = UnixDatagram::bind(&path).unwrap();
     outputs.try_send(&[alert("after")]);
-    assert!(received(&daemon).ends_with(": after"));
-    assert!(outputs.finish(soon()));
+    assert!(receive(&daemon).ends_with(": after"));
+    assert!(outputs.finish(test_deadline()));
 }
 
 #[test]
 fn log_daemon_that_starts_later_receives_all_alerts() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log");
-    let outputs = Outputs::start(&to_socket(&path)).unwrap();
-    // More than the socket can hold.
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let outputs = Outputs::start(&syslog_config(&path)).unwrap();
+    // Overflow the socket buffer.
     (0..1_000).for_each(|number| outputs.try_send(&[alert(&number.to_string())]));
     let daemon = UnixDatagram::bind(&path).unwrap();
-    (0..1_000).for_each(|number| assert!(received(&daemon).ends_with(&format!(": {number}"))));
+    (0..1_000).for_each(|number| assert!(receive(&daemon).ends_with(&format!(": {number}"))));
 }

@@ -1,4 +1,4 @@
-//! The labels of this node, which select its rule bundle.
+//! Node labels, which determine the node's rule bundle.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use tracing::warn;
 
 use crate::config::BundlesConfig;
 
-/// How often the labels are read from Kubernetes: 5,000 nodes send 83 requests per second.
+/// How often labels are fetched from Kubernetes. With 5,000 nodes, this is 83 requests per second.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Returns a receiver of the node's labels. It holds no labels until those from Kubernetes are
-/// known: with only some of its labels, the node could get the bundle of another pool.
+/// Watches the node's labels. The set is empty until the Kubernetes labels arrive, because a
+/// partial set could select another pool's bundle.
 pub(super) fn watch(config: &BundlesConfig) -> watch::Receiver<Labels> {
     let Some(server) = config.kubernetes_api.clone() else {
         return watch::channel(config.labels.clone()).1;
@@ -31,7 +31,7 @@ async fn refresh(server: ApiServer, configured: Labels, sender: watch::Sender<La
             }
             Err(error) => warn!(
                 error = format!("{error:#}"),
-                "failed to read the labels of this node, retrying"
+                "failed to read node labels, retrying"
             ),
         }
         tokio::time::sleep(REFRESH_INTERVAL).await;

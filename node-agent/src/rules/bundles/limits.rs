@@ -1,4 +1,4 @@
-//! The limits of a bundle in its canary period: compares the usage during the canary period with the usage before it.
+//! Enforces a bundle's limits by comparing usage during its canary period against the baseline.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,17 +9,17 @@ use crate::rules::usage::Usage;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// During a canary period, the usage may reach this multiple of the usage before it, plus the limit of the
-/// bundle. The factor allows for normal variation.
+/// Usage may reach this multiple of the baseline, plus the bundle's limit. The factor allows for
+/// normal variation.
 const TOLERANCE: f64 = 2.0;
 
-/// Limit for additional dropped events in a minute. Rules that are too slow drop as many in a
+/// Maximum additional dropped events per minute. Rules that are too slow drop this many every
 /// second.
 const DROPPED_MAX: f64 = 1_000.0;
 
-/// A bundle in its canary period has used too much of something.
+/// A bundle exceeded a limit during its canary period.
 #[derive(Debug, thiserror::Error)]
-#[error("{found:.0} {what} in {seconds:.0} s (limit: {limit:.0} per minute, before: {before:.0})")]
+#[error("{found:.0} {what} in {seconds:.0}s (limit: {limit:.0} per minute, baseline: {before:.0})")]
 pub(super) struct LimitExceeded {
     what: String,
     found: f64,
@@ -28,12 +28,12 @@ pub(super) struct LimitExceeded {
     before: f64,
 }
 
-/// The usage in the last minute.
+/// A one-minute sliding window of usage samples.
 #[derive(Debug, Default)]
 pub(super) struct Window(VecDeque<Usage>);
 
 impl Window {
-    /// Adds the latest period.
+    /// Adds a sample and evicts expired ones.
     pub(super) fn add(&mut self, usage: Usage) {
         self.0.push_back(usage);
         while self.0.len() > 1 && self.elapsed() > MINUTE {
@@ -46,15 +46,15 @@ impl Window {
         self.0.iter().map(|usage| usage.elapsed).sum()
     }
 
-    /// Returns an error that says which limit of the bundle is exceeded, if any. The limits are per
-    /// minute, but a shorter window can already exceed them.
+    /// Checks the window against the bundle's limits. Limits are per minute, but a partial window
+    /// can exceed them too.
     pub(super) fn check(&self, baseline: &Self, bundle: &Bundle) -> Result<(), LimitExceeded> {
-        // Only a rule with alerts in the latest period can have newly exceeded its limit.
+        // Only rules that fired in the latest sample can have just crossed their limit.
         if let Some(latest) = self.0.back() {
             for rule in latest.alerts.keys() {
-                let what = format!("alerts of the rule '{rule}'");
+                let quantity = format!("alerts from rule '{rule}'");
                 let alerts = |usage: &Usage| usage.alerts.get(rule).copied().unwrap_or(0) as f64;
-                self.check_limit(baseline, &what, bundle.max_alerts.into(), &alerts)?;
+                self.check_limit(baseline, &quantity, bundle.max_alerts.into(), &alerts)?;
             }
         }
 
@@ -67,29 +67,29 @@ impl Window {
         })
     }
 
-    /// Checks that the sum of `value` in this window is at most [`TOLERANCE`] times its sum per
-    /// minute in the baseline, plus `additional`.
+    /// Checks that the sum of `value` over this window is at most [`TOLERANCE`] times the
+    /// baseline's per-minute rate, plus `allowance`.
     fn check_limit(
         &self,
         baseline: &Self,
-        what: &str,
-        additional: f64,
+        quantity: &str,
+        allowance: f64,
         value: &dyn Fn(&Usage) -> f64,
     ) -> Result<(), LimitExceeded> {
         let baseline_sum: f64 = baseline.0.iter().map(value).sum();
-        let before = baseline_sum * MINUTE.div_duration_f64(baseline.elapsed());
-        let limit = before * TOLERANCE + additional;
-        let found: f64 = self.0.iter().map(value).sum();
-        if found <= limit {
+        let baseline_rate = baseline_sum * MINUTE.div_duration_f64(baseline.elapsed());
+        let limit = baseline_rate * TOLERANCE + allowance;
+        let observed: f64 = self.0.iter().map(value).sum();
+        if observed <= limit {
             return Ok(());
         }
 
         Err(LimitExceeded {
-            what: what.to_owned(),
-            found,
+            what: quantity.to_owned(),
+            found: observed,
             seconds: self.elapsed().as_secs_f64(),
             limit,
-            before,
+            before: baseline_rate,
         })
     }
 }

@@ -1,5 +1,5 @@
-//! Rule bundles from the cluster: verifies them, runs their canary period, and keeps the last accepted one
-//! on disk.
+//! Verifies rule bundles from the cluster, runs their canary periods, and persists the last
+//! accepted bundle.
 
 mod labels;
 mod limits;
@@ -25,14 +25,14 @@ use super::saved_file::{SavedFile, store};
 use super::usage::Usage;
 use crate::config::BundlesConfig;
 
-/// The file with the accepted bundle, a [`SignedBundle`].
+/// Stores the accepted [`SignedBundle`].
 const ACCEPTED_FILE: &str = "rule-bundle";
 
-/// The file with the signature of the bundle in its canary period. If the file exists at the start, that bundle
+/// Stores a bundle's signature during its canary period. If this file exists at startup, the bundle
 /// may have crashed the agent.
 const CANARY_PERIOD_FILE: &str = "rule-bundle-canary-period";
 
-/// How long a new agent measures its usage before it starts a canary period.
+/// How much baseline usage must be measured before a canary period can start.
 const BASELINE_MIN: Duration = Duration::from_secs(5);
 
 /// Decides which bundle is active.
@@ -40,45 +40,45 @@ const BASELINE_MIN: Duration = Duration::from_secs(5);
 pub struct Bundles {
     config: BundlesConfig,
     labels: watch::Receiver<Labels>,
-    /// The bundle that is active except during a canary period. `None` stands for the configured rules.
-    accepted: Option<Verified>,
+    /// The bundle to use outside a canary period. `None` means the configured rules.
+    accepted: Option<VerifiedBundle>,
     accepted_file: SavedFile,
-    /// The usage with the accepted rules.
+    /// Usage under the accepted rules.
     baseline: Window,
     canary_period: Option<CanaryPeriod>,
-    /// The signature of the bundle that the cluster has sent last.
-    received: Bytes,
-    /// Why the bundle that was received last is not active; empty if it has not failed.
+    /// The signature of the most recently received bundle.
+    received_signature: Bytes,
+    /// Why the most recently received bundle failed, or empty if it didn't.
     failure: String,
     /// The signature of the bundle that was in its canary period when the previous run ended.
-    interrupted: Option<Vec<u8>>,
+    interrupted_signature: Option<Vec<u8>>,
 }
 
-/// What the caller of [`Bundles::step`] must do.
+/// Actions for the caller of [`Bundles::step`].
 #[derive(Debug, Default)]
 pub(super) struct Step {
-    /// Rules to pass to detection.
+    /// Rules to activate.
     pub(super) rules: Option<LoadedRules>,
-    /// The version of a bundle that has failed, and the reason, for an alert.
+    /// The version of a failed bundle and the reason, to be reported in an alert.
     pub(super) failure: Option<(u64, String)>,
 }
 
-/// A bundle that a trusted key has signed.
+/// A bundle signed by a trusted key.
 #[derive(Debug)]
-struct Verified {
+struct VerifiedBundle {
     signed: SignedBundle,
     bundle: Bundle,
 }
 
 #[derive(Debug)]
 struct CanaryPeriod {
-    candidate: Verified,
+    candidate: VerifiedBundle,
     remaining: Duration,
     window: Window,
 }
 
 impl Bundles {
-    /// Creates the state without a bundle. Must be called inside a tokio runtime if labels are read
+    /// Creates the initial state, with no bundle loaded. Requires a Tokio runtime if labels come
     /// from Kubernetes.
     pub fn new(config: BundlesConfig) -> Self {
         Self {
@@ -87,14 +87,14 @@ impl Bundles {
             accepted_file: SavedFile::new(&config.directory, ACCEPTED_FILE),
             baseline: Window::default(),
             canary_period: None,
-            received: Bytes::new(),
+            received_signature: Bytes::new(),
             failure: String::new(),
-            interrupted: fs::read(config.directory.join(CANARY_PERIOD_FILE)).ok(),
+            interrupted_signature: fs::read(config.directory.join(CANARY_PERIOD_FILE)).ok(),
             config,
         }
     }
 
-    /// Loads the bundle that the previous run has accepted, if there is one and it is still valid.
+    /// Loads the bundle accepted by the previous run, if it exists and is still valid.
     pub fn start(&mut self, loader: &mut RuleLoader) -> Option<LoadedRules> {
         if !self.accepted_file.path().exists() {
             return None;
@@ -109,8 +109,8 @@ impl Bundles {
         }
     }
 
-    /// Records that the bundle in its canary period, if there is one, has not crashed the agent. Must also be
-    /// called at a clean shutdown.
+    /// Clears the canary marker to record that the bundle didn't crash the agent. Must also be
+    /// called on clean shutdown.
     pub fn end_canary_period(config: &BundlesConfig) {
         record_canary_period(config, None);
     }
@@ -125,18 +125,18 @@ impl Bundles {
         BundleStatus {
             labels: self.labels.borrow().clone(),
             version: active.map_or(0, |active| active.bundle.version),
-            received: self.received.clone(),
+            received: self.received_signature.clone(),
             in_canary_period: self.canary_period.is_some(),
             failure: self.failure.clone(),
         }
     }
 
-    /// Advances a running canary period by `usage`, which is the usage since the previous call. Then
-    /// switches to the bundle that the cluster wants, if it is a new one.
+    /// Records the `usage` since the last call, advancing any canary period. Then switches to the
+    /// requested bundle if it is new.
     pub(super) fn step(
         &mut self,
         usage: Usage,
-        wanted: Option<UseBundle>,
+        request: Option<UseBundle>,
         loader: &mut RuleLoader,
     ) -> Step {
         self.accepted_file.retry();
@@ -148,28 +148,28 @@ impl Bundles {
         let Some(UseBundle {
             bundle,
             needs_canary_period,
-        }) = wanted
+        }) = request
         else {
             return Step::default();
         };
 
-        // A bundle is identified by its signature. If `bundle` is `None`, the cluster wants the
-        // configured rules, and the signature is empty.
+        // Bundles are identified by signature. An empty signature means the cluster requested the
+        // configured rules.
         let signature = bundle
             .as_ref()
             .map(|signed| signed.signature.clone())
             .unwrap_or_default();
-        let is_already_handled = signature == self.received;
-        // A canary period is postponed until there is enough earlier usage to compare it with.
-        let lacks_baseline = needs_canary_period && self.baseline.elapsed() < BASELINE_MIN;
-        if is_already_handled || lacks_baseline {
+        let is_already_handled = signature == self.received_signature;
+        // Postpone the canary period until there is a baseline to compare against.
+        let needs_baseline = needs_canary_period && self.baseline.elapsed() < BASELINE_MIN;
+        if is_already_handled || needs_baseline {
             return Step::default();
         }
 
-        self.received = signature;
+        self.received_signature = signature;
         self.failure.clear();
 
-        // If the cluster returns to the accepted bundle, only a running canary period has to end.
+        // Reverting to the accepted bundle only requires canceling any canary period.
         if bundle.as_ref() == self.accepted.as_ref().map(|accepted| &accepted.signed) {
             return Step {
                 rules: self.roll_back(loader),
@@ -183,7 +183,7 @@ impl Bundles {
                 failure: None,
             },
             Err(error) => {
-                // The version is only for the alert, and 0 if it cannot be read.
+                // The version is only used in the alert, so fall back to 0 if it is unreadable.
                 let version = bundle
                     .and_then(|signed| signed.open().ok())
                     .map_or(0, |(bundle, _)| bundle.version);
@@ -196,13 +196,13 @@ impl Bundles {
         let bytes = fs::read(self.accepted_file.path())?;
         let saved = self.verify(SignedBundle::decode(&*bytes)?)?;
         let rules = loader.load_bundle(&saved.bundle)?;
-        self.received = saved.signed.signature.clone();
+        self.received_signature = saved.signed.signature.clone();
         self.accepted = Some(saved);
         Ok(rules)
     }
 
-    /// Adds the usage to the canary period or, without a canary period, to the baseline. Accepts the bundle at the
-    /// end of its canary period.
+    /// Adds `usage` to the current canary period, or to the baseline if there is none. Accepts the
+    /// bundle once its canary period completes.
     fn measure(&mut self, usage: Usage) -> Result<(), LimitExceeded> {
         let Some(canary_period) = &mut self.canary_period else {
             self.baseline.add(usage);
@@ -223,8 +223,8 @@ impl Bundles {
         Ok(())
     }
 
-    /// Loads a bundle from the cluster, and either accepts it at once or starts its canary period. Without
-    /// a bundle, loads the configured rules.
+    /// Loads a bundle and either accepts it immediately or starts its canary period. Loads the
+    /// configured rules if `signed` is `None`.
     fn load(
         &mut self,
         signed: Option<SignedBundle>,
@@ -252,17 +252,16 @@ impl Bundles {
             return Ok(rules);
         }
 
-        // The signature is stored in a file during the canary period. `interrupted` is what that file
-        // contained when the agent started, so a bundle that crashes the agent is not tried again.
+        // Don't retry a bundle that may have crashed the previous run.
         let signature = Some(&*candidate.signed.signature);
         ensure!(
-            self.interrupted.as_deref() != signature,
-            "the agent has crashed or was killed during the canary period"
+            self.interrupted_signature.as_deref() != signature,
+            "the agent crashed or was killed during the canary period"
         );
         record_canary_period(&self.config, signature);
 
         let rules = loader.load_bundle(&candidate.bundle)?;
-        info!(version = candidate.bundle.version, duration = ?remaining, "started canary period of rule bundle");
+        info!(version = candidate.bundle.version, duration = ?remaining, "started canary period for rule bundle");
         self.canary_period = Some(CanaryPeriod {
             candidate,
             remaining,
@@ -271,16 +270,16 @@ impl Bundles {
         Ok(rules)
     }
 
-    fn verify(&self, signed: SignedBundle) -> anyhow::Result<Verified> {
+    fn verify(&self, signed: SignedBundle) -> anyhow::Result<VerifiedBundle> {
         let (bundle, key) = signed.open()?;
         ensure!(
             self.config.public_keys.contains(&key),
-            "the key {key} of the bundle is not in `rules.public_keys`"
+            "bundle signing key {key} is not in `rules.public_keys`"
         );
-        Ok(Verified { signed, bundle })
+        Ok(VerifiedBundle { signed, bundle })
     }
 
-    fn accept(&mut self, accepted: Option<Verified>) {
+    fn accept(&mut self, accepted: Option<VerifiedBundle>) {
         let bytes = accepted
             .as_ref()
             .map(|accepted| accepted.signed.encode_to_vec());
@@ -309,17 +308,17 @@ impl Bundles {
         };
         rules
             .inspect_err(
-                |error| error!(%error, "failed to load the previous rules: restart the agent"),
+                |error| error!(%error, "failed to load the previous rules; restart the agent"),
             )
             .ok()
     }
 }
 
-/// Records the signature of the bundle in its canary period, or that there is none. A failure is only logged, so
-/// that bundles also work with a full disk.
+/// Writes or clears the canary marker. Errors are only logged, so bundles keep working on a full
+/// disk.
 fn record_canary_period(config: &BundlesConfig, signature: Option<&[u8]>) {
     let path = config.directory.join(CANARY_PERIOD_FILE);
     if let Err(error) = store(&path, signature) {
-        warn!(%error, path = %path.display(), "failed to record the canary period of a rule bundle");
+        warn!(%error, path = %path.display(), "failed to update canary period marker");
     }
 }

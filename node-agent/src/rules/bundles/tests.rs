@@ -1,4 +1,4 @@
-//! Bundles arrive, fail and pass, and the agent restarts.
+//! Tests for bundle verification, canary periods and restarts.
 
 use tempfile::TempDir;
 use tiercel_proto::bundle::SigningKey;
@@ -8,27 +8,26 @@ use super::*;
 use crate::config::{Config, RulesConfig};
 use crate::rules::loader::Outcome;
 
-/// An agent whose configured rule is `local`.
+/// An agent with a single configured rule named `local`.
 struct Node {
-    folder: TempDir,
+    dir: TempDir,
     key: SigningKey,
     bundles: Bundles,
     loader: RuleLoader,
-    /// The name of the rule that detection has.
-    active: String,
+    active_rule: String,
 }
 
-fn rule(name: &str, keys: &str) -> String {
+fn rule(name: &str, extra_keys: &str) -> String {
     format!(
-        "- {{rule: {name}, desc: d, condition: evt.type = execve, output: o, priority: INFO, {keys}}}"
+        "- {{rule: {name}, desc: d, condition: evt.type = execve, output: o, priority: INFO, {extra_keys}}}"
     )
 }
 
-/// Returns a bundle with the rule `vVERSION`.
-fn bundle(version: u64, keys: &str) -> Bundle {
+/// Returns a bundle with a single rule named `v{version}`.
+fn bundle(version: u64, extra_keys: &str) -> Bundle {
     let files = vec![BundleFile {
         name: "a.yaml".to_owned(),
-        text: rule(&format!("v{version}"), keys),
+        text: rule(&format!("v{version}"), extra_keys),
     }];
     Bundle {
         version,
@@ -44,7 +43,7 @@ fn new_key() -> SigningKey {
     SigningKey::from_pem(&SigningKey::generate_pem()).unwrap()
 }
 
-fn second(alerts: u64, cpu_ms: u64, dropped: u64) -> Usage {
+fn usage_per_second(alerts: u64, cpu_ms: u64, dropped: u64) -> Usage {
     let cpu = Duration::from_millis(cpu_ms);
     Usage {
         elapsed: Duration::from_secs(1),
@@ -56,14 +55,14 @@ fn second(alerts: u64, cpu_ms: u64, dropped: u64) -> Usage {
 
 impl Node {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("local.yaml"), rule("local", "")).unwrap();
-        Self::start(folder, new_key())
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("local.yaml"), rule("local", "")).unwrap();
+        Self::start(dir, new_key())
     }
 
-    /// Starts a node with the state in `folder`, which trusts bundles that `key` has signed.
-    fn start(folder: TempDir, key: SigningKey) -> Self {
-        let directory = folder.path().to_owned();
+    /// Starts a node that keeps its state in `dir` and trusts `key`.
+    fn start(dir: TempDir, key: SigningKey) -> Self {
+        let directory = dir.path().to_owned();
         let files = vec![directory.join("local.yaml")];
         let rules = RulesConfig {
             files,
@@ -82,34 +81,33 @@ impl Node {
             .start(&mut loader)
             .unwrap_or_else(|| loader.start().unwrap());
         let mut node = Self {
-            folder,
+            dir,
             key,
             bundles,
             loader,
-            active: loaded.rules.rules()[0].name.to_string(),
+            active_rule: loaded.rules.rules()[0].name.to_string(),
         };
 
-        // A node starts no canary period before it has measured its usage for five seconds.
-        // `second(0, 0, 0)` is a second without alerts, CPU time or dropped events.
-        node.run(5, &second(0, 0, 0));
+        // A canary period needs a five-second baseline.
+        node.run_seconds(5, &usage_per_second(0, 0, 0));
         node
     }
 
     fn restart(self) -> Self {
-        Self::start(self.folder, self.key)
+        Self::start(self.dir, self.key)
     }
 
-    /// Returns the reason of the alert, if there is one.
-    fn step(&mut self, usage: Usage, wanted: Option<UseBundle>) -> String {
-        let Step { rules, failure } = self.bundles.step(usage, wanted, &mut self.loader);
+    /// Returns the failure reason, or an empty string on success.
+    fn step(&mut self, usage: Usage, request: Option<UseBundle>) -> String {
+        let Step { rules, failure } = self.bundles.step(usage, request, &mut self.loader);
         self.loader.save();
         if let Some(loaded) = rules {
-            self.active = loaded.rules.rules()[0].name.to_string();
+            self.active_rule = loaded.rules.rules()[0].name.to_string();
         }
         failure.unwrap_or_default().1
     }
 
-    fn run(&mut self, seconds: usize, usage: &Usage) -> String {
+    fn run_seconds(&mut self, seconds: usize, usage: &Usage) -> String {
         (0..seconds)
             .map(|_| self.step(usage.clone(), None))
             .collect()
@@ -127,53 +125,52 @@ impl Node {
 }
 
 #[test]
-fn canary_period_fails_if_the_usage_jumps() {
-    // Each case has the usage per second before and during the canary period, as `second(alerts, CPU
-    // milliseconds, dropped events)`, and the reason of the failure, which is empty if the canary period
-    // passes. A limit is that of the bundle plus twice the usage before the canary period. The limits of
-    // the bundle are 100 alerts, 15 CPU seconds and 1,000 dropped events per minute. The first two
-    // cases stay below their limits, and the others fail in the second in which they exceed one.
-    // All alerts belong to the rule `R`.
-    for (before, during, expected) in [
-        (second(0, 0, 0), second(1, 240, 16), ""),
-        (second(50, 400, 900), second(90, 900, 1_500), ""),
+fn canary_period_fails_on_usage_spike() {
+    // The bundle allows 100 alerts, 15 CPU seconds and 1,000 dropped events per minute on top of
+    // twice the baseline. The first two cases pass; the rest fail as soon as they cross a limit.
+    for (baseline_usage, canary_usage, expected) in [
+        (usage_per_second(0, 0, 0), usage_per_second(1, 240, 16), ""),
         (
-            second(0, 0, 0),
-            second(2, 0, 0),
-            "102 alerts of the rule 'R' in 51 s (limit: 100 per minute, before: 0)",
+            usage_per_second(50, 400, 900),
+            usage_per_second(90, 900, 1_500),
+            "",
         ),
         (
-            second(1, 0, 0),
-            second(900, 0, 0),
-            "900 alerts of the rule 'R' in 1 s (limit: 220 per minute, before: 60)",
+            usage_per_second(0, 0, 0),
+            usage_per_second(2, 0, 0),
+            "102 alerts from rule 'R' in 51s (limit: 100 per minute, baseline: 0)",
         ),
         (
-            second(0, 0, 0),
-            second(0, 1_000, 0),
-            "16 CPU seconds in 16 s (limit: 15 per minute, before: 0)",
+            usage_per_second(1, 0, 0),
+            usage_per_second(900, 0, 0),
+            "900 alerts from rule 'R' in 1s (limit: 220 per minute, baseline: 60)",
         ),
         (
-            second(0, 0, 0),
-            second(0, 0, 600),
-            "1200 dropped events in 2 s (limit: 1000 per minute, before: 0)",
+            usage_per_second(0, 0, 0),
+            usage_per_second(0, 1_000, 0),
+            "16 CPU seconds in 16s (limit: 15 per minute, baseline: 0)",
+        ),
+        (
+            usage_per_second(0, 0, 0),
+            usage_per_second(0, 0, 600),
+            "1200 dropped events in 2s (limit: 1000 per minute, baseline: 0)",
         ),
     ] {
-        // Version 1 runs for a minute without a canary period. Then version 2 has a canary period of 300 seconds.
-        // `run` lets that many seconds pass. Both `run` and `send` return the reason of a failure,
-        // or an empty text.
+        // Establish a one-minute baseline with version 1, then run version 2's 300-second canary
+        // period.
         let mut node = Node::new();
         let (without_canary_period, with_canary_period) = (false, true);
         node.send(bundle(1, ""), without_canary_period);
-        node.run(60, &before);
+        node.run_seconds(60, &baseline_usage);
         node.send(bundle(2, ""), with_canary_period);
-        assert_eq!(node.run(300, &during), expected);
+        assert_eq!(node.run_seconds(300, &canary_usage), expected);
         assert_eq!(
-            node.run(1, &second(9_999, 0, 0)),
+            node.run_seconds(1, &usage_per_second(9_999, 0, 0)),
             "",
             "the canary period is over"
         );
 
-        // Sending version 2 again causes no new alert, and keeps the result of the canary period.
+        // Resending version 2 neither raises another alert nor changes the result.
         assert_eq!(
             (
                 node.send(bundle(2, ""), with_canary_period),
@@ -182,21 +179,23 @@ fn canary_period_fails_if_the_usage_jumps() {
             (String::new(), expected)
         );
 
-        // A failed canary period returns to version 1, also after a restart. `active` is the name of the
-        // only active rule, which is `v1` or `v2` in these bundles.
+        // A failure rolls back to version 1, and the result survives a restart.
         let active = if expected.is_empty() { "v2" } else { "v1" };
-        assert_eq!(node.active, active);
-        assert_eq!(node.restart().active, active);
+        assert_eq!(node.active_rule, active);
+        assert_eq!(node.restart().active_rule, active);
     }
 }
 
 #[test]
-fn failed_canary_period_does_not_raise_the_limits_of_the_next_one() {
+fn failed_canary_period_does_not_raise_baseline() {
     let mut node = Node::new();
     for version in 1..=2 {
         node.send(bundle(version, ""), true);
-        assert!(node.run(1, &second(900, 0, 0)).contains("limit: 100 "));
-        assert_eq!(node.active, "local");
+        assert!(
+            node.run_seconds(1, &usage_per_second(900, 0, 0))
+                .contains("limit: 100 ")
+        );
+        assert_eq!(node.active_rule, "local");
     }
 }
 
@@ -205,11 +204,8 @@ fn invalid_bundle_never_becomes_active() {
     let mut node = Node::new();
     let sign = |bundle| node.key.sign(bundle).unwrap();
 
-    // Each case has an invalid bundle and a part of the reason for which it is rejected. `bundle`
-    // takes the version, and additional keys for its only rule, which matches every execve. The
-    // faults are: an unknown key, content that does not fit the signature, a selector for other
-    // nodes (this one has `pool=web`), tags that are not a list, an example that must not match but
-    // does, and a disabled rule.
+    // In order: an untrusted key, a signature mismatch, a selector for another pool, malformed
+    // tags, a failing example and no enabled rules.
     let cases = [
         (
             new_key().sign(bundle(2, "")).unwrap(),
@@ -234,7 +230,7 @@ fn invalid_bundle_never_becomes_active() {
             sign(bundle(2, "examples: {quiet: [{evt.type: execve}]}")),
             "quiet",
         ),
-        (sign(bundle(2, "enabled: false")), "no rule is enabled"),
+        (sign(bundle(2, "enabled: false")), "no rules are enabled"),
     ];
     for (signed, expected) in cases {
         // The invalid bundle arrives while the valid version 1 is in its canary period.
@@ -248,17 +244,17 @@ fn invalid_bundle_never_becomes_active() {
             }),
         );
 
-        // The node returns to its configured rule, which is named `local`.
+        // The node falls back to its configured rule.
         assert!(reason.contains(expected), "{expected}: {reason}");
         assert_eq!(
-            node.active, "local",
-            "the canary period of version 1 has ended too"
+            node.active_rule, "local",
+            "version 1's canary period should be canceled too"
         );
     }
 }
 
 #[test]
-fn only_a_clean_shutdown_permits_a_second_canary_period() {
+fn retries_canary_period_only_after_clean_shutdown() {
     let mut node = Node::new();
     node.send(bundle(1, ""), true);
     Bundles::end_canary_period(&node.bundles.config);
@@ -267,16 +263,16 @@ fn only_a_clean_shutdown_permits_a_second_canary_period() {
     node = node.restart();
     assert_eq!(
         node.send(bundle(1, ""), true),
-        "the agent has crashed or was killed during the canary period"
+        "the agent crashed or was killed during the canary period"
     );
-    assert_eq!(node.active, "local");
+    assert_eq!(node.active_rule, "local");
 }
 
 #[test]
-fn saved_bundle_is_verified_again() {
+fn saved_bundle_is_verified_on_restart() {
     let mut node = Node::new();
     node.send(bundle(1, ""), false);
-    assert_eq!(Node::start(node.folder, new_key()).active, "local");
+    assert_eq!(Node::start(node.dir, new_key()).active_rule, "local");
 }
 
 #[test]
@@ -284,10 +280,13 @@ fn configured_rules_are_used_only_without_a_bundle() {
     let mut node = Node::new();
     node.send(bundle(1, ""), false);
     assert!(matches!(node.loader.reload(), Outcome::Unchanged));
-    fs::remove_file(node.folder.path().join("local.yaml")).unwrap();
+    fs::remove_file(node.dir.path().join("local.yaml")).unwrap();
     node = node.restart();
     node.step(Usage::default(), Some(UseBundle::default()));
-    assert_eq!(node.active, "local", "its last valid version");
+    assert_eq!(
+        node.active_rule, "local",
+        "should use the last valid version"
+    );
     assert!(matches!(node.loader.reload(), Outcome::Failed));
-    assert_eq!(node.restart().active, "local");
+    assert_eq!(node.restart().active_rule, "local");
 }

@@ -1,12 +1,12 @@
-//! Rules see the descriptors as they were at the event, although the process has exited before they
-//! are evaluated.
+//! Rules see file descriptors as they were at the time of the event, even if the process exits
+//! before the rules are evaluated.
 
 use std::net::TcpListener;
 
-use crate::harness::outputs_of_script;
+use crate::harness::script_alert_outputs;
 use crate::numbers::native_name;
 
-/// Runs a script with a connection as descriptor 5.
+/// Runs a script with a TCP connection on file descriptor 5.
 #[track_caller]
 fn check(script: &str, condition: &str, output: &str, expected: &[&str]) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -14,14 +14,14 @@ fn check(script: &str, condition: &str, output: &str, expected: &[&str]) {
         "exec 5<> /dev/tcp/127.0.0.1/{}; {script}",
         listener.local_addr().unwrap().port()
     );
-    let Some(outputs) = outputs_of_script(&script, condition, output) else {
+    let Some(outputs) = script_alert_outputs(&script, condition, output) else {
         return;
     };
     assert_eq!(outputs, expected);
 }
 
 #[test]
-fn short_commands_have_their_descriptors() {
+fn short_lived_commands_report_descriptors() {
     check(
         "/usr/bin/true <&5; /usr/bin/true >&5 5>&-; /usr/bin/true <&- 2>&5 5>&-",
         "evt.type = execve",
@@ -35,7 +35,7 @@ fn short_commands_have_their_descriptors() {
 }
 
 #[test]
-fn short_commands_have_the_types_of_inherited_descriptors() {
+fn short_lived_commands_report_inherited_descriptor_types() {
     check(
         "run() { /bin/bash -c 'exec 2>&1; : 6> marker'; }; run; run 63<&5 5<&0; run 5< . 63> inotify; run 5<&-",
         "evt.type = openat and fd.filename = marker",
@@ -50,7 +50,7 @@ fn short_commands_have_the_types_of_inherited_descriptors() {
 }
 
 #[test]
-fn duplications_do_not_see_later_ones() {
+fn dup_events_are_unaffected_by_later_dups() {
     check(
         "exec <&5 >&5 2>&5",
         &format!(
@@ -67,7 +67,7 @@ fn duplications_do_not_see_later_ones() {
 }
 
 #[test]
-fn other_events_have_the_streams_of_their_moment() {
+fn other_events_report_stdio_at_event_time() {
     check(
         "exec <&5; (: 6> marker); exec < /dev/null; : 6> marker",
         "evt.type = openat and fd.filename = marker",

@@ -1,4 +1,4 @@
-//! exec, fork and exit.
+//! Exec, fork and exit events.
 
 use tiercel_agent_capture::kernel_event::{Exec, KernelEventData};
 use tiercel_agent_capture::{KernelEvent, KernelSource};
@@ -6,22 +6,21 @@ use tiercel_agent_capture::{KernelEvent, KernelSource};
 use crate::harness::{Captured, Workload, call_name, capture, capture_with};
 
 fn execs(captured: &Captured) -> Vec<(&KernelEvent, &Exec)> {
-    let mut found = Vec::new();
+    let mut execs = Vec::new();
     for event in &captured.events {
         if let KernelEventData::Exec(exec) = &event.data {
-            found.push((event, &**exec));
+            execs.push((event, &**exec));
         }
     }
-    found
+    execs
 }
 
-fn texts(list: &[std::sync::Arc<str>]) -> Vec<&str> {
+fn as_strs(list: &[std::sync::Arc<str>]) -> Vec<&str> {
     list.iter().map(|text| &**text).collect()
 }
 
-/// The workload is a child process that runs as root. It executes `/usr/bin/true` through the
-/// symbolic link `$D/link`, with four arguments and the only variable `COLOR=blue`. `$D` is what
-/// `captured.short` writes for the directory of the workload.
+/// The workload, running as root, executes `/usr/bin/true` through the `$D/link` symlink with four
+/// arguments and only `COLOR=blue` in its environment.
 #[test]
 fn exec_reports_the_executed_program() {
     let Some(workload) = Workload::start("exec") else {
@@ -32,65 +31,70 @@ fn exec_reports_the_executed_program() {
     let source = KernelSource::open(&options).unwrap();
     let captured = capture_with(workload, source);
 
-    // The workload also makes an exec that fails; take the successful one. `record` is the whole
-    // event, and `exec` its part that is specific to execs.
+    // Skip the workload's failed exec.
     let execs = execs(&captured);
-    let (record, exec) = execs.iter().find(|(_, exec)| exec.result == 0).unwrap();
+    let (event, exec) = execs.iter().find(|(_, exec)| exec.result == 0).unwrap();
 
     // The event describes the command.
-    assert_eq!(texts(&exec.arguments)[1..], ["one", "two three", "", "ünï"]);
-    assert_eq!(texts(&exec.environment), ["COLOR=blue"]);
-    assert_eq!(captured.short(&exec.filename), "$D/link");
+    assert_eq!(
+        as_strs(&exec.arguments)[1..],
+        ["one", "two three", "", "ünï"]
+    );
+    assert_eq!(as_strs(&exec.environment), ["COLOR=blue"]);
+    assert_eq!(captured.abbreviate(&exec.filename), "$D/link");
     assert_eq!(&*exec.exe_path, "/usr/bin/true");
-    assert_eq!(captured.short(&exec.cwd), "$D");
+    assert_eq!(captured.abbreviate(&exec.cwd), "$D");
     assert_eq!(&*exec.task.name, "link");
 
-    // The event describes the process and its parent, which is the workload. The process is not in
-    // a PID namespace of its own, so its virtual PID is its PID.
-    assert_eq!((exec.task.uid, exec.task.gid, record.uid), (0, 0, 0));
+    // The event describes the process and its parent, the workload. The process doesn't have its
+    // own PID namespace, so its virtual PID equals its PID.
+    assert_eq!((exec.task.uid, exec.task.gid, event.uid), (0, 0, 0));
     assert_eq!(exec.task.parent_pid, captured.pid);
     assert!(
         exec.task.parent_started_boot_ns > 0
-            && record.started_boot_ns > exec.task.parent_started_boot_ns
+            && event.started_boot_ns > exec.task.parent_started_boot_ns
     );
-    assert_eq!(exec.task.virtual_pid, record.pid);
+    assert_eq!(exec.task.virtual_pid, event.pid);
 
     // The event describes the executed file.
-    assert!(exec.exe_writable, "root may write everywhere");
+    assert!(exec.exe_writable, "root can write to any file");
     assert!(!exec.exe_from_memfd && !exec.truncated && exec.exe_links > 0);
-    let file = std::fs::metadata("/usr/bin/true").unwrap();
+    let metadata = std::fs::metadata("/usr/bin/true").unwrap();
     use std::os::unix::fs::MetadataExt;
-    assert_eq!((exec.exe_device, exec.exe_inode), (file.dev(), file.ino()));
-    let modified = file.mtime() * 1_000_000_000 + file.mtime_nsec();
-    let changed = file.ctime() * 1_000_000_000 + file.ctime_nsec();
+    assert_eq!(
+        (exec.exe_device, exec.exe_inode),
+        (metadata.dev(), metadata.ino())
+    );
+    let modified = metadata.mtime() * 1_000_000_000 + metadata.mtime_nsec();
+    let changed = metadata.ctime() * 1_000_000_000 + metadata.ctime_nsec();
     assert_eq!(
         (exec.exe_modified_ns as i64, exec.exe_changed_ns as i64),
         (modified, changed)
     );
 
-    // The process has inherited the cgroup and the namespaces of this test. The workload has saved
-    // its login user in the file `loginuid`, if the kernel provides one.
+    // The workload saved its login UID to the `loginuid` file, if the kernel provides one.
     assert_own_cgroup_and_namespaces(exec);
     if let Ok(loginuid) = std::fs::read_to_string(captured.path("loginuid")) {
         assert_eq!(exec.task.login_uid.to_string(), loginuid.trim());
     }
 }
 
-/// The workload runs in the cgroup and the namespaces of the test.
+/// Asserts that the process inherited the test's cgroup and namespaces.
 fn assert_own_cgroup_and_namespaces(exec: &Exec) {
-    let own = std::fs::read_to_string("/proc/self/cgroup").unwrap();
+    let own_cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap();
     assert!(
-        own.lines()
+        own_cgroups
+            .lines()
             .any(|line| line.ends_with(&format!(":{}", exec.task.cgroup))),
         "{}",
         exec.task.cgroup
     );
-    for (name, found) in ["pid", "mnt", "net", "user"]
+    for (name, inode) in ["pid", "mnt", "net", "user"]
         .iter()
         .zip(exec.task.namespaces)
     {
         let link = std::fs::read_link(format!("/proc/self/ns/{name}")).unwrap();
-        assert_eq!(link.to_string_lossy(), format!("{name}:[{found}]"));
+        assert_eq!(link.to_string_lossy(), format!("{name}:[{inode}]"));
     }
 }
 
@@ -102,7 +106,7 @@ fn failed_exec_reports_path_and_error() {
     let execs = execs(&captured);
     let (_, failed) = execs.iter().find(|(_, exec)| exec.result != 0).unwrap();
     assert_eq!((call_name(failed.syscall), failed.result), ("execve", -2));
-    assert_eq!(captured.short(&failed.filename), "$D/no-such-program");
+    assert_eq!(captured.abbreviate(&failed.filename), "$D/no-such-program");
     assert!(failed.exe_path.is_empty() && failed.arguments.is_empty());
     assert!(
         execs.iter().all(|(_, exec)| exec.environment.is_empty()),
@@ -153,8 +157,8 @@ fn privileged_executables_are_reported() {
     assert_eq!(reported, expected);
 }
 
-/// The workload executes and opens two files of an overlay file system: `below` is in the lower
-/// layer, and `above` is in the upper layer.
+/// The workload executes and opens two files on an overlay filesystem: `below` in the lower layer
+/// and `above` in the upper layer.
 #[test]
 fn overlay_layers_are_reported() {
     let Some(captured) = capture("overlay") else {
@@ -162,14 +166,12 @@ fn overlay_layers_are_reported() {
     };
     let layers = execs(&captured).into_iter().map(|(_, exec)| {
         (
-            captured.short(&exec.exe_path),
+            captured.abbreviate(&exec.exe_path),
             exec.exe_upper_layer,
             exec.exe_lower_layer,
         )
     });
 
-    // Each exec is shown as (path, is in the upper layer, is in the lower layer). `$D` stands for
-    // the directory of the workload.
     let expected = [
         ("$D/merged/below".to_owned(), false, true),
         ("$D/merged/above".to_owned(), true, false),
@@ -199,16 +201,16 @@ fn pids_are_reported_for_both_namespaces() {
         return;
     };
     let execs = execs(&captured);
-    let (record, exec) = execs[0];
+    let (event, exec) = execs[0];
     assert_eq!((exec.task.virtual_pid, exec.task.virtual_tid), (1, 1));
-    assert!(record.pid > 1);
+    assert!(event.pid > 1);
     assert_eq!(
         exec.task.session_id, 0,
         "the session leader is outside the namespace"
     );
     assert_eq!(
-        exec.task.pid_namespace_started_boot_ns, record.started_boot_ns,
-        "the process is the init of its namespace"
+        exec.task.pid_namespace_started_boot_ns, event.started_boot_ns,
+        "the process is its namespace's init"
     );
 }
 
@@ -227,7 +229,10 @@ fn long_arguments_are_truncated_and_marked() {
             .sum::<usize>(),
         4097
     );
-    assert_eq!(texts(&exec.arguments)[..2], ["/usr/bin/true", "0123456789"]);
+    assert_eq!(
+        as_strs(&exec.arguments)[..2],
+        ["/usr/bin/true", "0123456789"]
+    );
 }
 
 /// The workload starts one thread, and then a child process that exits with code 3.
@@ -242,7 +247,7 @@ fn threads_and_processes_are_tracked_until_exit() {
     let mut exits = 0;
     for event in &captured.events {
         match &event.data {
-            // A new thread has the PID of the workload.
+            // A new thread shares the workload's PID.
             KernelEventData::Fork(fork) if fork.child_pid == pid => {
                 assert_ne!(fork.child_tid, pid);
                 assert!(
@@ -266,7 +271,7 @@ fn threads_and_processes_are_tracked_until_exit() {
                 exits += 1;
             }
             KernelEventData::Exit(exit) if Some(event.pid) == child => {
-                // As in the status of `wait`, the exit code is in the second byte.
+                // As in a `wait` status, the exit code is in the second byte.
                 assert_eq!((exit.code, exit.last_thread), (3 << 8, true));
                 assert!(exit.reaper_pid > 0);
                 exits += 1;

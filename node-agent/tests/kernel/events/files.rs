@@ -1,4 +1,4 @@
-//! The open family of system calls.
+//! The `open` family of syscalls.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -8,19 +8,19 @@ use tiercel_agent_capture::kernel_event::Open;
 use crate::harness::{Captured, call_name, capture};
 use crate::numbers::check_calls;
 
-/// Formats an open: system call, path as given, directory of a relative path, and the opened file
-/// or the error.
-fn line(captured: &Captured, open: &Open) -> String {
+/// Formats an open as `CALL GIVEN_PATH [from BASE_DIR] -> RESOLVED_PATH [created MODE]`. A failed
+/// open has `= -ERRNO` instead of the resolved path.
+fn format_open(captured: &Captured, open: &Open) -> String {
     let mut line = format!(
         "{} {}",
         call_name(open.syscall),
-        captured.short(&open.given)
+        captured.abbreviate(&open.given)
     );
     if !open.directory.is_empty() {
-        line += &format!(" from {}", captured.short(&open.directory));
+        line += &format!(" from {}", captured.abbreviate(&open.directory));
     }
     match &open.file {
-        Some(file) => line += &format!(" -> {}", captured.short(&file.path)),
+        Some(file) => line += &format!(" -> {}", captured.abbreviate(&file.path)),
         None => line += &format!(" = {}", open.result),
     }
     if open.created {
@@ -35,17 +35,17 @@ fn line(captured: &Captured, open: &Open) -> String {
     line
 }
 
-fn lines(captured: &Captured) -> Vec<String> {
+fn format_opens(captured: &Captured) -> Vec<String> {
     captured
         .opens()
-        .map(|(_, open)| line(captured, open))
+        .map(|(_, open)| format_open(captured, open))
         .filter(|line| line.contains("$D"))
         .collect()
 }
 
 #[track_caller]
 fn check(captured: &Captured, expected: Expect) {
-    let mut text = lines(captured).join("\n");
+    let mut text = format_opens(captured).join("\n");
     text.push('\n');
     check_calls(
         &expected,
@@ -53,20 +53,18 @@ fn check(captured: &Captured, expected: Expect) {
     );
 }
 
-/// The workload `open` is a child process that creates the file `secret`, links to it, and opens
-/// files in many ways. Each open must report both the path that the program gave and the path that
-/// the kernel resolved it to. A hard link is a name of its own, so it resolves to itself.
+/// The workload creates `secret`, links to it, and opens files in various ways. Each open must
+/// report both the path that the program passed and the path that the kernel resolved. A hard link
+/// is an independent name, so it resolves to itself.
 #[test]
 fn opens_report_the_given_and_the_resolved_path() {
     let Some(captured) = capture("open") else {
         return;
     };
 
-    // Each line reads `CALL GIVEN_PATH -> RESOLVED_PATH`, or `CALL GIVEN_PATH = -ERRNO`. `$D` is
-    // the directory of the workload, `from` precedes the directory of a relative path, and
-    // `created` is followed by the mode. `openat2` fails with ELOOP (40) because of its flag
-    // RESOLVE_NO_SYMLINKS (4). `open_by_handle_at` is given no path. The last file is deeper than
-    // the BPF programs resolve, so `<cut>` replaces the start of its path.
+    // `openat2` fails with ELOOP (40) because of RESOLVE_NO_SYMLINKS (4). `open_by_handle_at` takes
+    // no path. The last file exceeds the BPF programs' depth limit, so `<cut>` replaces the start
+    // of its path.
     check(
         &captured,
         expect![[r#"
@@ -88,7 +86,7 @@ fn opens_report_the_given_and_the_resolved_path() {
     "#]],
     );
 
-    // Every other name of `secret` reports the same file, which has two hard links.
+    // Every alias for `secret` reports the same file, which has two hard links.
     let secret = captured.path("secret").metadata().unwrap();
     let aliases = ["symlink", "hardlink", "/sub/../secret"];
     for (_, open) in captured
@@ -107,7 +105,7 @@ fn opens_report_the_given_and_the_resolved_path() {
 }
 
 #[test]
-fn open_flags_have_the_values_of_x86_64_on_every_architecture() {
+fn open_flags_use_x86_64_values_on_every_architecture() {
     let Some(captured) = capture("open with flags") else {
         return;
     };
@@ -169,7 +167,7 @@ fn paths_across_mounts_are_resolved() {
 #[cfg(target_arch = "x86_64")]
 #[test]
 fn compat_syscalls_are_translated() {
-    use tiercel_agent_capture::kernel_event::{Entry, KernelEventData};
+    use tiercel_agent_capture::kernel_event::{EntryPoint, KernelEventData};
 
     let Some(captured) = capture("open through int 0x80") else {
         return;
@@ -177,18 +175,17 @@ fn compat_syscalls_are_translated() {
     let compat: Vec<_> = captured
         .events
         .iter()
-        .filter(|event| event.entry == Entry::Compat)
+        .filter(|event| event.entry == EntryPoint::Compat)
         .collect();
     assert_eq!(compat.len(), 2);
 
     let (_, open) = captured
         .opens()
-        .find(|(event, _)| event.entry == Entry::Compat)
+        .find(|(event, _)| event.entry == EntryPoint::Compat)
         .unwrap();
-    assert_eq!(line(&captured, open), "open $D/secret -> $D/secret");
+    assert_eq!(format_open(&captured, open), "open $D/secret -> $D/secret");
 
-    // `socketcall` is reported as `socket`, with the family AF_UNIX (1) and the type SOCK_DGRAM
-    // (2).
+    // `socketcall` is reported as `socket`, with family AF_UNIX (1) and type SOCK_DGRAM (2).
     let KernelEventData::Network(socket) = &compat[1].data else {
         panic!("socketcall was not decoded");
     };

@@ -1,4 +1,4 @@
-//! System calls with numeric arguments, and duplicated descriptors.
+//! Syscalls with numeric arguments, and file descriptor duplication.
 
 use expect_test::expect;
 use tiercel_agent_capture::kernel_event::{Address, KernelEventData, Scalar};
@@ -7,17 +7,15 @@ use crate::harness::{Captured, call_name, capture};
 use crate::numbers::check_calls;
 
 fn scalars(captured: &Captured) -> Vec<&Scalar> {
-    let mut found = Vec::new();
+    let mut calls = Vec::new();
     for event in &captured.events {
         if let (true, KernelEventData::Scalar(call)) = (event.pid == captured.pid, &event.data) {
-            found.push(call);
+            calls.push(call);
         }
     }
-    found
+    calls
 }
 
-/// The workload `identity` is a child process that makes each call that changes its identity.
-/// `scalars` returns these calls, whose arguments are mainly numbers.
 #[test]
 fn identity_changes_report_the_new_credentials() {
     let Some(captured) = capture("identity") else {
@@ -31,7 +29,7 @@ fn identity_changes_report_the_new_credentials() {
         } else {
             ""
         };
-        // A positive result, such as the ID of a new session, varies and is shown as 1.
+        // Positive results, such as a new session ID, vary between runs, so clamp them to 1.
         text += &format!(
             "{} = {}: {} {} {}{leader}\n",
             call_name(call.syscall),
@@ -42,12 +40,10 @@ fn identity_changes_report_the_new_credentials() {
         );
     }
 
-    // Each line reads `CALL = RESULT: UID GID THREAD_NAME`, with the values after the call. The
-    // workload changes its effective user to 7 and back, and its effective group to 8 and back.
-    // `setsid` fails with EPERM (1), because `setpgid` has made the workload a group leader, and
-    // `capset` fails with EFAULT (14), because it gets null pointers. No line has the suffix
-    // `leader`, because the workload never leads a session. The thread is named `workload::run`
-    // until `prctl` renames it.
+    // Format: `CALL = RESULT: UID GID THREAD_NAME`, with the values after the call. The workload
+    // switches its effective UID to 7 and back, then its effective GID to 8 and back. `setsid`
+    // fails with EPERM (1) because `setpgid` made the workload a group leader, so it never becomes
+    // a session leader. `capset` is passed null pointers and fails with EFAULT (14).
     expect![[r#"
         setresuid = 0: 7 0 workload::run
         setresuid = 0: 0 0 workload::run
@@ -65,7 +61,7 @@ fn identity_changes_report_the_new_credentials() {
     "#]]
     .assert_eq(&text);
 
-    // The event of `setns` also names the namespace that was entered.
+    // The `setns` event also identifies the target namespace.
     let setns = captured.scalars("setns").next().unwrap();
     let namespace = std::fs::read_link("/proc/self/ns/net").unwrap();
     let inode = namespace.to_string_lossy().replace("net:", "ns:");
@@ -81,9 +77,9 @@ fn dropped_root_privileges_are_reported() {
         KernelEventData::Exec(exec) if exec.result == 0 => Some((event, exec)),
         _ => None,
     });
-    let (record, exec) = exec.unwrap();
+    let (exec_event, exec) = exec.unwrap();
     assert_eq!(
-        (exec.task.uid, exec.task.gid, record.uid, record.gid),
+        (exec.task.uid, exec.task.gid, exec_event.uid, exec_event.gid),
         (65534, 65534, 65534, 65534)
     );
     assert_eq!(
@@ -91,12 +87,11 @@ fn dropped_root_privileges_are_reported() {
         "an unprivileged user has no effective capabilities"
     );
     assert!(!exec.exe_writable);
-    assert!(captured.events.iter().any(|event| event.pid == record.pid
+    assert!(captured.events.iter().any(|event| event.pid == exec_event.pid
         && matches!(&event.data, KernelEventData::Scalar(call) if call_name(call.syscall) == "setuid" && call.arguments[0] == 65534)));
 }
 
-/// The workload is a child process that makes each privileged system call once, in a harmless way.
-/// `scalars` returns the events of these calls.
+/// The workload makes each privileged syscall once, with harmless arguments.
 #[test]
 fn privileged_syscalls_are_reported_even_if_they_fail() {
     let Some(captured) = capture("privileged calls") else {
@@ -108,9 +103,8 @@ fn privileged_syscalls_are_reported_even_if_they_fail() {
         text += &format!("{} {outcome} {}\n", call_name(call.syscall), call.text);
     }
 
-    // Each line has the system call, its outcome, and its text argument if there is one. The
-    // workload gives invalid arguments to the calls that fail. It passes the arbitrary text `quiet`
-    // as the name of the memfd and as the parameters of the modules.
+    // The failing calls are deliberately passed invalid arguments. `quiet` is an arbitrary string,
+    // used as the memfd name and as the module parameters.
     expect![[r#"
         ptrace failed 
         memfd_create ok quiet
@@ -130,9 +124,9 @@ fn privileged_syscalls_are_reported_even_if_they_fail() {
     .assert_eq(&text);
 }
 
-/// The workload is a child process that duplicates the descriptor of `$D/file` in four ways, three
-/// of them to the descriptors 100 to 102. `$D` stands for its directory. It then duplicates a
-/// listening socket, whose port it writes to the file `port`.
+/// The workload duplicates a file descriptor for `$D/file` in four ways, three of which target
+/// descriptors 100 to 102. It then duplicates a listening socket and saves its port to the `port`
+/// file.
 #[test]
 fn duplicated_descriptors_report_their_file_or_socket() {
     let Some(captured) = capture("descriptors") else {
@@ -147,10 +141,10 @@ fn duplicated_descriptors_report_their_file_or_socket() {
         let KernelEventData::Dup(dup) = &event.data else {
             continue;
         };
-        let what = match (&dup.file, &dup.socket) {
-            (Some(file), None) => captured.short(&file.path),
+        let target = match (&dup.file, &dup.socket) {
+            (Some(file), None) => captured.abbreviate(&file.path),
             (None, Some(socket)) => match &socket.local {
-                Some(Address::Ip(ip, found)) if *found == port => {
+                Some(Address::Ip(ip, local_port)) if *local_port == port => {
                     format!("{ip}:port state {}", socket.state)
                 }
                 other => format!("{other:?}"),
@@ -158,7 +152,7 @@ fn duplicated_descriptors_report_their_file_or_socket() {
             other => format!("{other:?}"),
         };
         text += &format!(
-            "{} = {} {what}\n",
+            "{} = {} {target}\n",
             call_name(dup.syscall),
             if dup.result < 0 {
                 dup.result
@@ -168,9 +162,8 @@ fn duplicated_descriptors_report_their_file_or_socket() {
         );
     }
 
-    // Each line reads `CALL = NEW_DESCRIPTOR FILE_OR_SOCKET`. Descriptors below 100 are shown as
-    // 99, because the result of `dup` varies. State 10 is TCP_LISTEN. The last call gets an invalid
-    // descriptor and fails with EBADF (9), so it has neither a file nor a socket.
+    // Descriptors below 100 are shown as 99, because the result of `dup` varies. State 10 is
+    // TCP_LISTEN. The last call fails with EBADF (9), so it has no file or socket.
     let expected = expect![[r#"
         dup = 99 $D/file
         dup2 = 100 $D/file

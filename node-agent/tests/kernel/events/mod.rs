@@ -1,10 +1,10 @@
-//! The content of the events, by family of system calls.
+//! Event contents, by syscall family.
 
+mod aliases;
 mod descriptors;
 mod exec;
 mod files;
 mod identity;
 mod network;
-mod origins;
 mod path_change;
 mod paths;

@@ -8,14 +8,14 @@ use tiercel_detection::output::Format;
 use crate::harness::{Captured, call_name, capture};
 use crate::syscall_interfaces::{capture_events, context};
 
-fn address(captured: &Captured, ports: &[&str], address: Option<&Address>) -> String {
+fn format_address(captured: &Captured, ports: &[&str], address: Option<&Address>) -> String {
     match address {
         None => "-".to_owned(),
         Some(Address::Ip(ip, port)) => {
-            let name = ports.iter().position(|known| *known == port.to_string());
+            let port_index = ports.iter().position(|known| *known == port.to_string());
             format!(
                 "{ip}:{}",
-                name.map_or(
+                port_index.map_or(
                     if *port == 0 {
                         "0"
                     } else if *port == 1 {
@@ -27,22 +27,23 @@ fn address(captured: &Captured, ports: &[&str], address: Option<&Address>) -> St
                 )
             )
         }
-        Some(Address::Unix(path)) => format!("unix {:?}", captured.short(path)),
+        Some(Address::Unix(path)) => format!("unix {:?}", captured.abbreviate(path)),
         Some(Address::Other(family)) => format!("family {family}"),
     }
 }
 
-/// Formats a system call as `CALL RESULT [FAMILY TYPE PROTOCOL] LOCAL -> REMOTE`, followed by the
-/// address that was given to the call, and by the length and the first 8 bytes of its data. The
-/// four `ports` are shown as letters: L (listener), C (client), U and V (datagram sockets).
-fn line(captured: &Captured, ports: &[&str], call: &Network) -> String {
+/// Formats a syscall as `CALL RESULT [FAMILY TYPE PROTOCOL] LOCAL -> REMOTE`, followed by its
+/// address argument, its payload length and the first 8 payload bytes. The four `ports` are shown
+/// as letters: L (listener), C (client), U and V (datagram sockets). Other ephemeral ports are
+/// shown as `?`.
+fn format_call(captured: &Captured, ports: &[&str], call: &Network) -> String {
     let outcome = if call.result < 0 {
         call.result.to_string()
     } else {
         "ok".to_owned()
     };
     let mut line = format!("{} {outcome}", call_name(call.syscall));
-    // The state of a socket after a failure depends on the kernel version.
+    // Socket state after a failure depends on the kernel version.
     if let (Some(socket), true) = (&call.socket, call.result >= 0) {
         let (local, remote) = (socket.local.as_ref(), socket.remote.as_ref());
         line += &format!(
@@ -50,12 +51,15 @@ fn line(captured: &Captured, ports: &[&str], call: &Network) -> String {
             socket.family,
             socket.kind,
             socket.protocol,
-            address(captured, ports, local),
-            address(captured, ports, remote)
+            format_address(captured, ports, local),
+            format_address(captured, ports, remote)
         );
     }
     if call.given.is_some() {
-        line += &format!(" given {}", address(captured, ports, call.given.as_ref()));
+        line += &format!(
+            " given {}",
+            format_address(captured, ports, call.given.as_ref())
+        );
     }
     if !call.data.is_empty() {
         line += &format!(
@@ -67,9 +71,8 @@ fn line(captured: &Captured, ports: &[&str], call: &Network) -> String {
     line
 }
 
-/// The workload `network` is a child process that uses TCP, UDP and Unix sockets, and writes its
-/// ports to the file `ports`. The events must have the addresses that the kernel knows for each
-/// socket, and not only those that the program passed.
+/// The workload uses TCP, UDP and Unix sockets, and saves its ports to the `ports` file. Events
+/// must report each socket's actual addresses, not just the ones that the program passed in.
 #[test]
 fn addresses_are_read_from_the_socket() {
     let Some(captured) = capture("network") else {
@@ -80,22 +83,17 @@ fn addresses_are_read_from_the_socket() {
     let mut text = String::new();
     for event in &captured.events {
         if let KernelEventData::Network(call) = &event.data {
-            text += &line(&captured, &ports, call);
+            text += &format_call(&captured, &ports, call);
             text.push('\n');
         }
     }
 
-    // Each line reads `CALL RESULT [FAMILY TYPE PROTOCOL] LOCAL -> REMOTE`, followed by the address
-    // that was given to the call and by the length and start of its data.
+    // `[2 1 6]` is TCP, `[2 2 17]` is UDP and `[1 1 0]` is a Unix socket.
     //
-    // `[2 1 6]` is TCP, `[2 2 17]` is UDP and `[1 1 0]` is a Unix socket. The port L is the
-    // listener, C the client, U and V are datagram sockets, and `?` is any other port. `-` means
-    // that there is no address.
-    //
-    // The first `bind` was given port 0 and reports L, which only the socket knows. An event keeps
-    // at most 80 bytes of data, so the datagram of 200 bytes has the length 80; the line shows the
-    // first 8 bytes. For a call that receives, `given` is the sender's address that the call has
-    // returned. The last `connect` fails with ECONNREFUSED (111).
+    // The first `bind` is passed port 0 but reports L, which can only come from the socket. Events
+    // keep at most 80 payload bytes, so the 200-byte datagram is truncated. For receive calls,
+    // `given` is the sender address that the call returned. The last `connect` fails with
+    // ECONNREFUSED (111).
     expect![[r#"
         socket ok [2 1 6] - -> -
         bind ok [2 1 6] 127.0.0.1:L -> - given 127.0.0.1:0
@@ -154,18 +152,17 @@ fn unix_connections_report_both_sockets() {
     assert!(client.inode != 0 && client.inode != server.inode);
 }
 
-/// The workload is a child process that connects to two listeners, and writes their ports to the
-/// file `ports`. Connects to `server` block because its backlog is full, which leaves time to
-/// disturb them.
+/// The workload connects to two listeners and saves their ports to the `ports` file. Connects to
+/// `server` block on its full backlog, which leaves time to interfere with them.
 #[test]
-fn disturbed_connects_are_reported() {
+fn raced_and_interrupted_connects_are_reported() {
     let Some((captured, events)) = capture_events("slow connections") else {
         return;
     };
     let ports = std::fs::read_to_string(captured.path("ports")).unwrap();
     let (server, other) = ports.split_once(' ').unwrap();
 
-    // The leading `*` lets the format render events that lack these fields.
+    // The leading `*` allows rendering events that don't have these fields.
     let format = Format::parse("*%evt.type %evt.res %fd.rport %fd.name_changed").unwrap();
     let (context, mut text) = (context(), String::new());
     for (_, event) in &events {
@@ -179,11 +176,11 @@ fn disturbed_connects_are_reported() {
         }
     }
 
-    // Each line has the call, its result, the remote port and `fd.name_changed`, which is true
-    // because each call gives its socket a peer. The first two connects are undisturbed. During the
-    // third, another thread replaces the descriptor with a connection to OTHER, but the event must
-    // still name SERVER. A signal interrupts the fourth. That connect continues in the background,
-    // so its event reports EINPROGRESS. The `sendto` opens its connection with TCP fast open.
+    // `fd.name_changed` is always true, because each call gives its socket a peer. The first two
+    // connects complete normally. During the third, another thread swaps the descriptor for a
+    // connection to OTHER, but the event must still report SERVER. The fourth is interrupted by a
+    // signal and continues in the background, so it reports EINPROGRESS. The `sendto` connects with
+    // TCP Fast Open.
     expect![[r#"
         connect SUCCESS SERVER true
         connect SUCCESS OTHER true
@@ -195,7 +192,7 @@ fn disturbed_connects_are_reported() {
 }
 
 #[test]
-fn every_message_of_sendmmsg_is_reported() {
+fn every_sendmmsg_message_is_reported() {
     let Some(captured) = capture("many messages") else {
         return;
     };
@@ -209,10 +206,10 @@ fn every_message_of_sendmmsg_is_reported() {
             }
             _ => None,
         });
-    let receivers: Vec<_> = messages.collect();
-    assert_eq!(receivers.len(), 1024);
-    let Some(Address::Ip(_, last)) = receivers.last() else {
-        panic!("the last message has a receiver")
+    let destinations: Vec<_> = messages.collect();
+    assert_eq!(destinations.len(), 1024);
+    let Some(Address::Ip(_, last)) = destinations.last() else {
+        panic!("the last message has no IP destination")
     };
     assert_eq!(last.to_string(), port);
 }

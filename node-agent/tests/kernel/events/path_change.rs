@@ -13,33 +13,28 @@ fn path_changes_during_a_syscall_are_reported() {
     let Some(captured) = capture("path change") else {
         return;
     };
-    let mut found = captured
+    let mut path_changes = captured
         .events
         .iter()
         .filter(|event| matches!(event.data, KernelEventData::PathChange(_)));
-    let event = found.next().unwrap();
+    let event = path_changes.next().unwrap();
     assert!(
-        found.next().is_none(),
-        "the second system call has an unchanged path"
+        path_changes.next().is_none(),
+        "the second syscall's path doesn't change"
     );
-    let KernelEventData::PathChange(changed) = &event.data else {
+    let KernelEventData::PathChange(change) = &event.data else {
         unreachable!()
     };
-    assert_eq!(
-        (call_name(changed.syscall), changed.result),
-        ("truncate", 0)
-    );
+    assert_eq!((call_name(change.syscall), change.result), ("truncate", 0));
 
-    // `now` has the paths at the end of the call, and `then` the paths at its start. The second
-    // path is empty, because `truncate` has only one. `$D` stands for the directory of the
-    // workload.
-    let [now, then] = [&changed.now, &changed.then]
-        .map(|[first, second]| (captured.short(first), second.to_string()));
-    assert_eq!(now, ("$D/wild".to_owned(), String::new()));
+    // The second path is empty because `truncate` takes only one.
+    let [at_exit, at_entry] = [&change.at_exit, &change.at_entry]
+        .map(|[first, second]| (captured.abbreviate(first), second.to_string()));
+    assert_eq!(at_exit, ("$D/wild".to_owned(), String::new()));
     assert_eq!(
-        then,
+        at_entry,
         ("$D/calm".to_owned(), String::new()),
-        "the kernel had copied the path before the change"
+        "the kernel copied the path before it changed"
     );
 
     // Rules see the change as an asynchronous event.

@@ -6,22 +6,22 @@ use tiercel_agent_capture::kernel_event::{PathCall, UserPath};
 use crate::harness::{Captured, call_name, capture};
 use crate::numbers::{check_calls, native_name};
 
-/// Result of a system call that the kernel does not implement.
-const UNKNOWN_CALL: i64 = -(libc::ENOSYS as i64);
+const NOT_IMPLEMENTED: i64 = -(libc::ENOSYS as i64);
 
-fn given(captured: &Captured, path: &UserPath) -> String {
+fn format_path(captured: &Captured, path: &UserPath) -> String {
     if path.directory.is_empty() {
-        return captured.short(&path.given);
+        return captured.abbreviate(&path.given);
     }
-    format!("{}+{}", captured.short(&path.directory), path.given)
+    format!("{}+{}", captured.abbreviate(&path.directory), path.given)
 }
 
-/// Formats a system call: name, result, paths (directory+path if relative), file and text.
-fn line(captured: &Captured, call: &PathCall) -> String {
+/// Formats a syscall as `CALL = RESULT: PATHS`, followed by its file and string argument, if any.
+/// Relative paths are shown as `DIRECTORY+PATH`.
+fn format_call(captured: &Captured, call: &PathCall) -> String {
     let outcome = match call.result {
         1.. => "fd".to_owned(),
-        // fchmodat2 exists since Linux 6.6.
-        _ if call.result == UNKNOWN_CALL && call_name(call.syscall) == "fchmodat2" => {
+        // fchmodat2 was added in Linux 6.6.
+        _ if call.result == NOT_IMPLEMENTED && call_name(call.syscall) == "fchmodat2" => {
             "0".to_owned()
         }
         result => result.to_string(),
@@ -29,13 +29,13 @@ fn line(captured: &Captured, call: &PathCall) -> String {
     let mut line = format!(
         "{} = {outcome}: {}",
         call_name(call.syscall),
-        given(captured, &call.first)
+        format_path(captured, &call.first)
     );
     if let Some(second) = &call.second {
-        line += &format!(", {}", given(captured, second));
+        line += &format!(", {}", format_path(captured, second));
     }
     if let Some(file) = &call.file {
-        line += &format!(" file {}", captured.short(&file.path));
+        line += &format!(" file {}", captured.abbreviate(&file.path));
     }
     if !call.text.is_empty() {
         line += &format!(" text {}", call.text);
@@ -47,7 +47,7 @@ fn line(captured: &Captured, call: &PathCall) -> String {
 fn check(captured: &Captured, expected: Expect) {
     let lines = captured
         .paths()
-        .map(|call| line(captured, call))
+        .map(|call| format_call(captured, call))
         .filter(|line| line.contains("$D") || line.contains(':'));
     check_calls(
         &expected,
@@ -55,18 +55,16 @@ fn check(captured: &Captured, expected: Expect) {
     );
 }
 
-/// The workload `paths` is a child process that enters its directory, and then makes each system
-/// call that changes a file, with relative paths. `check` compares their events with the lines.
+/// The workload changes into its directory, then makes every file-modifying syscall with relative
+/// paths.
 #[test]
 fn relative_paths_are_reported_with_their_directory() {
     let Some(captured) = capture("paths") else {
         return;
     };
 
-    // Each line reads `CALL = RESULT: PATHS`. `$D+a` is the relative path `a` together with its
-    // directory `$D`, in which the workload runs. `file` precedes the file that the call refers to.
-    // The second `rmdir` fails with ENOENT (2), truncating a FIFO or a directory with EINVAL (22),
-    // and the last `unlink` with EFAULT (14), because it gets an invalid pointer.
+    // The second `rmdir` fails with ENOENT (2). Truncating a FIFO or a directory fails with EINVAL
+    // (22). The last `unlink` is passed an invalid pointer and fails with EFAULT (14).
     check(
         &captured,
         expect![[r#"
@@ -100,8 +98,8 @@ fn relative_paths_are_reported_with_their_directory() {
         "#]],
     );
 
-    // The event also has the mode 0o4755, which the workload passes to `chmod`. Arm has only
-    // `fchmodat`, whose first argument is a directory, so the mode comes one position later.
+    // The event also carries the mode. arm64 only has `fchmodat`, whose leading directory argument
+    // shifts the mode by one position.
     let chmod = captured
         .paths()
         .find(|call| call_name(call.syscall) == native_name("chmod"))
@@ -152,7 +150,7 @@ fn directory_changes_report_the_new_directory() {
         .find(|open| &*open.given == "/in-jail")
         .unwrap();
     assert_eq!(
-        captured.short(&jailed.file.as_ref().unwrap().path),
+        captured.abbreviate(&jailed.file.as_ref().unwrap().path),
         "$D/real/in-jail"
     );
 }

@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::workload::{call, ptr, text};
+use crate::workload::{c_string, call, ptr};
 
-/// Address of the data to which arguments point. The headers and the code are in the 64 KiB before
-/// it.
+/// The address of the data that pointer arguments refer to. The headers and code occupy the
+/// preceding 64 KiB.
 pub(super) const DATA_ADDRESS: u32 = 0x1001_0000;
 const FILE_ADDRESS: u32 = 0x1000_0000;
 
@@ -20,7 +20,7 @@ const ACCEPTED: i64 = 0x1000;
 
 /// The size of the ELF header and one program header.
 const HEADERS_BYTES: u32 = 84;
-/// Loads the registers of each call from the list that follows.
+/// Loops over the list that follows the code, loading the registers for each syscall.
 const CODE: [u32; 8] = [
     0xe28f_8018, // adr r8, list
     0xe8b8_00ff, // next: ldm r8!, {r0-r7}
@@ -32,13 +32,13 @@ const CODE: [u32; 8] = [
     0xeaff_fff8, // b next
 ];
 
-/// The registers r0 to r7 for each call.
+/// Registers r0 to r7 for each call.
 #[derive(Debug, Default)]
 pub(super) struct Program(Vec<u32>);
 
 impl Program {
-    /// Adds a call. Its real result is not known yet, so this returns [`ACCEPTED`] for `accept4`,
-    /// and otherwise 0.
+    /// Queues a call. The real result isn't known yet, so this returns [`ACCEPTED`] for `accept4`
+    /// and 0 otherwise.
     pub(super) fn add(&mut self, number: i64, arguments: [u32; 6]) -> i64 {
         self.0.extend(
             arguments
@@ -54,25 +54,24 @@ impl Program {
         self.add(EXIT_GROUP, [0; 6]);
         let size = DATA_ADDRESS - FILE_ADDRESS + u32::try_from(data.len()).unwrap();
 
-        // The ELF header describes an executable for Arm with version 5 of the EABI.
+        // ELF header for an Arm EABI version 5 executable.
         let header = [
             0x464c_457f, // "\x7fELF"
-            0x1_0101,    // 32 bits, little-endian, version 1
+            0x1_0101,    // 32-bit, little-endian, version 1
             0,
             0,
             0x28_0002, // type and machine
             1,
             FILE_ADDRESS + HEADERS_BYTES, // entry point
-            52,                           // offset of the program header
+            52,                           // program header offset
             0,
             0x500_0000, // EABI version
         ];
-        // The ELF header ends with its own size, and the size and number of the program headers.
+        // The ELF header ends with its own size and the program header size and count.
         let header_end = [32 << 16 | 52, 1, 0];
-        // One loadable segment (1) contains the whole file, and has all permissions (7).
+        // A single loadable (1), read-write-execute (7) segment covers the whole file.
         let segment = [1, 0, FILE_ADDRESS, FILE_ADDRESS, size, size, 7, 0x1_0000];
 
-        // `CODE` is a loop that makes the calls, whose registers follow it in `self.0`.
         let words = [&header[..], &header_end, &segment, &CODE, &self.0].concat();
 
         let mut file: Vec<u8> = words.into_iter().flat_map(u32::to_le_bytes).collect();
@@ -81,9 +80,9 @@ impl Program {
         fs::write(&path, [&file, data].concat()).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
 
-        // Clear the close-on-exec flag of the descriptors.
+        // Clear the close-on-exec flags.
         (0..64).for_each(|fd| _ = call(libc::SYS_fcntl, &[fd, libc::F_SETFD as usize, 0]));
-        let path = text(path);
+        let path = c_string(path);
         call(
             libc::SYS_execve,
             &[ptr(&path), [ptr(&path), 0].as_ptr() as usize, 0],

@@ -3,7 +3,7 @@
 
 use super::interface::{Argument, Interface, Step};
 
-/// Size of the memory for arguments, which is not reused.
+/// The size of the argument arena. Memory is never reused.
 const ARENA_BYTES: usize = 1 << 20;
 
 /// Makes calls with arguments below 4 GiB.
@@ -48,11 +48,11 @@ impl Compat {
 
     fn put(&mut self, bytes: &[u8]) -> u32 {
         assert!(self.used + bytes.len() < ARENA_BYTES);
-        let at = self.arena + self.used;
+        let address = self.arena + self.used;
         // SAFETY: the range is inside the mapping, as checked above, and not in use.
-        unsafe { (at as *mut u8).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
+        unsafe { (address as *mut u8).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
         self.used += bytes.len().next_multiple_of(16);
-        u32::try_from(at).unwrap()
+        u32::try_from(address).unwrap()
     }
 
     fn place(&mut self, argument: &Argument) -> u32 {
@@ -81,7 +81,7 @@ impl Interface for Compat {
             *word = self.place(argument);
         }
         #[cfg(target_arch = "x86_64")]
-        return Some(enter(step.compat, words));
+        return Some(int80(step.compat, words));
         #[cfg(target_arch = "aarch64")]
         return Some(self.program.add(step.compat, words));
     }
@@ -94,7 +94,7 @@ impl Interface for Compat {
 
     #[cfg(target_arch = "aarch64")]
     fn finish(&mut self, directory: &std::path::Path) {
-        // SAFETY: this part of the mapping was filled by `put`.
+        // SAFETY: `put` initialized this part of the mapping.
         self.program.execute(
             unsafe { std::slice::from_raw_parts(self.arena as *const u8, self.used) },
             directory,
@@ -103,12 +103,13 @@ impl Interface for Compat {
 }
 
 #[cfg(target_arch = "x86_64")]
-fn enter(number: i64, words: [u32; 6]) -> i64 {
+fn int80(number: i64, words: [u32; 6]) -> i64 {
     let mut result = number;
     let [first, second, third, fourth, fifth, sixth] = words.map(u64::from);
     let sixth_word = sixth;
-    // SAFETY: a 32-bit system call; all pointers refer to the arena. rbx and rbp, which the
-    // compiler reserves, are restored; the other registers that the kernel changes are listed.
+    // SAFETY: all pointers passed to the 32-bit syscall point into the arena. rbx and rbp, which
+    // the compiler reserves, are restored, and the other registers that the kernel changes are
+    // declared as clobbers.
     unsafe {
         std::arch::asm!(
             "push rbp", "push rbx", "mov rbx, r12", "mov rbp, r13", "int 0x80", "pop rbx", "pop rbp",

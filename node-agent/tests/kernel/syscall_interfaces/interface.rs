@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::workload::call;
 
-/// An argument of a system call.
+/// A syscall argument.
 #[derive(Debug, Clone)]
 pub(super) enum Argument {
     Number(i64),
@@ -30,8 +30,7 @@ impl From<i32> for Argument {
     }
 }
 
-/// A system call with its arguments. Its number for an architecture is 0 if that architecture lacks
-/// the call.
+/// A syscall and its arguments. The number is 0 on architectures that don't have the syscall.
 #[derive(Debug, Clone)]
 pub(super) struct Step {
     pub(super) name: &'static str,
@@ -45,34 +44,34 @@ pub(super) trait Interface {
     /// Makes the system call. Returns `None` if this interface does not support it.
     fn perform(&mut self, step: &Step) -> Option<i64>;
 
-    /// Tries to open a missing file.
+    /// Emits a marker event by trying to open a nonexistent file.
     fn mark(&mut self, path: &Path) {
         std::fs::File::open(path).unwrap_err();
     }
 
-    /// Makes the system calls that `perform` has only queued, if any.
+    /// Runs any syscalls that `perform` queued.
     fn finish(&mut self, _directory: &Path) {}
 }
 
-/// Memory for arguments that are passed by pointer, freed together with this value.
+/// Owns the memory behind pointer arguments.
 #[derive(Debug, Default)]
 pub(super) struct Heap {
-    pieces: Vec<Vec<u64>>,
+    allocations: Vec<Vec<u64>>,
 }
 
 impl Heap {
     fn put(&mut self, bytes: &[u8]) -> usize {
-        let mut piece = vec![0u64; bytes.len() / 8 + 1];
-        for (word, chunk) in piece.iter_mut().zip(bytes.chunks(8)) {
-            let mut eight = [0; 8];
-            eight[..chunk.len()].copy_from_slice(chunk);
-            *word = u64::from_le_bytes(eight);
+        let mut allocation = vec![0u64; bytes.len() / 8 + 1];
+        for (word, chunk) in allocation.iter_mut().zip(bytes.chunks(8)) {
+            let mut word_bytes = [0; 8];
+            word_bytes[..chunk.len()].copy_from_slice(chunk);
+            *word = u64::from_le_bytes(word_bytes);
         }
-        self.pieces.push(piece);
-        self.pieces.last().unwrap().as_ptr() as usize
+        self.allocations.push(allocation);
+        self.allocations.last().unwrap().as_ptr() as usize
     }
 
-    /// Stores the arguments. Returns the 64-bit registers.
+    /// Stores the arguments and returns the 64-bit register values.
     pub(super) fn place(&mut self, arguments: &[Argument]) -> [usize; 6] {
         let mut words = [0; 6];
         for (word, argument) in words.iter_mut().zip(arguments) {

@@ -1,4 +1,4 @@
-//! System calls through every interface: the events are equal except for `evt.via`.
+//! Every syscall interface produces identical events, except for `evt.via`.
 
 #[cfg(target_arch = "aarch64")]
 mod arm32;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use regex::Regex;
-use tiercel_agent_capture::kernel_event::{Entry, KernelEvent};
+use tiercel_agent_capture::kernel_event::{EntryPoint, KernelEvent};
 use tiercel_agent_capture::{KernelSource, RequiredSyscalls};
 use tiercel_agent_enrich::{Enricher, LinuxHost, Options};
 use tiercel_detection::event::{Event, SyscallInterface};
@@ -24,20 +24,24 @@ use crate::numbers::native_name;
 
 pub(crate) use steps::{evade, perform};
 
-/// The compared fields. Descriptors are equal because each run opens the same files.
-const TEXT: &str =
+/// The fields to compare. File descriptors match because each run opens the same files.
+const EVENT_FORMAT: &str =
     "*%evt.type res=%evt.res args=(%evt.args) fd=%fd.name type=%fd.type vpid=%proc.vpid";
 
-/// The interfaces with the expected values of their events.
-const INTERFACES: [(&str, Entry, SyscallInterface); 4] = [
-    ("syscall", Entry::Syscall, SyscallInterface::Syscall),
-    ("compat", Entry::Compat, SyscallInterface::Compat),
-    ("io_uring", Entry::IoUring, SyscallInterface::IoUring),
-    ("io_uring polled", Entry::IoUring, SyscallInterface::IoUring),
+/// Each interface and the values that identify it in events.
+const INTERFACES: [(&str, EntryPoint, SyscallInterface); 4] = [
+    ("syscall", EntryPoint::Syscall, SyscallInterface::Syscall),
+    ("compat", EntryPoint::Compat, SyscallInterface::Compat),
+    ("io_uring", EntryPoint::IoUring, SyscallInterface::IoUring),
+    (
+        "io_uring polled",
+        EntryPoint::IoUring,
+        SyscallInterface::IoUring,
+    ),
 ];
 
-/// The events of one interface by step.
-type Table = BTreeMap<usize, String>;
+/// One interface's rendered events, by step number.
+type StepEvents = BTreeMap<usize, String>;
 
 pub(crate) fn context() -> OutputContext {
     OutputContext {
@@ -47,7 +51,7 @@ pub(crate) fn context() -> OutputContext {
 }
 
 /// Runs a scenario and returns its enriched events.
-pub(crate) fn capture_events(scenario: &str) -> Option<(Captured, Vec<(Entry, Event)>)> {
+pub(crate) fn capture_events(scenario: &str) -> Option<(Captured, Vec<(EntryPoint, Event)>)> {
     let workload = Workload::start(scenario)?;
     let mut host = LinuxHost::new();
     let snapshot = host.snapshot().unwrap();
@@ -62,7 +66,8 @@ pub(crate) fn capture_events(scenario: &str) -> Option<(Captured, Vec<(Entry, Ev
 /// Replaces values that differ between runs: directories, ports, inodes, kernel addresses and
 /// process IDs.
 fn normalize(text: &str, captured: &Captured) -> String {
-    // Only whole numbers: soon after boot, process IDs are short and may be part of other numbers.
+    // Match on word boundaries: shortly after boot, PIDs are small and may appear inside other
+    // numbers.
     let pid = format!(r"\b{}\b", captured.pid);
     let replacements = [
         (pid.as_str(), "PID"),
@@ -73,35 +78,40 @@ fn normalize(text: &str, captured: &Captured) -> String {
     ];
     replacements
         .iter()
-        .fold(captured.short(text), |text, (pattern, by)| {
-            Regex::new(pattern).unwrap().replace_all(&text, *by).into()
+        .fold(captured.abbreviate(text), |text, (pattern, replacement)| {
+            Regex::new(pattern)
+                .unwrap()
+                .replace_all(&text, *replacement)
+                .into()
         })
 }
 
-fn line(event: &Event, captured: &Captured) -> String {
+fn format_event(event: &Event, captured: &Captured) -> String {
     let context = context();
-    let filled = Format::parse(TEXT)
+    let rendered = Format::parse(EVENT_FORMAT)
         .unwrap()
         .render(&EventView::new(event, &context))
         .unwrap();
-    normalize(&filled.text, captured)
+    normalize(&rendered.text, captured)
 }
 
-/// Runs all steps through an interface. An open of `step-N` precedes each step.
-fn table(interface: &str, entry: Entry, via: SyscallInterface) -> Option<Table> {
+/// Runs all steps through an interface. Each step is preceded by an open of `step-N`.
+fn run_steps(interface: &str, entry: EntryPoint, via: SyscallInterface) -> Option<StepEvents> {
     let (captured, events) = capture_events(&format!("interface {interface}"))?;
-    let mut table = Table::new();
+    let mut table = StepEvents::new();
     let mut step = None;
-    for (from, event) in &events {
+    for (event_entry, event) in &events {
         let name = event.fd.as_ref().map_or("", |fd| &*fd.name);
         if let Some(number) = name
             .rsplit_once("/step-")
             .and_then(|(_, number)| number.parse().ok())
         {
             step = Some(number);
-        } else if let (Some(step), true) = (step, *from == entry) {
-            assert_eq!(event.via, via, "step {step} of {interface}");
-            table.entry(step).or_insert_with(|| line(event, &captured));
+        } else if let (Some(step), true) = (step, *event_entry == entry) {
+            assert_eq!(event.via, via, "step {step} via {interface}");
+            table
+                .entry(step)
+                .or_insert_with(|| format_event(event, &captured));
         }
     }
     Some(table)
@@ -110,21 +120,19 @@ fn table(interface: &str, entry: Entry, via: SyscallInterface) -> Option<Table> 
 /// A program can make a system call natively, as a 32-bit call, or through `io_uring`. Rules must
 /// see the same event in each case. A step is one system call with fixed arguments.
 #[test]
-fn events_are_equal_through_every_interface() {
-    // Run the same steps through each interface. A table maps the number of each step to its event
-    // as text; `entry` and `via` are how the events must name the interface. The events of the
-    // native system calls are the reference.
-    let tables: Vec<Option<Table>> = INTERFACES
+fn events_are_identical_across_interfaces() {
+    // The native syscall events are the baseline.
+    let tables: Vec<Option<StepEvents>> = INTERFACES
         .iter()
-        .map(|(interface, entry, via)| table(interface, *entry, *via))
+        .map(|(interface, entry, via)| run_steps(interface, *entry, *via))
         .collect();
     let [Some(native), others @ ..] = tables.as_slice() else {
         return;
     };
 
-    // The printed matrix has a row for each step and a column for each interface. `-` means that
-    // the interface does not have this call, and `older form` that it has, for example, `open`
-    // where the native call is `openat`. Only results in capitals fail the test.
+    // The printed matrix has a row per step and a column per interface. `-` means that the
+    // interface doesn't support the call. `legacy` means that it uses a legacy variant, such as
+    // `open` where the native call is `openat`. Only uppercase results fail the test.
     let mut matrix = format!("{:20}", "");
     INTERFACES
         .iter()
@@ -144,26 +152,28 @@ fn events_are_equal_through_every_interface() {
         differences.extend(
             expected
                 .is_none()
-                .then(|| format!("{name}: no event of the system call")),
+                .then(|| format!("{name}: no event for the native syscall")),
         );
 
         for (index, table) in others.iter().enumerate() {
-            // `others` begins after the native interface.
+            // `others` excludes the native interface.
             let (interface, ..) = INTERFACES[index + 1];
-            let found = table.as_ref().and_then(|table| table.get(&number));
-            let result = match found {
+            let actual = table.as_ref().and_then(|table| table.get(&number));
+            let result = match actual {
                 _ if !supporting_interfaces.contains(&interface) => "-",
                 None => "MISSING",
                 Some(text) if Some(text) == expected => "same",
-                Some(text) if expected.is_some_and(|native| is_older_form(name, text, native)) => {
-                    "older form"
+                Some(text)
+                    if expected.is_some_and(|native| is_legacy_equivalent(name, text, native)) =>
+                {
+                    "legacy"
                 }
                 Some(_) => "DIFFERENT",
             };
             matrix += &format!("{result:17}");
             if result == "MISSING" || result == "DIFFERENT" {
                 differences.push(format!(
-                    "{name} by {interface}:\n  {expected:?}\n  {found:?}"
+                    "{name} via {interface}:\n  {expected:?}\n  {actual:?}"
                 ));
             }
         }
@@ -173,16 +183,16 @@ fn events_are_equal_through_every_interface() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Returns whether `event` is an old system call with the same effect as `native_event`, which is
-/// its successor. For example, arm64 offers `open` only to 32-bit programs, and `openat` to native
-/// ones. `name` is the name of the old call.
-fn is_older_form(name: &str, event: &str, native_event: &str) -> bool {
-    // The descriptor is compared only if the call returns one. In the other native calls, it is the
-    // directory argument, which the old calls do not have.
+/// Returns whether `event`, from the legacy syscall `name`, is equivalent to `native_event`, from
+/// its replacement. For example, on arm64 only 32-bit programs have `open`; native programs use
+/// `openat`.
+fn is_legacy_equivalent(name: &str, event: &str, native_event: &str) -> bool {
+    // Only compare the file descriptor if the call returns one. For the other native calls, it is
+    // the directory argument, which legacy calls don't take.
     let returns_descriptor = ["open", "creat", "dup2"].contains(&name);
 
-    // An event reads `NAME res=RESULT args=(ARGUMENTS) fd=DESCRIPTOR`. Its effect consists of the
-    // result, the paths below the workload's directory `$D`, and the returned descriptor.
+    // Reduce `NAME res=RESULT args=(ARGUMENTS) fd=DESCRIPTOR` to its effect: the result, the paths
+    // under `$D` and the returned descriptor.
     let effect = |text: &str, name: &str| {
         let (result, rest) = text
             .strip_prefix(name)?
@@ -203,29 +213,28 @@ fn is_older_form(name: &str, event: &str, native_event: &str) -> bool {
         ))
     };
 
-    // `native_name` returns the successor of a call that this architecture lacks, and otherwise the
-    // same name.
     name != native_name(name)
-        && effect(event, name)
-            .is_some_and(|old_effect| Some(old_effect) == effect(native_event, native_name(name)))
+        && effect(event, name).is_some_and(|legacy_effect| {
+            Some(legacy_effect) == effect(native_event, native_name(name))
+        })
 }
 
-/// On arm64, the exec of a 32-bit program returns in 32-bit mode, but with the 64-bit number of
-/// `execve`. In the 32-bit table, that number means `fcntl64`, which must not be reported.
+/// On arm64, executing a 32-bit program returns in 32-bit mode, but with the 64-bit `execve`
+/// number. In the 32-bit table that number is `fcntl64`, which must not be reported.
 #[cfg(target_arch = "aarch64")]
 #[test]
-fn exec_of_a_32_bit_program_is_no_call_of_this_program() {
+fn exec_of_32_bit_program_is_not_reported_as_compat_syscall() {
     let Some((captured, events)) = capture_events("interface compat") else {
         return;
     };
     let (_, first) = events
         .iter()
-        .find(|(entry, _)| *entry == Entry::Compat)
+        .find(|(entry, _)| *entry == EntryPoint::Compat)
         .unwrap();
     assert!(
-        line(first, &captured).contains("$D/step-0"),
+        format_event(first, &captured).contains("$D/step-0"),
         "{}",
-        line(first, &captured)
+        format_event(first, &captured)
     );
 }
 
@@ -237,7 +246,7 @@ fn print(matrix: &str) {
     writeln!(std::io::stderr(), "{matrix}").unwrap();
 }
 
-/// Each captured system call is a step, or is listed in [`steps::TESTED_ELSEWHERE`].
+/// Every captured syscall must have a step or be listed in [`steps::TESTED_ELSEWHERE`].
 #[test]
 fn every_captured_syscall_is_tested() {
     let steps: Vec<&str> = steps::list().into_iter().map(|(_, name, _)| name).collect();
@@ -251,9 +260,8 @@ fn every_captured_syscall_is_tested() {
     assert!(untested.is_empty(), "{untested:?}");
 }
 
-/// The workload, the function `evade`, uses `io_uring` in ways that could hide a request. Each
-/// request must be an event. Each event is formatted as a line
-/// `CALL res=RESULT args=(...) fd=PATH`, in which `$D` stands for the directory of the workload.
+/// The workload ([`evade`]) uses `io_uring` in ways that could hide a request. Every request must
+/// still produce an event.
 #[test]
 fn io_uring_requests_cannot_hide_from_the_sensor() {
     let Some((captured, events)) = capture_events("io_uring evasions") else {
@@ -261,8 +269,8 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
     };
     let lines: Vec<String> = events
         .iter()
-        .filter(|(entry, _)| *entry == Entry::IoUring)
-        .map(|(_, event)| line(event, &captured))
+        .filter(|(entry, _)| *entry == EntryPoint::IoUring)
+        .map(|(_, event)| format_event(event, &captured))
         .collect();
     if lines.is_empty() {
         return skip("io_uring evasions: io_uring is disabled");
@@ -277,7 +285,7 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
         "{text}"
     );
 
-    // All 40 requests are reported although their completions overflow the queue.
+    // All 40 requests are reported even though their completions overflow the queue.
     assert_eq!(
         count("mkdirat res=SUCCESS args=(res=0 dirfd=-100(AT_FDCWD) path=$D/overflow"),
         40,
@@ -288,30 +296,29 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
     assert_eq!(
         count("accept4 res=SUCCESS"),
         2,
-        "each completion of a request is an event:\n{text}"
+        "expected one event per completion:\n{text}"
     );
 
-    // The workload opens `link`, which points to `secret`, into a slot of the ring. The file has no
-    // descriptor, but must be known: `dev=0` would mean an unknown file.
-    let slot = lines
+    // The workload opens `link`, a symlink to `secret`, into a fixed file slot. The file has no
+    // descriptor, but must still be identified (`dev=0` means unknown).
+    let fixed_open = lines
         .iter()
         .find(|line| line.starts_with("openat ") && line.contains("link"))
         .unwrap();
     assert!(
-        !slot.contains("dev=0 "),
-        "the opened file is reported:\n{slot}"
+        !fixed_open.contains("dev=0 "),
+        "the opened file is reported:\n{fixed_open}"
     );
 
-    // A file that is closed before the completion of its open is known too.
-    let brief = lines.iter().find(|line| line.contains("$D/brief")).unwrap();
+    // A file that is closed before its open completes is also identified.
+    let brief_open = lines.iter().find(|line| line.contains("$D/brief")).unwrap();
     assert!(
-        brief.starts_with("openat res=SUCCESS") && !brief.contains("dev=0 "),
-        "{brief}"
+        brief_open.starts_with("openat res=SUCCESS") && !brief_open.contains("dev=0 "),
+        "{brief_open}"
     );
 
-    // If the kernel lets the workload forge a completion with ENOENT, the real success of the open
-    // must be reported as well. The arguments of `post_completion` do not matter here: `supports`
-    // tests only the kind of request.
+    // If the kernel lets the workload forge an ENOENT completion, the real, successful open must be
+    // reported as well.
     if ring::Ring::plain().is_some_and(|ring| ring.supports(&ring.post_completion(0, 0))) {
         assert_eq!(
             count("openat res=ENOENT"),
@@ -326,16 +333,17 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
         );
     }
 
-    // Giving the file in the slot a descriptor is reported as `dup`. This operation,
-    // FIXED_FD_INSTALL, exists since kernel 6.8.
-    let installs = ring::Ring::plain().is_some_and(|ring| ring.supports(&ring::Ring::install(1)));
+    // Installing a descriptor for the fixed file is reported as `dup`. FIXED_FD_INSTALL was added
+    // in Linux 6.8.
+    let supports_install =
+        ring::Ring::plain().is_some_and(|ring| ring.supports(&ring::Ring::install(1)));
     let installed = lines
         .iter()
         .filter(|line| line.starts_with("dup ") && line.contains("fd=$D/secret"))
         .count();
     assert_eq!(
         (count("dup res="), installed),
-        (usize::from(installs), usize::from(installs)),
+        (usize::from(supports_install), usize::from(supports_install)),
         "{text}"
     );
 

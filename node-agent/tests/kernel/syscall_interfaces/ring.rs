@@ -1,4 +1,4 @@
-//! io_uring, submitted by a system call or polled by a kernel thread.
+//! io_uring requests, either submitted by a syscall or polled by a kernel thread.
 
 use std::os::fd::AsRawFd;
 
@@ -10,7 +10,7 @@ use super::interface::{Heap, Interface, Step};
 /// Size of the submission queue.
 const ENTRIES: u32 = 8;
 /// Idle time after which the kernel thread sleeps.
-const POLL_MS: u32 = 2000;
+const SQPOLL_IDLE_MS: u32 = 2000;
 
 /// A ring that runs one request at a time.
 pub(super) struct Ring {
@@ -35,7 +35,7 @@ impl Ring {
     fn new(polled: bool) -> Option<Self> {
         let mut builder = IoUring::builder();
         if polled {
-            builder.setup_sqpoll(POLL_MS);
+            builder.setup_sqpoll(SQPOLL_IDLE_MS);
         }
         let ring = builder.build(ENTRIES).ok()?;
         let mut supported = Probe::new();
@@ -47,7 +47,7 @@ impl Ring {
         })
     }
 
-    /// Returns whether the kernel supports the operation of an entry.
+    /// Returns whether the kernel supports the entry's opcode.
     pub(super) fn supports(&self, entry: &squeue::Entry) -> bool {
         u8::try_from(entry.get_opcode())
             .is_ok_and(|operation| self.supported.is_supported(operation))
@@ -59,9 +59,9 @@ impl Ring {
         unsafe { self.ring.submission().push(entry).unwrap() };
     }
 
-    /// Submits the queue, waits for this number of completions and returns the last result.
-    pub(super) fn run(&mut self, results: usize) -> i64 {
-        self.ring.submit_and_wait(results).unwrap();
+    /// Submits the queue, waits for `completions` completions and returns the last result.
+    pub(super) fn run(&mut self, completions: usize) -> i64 {
+        self.ring.submit_and_wait(completions).unwrap();
         self.ring
             .completion()
             .map(|completion| i64::from(completion.result()))
@@ -83,17 +83,16 @@ impl Ring {
         self.ring.submitter().register_files_sparse(4).unwrap();
     }
 
-    /// A request for a regular descriptor of the file in a slot.
+    /// Builds a request that installs a regular file descriptor for the fixed file in `slot`.
     pub(super) fn install(slot: u32) -> squeue::Entry {
         opcode::FixedFdInstall::new(Fixed(slot), 0).build()
     }
 
-    /// A request that posts a completion with any user data to this ring.
+    /// Builds a request that posts a completion with arbitrary user data to this ring.
     pub(super) fn post_completion(&self, result: i32, user_data: u64) -> squeue::Entry {
         opcode::MsgRingData::new(Fd(self.ring.as_raw_fd()), result, user_data, None).build()
     }
 
-    /// A request without effect.
     pub(super) fn nop() -> squeue::Entry {
         opcode::Nop::new().build()
     }
@@ -110,69 +109,78 @@ impl Interface for Ring {
 
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "the kernel takes the low half of these registers too"
+    reason = "the kernel also uses only the low half of these registers"
 )]
-fn word(argument: usize) -> u32 {
+fn as_u32(argument: usize) -> u32 {
     argument as u32
 }
 
-fn int(argument: usize) -> i32 {
-    word(argument).cast_signed()
+fn as_i32(argument: usize) -> i32 {
+    as_u32(argument).cast_signed()
 }
 
-fn text(argument: usize) -> *const libc::c_char {
+fn as_c_str(argument: usize) -> *const libc::c_char {
     argument as *const libc::c_char
 }
 
-/// Returns the `io_uring` request that corresponds to a system call, or `None` if there is none.
-/// `a` to `f` are the arguments of the call, in the order of its manual page. `int`, `word` and
-/// `text` cast an argument to `i32`, to `u32` and to a pointer to a C string.
+/// Returns the `io_uring` equivalent of a syscall, if there is one. `a` to `f` are the syscall's
+/// arguments, in man page order.
 pub(super) fn request(number: i64, [a, b, c, d, e, f]: [usize; 6]) -> Option<squeue::Entry> {
-    let fd = Fd(int(a));
+    let fd = Fd(as_i32(a));
     Some(match number {
-        libc::SYS_openat => opcode::OpenAt::new(fd, text(b))
-            .flags(int(c))
-            .mode(word(d))
+        libc::SYS_openat => opcode::OpenAt::new(fd, as_c_str(b))
+            .flags(as_i32(c))
+            .mode(as_u32(d))
             .build(),
-        libc::SYS_openat2 => opcode::OpenAt2::new(fd, text(b), c as *const _).build(),
-        libc::SYS_mkdirat => opcode::MkDirAt::new(fd, text(b)).mode(word(c)).build(),
-        libc::SYS_unlinkat => opcode::UnlinkAt::new(fd, text(b)).flags(int(c)).build(),
-        libc::SYS_renameat2 => opcode::RenameAt::new(fd, text(b), Fd(int(c)), text(d))
-            .flags(word(e))
+        libc::SYS_openat2 => opcode::OpenAt2::new(fd, as_c_str(b), c as *const _).build(),
+        libc::SYS_mkdirat => opcode::MkDirAt::new(fd, as_c_str(b))
+            .mode(as_u32(c))
             .build(),
-        libc::SYS_linkat => opcode::LinkAt::new(fd, text(b), Fd(int(c)), text(d))
-            .flags(int(e))
+        libc::SYS_unlinkat => opcode::UnlinkAt::new(fd, as_c_str(b))
+            .flags(as_i32(c))
             .build(),
-        libc::SYS_symlinkat => opcode::SymlinkAt::new(Fd(int(b)), text(a), text(c)).build(),
-        libc::SYS_socket => opcode::Socket::new(int(a), int(b), int(c)).build(),
-        libc::SYS_bind => opcode::Bind::new(fd, b as *const _, word(c)).build(),
-        libc::SYS_listen => opcode::Listen::new(fd, int(b)).build(),
-        libc::SYS_connect => opcode::Connect::new(fd, b as *const _, word(c)).build(),
+        libc::SYS_renameat2 => opcode::RenameAt::new(fd, as_c_str(b), Fd(as_i32(c)), as_c_str(d))
+            .flags(as_u32(e))
+            .build(),
+        libc::SYS_linkat => opcode::LinkAt::new(fd, as_c_str(b), Fd(as_i32(c)), as_c_str(d))
+            .flags(as_i32(e))
+            .build(),
+        libc::SYS_symlinkat => {
+            opcode::SymlinkAt::new(Fd(as_i32(b)), as_c_str(a), as_c_str(c)).build()
+        }
+        libc::SYS_socket => opcode::Socket::new(as_i32(a), as_i32(b), as_i32(c)).build(),
+        libc::SYS_bind => opcode::Bind::new(fd, b as *const _, as_u32(c)).build(),
+        libc::SYS_listen => opcode::Listen::new(fd, as_i32(b)).build(),
+        libc::SYS_connect => opcode::Connect::new(fd, b as *const _, as_u32(c)).build(),
         libc::SYS_accept4 => opcode::Accept::new(fd, b as *mut _, c as *mut _)
-            .flags(int(d))
+            .flags(as_i32(d))
             .build(),
-        libc::SYS_sendto => opcode::Send::new(fd, b as *const _, word(c))
-            .flags(int(d))
+        libc::SYS_sendto => opcode::Send::new(fd, b as *const _, as_u32(c))
+            .flags(as_i32(d))
             .dest_addr(e as *const _)
-            .dest_addr_len(word(f))
+            .dest_addr_len(as_u32(f))
             .build(),
-        libc::SYS_recvfrom => opcode::Recv::new(fd, b as *mut _, word(c))
-            .flags(int(d))
+        libc::SYS_recvfrom => opcode::Recv::new(fd, b as *mut _, as_u32(c))
+            .flags(as_i32(d))
             .build(),
         libc::SYS_sendmsg => opcode::SendMsg::new(fd, b as *const _)
-            .flags(word(c))
+            .flags(as_u32(c))
             .build(),
-        libc::SYS_recvmsg => opcode::RecvMsg::new(fd, b as *mut _).flags(word(c)).build(),
+        libc::SYS_recvmsg => opcode::RecvMsg::new(fd, b as *mut _)
+            .flags(as_u32(c))
+            .build(),
         libc::SYS_ftruncate => opcode::Ftruncate::new(fd, b as u64).build(),
-        libc::SYS_shutdown => opcode::Shutdown::new(fd, int(b)).build(),
-        libc::SYS_setxattr => opcode::SetXattr::new(text(b), c as *const _, text(a), word(d))
-            .flags(int(e))
+        libc::SYS_shutdown => opcode::Shutdown::new(fd, as_i32(b)).build(),
+        libc::SYS_setxattr => {
+            opcode::SetXattr::new(as_c_str(b), c as *const _, as_c_str(a), as_u32(d))
+                .flags(as_i32(e))
+                .build()
+        }
+        libc::SYS_fsetxattr => opcode::FSetXattr::new(fd, as_c_str(b), c as *const _, as_u32(d))
+            .flags(as_i32(e))
             .build(),
-        libc::SYS_fsetxattr => opcode::FSetXattr::new(fd, text(b), c as *const _, word(d))
-            .flags(int(e))
-            .build(),
-        libc::SYS_splice => opcode::Splice::new(fd, -1, Fd(int(c)), -1, word(e))
-            .flags(word(f))
+        libc::SYS_splice => opcode::Splice::new(fd, -1, Fd(as_i32(c)), -1, as_u32(e))
+            .flags(as_u32(f))
             .build(),
         _ => return None,
     })

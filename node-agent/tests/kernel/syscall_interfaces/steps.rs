@@ -1,4 +1,4 @@
-//! The system calls of the comparison, and the io_uring requests that try to hide from the sensor.
+//! The syscalls to compare across interfaces, and io_uring requests that try to evade the sensor.
 
 use std::fs;
 use std::os::fd::{AsRawFd, IntoRawFd};
@@ -63,17 +63,17 @@ fn address(port: u16) -> Argument {
     )
 }
 
-/// Bytes of a `sockaddr_in`.
+/// The size of a `sockaddr_in`.
 const ADDRESS_BYTES: i32 = 16;
 
-/// Returns the system calls that are made through each interface, in order. The calls that
-/// `io_uring` supports come first. Many calls have invalid arguments on purpose: a failed call is
-/// an event too, and changes nothing.
+/// Returns the syscalls to make through each interface, starting with the ones that `io_uring`
+/// supports. Many deliberately have invalid arguments: a failed call still produces an event, but
+/// has no side effects.
 fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
-    let at = |name: &str| directory.join(name).display().to_string();
-    let [secret, link, sub, hard, soft, moved] =
-        ["secret", "link", "sub", "hard", "soft", "moved"].map(|name| Argument::Text(at(name)));
-    // This builds a `struct open_how` for `openat2`, which has 24 bytes.
+    let path_to = |name: &str| directory.join(name).display().to_string();
+    let [secret, link, sub, hard, soft, moved] = ["secret", "link", "sub", "hard", "soft", "moved"]
+        .map(|name| Argument::Text(path_to(name)));
+    // Builds the 24-byte `struct open_how` for `openat2`.
     let how = |flags: i32, resolve: u64| {
         Bytes(
             [u64::try_from(flags).unwrap(), 0, resolve]
@@ -81,8 +81,7 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
                 .concat(),
         )
     };
-    // This is a null pointer.
-    let nowhere = || Number(0);
+    let null = || Number(0);
     let Resources {
         file,
         listener,
@@ -93,12 +92,11 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
         handle,
     } = resources.clone();
 
-    // A step has the name, the native number, the numbers on 32-bit x86 and on 32-bit Arm, and then
-    // the arguments. The number 0 means that the 32-bit architecture lacks the call.
+    // Columns: name, native number, i386 number, 32-bit Arm number, arguments.
     vec![
         step!("openat" SYS_openat 295 322, AT_FDCWD, link.clone(), O_RDONLY | O_CLOEXEC, 0),
-        step!("openat" SYS_openat 295 322, AT_FDCWD, Argument::Text(at("created")), O_RDWR | O_CREAT | O_TRUNC, 0o640),
-        step!("openat" SYS_openat 295 322, AT_FDCWD, Argument::Text(at("absent")), O_RDONLY, 0),
+        step!("openat" SYS_openat 295 322, AT_FDCWD, Argument::Text(path_to("created")), O_RDWR | O_CREAT | O_TRUNC, 0o640),
+        step!("openat" SYS_openat 295 322, AT_FDCWD, Argument::Text(path_to("absent")), O_RDONLY, 0),
         step!("openat2" SYS_openat2 437 437, AT_FDCWD, link.clone(), how(O_RDONLY, 0), 24),
         step!("openat2" SYS_openat2 437 437, AT_FDCWD, link.clone(), how(O_RDONLY, libc::RESOLVE_NO_SYMLINKS), 24),
         step!("mkdirat" SYS_mkdirat 296 323, AT_FDCWD, sub.clone(), 0o750),
@@ -115,13 +113,13 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
         step!("bind" SYS_bind 361 282, listener, address(port), ADDRESS_BYTES),
         step!("listen" SYS_listen 363 284, listener, 7),
         step!("connect" SYS_connect 362 283, client, address(port), ADDRESS_BYTES),
-        step!("accept4" SYS_accept4 364 366, listener, nowhere(), nowhere(), SOCK_CLOEXEC),
-        step!("sendto" SYS_sendto 369 290, client, Bytes(b"one".to_vec()), 3, 0, nowhere(), 0),
-        step!("recvfrom" SYS_recvfrom 371 292, server, Buffer(16), 16, 0, nowhere(), nowhere()),
+        step!("accept4" SYS_accept4 364 366, listener, null(), null(), SOCK_CLOEXEC),
+        step!("sendto" SYS_sendto 369 290, client, Bytes(b"one".to_vec()), 3, 0, null(), 0),
+        step!("recvfrom" SYS_recvfrom 371 292, server, Buffer(16), 16, 0, null(), null()),
         step!("sendmsg" SYS_sendmsg 370 296, client, Message(b"two".to_vec()), 0),
         step!("recvmsg" SYS_recvmsg 372 297, server, Message(vec![0; 16]), 0),
         step!("sendto" SYS_sendto 369 290, datagram, Bytes(b"three".to_vec()), 5, 0, address(9), ADDRESS_BYTES),
-        // send and recv of 32-bit Arm.
+        // 32-bit Arm's `send` and `recv`.
         #[cfg(target_arch = "aarch64")]
         step!("sendto" SYS_sendto 0 289, client, Bytes(b"four".to_vec()), 4, 0),
         #[cfg(target_arch = "aarch64")]
@@ -129,18 +127,18 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
         step!("shutdown" SYS_shutdown 373 293, client, 1),
         step!("connect" SYS_connect 362 283, datagram, address(1), ADDRESS_BYTES),
         step!("open" SYS_open 5 5, link.clone(), O_RDONLY, 0),
-        step!("creat" SYS_creat 8 8, Argument::Text(at("created")), 0o600),
+        step!("creat" SYS_creat 8 8, Argument::Text(path_to("created")), 0o600),
         step!("name_to_handle_at" SYS_name_to_handle_at 341 370, AT_FDCWD, secret.clone(), Bytes(handle_buffer()), Buffer(4), 0),
         step!("open_by_handle_at" SYS_open_by_handle_at 342 371, AT_FDCWD, Bytes(handle), O_RDONLY),
         step!("mkdir" SYS_mkdir 39 39, sub.clone(), 0o755),
         step!("rename" SYS_rename 38 38, sub.clone(), moved.clone()),
         step!("renameat" SYS_renameat 302 329, AT_FDCWD, moved.clone(), AT_FDCWD, sub.clone()),
         step!("rmdir" SYS_rmdir 40 40, sub.clone()),
-        step!("link" SYS_link 9 9, secret.clone(), Argument::Text(at("hard2"))),
+        step!("link" SYS_link 9 9, secret.clone(), Argument::Text(path_to("hard2"))),
         step!("symlink" SYS_symlink 83 83, "target", soft.clone()),
         step!("unlink" SYS_unlink 10 10, soft.clone()),
-        step!("mknod" SYS_mknod 14 14, Argument::Text(at("fifo")), 0o010_600, 0),
-        step!("mknodat" SYS_mknodat 297 324, AT_FDCWD, Argument::Text(at("fifo2")), 0o010_600, 0),
+        step!("mknod" SYS_mknod 14 14, Argument::Text(path_to("fifo")), 0o010_600, 0),
+        step!("mknodat" SYS_mknodat 297 324, AT_FDCWD, Argument::Text(path_to("fifo2")), 0o010_600, 0),
         step!("chmod" SYS_chmod 15 15, secret.clone(), 0o600),
         step!("fchmod" SYS_fchmod 94 94, file, 0o4755),
         step!("fchmodat" SYS_fchmodat 306 333, AT_FDCWD, secret.clone(), 0o644),
@@ -149,48 +147,48 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
         step!("lchown" SYS_lchown 198 198, link.clone(), 1, 2),
         step!("fchown" SYS_fchown 207 207, file, 3, 4),
         step!("fchownat" SYS_fchownat 298 325, AT_FDCWD, secret.clone(), 5, 6, libc::AT_SYMLINK_NOFOLLOW),
-        step!("utimensat" SYS_utimensat 320 348, AT_FDCWD, secret.clone(), nowhere(), 0),
+        step!("utimensat" SYS_utimensat 320 348, AT_FDCWD, secret.clone(), null(), 0),
         step!("utimensat" SYS_utimensat 412 412, AT_FDCWD, secret.clone(), Bytes(vec![0; 32]), 0),
         step!("futimesat" SYS_futimesat 299 326, AT_FDCWD, secret.clone(), Bytes(vec![0; 32])),
         step!("utimes" SYS_utimes 271 269, secret.clone(), Bytes(vec![0; 32])),
-        step!("utime" SYS_utime 30 0, secret.clone(), nowhere()),
-        step!("setxattrat" SYS_setxattrat 463 463, AT_FDCWD, secret.clone(), 0, "user.three", nowhere(), 0),
+        step!("utime" SYS_utime 30 0, secret.clone(), null()),
+        step!("setxattrat" SYS_setxattrat 463 463, AT_FDCWD, secret.clone(), 0, "user.three", null(), 0),
         step!("lsetxattr" SYS_lsetxattr 227 227, secret.clone(), "user.one", Bytes(b"1".to_vec()), 1, 0),
         step!("removexattr" SYS_removexattr 235 235, secret.clone(), "user.one"),
         step!("lremovexattr" SYS_lremovexattr 236 236, secret.clone(), "user.one"),
         step!("fremovexattr" SYS_fremovexattr 237 237, file, "user.two"),
         step!("truncate" SYS_truncate 92 92, secret.clone(), 1),
-        step!("chdir" SYS_chdir 12 12, Argument::Text(at("."))),
+        step!("chdir" SYS_chdir 12 12, Argument::Text(path_to("."))),
         step!("fchdir" SYS_fchdir 133 133, file),
         step!("dup" SYS_dup 41 41, file),
         step!("dup2" SYS_dup2 63 63, file, 60),
         step!("dup3" SYS_dup3 330 358, file, 61, O_CLOEXEC),
         step!("fcntl" SYS_fcntl 221 221, file, libc::F_DUPFD, 62),
-        step!("splice" SYS_splice 313 340, file, nowhere(), file, nowhere(), 1, 1),
+        step!("splice" SYS_splice 313 340, file, null(), file, null(), 1, 1),
         step!("sendmmsg" SYS_sendmmsg 345 374, datagram, Message(b"m".to_vec()), 0, 0),
-        step!("recvmmsg" SYS_recvmmsg 417 417, datagram, Message(vec![0; 8]), 1, libc::MSG_DONTWAIT, nowhere()),
-        step!("chroot" SYS_chroot 61 61, Argument::Text(at("absent"))),
-        step!("pivot_root" SYS_pivot_root 217 218, Argument::Text(at("absent")), secret.clone()),
-        step!("mount" SYS_mount 21 21, "none", Argument::Text(at("absent")), "tmpfs", 1, nowhere()),
-        step!("umount2" SYS_umount2 52 52, Argument::Text(at("absent")), 2),
-        step!("open_tree" SYS_open_tree 428 428, AT_FDCWD, Argument::Text(at("absent")), 0),
-        step!("move_mount" SYS_move_mount 429 429, AT_FDCWD, Argument::Text(at("absent")), AT_FDCWD, secret.clone(), 0),
+        step!("recvmmsg" SYS_recvmmsg 417 417, datagram, Message(vec![0; 8]), 1, libc::MSG_DONTWAIT, null()),
+        step!("chroot" SYS_chroot 61 61, Argument::Text(path_to("absent"))),
+        step!("pivot_root" SYS_pivot_root 217 218, Argument::Text(path_to("absent")), secret.clone()),
+        step!("mount" SYS_mount 21 21, "none", Argument::Text(path_to("absent")), "tmpfs", 1, null()),
+        step!("umount2" SYS_umount2 52 52, Argument::Text(path_to("absent")), 2),
+        step!("open_tree" SYS_open_tree 428 428, AT_FDCWD, Argument::Text(path_to("absent")), 0),
+        step!("move_mount" SYS_move_mount 429 429, AT_FDCWD, Argument::Text(path_to("absent")), AT_FDCWD, secret.clone(), 0),
         step!("fsopen" SYS_fsopen 430 430, "no-such-file-system", 0),
         step!("fsconfig" SYS_fsconfig 431 431, -1, 1, "source", "none", 0),
         step!("fsmount" SYS_fsmount 432 432, -1, 0, 0),
-        step!("fspick" SYS_fspick 433 433, AT_FDCWD, Argument::Text(at("absent")), 0),
-        step!("mount_setattr" SYS_mount_setattr 442 442, AT_FDCWD, Argument::Text(at("absent")), 0, Buffer(32), 32),
-        step!("quotactl" SYS_quotactl 131 131, -1, Argument::Text(at("absent")), 0, nowhere()),
-        step!("swapon" SYS_swapon 87 87, Argument::Text(at("absent")), 0),
-        step!("acct" SYS_acct 51 51, Argument::Text(at("absent"))),
-        step!("ptrace" SYS_ptrace 26 26, 9999, 0, nowhere(), nowhere()),
+        step!("fspick" SYS_fspick 433 433, AT_FDCWD, Argument::Text(path_to("absent")), 0),
+        step!("mount_setattr" SYS_mount_setattr 442 442, AT_FDCWD, Argument::Text(path_to("absent")), 0, Buffer(32), 32),
+        step!("quotactl" SYS_quotactl 131 131, -1, Argument::Text(path_to("absent")), 0, null()),
+        step!("swapon" SYS_swapon 87 87, Argument::Text(path_to("absent")), 0),
+        step!("acct" SYS_acct 51 51, Argument::Text(path_to("absent"))),
+        step!("ptrace" SYS_ptrace 26 26, 9999, 0, null(), null()),
         step!("kill" SYS_kill 37 37, 0, 0),
         step!("tkill" SYS_tkill 238 238, -1, 0),
         step!("tgkill" SYS_tgkill 270 268, -1, -1, 0),
-        step!("rt_sigqueueinfo" SYS_rt_sigqueueinfo 178 178, -1, 0, nowhere()),
-        step!("rt_tgsigqueueinfo" SYS_rt_tgsigqueueinfo 335 363, -1, -1, 0, nowhere()),
+        step!("rt_sigqueueinfo" SYS_rt_sigqueueinfo 178 178, -1, 0, null()),
+        step!("rt_tgsigqueueinfo" SYS_rt_tgsigqueueinfo 335 363, -1, -1, 0, null()),
         step!("pidfd_open" SYS_pidfd_open 434 434, -1, 0),
-        step!("pidfd_send_signal" SYS_pidfd_send_signal 424 424, -1, 0, nowhere(), 0),
+        step!("pidfd_send_signal" SYS_pidfd_send_signal 424 424, -1, 0, null(), 0),
         step!("pidfd_getfd" SYS_pidfd_getfd 438 438, -1, 0, 0),
         step!("setpgid" SYS_setpgid 57 57, 0, 0),
         step!("setsid" SYS_setsid 66 66),
@@ -202,32 +200,32 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
         step!("setresgid" SYS_setresgid 210 210, 0, 0, 0),
         step!("setfsuid" SYS_setfsuid 215 215, 0),
         step!("setfsgid" SYS_setfsgid 216 216, 0),
-        step!("setgroups" SYS_setgroups 206 206, -1, nowhere()),
-        step!("capset" SYS_capset 185 185, nowhere(), nowhere()),
+        step!("setgroups" SYS_setgroups 206 206, -1, null()),
+        step!("capset" SYS_capset 185 185, null(), null()),
         step!("prctl" SYS_prctl 172 172, 15, "named"),
         step!("personality" SYS_personality 136 136, -1),
         step!("unshare" SYS_unshare 310 337, libc::CLONE_FS),
         step!("setns" SYS_setns 346 375, file, 0),
-        step!("bpf" SYS_bpf 357 386, 9999, nowhere(), 0),
+        step!("bpf" SYS_bpf 357 386, 9999, null(), 0),
         step!("userfaultfd" SYS_userfaultfd 374 388, -1),
         step!("memfd_create" SYS_memfd_create 356 385, "memory", 1),
         step!("memfd_secret" SYS_memfd_secret 447 0, -1),
-        step!("init_module" SYS_init_module 128 128, nowhere(), 0, "parameters"),
+        step!("init_module" SYS_init_module 128 128, null(), 0, "parameters"),
         step!("finit_module" SYS_finit_module 350 379, file, "parameters", 0),
         step!("delete_module" SYS_delete_module 129 129, "no_such_module", 0),
-        step!("kexec_load" SYS_kexec_load 283 347, nowhere(), 9999, nowhere(), 0),
+        step!("kexec_load" SYS_kexec_load 283 347, null(), 9999, null(), 0),
         step!("kexec_file_load" SYS_kexec_file_load 0 401, -1, -1, 0, "", 0),
-        step!("perf_event_open" SYS_perf_event_open 336 364, nowhere(), 0, 0, -1, 0),
-        step!("process_vm_readv" SYS_process_vm_readv 347 376, -1, nowhere(), 0, nowhere(), 0, 0),
-        step!("process_vm_writev" SYS_process_vm_writev 348 377, -1, nowhere(), 0, nowhere(), 0, 0),
-        step!("io_uring_setup" SYS_io_uring_setup 425 425, 0, nowhere()),
-        step!("io_uring_register" SYS_io_uring_register 427 427, -1, 0, nowhere(), 0),
+        step!("perf_event_open" SYS_perf_event_open 336 364, null(), 0, 0, -1, 0),
+        step!("process_vm_readv" SYS_process_vm_readv 347 376, -1, null(), 0, null(), 0, 0),
+        step!("process_vm_writev" SYS_process_vm_writev 348 377, -1, null(), 0, null(), 0, 0),
+        step!("io_uring_setup" SYS_io_uring_setup 425 425, 0, null()),
+        step!("io_uring_register" SYS_io_uring_register 427 427, -1, 0, null(), 0),
         step!("fanotify_init" SYS_fanotify_init 338 367, -1, 0),
-        step!("seccomp" SYS_seccomp 354 383, 99, 0, nowhere()),
-        step!("add_key" SYS_add_key 286 309, nowhere(), "described", nowhere(), 0, 0),
-        step!("request_key" SYS_request_key 287 310, nowhere(), "described", nowhere(), 0),
+        step!("seccomp" SYS_seccomp 354 383, 99, 0, null()),
+        step!("add_key" SYS_add_key 286 309, null(), "described", null(), 0, 0),
+        step!("request_key" SYS_request_key 287 310, null(), "described", null(), 0),
         step!("keyctl" SYS_keyctl 288 311, 99, 0, 0, 0, 0),
-        step!("syslog" SYS_syslog 103 103, -1, nowhere(), 0),
+        step!("syslog" SYS_syslog 103 103, -1, null(), 0),
         #[cfg(target_arch = "x86_64")]
         step!("iopl" SYS_iopl 110 0, 99),
         #[cfg(target_arch = "x86_64")]
@@ -240,7 +238,7 @@ fn handle_buffer() -> Vec<u8> {
     [&128u32.to_le_bytes()[..], &[0; 132]].concat()
 }
 
-/// Returns the number, the name and the supporting interfaces of each step.
+/// Returns each step's index and name, and the interfaces that support it.
 pub(super) fn list() -> Vec<(usize, &'static str, Vec<&'static str>)> {
     let ring = Ring::plain();
     let steps = steps(Path::new("/"), &Resources::default());
@@ -267,20 +265,19 @@ fn prepare(directory: &Path) -> Resources {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
 
-    // The listener is dropped at once, which leaves a free port for the step `bind`.
-    let free = std::net::TcpListener::bind("127.0.0.1:0")
+    // This listener is dropped immediately, leaving a free port for the `bind` step.
+    let free_address = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
         .unwrap();
-    // SAFETY: plain sockets of this process.
+    // SAFETY: `socket` takes no pointers.
     let [unbound, client, datagram] = [SOCK_STREAM, SOCK_STREAM, SOCK_DGRAM]
         .map(|kind| unsafe { libc::socket(AF_INET, kind | SOCK_CLOEXEC, 0) });
 
-    // `served` is the server end of a connection that exists before the steps begin. It is only the
-    // initial `server`: the step `accept4` replaces it with the connection that it accepts.
-    // `unbound` becomes the listener of the steps, which bind it to the free port.
+    // This connection only provides the initial `server`, which the `accept4` step replaces. The
+    // steps bind `unbound` to the free port and use it as their listener.
     let peer = std::net::TcpStream::connect(address).unwrap();
-    let (served, _) = listener.accept().unwrap();
+    let (accepted, _) = listener.accept().unwrap();
     let file = fs::File::create(directory.join("truncated")).unwrap();
 
     // These two sockets must stay open, so their descriptors are leaked.
@@ -289,29 +286,29 @@ fn prepare(directory: &Path) -> Resources {
         file: file.into_raw_fd(),
         listener: unbound,
         client,
-        server: served.into_raw_fd(),
+        server: accepted.into_raw_fd(),
         datagram,
-        port: free.port(),
-        handle: handle_of(&directory.join("secret")),
+        port: free_address.port(),
+        handle: file_handle(&directory.join("secret")),
     }
 }
 
-fn handle_of(path: &Path) -> Vec<u8> {
+fn file_handle(path: &Path) -> Vec<u8> {
     let path = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).unwrap();
     let (mut handle, mut mount) = (handle_buffer(), 0i32);
-    let (handle_at, mount_at) = (handle.as_mut_ptr() as usize, (&raw mut mount) as usize);
-    let here = usize::try_from(i64::from(AT_FDCWD).cast_unsigned()).unwrap();
+    let (handle_ptr, mount_ptr) = (handle.as_mut_ptr() as usize, (&raw mut mount) as usize);
+    let cwd = usize::try_from(i64::from(AT_FDCWD).cast_unsigned()).unwrap();
     assert_eq!(
         call(
             libc::SYS_name_to_handle_at,
-            &[here, path.as_ptr() as usize, handle_at, mount_at, 0]
+            &[cwd, path.as_ptr() as usize, handle_ptr, mount_ptr, 0]
         ),
         0
     );
     handle
 }
 
-/// Runs all steps through an interface. An open of `step-N` precedes each step.
+/// Runs all steps through an interface. Each step is preceded by an open of `step-N`.
 pub(crate) fn perform(interface: &str, directory: &Path) {
     let mut resources = prepare(directory);
     let plain = Ring::plain();
@@ -338,13 +335,13 @@ pub(crate) fn perform(interface: &str, directory: &Path) {
     interface.finish(directory);
 }
 
-/// Returns whether later steps depend on this step. Such a step is made natively if the interface
-/// under test does not support it.
+/// Returns whether later steps depend on this one. Required steps fall back to a native syscall if
+/// the interface under test doesn't support them.
 fn is_required(step: &Step) -> bool {
     matches!(step.name, "bind" | "listen" | "connect" | "accept4")
 }
 
-/// Polling of the directories that kernel threads create.
+/// How often to check whether kernel threads have created the directories.
 const OVERFLOW_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
 const OVERFLOW_POLLS_MAX: u32 = 12_000;
 
@@ -359,29 +356,28 @@ pub(crate) fn evade(directory: &Path) {
         return;
     };
     ring.register_slots();
-    let path_of = |ring: &mut Ring, name: &str| {
+    let path_ptr = |ring: &mut Ring, name: &str| {
         ring.heap()
             .place(&[Argument::Text(directory.join(name).display().to_string())])[0]
             as *const libc::c_char
     };
-    let here = Fd(AT_FDCWD);
+    let cwd = Fd(AT_FDCWD);
 
-    // `ring.run(N)` submits the queue, waits for N completions, and returns the last result.
-    // This request posts no completion if it succeeds, so a `nop` provides one to wait for.
-    let silent = path_of(&mut ring, "silent");
+    // This request posts no completion on success, so add a `nop` to have something to wait for.
+    let silent = path_ptr(&mut ring, "silent");
     ring.push(
-        &opcode::UnlinkAt::new(here, silent)
+        &opcode::UnlinkAt::new(cwd, silent)
             .build()
             .flags(squeue::Flags::SKIP_SUCCESS),
     );
     ring.push(&Ring::nop());
     ring.run(1);
 
-    // Open a file into slot 1 of the ring instead of a descriptor, and then give it a descriptor.
-    let link = path_of(&mut ring, "link");
+    // Open a file directly into fixed slot 1, then install a descriptor for it.
+    let link = path_ptr(&mut ring, "link");
     let slot = DestinationSlot::try_from_slot_target(1).unwrap();
     ring.push(
-        &opcode::OpenAt::new(here, link)
+        &opcode::OpenAt::new(cwd, link)
             .file_index(Some(slot))
             .build(),
     );
@@ -391,22 +387,22 @@ pub(crate) fn evade(directory: &Path) {
         assert!(ring.run(1) >= 0);
     }
 
-    // The file is closed before the completion of its open is posted.
+    // Close the file before the open's completion is posted.
     std::os::unix::fs::symlink(directory.join("secret"), directory.join("brief")).unwrap();
-    let brief = path_of(&mut ring, "brief");
+    let brief = path_ptr(&mut ring, "brief");
     let next_free_fd = fs::File::open(directory).unwrap().as_raw_fd();
-    ring.push(&opcode::OpenAt::new(here, brief).build());
+    ring.push(&opcode::OpenAt::new(cwd, brief).build());
     ring.push(&opcode::Close::new(Fd(next_free_fd)).build());
     ring.run(2);
 
-    // A forged completion says that the request failed while a kernel thread still creates the
-    // file. There are three completions: the forged one, and one for each of the two requests.
-    let forged = path_of(&mut ring, "forged");
+    // Forge a failure completion while a kernel thread is still creating the file. Expect three
+    // completions: the forged one, plus one for each request.
+    let forged = path_ptr(&mut ring, "forged");
     let request_id = 7;
     let completion = ring.post_completion(-libc::ENOENT, request_id);
     if ring.supports(&completion) {
         ring.push(
-            &opcode::OpenAt::new(here, forged)
+            &opcode::OpenAt::new(cwd, forged)
                 .flags(O_CREAT | O_RDWR)
                 .mode(0o600)
                 .build()
@@ -416,10 +412,10 @@ pub(crate) fn evade(directory: &Path) {
         ring.run(3);
     }
 
-    // This path has more than 1,400 bytes, and does not exist.
+    // A nonexistent path that is over 1,400 bytes long.
     let deep = format!("long/{}", "d/".repeat(700));
-    let deep = path_of(&mut ring, &deep);
-    ring.push(&opcode::UnlinkAt::new(here, deep).build());
+    let deep = path_ptr(&mut ring, &deep);
+    ring.push(&opcode::UnlinkAt::new(cwd, deep).build());
     assert!(ring.run(1) < 0);
 
     // One request accepts two connections.
@@ -431,23 +427,24 @@ pub(crate) fn evade(directory: &Path) {
     ring.run(2);
     drop((clients, listener));
 
-    // More completions than the queue holds, none of which is read.
+    // Overflow the completion queue by never reading from it.
     for number in 0..40 {
-        let path = path_of(&mut ring, &format!("overflow-{number}"));
+        let path = path_ptr(&mut ring, &format!("overflow-{number}"));
         ring.push(
-            &opcode::MkDirAt::new(here, path)
+            &opcode::MkDirAt::new(cwd, path)
                 .mode(0o700)
                 .build()
                 .user_data(number),
         );
         ring.submit();
     }
-    let complete = || (0..40).all(|number| directory.join(format!("overflow-{number}")).is_dir());
+    let all_created =
+        || (0..40).all(|number| directory.join(format!("overflow-{number}")).is_dir());
     for _ in 0..OVERFLOW_POLLS_MAX {
-        if complete() {
+        if all_created() {
             return;
         }
         std::thread::sleep(OVERFLOW_POLL_INTERVAL);
     }
-    panic!("the kernel has not created all directories");
+    panic!("timed out waiting for the kernel to create the directories");
 }

@@ -1,14 +1,14 @@
-//! All event types of `.scap` files with their parameters.
+//! All `.scap` event types and their parameters.
 
 use tiercel_detection::event::flags::*;
 
 use super::flags::*;
 use super::{
     EventRow, Format::*, ParameterKind::*, event_row as e, parameter as p, with_base as r,
-    with_choice as d, with_names as n,
+    with_choices as d, with_names as n,
 };
 
-/// Indexed by code. Even codes are enter events, odd ones exit events.
+/// Indexed by code. Even codes are enter events, and odd codes are exit events.
 #[rustfmt::skip]
 pub(super) static EVENTS: [EventRow; 454] = [
     e("syscall", 0x1200, true, &[p("ID", SyscallId, Decimal), p("nativeID", U16, Decimal)]),

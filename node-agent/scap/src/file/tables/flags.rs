@@ -1,5 +1,4 @@
-//! Names of flags and enumeration values that occur only in `.scap` files, in the order in which
-//! Falco prints them.
+//! Flag and enum names that appear only in `.scap` files, in the order that Falco prints them.
 
 use tiercel_detection::event::FlagTable;
 

@@ -1,9 +1,10 @@
-//! Event types of `.scap` files. The meaning of a code never changes; parameters are only appended.
+//! Event types in `.scap` files. A code's meaning never changes, and parameters are only ever
+//! appended.
 
-mod calls;
 mod conversions;
 mod events;
 mod flags;
+mod syscalls;
 
 use std::sync::LazyLock;
 
@@ -11,7 +12,7 @@ use tiercel_detection::event::{EventKind, FlagTable};
 
 use super::conversion::Conversion;
 
-/// Encoding and meaning of a parameter.
+/// A parameter's encoding and meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParameterKind {
     Empty,
@@ -57,7 +58,7 @@ pub enum ParameterKind {
 }
 
 impl ParameterKind {
-    /// Returns the size of the value in bytes; 0 if it is variable.
+    /// Returns the value's size in bytes, or 0 if the size is variable.
     pub fn width(self) -> usize {
         use ParameterKind::*;
         match self {
@@ -72,7 +73,7 @@ impl ParameterKind {
     }
 }
 
-/// Output format of a number.
+/// A number's output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     Decimal,
@@ -80,10 +81,10 @@ pub enum Format {
     Octal,
 }
 
-/// A parameter of an event type.
+/// Describes one of an event type's parameters.
 #[derive(Debug, Clone, Copy)]
 pub struct ParameterRow {
-    /// Falco's name.
+    /// The name that Falco uses.
     pub name: &'static str,
     /// Encoding.
     pub kind: ParameterKind,
@@ -91,13 +92,13 @@ pub struct ParameterRow {
     pub format: Format,
     /// Names of flags or enumeration values.
     pub names: Option<&'static FlagTable>,
-    /// Possible types of a dynamic value, which contains its own type.
+    /// The possible types of a dynamic value, which carries its own type tag.
     pub choices: &'static [ParameterRow],
-    /// Index of the parameter with the directory file descriptor, for relative paths.
+    /// For a relative path, the index of the `dirfd` parameter.
     pub base: Option<usize>,
 }
 
-// The flags of an event type, with the values of `ppm_event_flags` in Falco's libraries.
+// Event type flags, from `ppm_event_flags` in Falco's libraries.
 const CREATES_FD: u16 = 0x1;
 const DESTROYS_FD: u16 = 0x2;
 const USES_FD: u16 = 0x4;
@@ -110,10 +111,10 @@ const CONVERTER_MANAGED: u16 = 0x1000;
 /// An event type.
 #[derive(Debug)]
 pub struct EventRow {
-    /// Falco's name.
+    /// The name that Falco uses.
     pub name: &'static str,
     flags: u16,
-    /// Whether it is a system call.
+    /// Whether the event is a syscall.
     pub syscall: bool,
     pub parameters: &'static [ParameterRow],
 }
@@ -129,7 +130,7 @@ impl EventRow {
         self.flags & (CREATES_FD | DESTROYS_FD | USES_FD) != 0
     }
 
-    /// Returns whether the event is about the capture instead of a thread.
+    /// Returns whether the event describes the capture itself instead of a thread.
     pub fn is_stateless(&self) -> bool {
         self.flags & STATELESS != 0
     }
@@ -138,13 +139,13 @@ impl EventRow {
         self.flags & UNUSED != 0
     }
 
-    /// Returns whether current programs no longer write events of this type.
-    pub(super) fn is_old(&self) -> bool {
+    /// Returns whether current capture tools no longer write this event type.
+    pub(super) fn is_legacy(&self) -> bool {
         self.flags & OLD_VERSION != 0
     }
 
-    /// Returns whether events of this type may need a conversion to their current form.
-    pub(super) fn is_managed(&self) -> bool {
+    /// Returns whether this event type may need converting to the current format.
+    pub(super) fn is_converter_managed(&self) -> bool {
         self.flags & CONVERTER_MANAGED != 0
     }
 
@@ -164,18 +165,18 @@ pub fn event(code: u16) -> Option<&'static EventRow> {
     events::EVENTS.get(usize::from(code))
 }
 
-/// Returns the name of a system call, given Falco's system call code.
-pub fn call(code: u16) -> Option<&'static str> {
-    calls::CALLS
+/// Returns the syscall name for a Falco syscall code.
+pub fn syscall_name(code: u16) -> Option<&'static str> {
+    syscalls::SYSCALLS
         .get(usize::from(code))
         .copied()
         .filter(|name| !name.is_empty())
 }
 
-/// Returns the kind of events of a system call, given Falco's system call code.
-pub fn call_kind(code: u16) -> Option<EventKind> {
+/// Returns the event kind for a Falco syscall code.
+pub fn syscall_kind(code: u16) -> Option<EventKind> {
     static KINDS: LazyLock<Vec<Option<EventKind>>> = LazyLock::new(|| {
-        calls::CALLS
+        syscalls::SYSCALLS
             .iter()
             .map(|name| EventKind::from_name(name))
             .collect()
@@ -183,16 +184,16 @@ pub fn call_kind(code: u16) -> Option<EventKind> {
     *KINDS.get(usize::from(code))?
 }
 
-/// Returns the conversion for events with this code and number of parameters.
-pub(super) fn conversion(code: u16, parameters: usize) -> Option<&'static Conversion> {
+/// Returns the conversion for events with this code and parameter count.
+pub(super) fn conversion(code: u16, parameter_count: usize) -> Option<&'static Conversion> {
     let first = *FIRST_CONVERSIONS.get(usize::from(code))?;
-    let mut of_code = conversions::CONVERSIONS[first..]
+    let mut candidates = conversions::CONVERSIONS[first..]
         .iter()
         .take_while(|row| row.code == code);
-    of_code.find(|row| usize::from(row.parameters) == parameters)
+    candidates.find(|row| usize::from(row.parameter_count) == parameter_count)
 }
 
-/// The index of the first conversion of each code.
+/// The index of each code's first conversion.
 static FIRST_CONVERSIONS: LazyLock<Vec<usize>> = LazyLock::new(|| {
     let first = |code| conversions::CONVERSIONS.partition_point(|row| usize::from(row.code) < code);
     (0..events::EVENTS.len()).map(first).collect()
@@ -235,7 +236,7 @@ const fn with_names(
     }
 }
 
-const fn with_choice(
+const fn with_choices(
     name: &'static str,
     format: Format,
     choices: &'static [ParameterRow],

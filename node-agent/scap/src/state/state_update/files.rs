@@ -1,4 +1,4 @@
-//! State changes by system calls on files, pipes and directories.
+//! State updates for file, pipe and directory syscalls.
 
 use std::borrow::Cow;
 
@@ -15,35 +15,39 @@ use crate::state::CaptureState;
 const OPEN_DIRECTORY: u32 = 0x400;
 /// Falco's encoding of `O_CLOEXEC`.
 const CLOSE_ON_EXEC: u32 = 0x1000;
-/// Prefix in the name of a pidfd, followed by the process ID.
+/// A pidfd's name is this prefix followed by the PID.
 const PIDFD_PREFIX: &str = "/proc/";
-/// Falco's numbers of the `fcntl` commands that duplicate a file descriptor.
+/// Falco's encoding of the `fcntl` commands that duplicate a file descriptor.
 const DUPLICATE: u32 = 1;
 const DUPLICATE_CLOSE_ON_EXEC: u32 = 26;
 
-/// Falco's name for a path that was not recorded.
+/// Falco's placeholder for a path that wasn't recorded.
 const NO_PATH: &str = "<NA>";
-/// Falco's name for the directory of an unknown file descriptor.
+/// Falco's placeholder for the path of an unknown directory file descriptor.
 pub(super) const UNKNOWN_DIRECTORY: &str = "<UNKNOWN>";
-/// The mask of the open flags that are added when the call returns, such as the layer of an
-/// overlay. They are not arguments of the call, so the enter event lacks them.
-const ADDED_FLAGS: u32 = !(0x4000 - 1);
+/// Open flags that are added when the syscall returns, such as the overlayfs layer. They aren't
+/// syscall arguments, so they're missing from the enter event.
+const EXIT_ONLY_FLAGS: u32 = !(0x4000 - 1);
 
-pub(super) fn handle_open(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
+pub(super) fn handle_open(
+    state: &mut CaptureState,
+    call: Call<'_>,
+    enter_event: Option<&CapturedEvent>,
+) {
     let Some(fd) = call.result().filter(|fd| *fd >= 0) else {
         return;
     };
 
-    let request = OpenRequest::new(call, entry);
+    let request = OpenRequest::new(call, enter_event);
     let kind = if request.flags & OPEN_DIRECTORY != 0 {
         FdKind::Directory
     } else {
         FdKind::File
     };
-    let path = joined(directory_of(state, call, &request), &request.name);
+    let path = join_path(open_base_directory(state, call, &request), &request.name);
 
     let mut descriptor = Descriptor::named(kind, path.into());
-    let raw_name = tiercel_detection::event::path::without_repeated_slashes(&request.name);
+    let raw_name = tiercel_detection::event::path::collapse_slashes(&request.name);
     descriptor.raw_name = if *raw_name == *descriptor.name {
         descriptor.name.clone()
     } else {
@@ -55,8 +59,8 @@ pub(super) fn handle_open(state: &mut CaptureState, call: Call<'_>, entry: Optio
     add(state, call, fd, descriptor);
 }
 
-/// The arguments of an open. The arguments in the enter event take precedence over those in the
-/// exit event, because another thread may have changed the path after the kernel has read it.
+/// The arguments to an `open` call. The enter event takes precedence over the exit event, because
+/// another thread may have changed the path after the kernel read it.
 struct OpenRequest<'a> {
     name: Cow<'a, str>,
     flags: u32,
@@ -64,17 +68,17 @@ struct OpenRequest<'a> {
 }
 
 impl<'a> OpenRequest<'a> {
-    /// Reads the arguments of an open from its enter event `entry` if that has a path, and
-    /// otherwise from its exit event `call`.
-    fn new(call: Call<'a>, entry: Option<&'a CapturedEvent>) -> Self {
+    /// Reads the arguments from the enter event, falling back to the exit event if no path was
+    /// recorded on entry.
+    fn new(call: Call<'a>, enter_event: Option<&'a CapturedEvent>) -> Self {
         let name = call
             .text("name")
             .or_else(|| call.text("path"))
             .unwrap_or_default();
 
-        // `creat` takes no flags. Its `creat_flags` only name the layer of an overlay.
+        // `creat` takes no flags. `creat_flags` only identifies the overlayfs layer.
         let flags = match call.row.name {
-            "creat" => layers(call.word("creat_flags").unwrap_or(0)),
+            "creat" => layer_flags(call.word("creat_flags").unwrap_or(0)),
             _ => call.word("flags").unwrap_or(0),
         };
         let from_exit = Self {
@@ -83,24 +87,23 @@ impl<'a> OpenRequest<'a> {
             dirfd: call.number("dirfd"),
         };
 
-        let entry = entry.and_then(Call::new);
-        let Some(entry) = entry.filter(|entry| entry.bytes("name").is_some()) else {
+        let enter = enter_event.and_then(Call::new);
+        let Some(enter) = enter.filter(|enter| enter.bytes("name").is_some()) else {
             return from_exit;
         };
-        match entry.text("name") {
+        match enter.text("name") {
             Some(name) if name != NO_PATH => Self {
                 name,
-                // Some flags, such as the layer of an overlay, are known only at the exit.
-                flags: entry.word("flags").unwrap_or(0) | from_exit.flags & ADDED_FLAGS,
-                dirfd: entry.number("dirfd"),
+                flags: enter.word("flags").unwrap_or(0) | from_exit.flags & EXIT_ONLY_FLAGS,
+                dirfd: enter.number("dirfd"),
             },
             _ => from_exit,
         }
     }
 }
 
-/// Converts the flags of `creat` that name the layer of an overlay to open flags.
-fn layers(creat_flags: u32) -> u32 {
+/// Converts the overlayfs layer in `creat_flags` to open flags.
+fn layer_flags(creat_flags: u32) -> u32 {
     const CREAT_UPPER_LAYER: u32 = 1;
     const CREAT_LOWER_LAYER: u32 = 2;
     match creat_flags {
@@ -110,7 +113,11 @@ fn layers(creat_flags: u32) -> u32 {
     }
 }
 
-fn directory_of<'a>(state: &'a CaptureState, call: Call<'_>, request: &OpenRequest<'_>) -> &'a str {
+fn open_base_directory<'a>(
+    state: &'a CaptureState,
+    call: Call<'_>,
+    request: &OpenRequest<'_>,
+) -> &'a str {
     match call.row.name {
         "openat" | "openat2" => match request.dirfd {
             None => "",
@@ -121,7 +128,7 @@ fn directory_of<'a>(state: &'a CaptureState, call: Call<'_>, request: &OpenReque
     }
 }
 
-/// Returns the directory to which a path is relative.
+/// Returns the directory that `path` is relative to.
 pub(super) fn directory<'a>(
     state: &'a CaptureState,
     call: Call<'_>,
@@ -144,17 +151,17 @@ pub(super) fn directory<'a>(
     }
 }
 
-/// Returns the absolute path, as far as the directory is known.
+/// Makes `path` absolute if its base directory is known.
 pub(in super::super) fn absolute<'a>(
     state: &CaptureState,
     call: Call<'_>,
     path: &'a str,
     base: Option<i64>,
 ) -> Cow<'a, str> {
-    joined(directory(state, call, path, base), path)
+    join_path(directory(state, call, path, base), path)
 }
 
-fn joined<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
+fn join_path<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
     if directory == UNKNOWN_DIRECTORY {
         format!("{directory}/{path}").into()
     } else {
@@ -186,7 +193,7 @@ pub(super) fn handle_fchdir(state: &mut CaptureState, call: Call<'_>) {
 
 pub(super) fn handle_getcwd(state: &mut CaptureState, call: Call<'_>) {
     if let Some(path) = call.text("path").filter(|path| path.starts_with('/'))
-        && call.has_succeeded()
+        && call.succeeded()
     {
         change_directory(state, call, &path);
     }
@@ -199,10 +206,10 @@ fn change_directory(state: &mut CaptureState, call: Call<'_>, directory: &str) {
     }
 }
 
-/// Marks the file descriptor for removal before the next event, because rules need it for this one.
+/// Defers removing the file descriptor, because rules still need it to evaluate this event.
 pub(super) fn handle_close(state: &mut CaptureState, call: Call<'_>) {
     if let Some(fd) = call.number("fd")
-        && call.has_succeeded()
+        && call.succeeded()
     {
         state.pending_removal.descriptor = Some((call.event.tid, fd));
     }
@@ -221,22 +228,22 @@ pub(super) fn handle_fcntl(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-fn duplicate(state: &mut CaptureState, call: Call<'_>, old: Option<i64>, close_on_exec: u32) {
-    let (Some(new), Some(old)) = (call.result().filter(|fd| *fd >= 0), old) else {
+fn duplicate(state: &mut CaptureState, call: Call<'_>, old_fd: Option<i64>, close_on_exec: u32) {
+    let (Some(new_fd), Some(old_fd)) = (call.result().filter(|fd| *fd >= 0), old_fd) else {
         return;
     };
-    let known = state
+    let original = state
         .threads
         .descriptors(call.event.tid)
-        .and_then(|table| table.get(old))
+        .and_then(|table| table.get(old_fd))
         .cloned();
-    if let Some(mut descriptor) = known {
+    if let Some(mut descriptor) = original {
         descriptor.open_flags = descriptor.open_flags & !CLOSE_ON_EXEC | close_on_exec;
-        add(state, call, new, descriptor);
+        add(state, call, new_fd, descriptor);
     }
 }
 
-/// Adds a pidfd, through which file descriptors of that process can be duplicated.
+/// Tracks a pidfd so that `pidfd_getfd` can find the target process.
 pub(super) fn handle_pidfd_open(state: &mut CaptureState, call: Call<'_>) {
     let (Some(fd), Some(pid)) = (call.result(), call.number("pid")) else {
         return;
@@ -246,14 +253,14 @@ pub(super) fn handle_pidfd_open(state: &mut CaptureState, call: Call<'_>) {
     add(state, call, fd, descriptor);
 }
 
-/// Adds a duplicate of a file descriptor of another process.
+/// Duplicates another process's file descriptor.
 pub(super) fn handle_pidfd_getfd(state: &mut CaptureState, call: Call<'_>) {
-    let known = |tid: i64, fd: Option<i64>| state.threads.descriptors(tid)?.get(fd?);
-    let pidfd = known(call.event.tid, call.number("pid_fd"))
+    let lookup = |tid: i64, fd: Option<i64>| state.threads.descriptors(tid)?.get(fd?);
+    let pidfd = lookup(call.event.tid, call.number("pid_fd"))
         .filter(|descriptor| descriptor.kind == FdKind::Pidfd);
     let owner = pidfd.and_then(|pidfd| pidfd.name.strip_prefix(PIDFD_PREFIX)?.parse().ok());
     let source = owner
-        .and_then(|owner| known(owner, call.number("target_fd")))
+        .and_then(|owner| lookup(owner, call.number("target_fd")))
         .cloned();
     if let (Some(fd), Some(descriptor)) = (call.result(), source) {
         add(state, call, fd, descriptor);
@@ -261,18 +268,17 @@ pub(super) fn handle_pidfd_getfd(state: &mut CaptureState, call: Call<'_>) {
 }
 
 pub(super) fn handle_pipe(state: &mut CaptureState, call: Call<'_>) {
-    if !call.has_succeeded() {
+    if !call.succeeded() {
         return;
     }
     for end in ["fd1", "fd2"] {
-        let mut pipe = Descriptor::of(FdKind::Pipe);
+        let mut pipe = Descriptor::new(FdKind::Pipe);
         pipe.inode = call.unsigned("ino").unwrap_or(0);
         pipe.open_flags = call.word("flags").unwrap_or(0);
         add(state, call, call.number(end).unwrap_or(-1), pipe);
     }
 }
 
-/// Returns whether an exec closes the file descriptor.
 pub(super) fn closes_on_exec(descriptor: &Descriptor) -> bool {
     descriptor.open_flags & CLOSE_ON_EXEC != 0
 }

@@ -1,4 +1,4 @@
-//! Updates the state of the captured host according to events.
+//! Applies events to the captured host's state.
 
 mod files;
 mod network;
@@ -15,8 +15,12 @@ use network::Direction;
 
 pub(super) use files::absolute as absolute_name;
 
-/// Updates the state. `entry` is the enter event, which may contain data that the exit event lacks.
-pub(super) fn update(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
+/// Applies `call` to the state. `enter_event` may supply data that is missing from the exit event.
+pub(super) fn update(
+    state: &mut CaptureState,
+    call: Call<'_>,
+    enter_event: Option<&CapturedEvent>,
+) {
     let Some(kind) = call.event_type.kind else {
         return;
     };
@@ -24,7 +28,7 @@ pub(super) fn update(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
         kinds::CLONE | kinds::CLONE3 | kinds::FORK | kinds::VFORK => {
             process::handle_clone(state, call)
         }
-        kinds::EXECVE | kinds::EXECVEAT => process::handle_exec(state, call, entry),
+        kinds::EXECVE | kinds::EXECVEAT => process::handle_exec(state, call, enter_event),
         kinds::PROCEXIT => process::handle_exit(state, call),
         kinds::SETUID | kinds::SETRESUID | kinds::SETREUID => process::handle_setuid(state, call),
         kinds::SETGID | kinds::SETRESGID | kinds::SETREGID => process::handle_setgid(state, call),
@@ -44,7 +48,7 @@ pub(super) fn update(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
         }
 
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT | kinds::OPEN_BY_HANDLE_AT => {
-            files::handle_open(state, call, entry)
+            files::handle_open(state, call, enter_event)
         }
         kinds::CHDIR => files::handle_chdir(state, call),
         kinds::FCHDIR => files::handle_fchdir(state, call),
@@ -56,20 +60,22 @@ pub(super) fn update(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
         kinds::PIDFD_OPEN => files::handle_pidfd_open(state, call),
         kinds::PIDFD_GETFD => files::handle_pidfd_getfd(state, call),
 
-        kinds::EVENTFD | kinds::EVENTFD2 => add_created(state, call, FdKind::Event),
-        kinds::SIGNALFD | kinds::SIGNALFD4 => add_created(state, call, FdKind::Signal),
-        kinds::TIMERFD_CREATE => add_created(state, call, FdKind::Timer),
-        kinds::INOTIFY_INIT | kinds::INOTIFY_INIT1 => add_created(state, call, FdKind::Inotify),
-        kinds::EPOLL_CREATE | kinds::EPOLL_CREATE1 => add_created(state, call, FdKind::EventPoll),
-        kinds::USERFAULTFD => add_created(state, call, FdKind::Userfaultfd),
-        kinds::IO_URING_SETUP => add_created(state, call, FdKind::IoUring),
-        kinds::BPF => add_created(state, call, FdKind::Bpf),
-        kinds::MEMFD_CREATE => add_created(state, call, FdKind::Memfd),
+        kinds::EVENTFD | kinds::EVENTFD2 => add_returned_fd(state, call, FdKind::Event),
+        kinds::SIGNALFD | kinds::SIGNALFD4 => add_returned_fd(state, call, FdKind::Signal),
+        kinds::TIMERFD_CREATE => add_returned_fd(state, call, FdKind::Timer),
+        kinds::INOTIFY_INIT | kinds::INOTIFY_INIT1 => add_returned_fd(state, call, FdKind::Inotify),
+        kinds::EPOLL_CREATE | kinds::EPOLL_CREATE1 => {
+            add_returned_fd(state, call, FdKind::EventPoll)
+        }
+        kinds::USERFAULTFD => add_returned_fd(state, call, FdKind::Userfaultfd),
+        kinds::IO_URING_SETUP => add_returned_fd(state, call, FdKind::IoUring),
+        kinds::BPF => add_returned_fd(state, call, FdKind::Bpf),
+        kinds::MEMFD_CREATE => add_returned_fd(state, call, FdKind::Memfd),
 
         kinds::SOCKET => network::handle_socket(state, call),
         kinds::SOCKETPAIR => network::handle_socketpair(state, call),
         kinds::BIND => network::handle_bind(state, call),
-        kinds::CONNECT => network::handle_connect(state, call, entry),
+        kinds::CONNECT => network::handle_connect(state, call, enter_event),
         kinds::ACCEPT | kinds::ACCEPT4 => network::handle_accept(state, call),
         kinds::READ
         | kinds::READV
@@ -101,16 +107,15 @@ fn add_container(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-/// Adds a new file descriptor of which only the type and possibly a name are known.
-fn add_created(state: &mut CaptureState, call: Call<'_>, kind: FdKind) {
+/// Adds the file descriptor that the syscall returned, with only a type and an optional name.
+fn add_returned_fd(state: &mut CaptureState, call: Call<'_>, kind: FdKind) {
     let name = call.text("name").unwrap_or_default();
     if let Some(fd) = call.result() {
         add(state, call, fd, Descriptor::named(kind, name.into()));
     }
 }
 
-/// Adds a file descriptor to the thread of the event, and makes it the file descriptor of the
-/// event.
+/// Adds a file descriptor to the calling thread and makes it the event's file descriptor.
 fn add(state: &mut CaptureState, call: Call<'_>, fd: i64, descriptor: Descriptor) {
     if fd < 0 {
         return;

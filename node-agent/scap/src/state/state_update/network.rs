@@ -1,20 +1,20 @@
-//! State changes by system calls on sockets.
+//! State updates for socket syscalls.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use tiercel_detection::event::{Endpoint, FdKind, L4Protocol, Role};
 
-use super::super::address::{self, Address, Tuple, ends_text};
+use super::super::address::{self, Address, Tuple, format_endpoints};
 use super::super::call::Call;
-use super::super::descriptor::{Descriptor, Ends};
+use super::super::descriptor::{Descriptor, Endpoints};
 use super::add;
 use crate::file::CapturedEvent;
 use crate::state::CaptureState;
 
-/// The result of a `connect` that continues in the background.
+/// Returned by a non-blocking `connect` that is still in progress.
 const EINPROGRESS: i64 = -115;
 
-/// Mask of the socket type without flags.
+/// Masks off the flags in a socket type.
 const TYPE_MASK: i64 = 0xff;
 const TYPE_STREAM: i64 = 1;
 const TYPE_DATAGRAM: i64 = 2;
@@ -43,7 +43,7 @@ pub(super) fn handle_socket(state: &mut CaptureState, call: Call<'_>) {
         _ => FdKind::Unknown,
     };
 
-    let mut socket = Descriptor::of(kind);
+    let mut socket = Descriptor::new(kind);
     if socket.is_ip() {
         socket.l4 = protocol(
             call.number("type").unwrap_or(0),
@@ -53,8 +53,8 @@ pub(super) fn handle_socket(state: &mut CaptureState, call: Call<'_>) {
     add(state, call, fd, socket);
 }
 
-/// Returns the transport protocol for the type and the protocol in a call of `socket`. As in Falco,
-/// flags in the type are ignored only with the default protocol.
+/// Derives the transport protocol from the arguments to `socket`. As in Falco, type flags are
+/// masked off only for the default protocol.
 fn protocol(kind: i64, protocol: i64) -> L4Protocol {
     match (protocol, kind) {
         (PROTOCOL_TCP | PROTOCOL_UDP | PROTOCOL_ICMP, TYPE_RAW) | (PROTOCOL_RAW, _) => {
@@ -70,8 +70,8 @@ fn protocol(kind: i64, protocol: i64) -> L4Protocol {
 }
 
 pub(super) fn handle_socketpair(state: &mut CaptureState, call: Call<'_>) {
-    // Equal numbers mean that the pair was not recorded.
-    if !call.has_succeeded() || call.number("fd1") == call.number("fd2") {
+    // Identical file descriptors mean that the pair wasn't recorded.
+    if !call.succeeded() || call.number("fd1") == call.number("fd2") {
         return;
     }
     for end in ["fd1", "fd2"] {
@@ -79,7 +79,7 @@ pub(super) fn handle_socketpair(state: &mut CaptureState, call: Call<'_>) {
             state,
             call,
             call.number(end).unwrap_or(-1),
-            Descriptor::of(FdKind::Unix),
+            Descriptor::new(FdKind::Unix),
         );
     }
 }
@@ -90,7 +90,7 @@ fn socket<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<&'a mut Des
 }
 
 pub(super) fn handle_bind(state: &mut CaptureState, call: Call<'_>) {
-    if !call.has_succeeded() {
+    if !call.succeeded() {
         return;
     }
     let Some(address) = call.bytes("addr").and_then(address::address) else {
@@ -101,17 +101,17 @@ pub(super) fn handle_bind(state: &mut CaptureState, call: Call<'_>) {
     };
 
     socket.name = address.to_string().into();
-    if let Address::Ip(end) = address
-        && end.port > 0
+    if let Address::Ip(endpoint) = address
+        && endpoint.port > 0
     {
-        socket.kind = family(end);
-        socket.ends = Ends::Bound(end);
+        socket.kind = family(endpoint);
+        socket.endpoints = Endpoints::Bound(endpoint);
         socket.role = Role::Server;
     }
 }
 
-fn family(end: Endpoint) -> FdKind {
-    if end.address.is_ipv4() {
+fn family(endpoint: Endpoint) -> FdKind {
+    if endpoint.address.is_ipv4() {
         FdKind::Ipv4
     } else {
         FdKind::Ipv6
@@ -122,7 +122,7 @@ fn family(end: Endpoint) -> FdKind {
 pub(super) fn handle_connect(
     state: &mut CaptureState,
     call: Call<'_>,
-    entry: Option<&CapturedEvent>,
+    enter_event: Option<&CapturedEvent>,
 ) {
     let result = call.result().unwrap_or(-1);
     if result < 0 && result != EINPROGRESS {
@@ -134,24 +134,22 @@ pub(super) fn handle_connect(
 
     socket.connected = true;
 
-    // The parameter `tuple` has both endpoints. If it is missing, the peer is taken from the enter
-    // event `entry`.
     match call.bytes("tuple").and_then(address::tuple) {
         Some(Tuple::Ip {
             source,
             destination,
             v6,
         }) => {
-            let changed = !has_ends(socket, v6, source, destination);
+            let changed = !has_endpoints(socket, v6, source, destination);
             set_family(socket, v6);
             if changed {
                 // The client comes first in a pair, and the peer of a UDP server is the client.
                 let is_udp_server =
                     socket.role == Role::Server && socket.reported_l4() == L4Protocol::Udp;
-                socket.ends = if is_udp_server {
-                    Ends::Pair(destination, source)
+                socket.endpoints = if is_udp_server {
+                    Endpoints::Pair(destination, source)
                 } else {
-                    Ends::Pair(source, destination)
+                    Endpoints::Pair(source, destination)
                 };
             }
             update_name(socket);
@@ -160,7 +158,7 @@ pub(super) fn handle_connect(
             socket.name = unix.to_string().into()
         }
         Some(Tuple::Unix { .. }) => return,
-        None => return set_requested_peer(socket, entry),
+        None => return set_requested_peer(socket, enter_event),
     }
 
     if socket.role == Role::Unknown {
@@ -168,27 +166,27 @@ pub(super) fn handle_connect(
     }
 }
 
-/// Sets the peer of a socket to the address that the enter event of `connect` has requested. This
-/// is for exit events in which the connection was not recorded.
-fn set_requested_peer(socket: &mut Descriptor, entry: Option<&CapturedEvent>) {
-    let address = entry.and_then(|entry| address::address(entry.values.get(1)?));
+/// Sets the peer to the address in the `connect` enter event. This is the fallback for exit events
+/// without a connection tuple.
+fn set_requested_peer(socket: &mut Descriptor, enter_event: Option<&CapturedEvent>) {
+    let address = enter_event.and_then(|enter| address::address(enter.values.get(1)?));
     if let Some(Address::Ip(destination)) = address {
         let unknown = Endpoint {
             address: unspecified(destination),
             port: 0,
         };
-        let source = if let Ends::Pair(source, _) = socket.ends {
+        let source = if let Endpoints::Pair(source, _) = socket.endpoints {
             source
         } else {
             unknown
         };
         set_family(socket, destination.address.is_ipv6());
-        socket.ends = Ends::Pair(source, destination);
+        socket.endpoints = Endpoints::Pair(source, destination);
     }
 }
 
-fn unspecified(like: Endpoint) -> IpAddr {
-    if like.address.is_ipv4() {
+fn unspecified(peer: Endpoint) -> IpAddr {
+    if peer.address.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {
         Ipv6Addr::UNSPECIFIED.into()
@@ -200,14 +198,15 @@ fn set_family(socket: &mut Descriptor, v6: bool) {
 }
 
 /// Returns whether a socket already has these endpoints, in either order.
-fn has_ends(socket: &Descriptor, v6: bool, one: Endpoint, other: Endpoint) -> bool {
+fn has_endpoints(socket: &Descriptor, v6: bool, a: Endpoint, b: Endpoint) -> bool {
     let same_family = (socket.kind == FdKind::Ipv6) == v6;
-    same_family && (socket.ends == Ends::Pair(one, other) || socket.ends == Ends::Pair(other, one))
+    same_family
+        && (socket.endpoints == Endpoints::Pair(a, b) || socket.endpoints == Endpoints::Pair(b, a))
 }
 
 fn update_name(socket: &mut Descriptor) {
-    if let Ends::Pair(first, second) = socket.ends {
-        socket.name = ends_text(first, second).into();
+    if let Endpoints::Pair(first, second) = socket.endpoints {
+        socket.name = format_endpoints(first, second).into();
     }
 }
 
@@ -230,7 +229,7 @@ pub(super) fn handle_accept(state: &mut CaptureState, call: Call<'_>) {
     {
         set_family(&mut socket, v6);
         socket.l4 = L4Protocol::Tcp;
-        socket.ends = Ends::Pair(source, destination);
+        socket.endpoints = Endpoints::Pair(source, destination);
     }
     add(state, call, fd, socket);
 }
@@ -245,7 +244,7 @@ pub(super) enum Direction {
 /// Updates a socket after a data transfer. If it is not connected, the transfer may have changed
 /// its peer.
 pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, direction: Direction) {
-    if !call.has_succeeded() {
+    if !call.succeeded() {
         return;
     }
     let tuple = call.bytes("tuple").and_then(address::tuple);
@@ -260,7 +259,7 @@ pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, directio
     };
 
     // A transfer marks an IP socket as connected, unless the socket is only bound to an address.
-    if socket.is_ip() && !matches!(socket.ends, Ends::Bound(_)) {
+    if socket.is_ip() && !matches!(socket.endpoints, Endpoints::Bound(_)) {
         socket.connected = true;
     }
 
@@ -274,9 +273,10 @@ pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, directio
             destination,
             v6,
         }) if socket.is_ip() => {
-            // A copy is changed, because `set_peer` needs `state`, from which `socket` is borrowed.
+            // Update a copy, because `socket` borrows from `state` and `set_peer` needs `state`
+            // too.
             let mut updated = socket.clone();
-            let has_new_peer = set_ends(&mut updated, source, destination, v6);
+            let has_new_peer = set_endpoints(&mut updated, source, destination, v6);
             if has_new_peer {
                 set_peer(state, call, direction, updated);
             } else {
@@ -291,49 +291,52 @@ pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, directio
     }
 }
 
-/// Adds a socket that was created before the capture, if the event sends to an IP address. Such a
-/// socket is assumed to use UDP.
+/// Starts tracking a socket that predates the capture if the event sends to an IP address. The
+/// socket is assumed to be UDP.
 fn infer_socket(
     state: &mut CaptureState,
     call: Call<'_>,
     direction: Direction,
     tuple: Option<&Tuple>,
 ) {
-    let sends =
+    let is_send =
         direction == Direction::Out && matches!(call.row.name, "send" | "sendto" | "sendmsg");
-    if let Some(Tuple::Ip { v6, .. }) = tuple.filter(|_| sends) {
-        let mut socket = Descriptor::of(if *v6 { FdKind::Ipv6 } else { FdKind::Ipv4 });
+    if let Some(Tuple::Ip { v6, .. }) = tuple.filter(|_| is_send) {
+        let mut socket = Descriptor::new(if *v6 { FdKind::Ipv6 } else { FdKind::Ipv4 });
         socket.l4 = L4Protocol::Udp;
         add(state, call, call.number("fd").unwrap_or(-1), socket);
     }
 }
 
-/// Sets the endpoints of a socket to those of a message. Returns whether it has a new peer.
-fn set_ends(socket: &mut Descriptor, source: Endpoint, destination: Endpoint, v6: bool) -> bool {
-    if has_ends(socket, v6, source, destination) {
+/// Copies a message's endpoints to the socket. Returns whether the peer changed.
+fn set_endpoints(
+    socket: &mut Descriptor,
+    source: Endpoint,
+    destination: Endpoint,
+    v6: bool,
+) -> bool {
+    if has_endpoints(socket, v6, source, destination) {
         return false;
     }
-    if let (Ends::Bound(_), IpAddr::V6(peer)) = (socket.ends, destination.address) {
-        // This imitates Falco, which stores the port of a bound socket at the same position in
-        // memory as the peer address of other sockets. So the start of the address overwrites the
-        // port.
+    if let (Endpoints::Bound(_), IpAddr::V6(peer)) = (socket.endpoints, destination.address) {
+        // Mimic Falco, which stores a bound socket's port at the same offset as other sockets' peer
+        // address, so the first bytes of the address overwrite the port.
         let [low, high, ..] = peer.octets();
-        socket.ends = Ends::Bound(Endpoint {
+        socket.endpoints = Endpoints::Bound(Endpoint {
             port: u16::from_le_bytes([low, high]),
             ..source
         });
         socket.l4 = L4Protocol::Unknown;
-        socket.name = ends_text(source, destination).into();
+        socket.name = format_endpoints(source, destination).into();
         return false;
     }
     set_family(socket, v6);
-    socket.ends = Ends::Pair(source, destination);
+    socket.endpoints = Endpoints::Pair(source, destination);
     true
 }
 
-/// Sets the peer and the role of a non-TCP socket after it has sent or received a message.
-/// `updated` is a copy of the socket with the endpoints of that message, and replaces the stored
-/// socket.
+/// Sets a non-TCP socket's peer and role after it sends or receives a message, and replaces the
+/// stored socket with `updated`, which has the message's endpoints.
 fn set_peer(
     state: &mut CaptureState,
     call: Call<'_>,
@@ -343,22 +346,21 @@ fn set_peer(
     if updated.l4 == L4Protocol::Unknown {
         updated.l4 = L4Protocol::Udp;
     }
-    let Ends::Pair(source, destination) = updated.ends else {
+    let Endpoints::Pair(source, destination) = updated.endpoints else {
         return;
     };
 
-    // An unspecified address is replaced with that of an interface of the host.
-    let (source, destination) = state.interfaces.complete(source, destination);
+    let (source, destination) = state.interfaces.fill_unspecified(source, destination);
 
     if updated.role == Role::Unknown {
         updated.role = infer_role(state, call.event.tid, source, direction);
     }
-    // A pair has the client first. The source is the server if a client receives or a server sends.
-    updated.ends = match (direction, updated.role) {
+    // The client comes first in a pair, so swap the endpoints if the message came from the server.
+    updated.endpoints = match (direction, updated.role) {
         (Direction::In, Role::Client) | (Direction::Out, Role::Server) => {
-            Ends::Pair(destination, source)
+            Endpoints::Pair(destination, source)
         }
-        _ => Ends::Pair(source, destination),
+        _ => Endpoints::Pair(source, destination),
     };
     update_name(&mut updated);
     if let Some(socket) = socket(state, call) {
@@ -366,10 +368,9 @@ fn set_peer(
     }
 }
 
-/// Guesses the role of a socket from its first message: a server receives first, a client sends
-/// first.
+/// Guesses a socket's role from its first message: servers receive first, and clients send first.
 ///
-/// For IPv6 this imitates Falco, which reads the bytes 8 to 11 of the source address as two ports,
+/// For IPv6, this mimics Falco, which reinterprets bytes 8 to 11 of the source address as two ports
 /// and compares them with the ports of the thread's IPv4 sockets.
 fn infer_role(state: &CaptureState, tid: i64, source: Endpoint, direction: Direction) -> Role {
     let by_direction = if direction == Direction::In {
@@ -382,7 +383,7 @@ fn infer_role(state: &CaptureState, tid: i64, source: Endpoint, direction: Direc
     };
 
     let octets = address.octets();
-    let [supposed_client_port, supposed_server_port] =
+    let [assumed_client_port, assumed_server_port] =
         [8, 10].map(|at| u16::from_le_bytes([octets[at], octets[at + 1]]));
 
     let mut is_server = false;
@@ -390,14 +391,14 @@ fn infer_role(state: &CaptureState, tid: i64, source: Endpoint, direction: Direc
     let table = state.threads.descriptors(tid);
     let descriptors = table.iter().flat_map(|table| table.iter());
     for socket in descriptors.filter(|descriptor| descriptor.kind == FdKind::Ipv4) {
-        // A socket without endpoints counts as having the port 0 at both ends.
-        let (client_port, server_port) = match socket.ends {
-            Ends::None => (Some(0), 0),
-            Ends::Bound(own) => (None, own.port),
-            Ends::Pair(source, destination) => (Some(source.port), destination.port),
+        // A socket without endpoints is treated as using port 0 at both ends.
+        let (client_port, server_port) = match socket.endpoints {
+            Endpoints::None => (Some(0), 0),
+            Endpoints::Bound(local) => (None, local.port),
+            Endpoints::Pair(source, destination) => (Some(source.port), destination.port),
         };
-        is_server |= server_port == supposed_server_port;
-        is_client |= client_port == Some(supposed_client_port);
+        is_server |= server_port == assumed_server_port;
+        is_client |= client_port == Some(assumed_client_port);
     }
 
     match (is_server, is_client) {

@@ -1,4 +1,4 @@
-//! State changes by creation, exec, changed credentials and exit of threads.
+//! State updates for clone, exec, credential changes and thread exit.
 
 use std::borrow::Cow;
 
@@ -8,13 +8,13 @@ use tiercel_detection::event::{Capabilities, Process};
 use super::super::call::Call;
 use super::super::containers::Containers;
 use super::super::path::join;
-use super::super::thread::{Activity, Thread, clone, texts};
+use super::super::thread::{Activity, Thread, clone, string_list};
 use super::files::{UNKNOWN_DIRECTORY, closes_on_exec, directory};
 use crate::file::CapturedEvent;
 use crate::state::CaptureState;
 
-/// The age above which a known thread is stale when a new child gets the same ID. Such a thread has
-/// exited without an event.
+/// If a new child has the TID of a tracked thread older than this, the tracked thread is stale: we
+/// missed its exit event.
 const STALE_AFTER_NS: u64 = 2_000_000_000;
 
 /// All capabilities, as granted in a new user namespace.
@@ -28,29 +28,30 @@ pub(super) fn handle_clone(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-/// Handles the return of clone in the parent: adds the child, unless that is left to the child's
-/// own event.
+/// Handles `clone` returning in the parent. Adds the child, unless the child's own event is
+/// responsible for adding it.
 fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) {
     let tid = call.event.tid;
     let flags = call.word("flags").unwrap_or(0);
-    let was_caller_known = is_known_or_add(state, tid);
+    let was_caller_known = ensure_tracked(state, tid);
     if !was_caller_known {
-        set_ids_of_caller(state, call);
+        set_caller_ids(state, call);
     }
     let Some(caller) = state.threads.get(tid) else {
         return;
     };
 
-    // In three cases, the child's own event adds the child. In a PID namespace, the return value is
-    // not the child's ID on the host. With CLONE_PARENT, the caller is not the child's parent. And
-    // vfork returns only after the child has executed a program or exited.
+    // Leave it to the child's event to add the child in these cases:
+    // - In a PID namespace, the return value isn't the child's host TID.
+    // - With `CLONE_PARENT`, the caller isn't the child's parent.
+    // - `vfork` doesn't return until the child execs or exits.
     let is_namespaced = flags & (clone::CHILD_IN_PIDNS | clone::NEWPID) != 0 || tid != caller.vtid;
     let is_sibling = flags & clone::PARENT != 0;
     let is_vfork = flags & clone::VFORK != 0 || call.row.name == "vfork";
     if is_namespaced || is_sibling || is_vfork {
         return;
     }
-    // The child's own event may have come first, and has then added it.
+    // The child's event may have arrived first and already added the child.
     if state
         .threads
         .get(child)
@@ -59,7 +60,7 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
         return;
     }
 
-    // Any other thread with the ID of the child has exited unnoticed, and is replaced.
+    // Any other thread with this TID is stale because we missed its exit.
     state.threads.remove(child);
     let Some(caller) = state.threads.get(tid) else {
         return;
@@ -67,39 +68,40 @@ fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) 
 
     // A new thread shares the process (`pid`) and the parent (`ptid`) of the caller. There is no
     // PID namespace here, so the virtual IDs equal the real ones.
-    let mut new = inherit(caller, was_caller_known, child);
-    new.flags = flags;
+    let mut new_thread = inherit(caller, was_caller_known, child);
+    new_thread.flags = flags;
     if flags & clone::THREAD != 0 {
-        new.pid = caller.pid;
-        new.ptid = caller.ptid;
+        new_thread.pid = caller.pid;
+        new_thread.ptid = caller.ptid;
     } else {
-        new.pid = child;
-        new.ptid = caller.tid;
+        new_thread.pid = child;
+        new_thread.ptid = caller.tid;
     }
-    new.vtid = child;
-    new.process.virtual_pid = new.pid;
-    add_thread(state, call, new, was_caller_known);
+    new_thread.vtid = child;
+    new_thread.process.virtual_pid = new_thread.pid;
+    add_thread(state, call, new_thread, was_caller_known);
 
-    // The event has the name and the arguments of the caller, which the child has inherited. A
-    // caller that was unknown gets them too.
+    // The child inherits the caller's name and arguments, so the event's values also apply to a
+    // previously unknown caller.
     if !was_caller_known && let Some(caller) = state.threads.get_mut(tid) {
         set_names(caller, call);
     }
 }
 
-/// Returns whether a thread is known, and starts to track it if it is not.
-fn is_known_or_add(state: &mut CaptureState, tid: i64) -> bool {
+/// Starts tracking the thread if necessary. Returns whether its process and parent were already
+/// known.
+fn ensure_tracked(state: &mut CaptureState, tid: i64) -> bool {
     if state.threads.get(tid).is_none() {
         state.threads.insert(Thread::unknown(tid));
     }
     state
         .threads
         .get(tid)
-        .is_some_and(|thread| !thread.is_unplaced())
+        .is_some_and(|thread| !thread.has_unknown_ids())
 }
 
-/// Sets the process and the parent of a caller that was unknown.
-fn set_ids_of_caller(state: &mut CaptureState, call: Call<'_>) {
+/// Fills in the process and parent IDs of a previously unknown caller.
+fn set_caller_ids(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     if let Some(caller) = state.threads.get_mut(tid) {
         let virtual_pid = call.number("vpid");
@@ -116,24 +118,26 @@ fn set_ids_of_caller(state: &mut CaptureState, call: Call<'_>) {
     );
 }
 
-/// Handles the return of clone in the child: adds the child, unless the event of its parent has
-/// just done so.
+/// Handles `clone` returning in the child. Adds the child, unless the parent's event just did.
 fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
 
-    // A thread that was added recently comes from the parent's event. An older thread with this ID
-    // has exited unnoticed, and is replaced. A start time of 0 means that no clone was seen.
-    if let Some(known) = state.threads.get(tid)
-        && known.process.started_at.0 != 0
+    // A recent thread with this TID was added by the parent's event. An older thread is stale
+    // because we missed its exit. A start time of 0 means that we never saw a clone.
+    if let Some(existing) = state.threads.get(tid)
+        && existing.process.started_at.0 != 0
     {
-        if call.event.time_ns.wrapping_sub(known.process.started_at.0) < STALE_AFTER_NS {
+        if call
+            .event
+            .time_ns
+            .wrapping_sub(existing.process.started_at.0)
+            < STALE_AFTER_NS
+        {
             return;
         }
         state.threads.remove(tid);
     }
 
-    // `pid` is the child's process and `ptid` its parent. `vpid` and `vtid` are the child's IDs in
-    // its PID namespace. An ID of -1 means unknown.
     let flags = call.word("flags").unwrap_or(0);
     let is_thread = flags & clone::THREAD != 0;
     let pid = call.number("pid").unwrap_or(0);
@@ -147,25 +151,25 @@ fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
     // A thread inherits from its main thread, a process from its parent.
     let source = if is_thread { pid } else { ptid };
 
-    let was_source_known = is_known_or_add(state, source);
+    let was_source_known = ensure_tracked(state, source);
     if !was_source_known && is_thread {
-        set_ids_of_main_thread(state, call, pid, ptid, virtual_pid.unwrap_or(-1));
+        set_main_thread_ids(state, call, pid, ptid, virtual_pid.unwrap_or(-1));
     }
     let Some(parent) = state.threads.get(source) else {
         return;
     };
 
-    let mut new = inherit(parent, was_source_known, tid);
-    new.flags = flags | clone::ADDED_BY_OWN_EVENT;
-    new.pid = pid;
-    new.ptid = ptid;
-    new.vtid = vtid;
-    new.process.virtual_pid = virtual_pid.unwrap_or(-1);
-    add_thread(state, call, new, was_source_known);
+    let mut new_thread = inherit(parent, was_source_known, tid);
+    new_thread.flags = flags | clone::ADDED_BY_OWN_EVENT;
+    new_thread.pid = pid;
+    new_thread.ptid = ptid;
+    new_thread.vtid = vtid;
+    new_thread.process.virtual_pid = virtual_pid.unwrap_or(-1);
+    add_thread(state, call, new_thread, was_source_known);
 }
 
-/// Sets the parent and the names of the main thread of the process `pid`, which was unknown.
-fn set_ids_of_main_thread(
+/// Fills in the IDs and names of a previously unknown main thread.
+fn set_main_thread_ids(
     state: &mut CaptureState,
     call: Call<'_>,
     pid: i64,
@@ -180,9 +184,9 @@ fn set_ids_of_main_thread(
     state.threads.move_to(pid, pid, ptid);
 }
 
-/// Returns a thread with the inherited attributes of its parent, if that is known.
-fn inherit(parent: &Thread, known: bool, tid: i64) -> Thread {
-    if !known {
+/// Creates a thread that inherits its parent's attributes, if they're known.
+fn inherit(parent: &Thread, is_parent_known: bool, tid: i64) -> Thread {
+    if !is_parent_known {
         return Thread::unknown(tid);
     }
     Thread {
@@ -191,35 +195,35 @@ fn inherit(parent: &Thread, known: bool, tid: i64) -> Thread {
     }
 }
 
-/// Adds a thread. Threads use the file descriptors and the current directory of their main thread,
-/// processes get copies.
-fn add_thread(state: &mut CaptureState, call: Call<'_>, mut new: Thread, known: bool) {
-    set_program(&mut new, call, &mut state.containers);
-    new.process.started_at = Timestamp(call.event.time_ns);
+/// Adds a thread or process. A thread shares the main thread's file descriptors and working
+/// directory, while a process gets copies of its parent's.
+fn add_thread(state: &mut CaptureState, call: Call<'_>, mut thread: Thread, is_parent_known: bool) {
+    set_program(&mut thread, call, &mut state.containers);
+    thread.process.started_at = Timestamp(call.event.time_ns);
 
     let reported = call.unsigned("pidns_init_start_ts");
-    let inside = new.flags & clone::NEWPID != 0 || new.is_in_pid_namespace();
-    let started = if inside {
+    let is_namespaced = thread.flags & clone::NEWPID != 0 || thread.is_in_pid_namespace();
+    let namespace_start_ns = if is_namespaced {
         reported.map_or(0, |reported| reported.wrapping_add(state.booted_at_ns))
     } else {
         state.booted_at_ns
     };
-    new.process.pid_namespace_started_at = Timestamp(started);
+    thread.process.pid_namespace_started_at = Timestamp(namespace_start_ns);
 
-    if new.flags & clone::THREAD != 0 {
-        new.flags |= clone::FILES;
-    } else if known {
-        new.descriptors = state
+    if thread.flags & clone::THREAD != 0 {
+        thread.flags |= clone::FILES;
+    } else if is_parent_known {
+        thread.descriptors = state
             .threads
-            .descriptors(new.ptid)
+            .descriptors(thread.ptid)
             .cloned()
             .unwrap_or_default();
-        state.threads.cwd(new.ptid).clone_into(&mut new.cwd);
+        state.threads.cwd(thread.ptid).clone_into(&mut thread.cwd);
     }
-    state.threads.insert(new);
+    state.threads.insert(thread);
 }
 
-/// Sets the executable, the name and the arguments of a thread from the event of a clone or exec.
+/// Sets a thread's executable, name and arguments from a clone or exec event.
 fn set_names(thread: &mut Thread, call: Call<'_>) {
     if let Some(exe) = call.text("exe") {
         thread.process.exe = exe.into();
@@ -230,8 +234,7 @@ fn set_names(thread: &mut Thread, call: Call<'_>) {
     thread.set_arguments(call.bytes("args").unwrap_or_default());
 }
 
-/// Sets the program, the cgroups, the resources and the IDs of user and group from the event of a
-/// clone or exec.
+/// Sets a thread's program, cgroups, resource usage, UID and GID from a clone or exec event.
 fn set_program(thread: &mut Thread, call: Call<'_>, containers: &mut Containers) {
     set_names(thread, call);
     if let Some(cgroups) = call.bytes("cgroups") {
@@ -245,7 +248,7 @@ fn set_program(thread: &mut Thread, call: Call<'_>, containers: &mut Containers)
     thread.gid = call.word("gid").unwrap_or(thread.gid);
 }
 
-/// Sets the memory and the page faults of a thread. An event has either all of these values or
+/// Sets a thread's memory usage and page fault counts. An event has either all of these values or
 /// none.
 fn set_resources(activity: &mut Activity, call: Call<'_>) {
     if call.bytes("vm_swap").is_some() {
@@ -256,17 +259,21 @@ fn set_resources(activity: &mut Activity, call: Call<'_>) {
     }
 }
 
-/// Updates a thread after a successful exec: its program, its attributes and its file descriptors.
-/// `entry` is the enter event, which has the path of the program in older files.
-pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
+/// Updates a thread's program, attributes and file descriptors after a successful exec. In older
+/// files, the executable path comes from the enter event.
+pub(super) fn handle_exec(
+    state: &mut CaptureState,
+    call: Call<'_>,
+    enter_event: Option<&CapturedEvent>,
+) {
     let tid = call.event.tid;
-    if !call.has_succeeded() || state.threads.get(tid).is_none() {
+    if !call.succeeded() || state.threads.get(tid).is_none() {
         return;
     }
     set_ids_if_unknown(state, call);
     let exe_path = call
         .text("trusted_exepath")
-        .or_else(|| given_path(state, call, entry?).map(Cow::from));
+        .or_else(|| exe_path_from_enter(state, call, enter_event?).map(Cow::from));
 
     let Some(thread) = state.threads.get_mut(tid) else {
         return;
@@ -281,13 +288,13 @@ pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Optio
     }
     thread.login_uid = call.word("loginuid").unwrap_or(thread.login_uid);
 
-    // An exec clears all flags of the clone. Only one mark is kept, so that a late clone event of
-    // the parent does not add the thread again.
+    // Exec clears the clone flags. Keep this marker so that a late clone event from the parent
+    // doesn't add the thread again.
     thread.flags &= clone::ADDED_BY_OWN_EVENT;
 
     let process = &mut thread.process;
     if let Some(environment) = call.bytes("env") {
-        process.environment = texts(environment);
+        process.environment = string_list(environment);
     }
     process.tty = call.word("tty").unwrap_or(process.tty);
     process.virtual_group_id = call.number("vpgid").unwrap_or(process.virtual_group_id);
@@ -298,9 +305,9 @@ pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Optio
         .descriptors
         .retain(|descriptor| !closes_on_exec(descriptor));
 
-    // An exec ends all other threads of the process.
+    // Exec terminates all other threads in the process.
     let pid = thread.pid;
-    let others = state.threads.of_process(pid);
+    let others = state.threads.in_process(pid);
     let others: Vec<i64> = others
         .filter(|other| !other.is_main() && other.tid != tid)
         .map(|other| other.tid)
@@ -310,7 +317,7 @@ pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Optio
     }
 }
 
-/// Sets the process and the parent of a thread if they were unknown.
+/// Fills in a thread's process and parent IDs if they're unknown.
 fn set_ids_if_unknown(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     let Some(thread) = state.threads.get_mut(tid) else {
@@ -334,14 +341,18 @@ fn set_ids_if_unknown(state: &mut CaptureState, call: Call<'_>) {
         .move_to(tid, pid, call.number("ptid").unwrap_or(0));
 }
 
-/// Returns the path of the executable from the enter event, the only source in older files. As in
-/// Falco, a path that is unknown is `<NA>`.
-fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Option<String> {
+/// Returns the executable path from the enter event, which is the only source in older files. As in
+/// Falco, an unknown path is `<NA>`.
+fn exe_path_from_enter(
+    state: &CaptureState,
+    call: Call<'_>,
+    enter_event: &CapturedEvent,
+) -> Option<String> {
     const AT_EMPTY_PATH: u32 = 1;
     const UNKNOWN_PATH: &str = "<NA>";
-    let entry = Call::new(entry)?;
-    let parameter = |name: &str| entry.text(name).unwrap_or_default();
-    if entry.row.name == "execve" {
+    let enter = Call::new(enter_event)?;
+    let parameter = |name: &str| enter.text(name).unwrap_or_default();
+    if enter.row.name == "execve" {
         let name = parameter("filename");
         return Some(if name == UNKNOWN_PATH {
             name.into()
@@ -350,13 +361,13 @@ fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Op
         });
     }
 
-    // The call is execveat. With `AT_EMPTY_PATH`, its file descriptor is the executable itself.
+    // For `execveat` with `AT_EMPTY_PATH`, `dirfd` refers to the executable itself.
     let name = parameter("pathname");
-    let dirfd = entry.number("dirfd").unwrap_or(0);
+    let dirfd = enter.number("dirfd").unwrap_or(0);
     let directory = directory(state, call, &name, Some(dirfd));
     let path = if directory == UNKNOWN_DIRECTORY {
         UNKNOWN_PATH.to_owned()
-    } else if entry.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
+    } else if enter.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
         join("", directory).into()
     } else if name == UNKNOWN_PATH {
         name.into()
@@ -366,7 +377,7 @@ fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Op
     Some(path)
 }
 
-/// Sets the attributes of the executable, which are missing in older files.
+/// Sets the executable's attributes, which older files don't record.
 fn set_executable(call: Call<'_>, process: &mut Process) {
     const WRITABLE: u32 = 1;
     const UPPER_LAYER: u32 = 2;
@@ -386,15 +397,19 @@ fn set_executable(call: Call<'_>, process: &mut Process) {
     }
 }
 
-fn set_capabilities(call: Call<'_>, known: &mut Capabilities) {
-    known.inheritable = call
+fn set_capabilities(call: Call<'_>, capabilities: &mut Capabilities) {
+    capabilities.inheritable = call
         .unsigned("cap_inheritable")
-        .unwrap_or(known.inheritable);
-    known.permitted = call.unsigned("cap_permitted").unwrap_or(known.permitted);
-    known.effective = call.unsigned("cap_effective").unwrap_or(known.effective);
+        .unwrap_or(capabilities.inheritable);
+    capabilities.permitted = call
+        .unsigned("cap_permitted")
+        .unwrap_or(capabilities.permitted);
+    capabilities.effective = call
+        .unsigned("cap_effective")
+        .unwrap_or(capabilities.effective);
 }
 
-/// Marks the thread for removal before the next event, because rules need it for its exit event.
+/// Defers removing the thread, because rules still need it to evaluate the exit event.
 pub(super) fn handle_exit(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     if let Some(thread) = state.threads.get_mut(tid) {
@@ -408,11 +423,11 @@ fn thread_on_success<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<
     state
         .threads
         .get_mut(call.event.tid)
-        .filter(|_| call.has_succeeded())
+        .filter(|_| call.succeeded())
 }
 
 pub(super) fn handle_setuid(state: &mut CaptureState, call: Call<'_>) {
-    // As in Falco, an ID of -1 results in an unknown user, although the system call leaves it
+    // As in Falco, a UID of -1 results in an unknown user, even though the syscall leaves the UID
     // unchanged.
     let id = call.word("euid").or_else(|| call.word("uid"));
     if let (Some(thread), Some(id)) = (thread_on_success(state, call), id) {
@@ -461,12 +476,12 @@ pub(super) fn handle_switch(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-/// Updates the memory of the process. It is stored in the main thread, whichever thread has
-/// allocated it.
+/// Updates the process's memory usage, which is tracked on the main thread regardless of which
+/// thread made the syscall.
 pub(super) fn handle_memory_change(state: &mut CaptureState, call: Call<'_>) {
     let thread = state.threads.get(call.event.tid);
     let main = thread
-        .and_then(|thread| state.threads.main_of(thread))
+        .and_then(|thread| state.threads.main_thread(thread))
         .map_or(call.event.tid, |main| main.tid);
     let Some(activity) = state.threads.activity_mut(main) else {
         return;
@@ -478,13 +493,12 @@ pub(super) fn handle_memory_change(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-/// Falco's number of the limit of open files.
+/// Falco's encoding of the open file limit resource.
 const RLIMIT_NOFILE: i64 = 7;
 
-/// Updates the limit of open files of a process. With `prlimit`, that may be another process than
-/// the caller.
+/// Updates a process's open file limit. `prlimit` can target a process other than the caller.
 pub(super) fn handle_rlimit(state: &mut CaptureState, call: Call<'_>) {
-    if call.number("resource") != Some(RLIMIT_NOFILE) || !call.has_succeeded() {
+    if call.number("resource") != Some(RLIMIT_NOFILE) || !call.succeeded() {
         return;
     }
     let limit = call.number("newcur").or_else(|| call.number("cur"));
@@ -494,7 +508,7 @@ pub(super) fn handle_rlimit(state: &mut CaptureState, call: Call<'_>) {
 
     let target = call.number("pid").filter(|pid| *pid != 0);
     let thread = state.threads.get(target.unwrap_or(call.event.tid));
-    let Some(main) = thread.and_then(|thread| state.threads.main_of(thread)) else {
+    let Some(main) = thread.and_then(|thread| state.threads.main_thread(thread)) else {
         return;
     };
     if let Some(activity) = state.threads.activity_mut(main.tid) {
@@ -502,20 +516,20 @@ pub(super) fn handle_rlimit(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-/// Updates whether the process is the parent of orphaned descendants, which prctl sets or returns.
+/// Records whether the process is a subreaper when `prctl` sets or gets that attribute.
 pub(super) fn handle_prctl(state: &mut CaptureState, call: Call<'_>) {
     const SET_CHILD_SUBREAPER: u32 = 36;
     const GET_CHILD_SUBREAPER: u32 = 37;
-    let is_subreaper = matches!(
+    let is_subreaper_option = matches!(
         call.word("option"),
         Some(SET_CHILD_SUBREAPER | GET_CHILD_SUBREAPER)
     );
-    if !is_subreaper || !call.has_succeeded() {
+    if !is_subreaper_option || !call.succeeded() {
         return;
     }
 
     if let Some(thread) = state.threads.get(call.event.tid)
-        && !thread.is_unplaced()
+        && !thread.has_unknown_ids()
     {
         let is_reaper = call.number("arg2_int").unwrap_or(0) != 0;
         state.threads.set_reaper(thread.pid, is_reaper);

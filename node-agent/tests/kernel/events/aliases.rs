@@ -1,7 +1,7 @@
-//! Files in a root file system other than that of the host are recognised under other names, also
-//! by patterns.
+//! Files in a non-host root filesystem match rules, including patterns, even when opened through an
+//! alias.
 
-use crate::harness::outputs_of_script;
+use crate::harness::script_alert_outputs;
 
 const SCRIPT: &str = r#"unshare -m /bin/bash -ec '
 mkdir root; mount -t tmpfs none root; cd root
@@ -14,9 +14,9 @@ mv layered/d layered/moved; ln layered/e layered/linked
 chroot . /busybox cat /hard /harmless /bound/b /layered/c /layered/moved /layered/linked'"#;
 
 #[test]
-fn links_and_mounts_lead_to_the_original_path() {
+fn links_and_mounts_resolve_to_original_path() {
     let condition = "evt.type = openat and evt.is_open_read = true and fd.name contains secrets/";
-    let Some(outputs) = outputs_of_script(SCRIPT, condition, "%fd.nameraw %fd.filename") else {
+    let Some(outputs) = script_alert_outputs(SCRIPT, condition, "%fd.nameraw %fd.filename") else {
         return;
     };
     assert_eq!(

@@ -1,6 +1,7 @@
-//! Looks at the target of a request, and acts on it with the means that this node has.
+//! Resolves a request's target and acts on it.
 //!
-//! What the kernel or the privileges do not permit is `unsupported`. There are no fallbacks.
+//! If the kernel or the responder's privileges don't allow an action, it's reported as
+//! `unsupported`. There are no fallbacks.
 
 use std::collections::BTreeSet;
 
@@ -15,35 +16,35 @@ use super::evidence::Source;
 use super::processes::{Processes, identify};
 use super::protection::{self, OwnPids};
 use crate::config::{Protect, ResponderSettings};
-use crate::messages::{Instance, Reach, Request, Subject, Verdict};
+use crate::messages::{ActionScope, Instance, Request, Subject, Verdict};
 
-const NO_CGROUP_KILL: &str = "killing a container needs cgroup.kill (Linux 5.14)";
+const NO_CGROUP_KILL: &str = "killing a container requires cgroup.kill (Linux 5.14 or later)";
 
-/// The facilities of the node with which the responder acts. If the node lacks a facility, its
-/// field is an error with the reason.
+/// Plans and performs actions. Each `Result` holds a kernel facility or the reason that it's
+/// unavailable.
 #[derive(Debug)]
-pub(super) struct Means {
+pub(super) struct Executor {
     processes: Result<Processes, Unavailable>,
     signals: Result<(), Unavailable>,
     cgroups: Result<CgroupRoot, Unavailable>,
     isolation: Result<Isolation, Unavailable>,
-    own: OwnPids,
+    own_pids: OwnPids,
 }
 
 /// Why the responder cannot use a facility.
 #[derive(Debug, thiserror::Error)]
 enum Unavailable {
-    #[error("the agent was started without the capability {0}")]
+    #[error("the agent was started without the {0} capability")]
     Capability(&'static str),
-    #[error("the agent does not run in the PID namespace of the host")]
+    #[error("the agent is not running in the host PID namespace")]
     HostPids,
     #[error("{}", Chain(.0))]
     ProcessIter(ProcessIterError),
-    #[error("the agent has no writable mount of cgroup v2")]
+    #[error("the agent has no writable cgroup v2 mount")]
     Cgroups,
-    #[error("isolation is not permitted")]
-    IsolationNotPermitted,
-    #[error("failed to load the programs for isolation: {0:#}")]
+    #[error("isolation is not allowed")]
+    IsolationNotAllowed,
+    #[error("failed to load the isolation BPF programs: {0:#}")]
     Isolation(anyhow::Error),
 }
 
@@ -69,57 +70,60 @@ impl Plan {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Applied {
+pub(super) struct ActionResult {
     pub(super) detail: String,
     /// Set for an isolation.
     pub(super) links: Option<Links>,
 }
 
-/// Returns each permitted action, with the reason if it cannot work here or only in part.
-pub fn obstacles(settings: &ResponderSettings) -> Vec<(Action, Option<String>)> {
-    let means = Means::open(settings);
-    let lacks_cgroup_kill = means.cgroup_root().is_some_and(|root| !root.can_kill_any());
+/// Returns each allowed action, with an error if this node doesn't fully support it.
+pub fn preflight_errors(settings: &ResponderSettings) -> Vec<(Action, Option<String>)> {
+    let executor = Executor::open(settings);
+    let is_cgroup_kill_missing = executor
+        .cgroup_root()
+        .is_some_and(|root| !root.supports_kill());
 
-    let obstacle = |action| {
-        let of_kernel = (action == Action::Kill && lacks_cgroup_kill).then_some(NO_CGROUP_KILL);
-        let unavailable = means.obstacle(action).map(ToString::to_string);
-        unavailable.or(of_kernel.map(str::to_owned))
+    let error_for = |action| {
+        let kernel_error =
+            (action == Action::Kill && is_cgroup_kill_missing).then_some(NO_CGROUP_KILL);
+        let unavailable = executor.preflight_error(action).map(ToString::to_string);
+        unavailable.or(kernel_error.map(str::to_owned))
     };
     settings
         .actions
         .iter()
-        .map(|action| (*action, obstacle(*action)))
+        .map(|action| (*action, error_for(*action)))
         .collect()
 }
 
-impl Means {
+impl Executor {
     pub(super) fn open(settings: &ResponderSettings) -> Self {
-        let holds = |capability, name| {
+        let require = |capability, name| {
             let is_held = capabilities(None).is_ok_and(|held| held.effective.contains(capability));
             is_held.then_some(()).ok_or(Unavailable::Capability(name))
         };
 
         let processes = if has_host_pids() {
-            ProcessIter::load_alone()
+            ProcessIter::load_standalone()
                 .map(Processes)
                 .map_err(Unavailable::ProcessIter)
         } else {
             Err(Unavailable::HostPids)
         };
         let isolation = if settings.actions.contains(&Action::Isolate) {
-            holds(CapabilitySet::NET_ADMIN, "NET_ADMIN").and_then(|()| {
+            require(CapabilitySet::NET_ADMIN, "NET_ADMIN").and_then(|()| {
                 Isolation::load(&settings.allowed_networks).map_err(Unavailable::Isolation)
             })
         } else {
-            Err(Unavailable::IsolationNotPermitted)
+            Err(Unavailable::IsolationNotAllowed)
         };
 
         Self {
             processes,
-            signals: holds(CapabilitySet::KILL, "KILL"),
+            signals: require(CapabilitySet::KILL, "KILL"),
             cgroups: CgroupRoot::find().ok_or(Unavailable::Cgroups),
             isolation,
-            own: OwnPids([std::os::unix::process::parent_id(), std::process::id()]),
+            own_pids: OwnPids([std::os::unix::process::parent_id(), std::process::id()]),
         }
     }
 
@@ -127,8 +131,8 @@ impl Means {
         self.cgroups.as_ref().ok()
     }
 
-    fn obstacle(&self, action: Action) -> Option<&Unavailable> {
-        let needed = [
+    fn preflight_error(&self, action: Action) -> Option<&Unavailable> {
+        let errors = [
             self.processes.as_ref().err(),
             self.signals
                 .as_ref()
@@ -143,43 +147,45 @@ impl Means {
                 .err()
                 .filter(|_| action == Action::Isolate),
         ];
-        needed.into_iter().flatten().next()
+        errors.into_iter().flatten().next()
     }
 
-    /// Returns a sentence for each of these actions that cannot work.
+    /// Returns a message for each unsupported action in `actions`.
     pub(super) fn problems(&self, actions: &[Action]) -> Vec<String> {
         let describe = |action: &Action| {
             Some(format!(
                 "`{action}` is unsupported: {}",
-                self.obstacle(*action)?
+                self.preflight_error(*action)?
             ))
         };
         actions.iter().filter_map(describe).collect()
     }
 
-    /// Finds the target of a request, and checks that it may be hit. This changes nothing.
+    /// Resolves a request's target and checks that it isn't protected. Has no side effects.
     pub(super) fn plan(&mut self, request: &Request, protect: &Protect) -> Result<Plan, Verdict> {
         let action = request.action();
         let subject = &request.subject;
         let processes = available(self.processes.as_mut())?;
 
-        let alive = match &request.reach {
-            Reach::Processes(members)
-            | Reach::Login {
+        let candidates = match &request.scope {
+            ActionScope::Processes(members)
+            | ActionScope::Login {
                 processes: members, ..
             } => members.as_slice(),
-            Reach::Evidence { .. } | Reach::Container(_) => &[],
+            ActionScope::Evidence { .. } | ActionScope::Container(_) => &[],
         };
-        let source = match &request.reach {
-            Reach::Evidence {
+        let source = match &request.scope {
+            ActionScope::Evidence {
                 ancestors,
                 script,
                 user,
             } => Source::open(subject.instance, ancestors, script.as_deref(), *user),
-            Reach::Processes(_) | Reach::Login { .. } | Reach::Container(_) => None,
+            ActionScope::Processes(_) | ActionScope::Login { .. } | ActionScope::Container(_) => {
+                None
+            }
         };
         let mut alive = processes
-            .alive(&[&[subject.instance], alive].concat())
+            .alive(&[&[subject.instance], candidates].concat())
             .map_err(Verdict::failed)?;
         alive.sort_unstable();
         alive.dedup();
@@ -187,21 +193,21 @@ impl Means {
         let is_subject_alive = alive.contains(&subject.instance);
         self.check_subject(subject, is_subject_alive, protect)?;
 
-        match &request.reach {
-            Reach::Evidence { .. } => {
+        match &request.scope {
+            ActionScope::Evidence { .. } => {
                 let source = source.filter(|_| is_subject_alive);
                 source.map(Plan::Collect).ok_or_else(Verdict::gone)
             }
-            Reach::Processes(_) => self.plan_kill(Vec::new(), alive),
-            Reach::Container(path) => {
+            ActionScope::Processes(_) => self.plan_kill(Vec::new(), alive),
+            ActionScope::Container(path) => {
                 let cgroups = self.find_cgroups(std::slice::from_ref(path), is_subject_alive)?;
-                self.check_members(&cgroups, |pid| self.own.protects(pid))?;
+                self.check_members(&cgroups, |pid| self.own_pids.protects(pid))?;
                 if action != Action::Kill {
                     return self.plan_reversible(action, cgroups);
                 }
                 if !cgroups
                     .iter()
-                    .all(|it| self.cgroup_root().is_some_and(|root| root.can_kill(it)))
+                    .all(|cgroup| self.cgroup_root().is_some_and(|root| root.can_kill(cgroup)))
                 {
                     return Err(Verdict::new(Outcome::Unsupported, NO_CGROUP_KILL));
                 }
@@ -210,75 +216,82 @@ impl Means {
                     processes: Vec::new(),
                 })
             }
-            Reach::Login { cgroups: paths, .. } if action == Action::Kill => {
-                // The cgroup of a session is not killed as a whole if it contains a protected
-                // process. The other processes of that session are then killed one by one.
+            ActionScope::Login { cgroups: paths, .. } if action == Action::Kill => {
+                // If a session's cgroup contains a protected process, kill the other processes
+                // individually instead of killing the cgroup.
                 let mut cgroups = self.find_cgroups(paths, false).unwrap_or_default();
                 cgroups.retain(|cgroup| {
                     let as_list = std::slice::from_ref(cgroup);
                     self.cgroup_root().is_some_and(|root| root.can_kill(cgroup))
                         && self
-                            .check_members(as_list, |pid| protection_of(pid, self.own, protect))
+                            .check_members(as_list, |pid| {
+                                current_protection(pid, self.own_pids, protect)
+                            })
                             .is_ok()
                 });
                 self.plan_kill(cgroups, alive)
             }
-            Reach::Login { cgroups: paths, .. } => {
-                let cgroups = self.cgroups_of_login(paths, alive)?;
-                self.check_members(&cgroups, |pid| protection_of(pid, self.own, protect))?;
+            ActionScope::Login { cgroups: paths, .. } => {
+                let cgroups = self.login_cgroups(paths, alive)?;
+                self.check_members(&cgroups, |pid| {
+                    current_protection(pid, self.own_pids, protect)
+                })?;
                 self.plan_reversible(action, cgroups)
             }
         }
     }
 
-    /// Refuses a request if its process or container is protected. The process is checked both as
-    /// it is now and as it was at the event, because a process that was `runc init` at the event
-    /// may run the container's command by now.
+    /// Rejects a request if its process or container is protected. Checks the process both now and
+    /// as of the event, because what was `runc init` then may now be running the container's
+    /// command.
     fn check_subject(
         &self,
         subject: &Subject,
         is_alive: bool,
         protect: &Protect,
     ) -> Result<(), Verdict> {
-        let at_event = protection::of_process(
+        let at_event = protection::for_process(
             &subject.identity,
             subject.parent.as_ref(),
-            self.own,
+            self.own_pids,
             protect,
         );
-        let now = || protection_of(subject.instance.pid, self.own, protect).filter(|_| is_alive);
+        let now = || {
+            current_protection(subject.instance.pid, self.own_pids, protect).filter(|_| is_alive)
+        };
         if let Some(kind) = at_event.or_else(now) {
             return Err(Verdict::rejected(format!(
-                "the process is protected, because it is {kind}"
+                "the process is protected because it is {kind}"
             )));
         }
 
-        let reason = protection::of_container(subject, protect);
+        let reason = protection::for_container(subject, protect);
         reason.map_or(Ok(()), |reason| Err(Verdict::rejected(reason)))
     }
 
-    /// Returns those of the cgroups that have processes. If none has, the target is gone, unless
-    /// `is_expected` says that a process of the target still runs: then the action is unsupported.
-    fn find_cgroups(&self, paths: &[String], is_expected: bool) -> Result<Vec<Cgroup>, Verdict> {
+    /// Returns the populated cgroups among `paths`. If there are none, the target is gone, unless
+    /// `is_running` shows that one of its processes is still alive. In that case, the action is
+    /// unsupported.
+    fn find_cgroups(&self, paths: &[String], is_running: bool) -> Result<Vec<Cgroup>, Verdict> {
         let root = available(self.cgroups.as_ref())?;
         let found = paths.iter().filter_map(|path| root.cgroup(path));
         let populated = Vec::from_iter(found.filter(|cgroup| root.is_populated(cgroup)));
 
         if !populated.is_empty() {
             Ok(populated)
-        } else if is_expected {
+        } else if is_running {
             Err(Verdict::new(
                 Outcome::Unsupported,
-                "it has no cgroup in the hierarchy of version 2",
+                "it is not in the cgroup v2 hierarchy",
             ))
         } else {
             Err(Verdict::gone())
         }
     }
 
-    /// Returns the cgroups of a login, if they contain all of its processes. The kernel is asked, because
-    /// the agent does not see that logind moves a process.
-    fn cgroups_of_login(
+    /// Returns a login's cgroups if they contain all of its processes. Queries the kernel, because
+    /// the agent doesn't see logind moving processes between cgroups.
+    fn login_cgroups(
         &mut self,
         paths: &[String],
         members: Vec<Instance>,
@@ -287,9 +300,12 @@ impl Means {
         let cgroups = Vec::from_iter(paths.iter().filter_map(|path| root.cgroup(path)));
         let inside = BTreeSet::from_iter(cgroups.iter().flat_map(|cgroup| root.pids(cgroup)));
 
-        // A member that is missing in these cgroups may just have exited, so only the members that
-        // are still alive count as outside.
-        let others = Vec::from_iter(members.into_iter().filter(|it| !inside.contains(&it.pid)));
+        // A process missing from these cgroups may have just exited, so only count live ones.
+        let others = Vec::from_iter(
+            members
+                .into_iter()
+                .filter(|member| !inside.contains(&member.pid)),
+        );
         let outside = available(self.processes.as_mut())?
             .alive(&others)
             .map_err(Verdict::failed)?;
@@ -333,26 +349,27 @@ impl Means {
             return Ok(Plan::Isolate(cgroups));
         }
 
-        // An undo must not end the pause of somebody else, such as `docker pause`.
+        // Skip frozen cgroups, so that our undo doesn't lift someone else's pause, such as
+        // `docker pause`.
         let root = available(self.cgroups.as_ref())?;
-        let running = Vec::from_iter(cgroups.into_iter().filter(|it| !root.is_frozen(it)));
+        let running = Vec::from_iter(cgroups.into_iter().filter(|cgroup| !root.is_frozen(cgroup)));
         if running.is_empty() {
             return Err(Verdict::rejected("it is already paused"));
         }
         Ok(Plan::Pause(running))
     }
 
-    /// Takes an action other than `collect`. A pause or an isolation that fails leaves nothing behind.
-    pub(super) fn apply(&mut self, plan: Plan, protect: &Protect) -> Result<Applied, Verdict> {
+    /// Performs any action except `collect`. A failed pause or isolation is rolled back.
+    pub(super) fn apply(&mut self, plan: Plan, protect: &Protect) -> Result<ActionResult, Verdict> {
         match plan {
-            Plan::Collect(_) => Ok(Applied::default()),
+            Plan::Collect(_) => Ok(ActionResult::default()),
             Plan::Isolate(cgroups) => self.isolate(&cgroups),
             Plan::Pause(cgroups) => self.pause(&cgroups),
             Plan::Kill { cgroups, processes } => self.kill(&cgroups, processes, protect),
         }
     }
 
-    fn isolate(&mut self, cgroups: &[Cgroup]) -> Result<Applied, Verdict> {
+    fn isolate(&mut self, cgroups: &[Cgroup]) -> Result<ActionResult, Verdict> {
         let root = available(self.cgroups.as_ref())?;
         let isolation = available(self.isolation.as_mut())?;
 
@@ -361,13 +378,13 @@ impl Means {
             let directory = root.open(cgroup).map_err(Verdict::failed)?;
             links.extend(isolation.attach(&directory).map_err(Verdict::failed)?);
         }
-        Ok(Applied {
+        Ok(ActionResult {
             links: Some(links),
-            ..Applied::default()
+            ..ActionResult::default()
         })
     }
 
-    fn pause(&self, cgroups: &[Cgroup]) -> Result<Applied, Verdict> {
+    fn pause(&self, cgroups: &[Cgroup]) -> Result<ActionResult, Verdict> {
         let root = available(self.cgroups.as_ref())?;
         if let Err(error) = cgroups.iter().try_for_each(|cgroup| root.freeze(cgroup)) {
             for cgroup in cgroups {
@@ -375,7 +392,7 @@ impl Means {
             }
             return Err(Verdict::failed(error));
         }
-        Ok(Applied::default())
+        Ok(ActionResult::default())
     }
 
     fn kill(
@@ -383,21 +400,21 @@ impl Means {
         cgroups: &[Cgroup],
         members: Vec<Instance>,
         protect: &Protect,
-    ) -> Result<Applied, Verdict> {
+    ) -> Result<ActionResult, Verdict> {
         for cgroup in cgroups {
             available(self.cgroups.as_ref())?
                 .kill(cgroup)
                 .map_err(Verdict::failed)?;
         }
 
-        let own = self.own;
-        let is_spared = |pid| protection_of(pid, own, protect).is_some();
+        let own_pids = self.own_pids;
+        let is_spared = |pid| current_protection(pid, own_pids, protect).is_some();
         let result = available(self.processes.as_mut())?
             .kill(members, is_spared)
             .map_err(Verdict::failed)?;
         if result.truncated {
             return Err(Verdict::failed(
-                "its processes multiply faster than they are killed",
+                "its processes are forking faster than they can be killed",
             ));
         }
         if cgroups.is_empty() && result.killed + result.spared == 0 {
@@ -407,23 +424,23 @@ impl Means {
         let detail = match (result.killed, result.spared) {
             (2.., 0) if cgroups.is_empty() => format!("{} processes", result.killed),
             (_, 0) => String::new(),
-            (_, spared) => format!("protected processes that still run: {spared}"),
+            (_, spared) => format!("protected processes still running: {spared}"),
         };
-        Ok(Applied {
+        Ok(ActionResult {
             detail,
             links: None,
         })
     }
 }
 
-/// Returns what a process is now, if that is protected.
-fn protection_of(pid: u32, own: OwnPids, protect: &Protect) -> Option<&'static str> {
-    own.protects(pid).or_else(|| {
+/// Returns the reason that a process is currently protected, if any.
+fn current_protection(pid: u32, own_pids: OwnPids, protect: &Protect) -> Option<&'static str> {
+    own_pids.protects(pid).or_else(|| {
         let (process, parent) = identify(pid)?;
-        protection::of_process(&process, parent.as_ref(), own, protect)
+        protection::for_process(&process, parent.as_ref(), own_pids, protect)
     })
 }
 
-fn available<T>(part: Result<T, impl ToString>) -> Result<T, Verdict> {
-    part.map_err(|reason| Verdict::new(Outcome::Unsupported, reason.to_string()))
+fn available<T>(facility: Result<T, impl ToString>) -> Result<T, Verdict> {
+    facility.map_err(|reason| Verdict::new(Outcome::Unsupported, reason.to_string()))
 }

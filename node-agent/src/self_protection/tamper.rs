@@ -1,4 +1,4 @@
-//! An access to the agent, with its priority and its alert.
+//! Tamper attempts and the alerts they raise.
 
 use std::path::PathBuf;
 
@@ -7,13 +7,13 @@ use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_ebpf::self_protection::{
-    OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_DESCRIPTOR, TAMPER_FILE, TAMPER_LIMIT,
-    TAMPER_MEMORY, TAMPER_PROC_FILE, TAMPER_SIGNAL, TAMPER_TRACE, TamperEvent,
+    OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_FILE, TAMPER_PIDFD_GETFD, TAMPER_PRLIMIT,
+    TAMPER_PROC_FILE, TAMPER_PROCESS_VM, TAMPER_PTRACE, TAMPER_SIGNAL, TamperEvent,
 };
 
-use super::offending_process::{OffendingProcess, zero_terminated};
+use super::offending_process::{OffendingProcess, from_nul_terminated};
 
-/// The resources of setrlimit(2), by number.
+/// setrlimit(2) resource names, in numeric order.
 const RESOURCES: &str = "CPU FSIZE DATA STACK CORE RSS NPROC NOFILE MEMLOCK AS LOCKS SIGPENDING MSGQUEUE NICE RTPRIO RTTIME";
 
 /// The programs that stop a service or a container.
@@ -25,24 +25,24 @@ const SERVICE_MANAGERS: [&str; 5] = [
     "containerd-shim-runc-v2",
 ];
 
-/// What was done to the agent.
+/// An action taken against the agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TamperAction {
     /// A signal that kills or stops the process.
     Signal {
         number: i32,
-        /// Sent by the kernel, for a key on a terminal or because memory is exhausted.
+        /// Sent by the kernel, in response to a terminal keystroke or an out-of-memory condition.
         from_kernel: bool,
         /// Sent by the process that manages the agent.
         from_manager: bool,
     },
     /// A debugger was attached.
     Trace,
-    /// The memory was read or written.
+    /// The agent's memory was read or written.
     Memory { writes: bool },
     /// A file descriptor was copied.
     Descriptor { number: u32 },
-    /// A resource limit was set, such as `CPU`.
+    /// A resource limit, such as `CPU`, was set.
     Limit { resource: &'static str },
     /// A file in /proc/<agent> was opened.
     ProcFile { name: Text, writes: bool },
@@ -60,18 +60,18 @@ pub(super) enum TamperAction {
     },
 }
 
-/// The command of a bpf(2) call.
+/// A bpf(2) command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum BpfCommand {
-    /// Opens an object by its ID, as tools do that list all objects.
+    /// Opens an object by ID, which tools also do when listing objects.
     Open,
-    /// Changes an object. The text is a verb for the alert.
+    /// Modifies an object. Holds the verb for the alert message.
     Change(&'static str),
 }
 
-/// An access with the process that caused it.
+/// An action against the agent and the process responsible.
 #[derive(Debug, Clone)]
-pub(super) struct Incident {
+pub(super) struct TamperAttempt {
     pub(super) time: Timestamp,
     pub(super) action: TamperAction,
     pub(super) process: OffendingProcess,
@@ -80,15 +80,15 @@ pub(super) struct Incident {
 }
 
 impl BpfCommand {
-    /// Converts a number of `enum bpf_cmd`. Besides the commands listed here, the BPF program
-    /// reports only commands that open an object.
+    /// Converts an `enum bpf_cmd` value. Every other command that the BPF program reports opens an
+    /// object.
     fn from_number(number: u32) -> Self {
         match number {
             // MAP_UPDATE_ELEM, MAP_UPDATE_BATCH
             2 | 26 => Self::Change("updated"),
             // MAP_DELETE_ELEM, MAP_DELETE_BATCH, MAP_LOOKUP_AND_DELETE_ELEM,
             // MAP_LOOKUP_AND_DELETE_BATCH
-            3 | 27 | 21 | 25 => Self::Change("deleted an entry of"),
+            3 | 27 | 21 | 25 => Self::Change("deleted an entry from"),
             // MAP_FREEZE
             22 => Self::Change("froze"),
             // LINK_UPDATE
@@ -101,11 +101,10 @@ impl BpfCommand {
 }
 
 impl TamperAction {
-    /// Converts an event of the BPF programs. Returns `None` for an unknown kind. The meaning of
-    /// the event's `detail` and `object` depends on its action. `from_manager` says that the event
-    /// was caused by the process that manages the agent.
+    /// Converts a BPF event, or returns `None` if its kind is unknown. The meaning of `detail` and
+    /// `object` depends on the action.
     pub(super) fn from_kernel(event: &TamperEvent, from_manager: bool) -> Option<Self> {
-        // This meaning of `detail` applies only to accesses to memory and to files in `/proc`.
+        // Only meaningful for memory and `/proc` file accesses.
         let writes = event.detail != 0;
         Some(match event.action {
             TAMPER_SIGNAL => Self::Signal {
@@ -113,21 +112,20 @@ impl TamperAction {
                 from_kernel: event.object != 0,
                 from_manager,
             },
-            TAMPER_TRACE => Self::Trace,
-            TAMPER_MEMORY => Self::Memory { writes },
-            TAMPER_DESCRIPTOR => Self::Descriptor {
+            TAMPER_PTRACE => Self::Trace,
+            TAMPER_PROCESS_VM => Self::Memory { writes },
+            TAMPER_PIDFD_GETFD => Self::Descriptor {
                 number: event.object,
             },
-            TAMPER_LIMIT => Self::Limit {
-                // `RESOURCES` has the names of the resources in the order of their numbers.
+            TAMPER_PRLIMIT => Self::Limit {
                 resource: RESOURCES.split(' ').nth(event.detail as usize)?,
             },
             TAMPER_PROC_FILE => Self::ProcFile {
-                name: zero_terminated(&event.file),
+                name: from_nul_terminated(&event.file),
                 writes,
             },
             TAMPER_FILE => {
-                // The event has the descriptor by which the agent keeps the protected file open.
+                // `object` is the agent's own file descriptor for the protected file.
                 let path = std::fs::read_link(format!("/proc/self/fd/{}", event.object))
                     .unwrap_or_default();
                 Self::File {
@@ -153,7 +151,7 @@ impl TamperAction {
         })
     }
 
-    /// Returns whether this is a signal that the kernel itself has sent.
+    /// Returns whether this is a signal sent by the kernel itself.
     pub(super) fn is_signal_from_kernel(&self) -> bool {
         matches!(
             self,
@@ -164,7 +162,7 @@ impl TamperAction {
         )
     }
 
-    /// Returns the name of the alert.
+    /// Returns the alert's rule name.
     pub(super) fn rule(&self) -> &'static str {
         match self {
             Self::Signal { .. } => "Tiercel internal: signal sent to agent",
@@ -178,8 +176,8 @@ impl TamperAction {
         }
     }
 
-    /// Returns the priority of the alert. An ordinary way to stop the agent is a notice. Opening a
-    /// BPF object or changing a file outside the spool is a warning. Everything else is critical.
+    /// Returns the alert priority: notice for a normal stop, warning for opening a BPF object or
+    /// changing a file outside the spool, and critical for everything else.
     pub(super) fn priority(&self) -> Priority {
         match self {
             Self::Signal {
@@ -228,14 +226,14 @@ impl std::fmt::Display for TamperAction {
         match self {
             Self::Signal { number, .. } => write!(f, "sent {} to the agent", signal_name(*number)),
             Self::Trace => f.write_str("attached a debugger to the agent"),
-            Self::Memory { writes: true } => f.write_str("wrote to the memory of the agent"),
-            Self::Memory { writes: false } => f.write_str("read the memory of the agent"),
+            Self::Memory { writes: true } => f.write_str("wrote to the agent's memory"),
+            Self::Memory { writes: false } => f.write_str("read the agent's memory"),
             Self::Descriptor { number } => {
-                write!(f, "copied file descriptor {number} of the agent")
+                write!(f, "copied the agent's file descriptor {number}")
             }
-            Self::Limit { resource } => write!(f, "set the limit RLIMIT_{resource} of the agent"),
+            Self::Limit { resource } => write!(f, "set the agent's RLIMIT_{resource}"),
             Self::ProcFile { name, .. } if name.is_empty() => {
-                f.write_str("opened a file for debuggers in /proc/<agent>")
+                f.write_str("opened a debugging file in /proc/<agent>")
             }
             Self::ProcFile { name, writes } => {
                 let purpose = if *writes { "writing" } else { "reading" };
@@ -245,21 +243,21 @@ impl std::fmt::Display for TamperAction {
                 command: BpfCommand::Open,
                 object,
                 id,
-            } => write!(f, "opened BPF {object} {id} of the agent"),
+            } => write!(f, "opened the agent's BPF {object} {id}"),
             Self::Bpf {
                 command: BpfCommand::Change(change),
                 object,
                 id,
             } => {
-                write!(f, "{change} BPF {object} {id} of the agent")
+                write!(f, "{change} the agent's BPF {object} {id}")
             }
             Self::File { path, change, .. } => write!(f, "{change} {}", path.display()),
         }
     }
 }
 
-/// Returns whether the kernel sends this signal for a key on a terminal. SIGHUP is not in the list,
-/// because it only makes the agent reload its rules.
+/// Returns whether a terminal keystroke generates this signal. SIGHUP is omitted because it only
+/// triggers a rule reload.
 fn is_from_terminal(signal: i32) -> bool {
     [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTSTP]
         .iter()
@@ -273,9 +271,9 @@ fn signal_name(number: i32) -> String {
     )
 }
 
-impl Incident {
-    /// Returns whether this is a service manager that stops the agent. That needs no alert, because
-    /// the cluster reports an agent that does not come back.
+impl TamperAttempt {
+    /// Returns whether a service manager is stopping the agent. No alert is needed, because the
+    /// cluster reports agents that don't reconnect.
     pub(super) fn is_orderly_stop(&self) -> bool {
         let program = self.process.program.rsplit('/').next().unwrap_or_default();
         let is_sigterm_from_manager = matches!(
@@ -289,8 +287,8 @@ impl Incident {
         is_sigterm_from_manager && SERVICE_MANAGERS.contains(&program)
     }
 
-    /// Returns the access and its process as a sentence without a period.
-    pub(super) fn sentence(&self) -> String {
+    /// Describes the attempt in one sentence, without a trailing period.
+    pub(super) fn describe(&self) -> String {
         if self.action.is_signal_from_kernel() {
             return format!(
                 "The kernel {} while {} was running",
@@ -313,19 +311,19 @@ impl Incident {
         fields
     }
 
-    /// Returns the alert for this incident. If `repeats` is not 0, the alert summarises that many
-    /// similar incidents, of which this one is the last.
+    /// Builds the alert. If `repeats` is nonzero, the alert summarizes that many similar attempts,
+    /// ending with this one.
     pub(super) fn alert(&self, repeats: u64, context: &OutputContext) -> Alert {
         let rule = self.action.rule();
         let suffix = if repeats == 0 {
             String::new()
         } else {
-            format!(", the last of {repeats} similar accesses")
+            format!(", the last of {repeats} similar attempts")
         };
 
         let mut fields = self.fields();
         fields.push(number("n_attempts", repeats.max(1)));
-        let message = format!("{rule}. {}{suffix}.", self.sentence());
+        let message = format!("{rule}. {}{suffix}.", self.describe());
         internal_alert::alert(
             context,
             rule,

@@ -1,5 +1,5 @@
-//! Limits the alerts about similar incidents. The first incident causes an alert and opens a window
-//! of time. All similar incidents within that window are summarised in one more alert.
+//! Rate-limits tamper alerts. The first attempt raises an alert and opens a window. Similar
+//! attempts within the window are summarized in a single follow-up alert.
 
 use std::collections::VecDeque;
 use std::mem::{Discriminant, discriminant};
@@ -7,25 +7,25 @@ use std::mem::{Discriminant, discriminant};
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 
-use super::incident::{Incident, TamperAction};
+use super::tamper::{TamperAction, TamperAttempt};
 
-/// Time in which incidents of the same kind and process are combined. For example, a tool that
-/// lists all BPF programs opens a dozen of the agent's programs.
+/// How long similar attempts by one process are coalesced. For example, a tool that lists all BPF
+/// programs opens a dozen of the agent's programs in a row.
 const WINDOW_NS: u64 = 5_000_000_000;
 
-/// Limit of open windows. When it is reached, the oldest window is closed early.
+/// Maximum number of open windows. At the limit, the oldest is closed early.
 const WINDOWS_MAX: usize = 256;
 
-/// The incidents of one kind and one process.
+/// A series of similar attempts by one process.
 #[derive(Debug)]
 struct Window {
-    first: Timestamp,
-    latest: Incident,
+    opened_at: Timestamp,
+    latest: TamperAttempt,
     repeats: u64,
 }
 
-/// What the incidents in one window have in common. The key includes the priority and whether the
-/// access was denied, so that minor or denied incidents cannot hide a serious one.
+/// Groups attempts into windows. Includes the priority and whether access was denied, so that minor
+/// or denied attempts can't mask a serious one.
 #[derive(PartialEq)]
 struct WindowKey {
     pid: u32,
@@ -35,18 +35,18 @@ struct WindowKey {
 }
 
 impl WindowKey {
-    fn of(incident: &Incident) -> Self {
+    fn new(attempt: &TamperAttempt) -> Self {
         Self {
-            pid: incident.process.pid,
-            action: discriminant(&incident.action),
-            priority: incident.action.priority(),
-            is_denied: incident.is_denied,
+            pid: attempt.process.pid,
+            action: discriminant(&attempt.action),
+            priority: attempt.action.priority(),
+            is_denied: attempt.is_denied,
         }
     }
 }
 
 impl Window {
-    /// Returns the alert that summarises the window; `None` if the first incident was not repeated.
+    /// Returns the summary alert, or `None` if there were no repeats.
     fn alert(self, context: &OutputContext) -> Option<Alert> {
         (self.repeats > 0).then(|| self.latest.alert(self.repeats, context))
     }
@@ -54,25 +54,23 @@ impl Window {
 
 /// The open windows, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct IncidentLog {
+pub(super) struct AlertLimiter {
     windows: VecDeque<Window>,
 }
 
-impl IncidentLog {
-    /// Adds an incident and returns the alerts that are due. The first incident of its kind is
-    /// reported at once, and opens a window. Similar incidents in that window are only counted, and
-    /// reported in one alert when the window closes.
-    pub(super) fn add(&mut self, incident: Incident, context: &OutputContext) -> Vec<Alert> {
-        let mut alerts = self.expire(incident.time, context);
+impl AlertLimiter {
+    /// Records an attempt and returns any alerts that are due.
+    pub(super) fn add(&mut self, attempt: TamperAttempt, context: &OutputContext) -> Vec<Alert> {
+        let mut alerts = self.expire(attempt.time, context);
 
-        let key = WindowKey::of(&incident);
+        let key = WindowKey::new(&attempt);
         let similar = self
             .windows
             .iter_mut()
-            .find(|window| WindowKey::of(&window.latest) == key);
+            .find(|window| WindowKey::new(&window.latest) == key);
         if let Some(window) = similar {
             window.repeats += 1;
-            window.latest = incident;
+            window.latest = attempt;
             return alerts;
         }
 
@@ -83,10 +81,10 @@ impl IncidentLog {
         }
 
         let repeats = 0;
-        alerts.push(incident.alert(repeats, context));
+        alerts.push(attempt.alert(repeats, context));
         self.windows.push_back(Window {
-            first: incident.time,
-            latest: incident,
+            opened_at: attempt.time,
+            latest: attempt,
             repeats,
         });
         alerts
@@ -94,7 +92,8 @@ impl IncidentLog {
 
     /// Closes expired windows and returns their alerts.
     pub(super) fn expire(&mut self, now: Timestamp, context: &OutputContext) -> Vec<Alert> {
-        let is_expired = |window: &mut Window| now.0.saturating_sub(window.first.0) >= WINDOW_NS;
+        let is_expired =
+            |window: &mut Window| now.0.saturating_sub(window.opened_at.0) >= WINDOW_NS;
         let expired = std::iter::from_fn(|| self.windows.pop_front_if(is_expired));
         expired.filter_map(|window| window.alert(context)).collect()
     }
@@ -113,17 +112,17 @@ mod tests {
     use expect_test::{Expect, expect};
     use jiff::tz::TimeZone;
 
-    use super::super::incident::BpfCommand;
     use super::super::offending_process::OffendingProcess;
+    use super::super::tamper::BpfCommand;
     use super::*;
 
-    /// Adds an incident to a new log for each step (second, process ID, action), and compares the
-    /// resulting alerts without their fields.
+    /// Feeds each `(second, pid, action)` step to a new limiter and checks the resulting alert
+    /// messages.
     #[track_caller]
     fn check(steps: impl IntoIterator<Item = (u64, u32, TamperAction)>, expected: Expect) {
         let context = OutputContext::new("web-1".into(), TimeZone::UTC);
-        let mut log = IncidentLog::default();
-        let mut lines = Vec::new();
+        let mut limiter = AlertLimiter::default();
+        let mut alerts = Vec::new();
         for (second, pid, action) in steps {
             let process = OffendingProcess {
                 pid,
@@ -131,18 +130,18 @@ mod tests {
                 user: "root".into(),
                 ..OffendingProcess::default()
             };
-            let incident = Incident {
+            let attempt = TamperAttempt {
                 time: Timestamp(second * 1_000_000_000),
                 action,
                 process,
                 is_denied: false,
             };
-            lines.extend(log.add(incident, &context));
+            alerts.extend(limiter.add(attempt, &context));
         }
-        lines.extend(log.finish(&context));
+        alerts.extend(limiter.finish(&context));
 
-        // The fields follow the message in parentheses, and `n_attempts` is the first of them.
-        let text: String = lines
+        // Strip the parenthesized fields, which start with `n_attempts`.
+        let text: String = alerts
             .iter()
             .map(|alert| format!("{}\n", alert.output.split(" (n_attempts").next().unwrap()))
             .collect();
@@ -158,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn signal_is_critical_unless_it_comes_from_the_manager_or_a_terminal() {
+    fn signal_is_critical_unless_from_manager_or_terminal() {
         check(
             [
                 (1, 1, signal(15, false, true)),
@@ -174,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn similar_incidents_of_a_process_are_combined() {
+    fn coalesces_similar_attempts_per_process() {
         let open = |id| TamperAction::Bpf {
             command: BpfCommand::Open,
             object: "program",
@@ -186,10 +185,10 @@ mod tests {
         check(
             steps,
             expect![[r"
-                00:00:01.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 7, user root) opened BPF program 1 of the agent.
-                00:00:01.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 8, user root) opened BPF program 1 of the agent.
-                00:00:01.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 7, user root) opened BPF program 12 of the agent, the last of 11 similar accesses.
-                00:00:07.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 7, user root) opened BPF program 3 of the agent.
+                00:00:01.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 7, user root) opened the agent's BPF program 1.
+                00:00:01.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 8, user root) opened the agent's BPF program 1.
+                00:00:01.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 7, user root) opened the agent's BPF program 12, the last of 11 similar attempts.
+                00:00:07.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 7, user root) opened the agent's BPF program 3.
             "]],
         );
     }

@@ -8,7 +8,7 @@ use tiercel_detection::field::{FieldId, FieldRef};
 use tiercel_scap::CaptureState;
 use tiercel_scap::file::Reader;
 
-use super::{engine, folder, part};
+use super::{capture_dir, engine, fixture};
 
 /// Evaluates a rule that prints `field`, and returns two lists of alerts: one from complete events,
 /// and one from events with only the fields that the rule needs.
@@ -35,8 +35,8 @@ fn alerts(capture: &Path, field: &str) -> [Vec<Alert>; 2] {
 }
 
 #[test]
-fn fields_have_the_same_values_if_events_are_limited_to_the_rules() {
-    let Some(capture) = folder().and_then(|folder| part(&folder, "falco/cat_write.scap")) else {
+fn pruning_preserves_fields_used_by_rules() {
+    let Some(capture) = capture_dir().and_then(|dir| fixture(&dir, "falco/cat_write.scap")) else {
         return;
     };
     // `proc.akey` is skipped, because it is valid only in the `by` list of a correlation.
@@ -49,8 +49,8 @@ fn fields_have_the_same_values_if_events_are_limited_to_the_rules() {
             .iter()
             .any(|prefix| name.starts_with(prefix))
     }) {
-        let [complete, limited] = alerts(&capture, name);
+        let [complete, pruned] = alerts(&capture, name);
         assert_eq!(complete.len(), 4, "{name}");
-        assert_eq!(limited, complete, "{name}");
+        assert_eq!(pruned, complete, "{name}");
     }
 }

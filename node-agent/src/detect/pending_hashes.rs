@@ -1,38 +1,37 @@
-//! Holds back alerts and events until the files of their processes are hashed.
+//! Delays alerts and events until the process's executable and script have been hashed.
 //!
-//! An alert with the priority warning or a more severe one gets the hashes of its executable and
-//! its script. An event waits only if a rule reads a hash. Alerts and events that need no hash
-//! overtake those that wait.
+//! Alerts with warning priority or higher include both hashes. An event waits only if a rule reads
+//! a hash. Alerts and events that don't need a hash skip ahead of the waiting items.
 //!
-//! Overflow policy: after its time limit, or if too many wait, an item goes on without the hash
-//! and is counted. Nothing is dropped.
+//! Overflow policy: if an item times out or the queue is full, the item is released without its
+//! hash and counted. Nothing is dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tiercel_agent_enrich::{OnDemandState, Sha256};
-use tiercel_agent_response::Alerted;
+use tiercel_agent_response::AlertInfo;
 use tiercel_alert::{Alert, FieldValue, Priority};
 use tiercel_detection::RuleSet;
 use tiercel_detection::event::{Event, HashedFile, KindSet, Process, Trust, kinds};
 use tiercel_detection::field::{Class, FieldId};
 
-/// The shortest time limit for an event that waits for a hash: about twice the time to hash the
-/// largest file. Without its hash, an alert only lacks a detail, but an event can fail to match a
+/// Minimum hash timeout for events, about twice the time it takes to hash the largest file. An
+/// alert without its hash is only missing a detail, but an event without one can fail to match a
 /// rule.
 const EVENT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// The limit for waiting alerts, and the limit for waiting events.
-const WAITING_MAX: usize = 1_024;
+/// Maximum queue length, applied separately to alerts and events.
+const QUEUE_LEN_MAX: usize = 1_024;
 
-/// An alert with the process that has caused it.
+/// An alert and the process that triggered it.
 #[derive(Debug)]
 pub struct RaisedAlert {
     pub alert: Alert,
     process: Arc<Process>,
     lineage: Arc<[Arc<Process>]>,
     trust: Trust,
-    /// The time of the event, in nanoseconds since boot.
+    /// The event time, in nanoseconds since boot.
     boot_ns: u64,
 }
 
@@ -47,8 +46,8 @@ impl RaisedAlert {
         }
     }
 
-    pub(super) fn for_response(&self) -> Alerted<'_> {
-        Alerted {
+    pub(super) fn for_response(&self) -> AlertInfo<'_> {
+        AlertInfo {
             alert: &self.alert,
             process: &self.process,
             lineage: &self.lineage,
@@ -58,26 +57,25 @@ impl RaisedAlert {
     }
 }
 
-/// The alerts and events that wait, each with the time at which it goes on regardless.
+/// Alerts and events that are waiting for hashes, each with a deadline.
 #[derive(Debug, Default)]
-pub(super) struct AwaitingHashes {
-    /// `None` unless the events are live ones.
+pub(super) struct PendingHashes {
+    /// `None` unless capturing live events.
     host: Option<Arc<OnDemandState>>,
-    /// How long an alert waits for its hashes. With zero, alerts get no hashes.
+    /// How long an alert waits for its hashes. Zero disables hashes in alerts.
     alert_timeout: Duration,
-    /// The kinds of events for which a rule reads a hash.
+    /// Event kinds for which a rule reads a hash.
     kinds_with_hashes: KindSet,
-    /// Whether a rule looks up the start of a program in the lists of indicators.
-    looks_up_programs: bool,
+    /// Whether any rule checks `execve` events against the indicator lists.
+    checks_exec_indicators: bool,
     alerts: Vec<(RaisedAlert, Duration)>,
     events: Vec<(Event, Duration)>,
-    /// The time that has passed since the start.
+    /// Time elapsed since startup.
     now: Duration,
-    /// Alerts and events that have gone on before their hashes were ready.
-    late: u64,
+    timeouts: u64,
 }
 
-impl AwaitingHashes {
+impl PendingHashes {
     pub(super) fn new(host: Option<Arc<OnDemandState>>) -> Self {
         Self {
             host,
@@ -95,22 +93,22 @@ impl AwaitingHashes {
 
     pub(super) fn set_rules(&mut self, rules: &RuleSet) {
         self.kinds_with_hashes = rules.kinds_that_read(FieldId::is_hash);
-        self.looks_up_programs = rules
+        self.checks_exec_indicators = rules
             .kinds_that_read(|id| id.field().class == Class::Indicator)
             .contains(kinds::EXECVE);
     }
 
-    /// Requests the hashes that the rules need for an event. Returns whether one is not ready yet.
+    /// Requests the hashes that rules need for an event. Returns whether any are still pending.
     #[inline]
-    pub(super) fn request_for(&self, event: &Event) -> bool {
+    pub(super) fn request_hashes(&self, event: &Event) -> bool {
         let Some(host) = &self.host else {
             return false;
         };
-        let is_looked_up = self.looks_up_programs
+        let needs_indicator_lookup = self.checks_exec_indicators
             && event.kind == kinds::EXECVE
             && event.result == Some(0)
             && host.indicators().has_hashes();
-        if !is_looked_up && !self.kinds_with_hashes.contains(event.kind) {
+        if !needs_indicator_lookup && !self.kinds_with_hashes.contains(event.kind) {
             return false;
         }
 
@@ -119,65 +117,69 @@ impl AwaitingHashes {
         hashes.contains(&Sha256::Pending)
     }
 
-    /// Holds an event back if it needs a hash that is not ready. Otherwise returns the event.
+    /// Queues the event if it needs a pending hash. Otherwise, returns it.
     #[inline]
     pub(super) fn delay_event(&mut self, event: Event) -> Option<Event> {
-        if !self.request_for(&event) {
+        if !self.request_hashes(&event) {
             return Some(event);
         }
-        if self.events.len() >= WAITING_MAX {
-            self.late += 1;
+        if self.events.len() >= QUEUE_LEN_MAX {
+            self.timeouts += 1;
             return Some(event);
         }
         self.events.push((event, self.now + self.event_timeout()));
         None
     }
 
-    /// Returns the events that wait no longer.
+    /// Removes and returns the events whose hashes are ready or have timed out.
     pub(super) fn ready_events(&mut self) -> Vec<Event> {
         let mut ready = Vec::new();
         for (event, deadline) in std::mem::take(&mut self.events) {
-            let is_pending = self.request_for(&event);
+            let is_pending = self.request_hashes(&event);
             if is_pending && self.now < deadline {
                 self.events.push((event, deadline));
             } else {
-                self.late += u64::from(is_pending);
+                self.timeouts += u64::from(is_pending);
                 ready.push(event);
             }
         }
         ready
     }
 
-    /// Returns the number of the oldest event that waits.
+    /// Returns the oldest waiting event's sequence number.
     pub(super) fn oldest_event(&self) -> Option<u64> {
         self.events.iter().map(|(event, _)| event.number).min()
     }
 
-    /// Takes new alerts, and returns all that wait no longer, in their order and with their hashes.
-    pub(super) fn pass_alerts(&mut self, raised: Vec<RaisedAlert>) -> Vec<Alert> {
+    /// Queues new alerts, then returns the alerts that are done waiting, in order and with their
+    /// hashes added.
+    pub(super) fn process_alerts(&mut self, raised: Vec<RaisedAlert>) -> Vec<Alert> {
         let new_deadline = self.now + self.alert_timeout;
-        let new = raised.into_iter().map(|raised| (raised, new_deadline));
+        let new_alerts = raised.into_iter().map(|raised| (raised, new_deadline));
 
         let mut ready = Vec::new();
-        for (mut raised, deadline) in std::mem::take(&mut self.alerts).into_iter().chain(new) {
+        for (mut raised, deadline) in std::mem::take(&mut self.alerts)
+            .into_iter()
+            .chain(new_alerts)
+        {
             let is_complete = self.add_hashes(&mut raised);
-            if !is_complete && self.now < deadline && self.alerts.len() < WAITING_MAX {
+            if !is_complete && self.now < deadline && self.alerts.len() < QUEUE_LEN_MAX {
                 self.alerts.push((raised, deadline));
             } else {
-                self.late += u64::from(!is_complete);
+                self.timeouts += u64::from(!is_complete);
                 ready.push(raised.alert);
             }
         }
         ready
     }
 
-    /// Adds the hashes that are known to an alert. Returns false if one is still pending.
+    /// Adds any known hashes to an alert. Returns false if a hash is still pending.
     fn add_hashes(&self, raised: &mut RaisedAlert) -> bool {
-        // An alert about the state of a correlation has no process.
-        let deserves_hashes = !self.alert_timeout.is_zero()
+        // Alerts about a correlation's state have no process.
+        let needs_hashes = !self.alert_timeout.is_zero()
             && raised.alert.priority.is_at_least(Priority::Warning)
             && !raised.alert.processes.is_empty();
-        let Some(host) = self.host.as_ref().filter(|_| deserves_hashes) else {
+        let Some(host) = self.host.as_ref().filter(|_| needs_hashes) else {
             return true;
         };
 
@@ -187,10 +189,10 @@ impl AwaitingHashes {
             (HashedFile::Script, FieldId::ProcScriptSha256),
         ] {
             match host.hashes.get(&raised.process, &raised.lineage, file) {
-                Sha256::Known(digits) => {
+                Sha256::Known(digest) => {
                     raised
                         .alert
-                        .add_field(field.field().name, FieldValue::Text(digits));
+                        .add_field(field.field().name, FieldValue::Text(digest));
                 }
                 Sha256::Pending => is_complete = false,
                 Sha256::Missing => {}
@@ -211,13 +213,13 @@ impl AwaitingHashes {
         self.alerts.is_empty() && self.events.is_empty()
     }
 
-    /// Ends the wait of everything that waits now, because the agent stops.
+    /// Times out everything that is currently waiting. Used at shutdown.
     pub(super) fn expire(&mut self) {
         self.now += self.event_timeout();
     }
 
-    /// Returns the number of alerts and events that have gone on before their hashes were ready.
-    pub(super) fn late(&self) -> u64 {
-        self.late
+    /// Returns the number of alerts and events released before their hashes were ready.
+    pub(super) fn timeouts(&self) -> u64 {
+        self.timeouts
     }
 }
