@@ -1,4 +1,4 @@
-//! The certificate authority (CA) of an installation.
+//! An installation's certificate authority (CA).
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::error::CertsError;
 use crate::files::{self, KeyPairFiles};
 use crate::validity::Validity;
 
-/// Default validity of a CA: ten years, because replacing it changes every node.
+/// The default CA validity period. It is ten years because rotating the CA affects every host.
 pub const CA_DAYS: u32 = 3650;
 
 pub const DEFAULT_TRUST_DOMAIN: &str = "tiercel";
@@ -42,9 +42,9 @@ impl Ca {
         Self::self_signed(params, KeyPair::generate()?, trust_domain, validity)
     }
 
-    /// Creates the CA with which aggregators issue certificates to agents that join, and writes
-    /// `agent-ca.pem` and `agent-ca.key`. Its certificate limits it to agents, so a stolen key does
-    /// not endanger the cluster.
+    /// Creates the intermediate CA that aggregators use to enroll agents, and writes `agent-ca.pem`
+    /// and `agent-ca.key`. It can only issue agent certificates, so a stolen key doesn't compromise
+    /// the cluster.
     pub fn create_agent_ca(
         &self,
         dir: &Path,
@@ -60,11 +60,11 @@ impl Ca {
             format!("{URI_PREFIX}{trust_domain}/{}", Role::Agent).try_into()?,
         )];
 
-        // A path length of 0 forbids further CAs below this one.
+        // A path length of 0 forbids subordinate CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        // Limiting the agent CA to client authentication keeps programs that trust the root CA,
-        // such as browsers, from accepting server certificates that it signs.
+        // Restrict the agent CA to client authentication, so that browsers and other software that
+        // trusts the root CA won't accept server certificates from it.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
 
@@ -91,7 +91,7 @@ impl Ca {
         params.subject_alt_names = vec![SanType::URI(
             format!("{URI_PREFIX}{trust_domain}").try_into()?,
         )];
-        // One level of CAs is allowed below this one, for the agent CA.
+        // Allow one intermediate level, for the agent CA.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
 
@@ -117,9 +117,9 @@ impl Ca {
         Self::read(&files)
     }
 
-    /// Reads a CA from these files. Fails if its certificate cannot be used as it is.
+    /// Reads a CA from `files`. Fails if its certificate can't be used as is.
     pub fn read(files: &KeyPairFiles) -> Result<Self, CertsError> {
-        let (ca, reason) = Self::take_over(files, None, Validity::days(SystemTime::now(), 1))?;
+        let (ca, reason) = Self::import(files, None, Validity::days(SystemTime::now(), 1))?;
         let Some(reason) = reason else { return Ok(ca) };
 
         let reason = format!(
@@ -131,39 +131,39 @@ impl Ca {
         })
     }
 
-    /// Imports a CA that another tool created. If its certificate is not usable, creates a new one
-    /// with the same name and key, and also returns the reason. Certificates issued earlier stay
-    /// valid. `trust_domain` defaults to the one in the CA's certificate.
-    pub fn take_over(
+    /// Imports a CA created by another tool. If its certificate is unusable, reissues it with the
+    /// same name and key and also returns the reason. Previously issued certificates remain valid.
+    /// `trust_domain` defaults to the one in the CA certificate.
+    pub fn import(
         files: &KeyPairFiles,
         trust_domain: Option<&str>,
         validity: Validity,
     ) -> Result<(Self, Option<&'static str>), CertsError> {
-        let wrong = |path: &Path, reason: &str| CertsError::Content {
+        let invalid = |path: &Path, reason: &str| CertsError::Content {
             path: path.to_owned(),
             reason: reason.to_owned(),
         };
-        let certified = read_key_pair(&files.certificate, &files.key)?;
-        let (_, certificate) = X509Certificate::from_der(&certified.cert[0])
-            .map_err(|_| wrong(&files.certificate, "not a valid X.509 certificate"))?;
+        let certified_key = read_key_pair(&files.certificate, &files.key)?;
+        let (_, certificate) = X509Certificate::from_der(&certified_key.cert[0])
+            .map_err(|_| invalid(&files.certificate, "not a valid X.509 certificate"))?;
         let key = KeyPair::try_from(&read_private_key(&files.key)?).map_err(|_| {
-            wrong(
+            invalid(
                 &files.key,
-                "expected a key in PKCS #8; convert it with `openssl pkcs8 -topk8 -nodes -in FILE -out NEW_FILE`",
+                "expected a PKCS #8 key; convert it with `openssl pkcs8 -topk8 -nodes -in FILE \
+                 -out NEW_FILE`",
             )
         })?;
 
-        // `params` has the name and the key ID of the CA, to which its issued certificates refer.
-        let params = params_of(&certificate).ok_or_else(|| {
-            wrong(
+        let params = issuer_params(&certificate).ok_or_else(|| {
+            invalid(
                 &files.certificate,
-                "names with several values of the same type are not supported",
+                "subject names with repeated attribute types are not supported",
             )
         })?;
 
-        let in_certificate = trust_domain_of(&certificate);
+        let certificate_domain = extract_trust_domain(&certificate);
         let trust_domain = trust_domain
-            .or(in_certificate)
+            .or(certificate_domain)
             .unwrap_or(DEFAULT_TRUST_DOMAIN);
 
         if let Some(reason) = reason_to_replace(&certificate, trust_domain) {
@@ -177,10 +177,10 @@ impl Ca {
                 source,
             })?;
 
-        // While the CA is being replaced, the file also has the other root certificate.
+        // During a CA rotation, the file also contains the other root certificate.
         let is_root = certificate.subject() == certificate.issuer();
-        let certificate_pem = if is_root && certified.cert.len() > 1 {
-            crate::token::to_pem(&STANDARD.encode(&certified.cert[0]))
+        let certificate_pem = if is_root && certified_key.cert.len() > 1 {
+            crate::token::to_pem(&STANDARD.encode(&certified_key.cert[0]))
         } else {
             certificate_pem
         };
@@ -227,7 +227,7 @@ pub(crate) fn params_for(name: String, validity: Validity) -> CertificateParams 
     params
 }
 
-/// Returns why a certificate cannot serve as the CA of this trust domain, or `None` if it can.
+/// Returns why a certificate can't serve as the CA for `trust_domain`, or `None` if it can.
 fn reason_to_replace(
     certificate: &X509Certificate<'_>,
     trust_domain: &str,
@@ -237,21 +237,21 @@ fn reason_to_replace(
         .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
 
     if certificate.version() != X509Version::V3 {
-        Some("it has X.509 version 1")
+        Some("the certificate uses X.509 version 1")
     } else if !certificate.is_ca() || !can_sign {
-        Some("it does not allow signing certificates")
+        Some("the certificate cannot sign other certificates")
     } else if !certificate.validity().is_valid() {
-        Some("it has expired or is not valid yet")
-    } else if trust_domain_of(certificate) != Some(trust_domain) {
-        Some("it does not contain the trust domain (SAN URI spiffe://TRUST_DOMAIN)")
+        Some("the certificate has expired or is not yet valid")
+    } else if extract_trust_domain(certificate) != Some(trust_domain) {
+        Some("the certificate does not contain the trust domain (SAN URI spiffe://TRUST_DOMAIN)")
     } else {
         None
     }
 }
 
-/// Returns the values of a CA's certificate by which issued certificates refer to the CA: its
-/// subject name, and its key ID or else its serial number.
-fn params_of(certificate: &X509Certificate<'_>) -> Option<CertificateParams> {
+/// Returns the values that issued certificates use to identify this CA: its subject name, and its
+/// key ID or serial number.
+fn issuer_params(certificate: &X509Certificate<'_>) -> Option<CertificateParams> {
     let mut params = CertificateParams::default();
     params.distinguished_name = copy_name(certificate.subject())?;
 
@@ -270,8 +270,8 @@ fn params_of(certificate: &X509Certificate<'_>) -> Option<CertificateParams> {
     Some(params)
 }
 
-/// Copies a name with its encoding, because names are compared byte by byte. Returns `None` if the
-/// library cannot represent it.
+/// Copies a name and preserves its encoding, because names are compared byte for byte. Returns
+/// `None` if rcgen can't represent it.
 fn copy_name(name: &X509Name<'_>) -> Option<DistinguishedName> {
     let mut copy = DistinguishedName::new();
     for part in name.iter() {
@@ -297,8 +297,8 @@ fn copy_name(name: &X509Name<'_>) -> Option<DistinguishedName> {
     Some(copy)
 }
 
-/// Returns the trust domain in the first SAN URI `spiffe://...` of a certificate.
-fn trust_domain_of<'a>(certificate: &X509Certificate<'a>) -> Option<&'a str> {
+/// Returns the trust domain from a certificate's first `spiffe://` SAN URI.
+fn extract_trust_domain<'a>(certificate: &X509Certificate<'a>) -> Option<&'a str> {
     for extension in certificate.extensions() {
         let ParsedExtension::SubjectAlternativeName(names) = extension.parsed_extension() else {
             continue;
@@ -307,7 +307,8 @@ fn trust_domain_of<'a>(certificate: &X509Certificate<'a>) -> Option<&'a str> {
             if let GeneralName::URI(uri) = name
                 && let Some(rest) = uri.strip_prefix(URI_PREFIX)
             {
-                // The URI of the agent CA also has a path: the role to which that CA is limited.
+                // The agent CA's URI also has a path, which names the role that it is restricted
+                // to.
                 return rest.split('/').next();
             }
         }

@@ -1,14 +1,14 @@
-//! Errors; each message names the file.
+//! The crate's error type. File errors include the path.
 
 use std::path::PathBuf;
 
 use tiercel_tls::{IdentityError, TlsFileError};
 
-/// Reason why a certificate was not created, issued or read.
+/// An error creating, issuing or reading a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CertsError {
-    /// The file exists already. Keys are never overwritten.
-    #[error("{} exists already, nothing was written; remove it, or choose another name or directory", path.display())]
+    /// The file already exists. Keys are never overwritten.
+    #[error("{} already exists, so nothing was written; remove it, or choose another name or directory", path.display())]
     Exists { path: PathBuf },
     #[error("no CA in {}: {} does not exist; create a CA with `tiercel-certs init --dir {}`", dir.display(), path.display(), dir.display())]
     NoCa {
@@ -30,7 +30,7 @@ pub enum CertsError {
         #[source]
         source: std::io::Error,
     },
-    /// The content of the file is invalid.
+    /// The file's contents are invalid.
     #[error("failed to read {}: {reason}", path.display())]
     Content { path: PathBuf, reason: String },
     /// The file is not a certificate or key.
@@ -38,7 +38,7 @@ pub enum CertsError {
     File(#[from] TlsFileError),
     /// The certificate or key could not be created.
     #[error("failed to create certificate: {0}")]
-    Make(#[from] rcgen::Error),
+    Generate(#[from] rcgen::Error),
     /// The name is not valid in a certificate.
     #[error(transparent)]
     Identity(#[from] IdentityError),

@@ -1,4 +1,4 @@
-//! Certificate and key files. Keys are readable by their owner only.
+//! Certificate and key files. Keys are readable only by their owner.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -31,7 +31,7 @@ impl KeyPairFiles {
     }
 
     /// Returns `<role>-<name>.pem` and `.key`. The role is not repeated if the name starts with it.
-    pub fn of(dir: &Path, role: Role, name: &str) -> Self {
+    pub fn for_peer(dir: &Path, role: Role, name: &str) -> Self {
         let name = name.strip_prefix(&format!("{role}-")).unwrap_or(name);
         Self {
             certificate: dir.join(format!("{role}-{name}.pem")),
@@ -57,7 +57,7 @@ pub(crate) fn create(
 
     create_file(&files.key, key_pem, KEY_MODE)?;
     create_file(&files.certificate, certificate_pem, CERTIFICATE_MODE).inspect_err(|_| {
-        // A key without certificate is useless and would block the next attempt.
+        // A key without a certificate is useless and would block the next attempt.
         drop(fs::remove_file(&files.key));
     })
 }
@@ -78,21 +78,21 @@ fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
         Err(source) => return Err(write_error(path, source)),
     };
 
-    let written = file
+    let result = file
         .write_all(text.as_bytes())
         .and_then(|()| file.sync_all());
-    written.map_err(|source| {
+    result.map_err(|source| {
         drop(fs::remove_file(path));
         write_error(path, source)
     })
 }
 
-/// Replaces a certificate and its key as a unit. Both paths may name the same file, and the files
-/// need not exist yet.
+/// Replaces a certificate and its key as a unit. The two paths may be the same, and the files don't
+/// have to exist.
 ///
-/// While the key is replaced, the certificate file contains both the new and the old certificate.
-/// Our programs use the one that matches the key, so they find a pair at any moment, and after a
-/// power failure.
+/// While the key is being replaced, the certificate file contains both the new and the old
+/// certificate. Our binaries use whichever matches the key, so there is always a valid pair, even
+/// after a power failure.
 pub(crate) fn replace(
     files: &KeyPairFiles,
     certificate_pem: &str,
@@ -110,33 +110,34 @@ pub(crate) fn replace(
         &format!("{certificate_pem}{old}"),
         CERTIFICATE_MODE,
     )?;
-    let replaced = replace_file(&key, key_pem, KEY_MODE);
+    let key_result = replace_file(&key, key_pem, KEY_MODE);
 
-    // Keep only the certificate that matches the key on disk. That can be the new key even after an
-    // error: the rename may have succeeded, and only the sync failed.
+    // Keep only the certificate that matches the key on disk. The new key may be in place even
+    // after an error, if the rename succeeded but the sync failed.
     let has_new_key =
-        replaced.is_ok() || fs::read_to_string(&key).is_ok_and(|text| text == key_pem);
+        key_result.is_ok() || fs::read_to_string(&key).is_ok_and(|text| text == key_pem);
     let matching = if has_new_key { certificate_pem } else { &old };
-    let cleaned_up = replace_file(&certificate, matching, CERTIFICATE_MODE);
-    replaced.and(cleaned_up)
+    let cleanup_result = replace_file(&certificate, matching, CERTIFICATE_MODE);
+    key_result.and(cleanup_result)
 }
 
-/// Replaces a file of CA certificates, unless it has these certificates already.
+/// Replaces a CA certificate file, unless it already contains exactly these certificates.
 pub fn replace_ca_file(path: &Path, ca_pem: &str) -> Result<(), CertsError> {
-    if crate::ca_certificates(path).is_ok_and(|known| known == ca_pem) {
+    if crate::ca_certificates(path).is_ok_and(|existing| existing == ca_pem) {
         return Ok(());
     }
     replace_file(&resolve(path)?, ca_pem, CERTIFICATE_MODE)
 }
 
-/// Returns the absolute path without links, so that a link is not replaced with a file.
+/// Returns the absolute path with symlinks resolved, so that a symlink isn't replaced by a regular
+/// file.
 fn resolve(path: &Path) -> Result<PathBuf, CertsError> {
     let absolute = std::path::absolute(path).map_err(|source| write_error(path, source))?;
     if let Ok(resolved) = absolute.canonicalize() {
         return Ok(resolved);
     }
 
-    // The file may not exist yet, while the path of its directory contains links.
+    // The file may not exist yet, but its parent path can still contain symlinks.
     let directory = absolute
         .parent()
         .and_then(|parent| parent.canonicalize().ok());
@@ -154,13 +155,13 @@ fn replace_file(path: &Path, text: &str, default_mode: u32) -> Result<(), CertsE
 
     let write = || {
         file.write_all(text.as_bytes())?;
-        inherit_access(file.as_file(), path, default_mode)?;
+        copy_owner_and_mode(file.as_file(), path, default_mode)?;
         file.commit()
     };
     write().map_err(|source| write_error(path, source))
 }
 
-fn inherit_access(file: &File, from: &Path, default_mode: u32) -> io::Result<()> {
+fn copy_owner_and_mode(file: &File, from: &Path, default_mode: u32) -> io::Result<()> {
     let Ok(old) = fs::metadata(from) else {
         return file.set_permissions(Permissions::from_mode(default_mode));
     };

@@ -1,4 +1,4 @@
-//! Describes certificates.
+//! Certificate inspection.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -10,42 +10,43 @@ use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate};
 
 use crate::error::CertsError;
 
-/// `inspect` warns this many days before the expiration: enough time to plan a maintenance window.
+/// How many days before expiration `inspect` starts to warn. This leaves time to schedule a
+/// maintenance window.
 pub const EXPIRY_WARNING_DAYS: i64 = 30;
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
-/// Content of a certificate.
+/// A certificate's details.
 #[derive(Debug, Clone)]
 pub struct Inspection {
     pub path: PathBuf,
     pub subject: String,
     pub issuer: String,
     pub is_ca: bool,
-    /// Identity of the peer; `None` for a CA.
+    /// The peer identity, or `None` for a CA.
     pub identity: Option<Identity>,
     pub uris: Vec<String>,
     pub dns_names: Vec<String>,
     pub addresses: Vec<IpAddr>,
-    /// Start of the validity.
+    /// Start of the validity period.
     pub not_before: SystemTime,
     /// Expiration time.
     pub not_after: SystemTime,
 }
 
-/// Reads the first certificate of a PEM file.
+/// Reads the first certificate in a PEM file.
 pub fn inspect(path: &Path) -> Result<Inspection, CertsError> {
-    let wrong = |reason: String| CertsError::Content {
+    let invalid = |reason: String| CertsError::Content {
         path: path.to_owned(),
         reason,
     };
 
     let der = &read_certificates(path)?[0];
     let (_, certificate) = X509Certificate::from_der(der)
-        .map_err(|error| wrong(format!("invalid X.509 certificate: {error}")))?;
+        .map_err(|error| invalid(format!("invalid X.509 certificate: {error}")))?;
     let extension = certificate
         .subject_alternative_name()
-        .map_err(|error| wrong(error.to_string()))?;
+        .map_err(|error| invalid(error.to_string()))?;
     let names = extension
         .map(|extension| extension.value.general_names.as_slice())
         .unwrap_or_default();
@@ -65,12 +66,13 @@ pub fn inspect(path: &Path) -> Result<Inspection, CertsError> {
 }
 
 impl Inspection {
-    /// Returns the whole days until the expiration; negative if the certificate has expired.
+    /// Returns the number of whole days until expiration, or a negative number if the certificate
+    /// has expired.
     pub fn days_left(&self, now: SystemTime) -> i64 {
         let seconds = match self.not_after.duration_since(now) {
             Ok(left) => i64::try_from(left.as_secs()).unwrap_or(i64::MAX),
-            Err(over) => {
-                i64::try_from(over.duration().as_secs()).map_or(i64::MIN, |seconds| -seconds - 1)
+            Err(overdue) => {
+                i64::try_from(overdue.duration().as_secs()).map_or(i64::MIN, |seconds| -seconds - 1)
             }
         };
         seconds.div_euclid(SECONDS_PER_DAY)
@@ -121,11 +123,16 @@ impl Inspection {
     fn remaining(&self, now: SystemTime) -> String {
         let days = self.days_left(now);
         match days {
-            _ if self.is_expired(now) => format!("EXPIRED {} days ago", -(days + 1)),
-            ..EXPIRY_WARNING_DAYS => format!("{days} days left, WARNING: renew soon"),
+            _ if self.is_expired(now) => format!("EXPIRED {} ago", format_days(-(days + 1))),
+            ..EXPIRY_WARNING_DAYS => format!("{} left, WARNING: renew soon", format_days(days)),
             _ => format!("{days} days left"),
         }
     }
+}
+
+fn format_days(days: i64) -> String {
+    let unit = if days == 1 { "day" } else { "days" };
+    format!("{days} {unit}")
 }
 
 fn date(time: SystemTime) -> String {

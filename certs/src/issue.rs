@@ -14,45 +14,45 @@ use crate::error::CertsError;
 use crate::files::{self, KeyPairFiles};
 use crate::validity::Validity;
 
-/// Default validity of a certificate.
+/// The default certificate validity period.
 pub const CERTIFICATE_DAYS: u32 = 365;
 
-/// Content of the requested certificate.
+/// The parameters of a certificate to issue.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Role of the peer.
+    /// The peer's role.
     pub role: Role,
-    /// Name of the peer.
+    /// The peer's name.
     pub name: String,
-    /// DNS names of the peer.
+    /// The peer's DNS names.
     pub dns_names: Vec<String>,
-    /// IP addresses of the peer.
+    /// The peer's IP addresses.
     pub addresses: Vec<IpAddr>,
     pub validity: Validity,
 }
 
 /// A certificate and its key.
 #[derive(Clone)]
-pub struct Issued {
+pub struct IssuedCertificate {
     pub certificate_pem: String,
     /// Private key.
     pub key_pem: String,
 }
 
-impl std::fmt::Debug for Issued {
+impl std::fmt::Debug for IssuedCertificate {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
-            .debug_struct("Issued")
+            .debug_struct("IssuedCertificate")
             .field("certificate_pem", &self.certificate_pem)
             .finish_non_exhaustive()
     }
 }
 
-impl Issued {
+impl IssuedCertificate {
     /// Writes `<role>-<name>.pem` and `.key` to a directory, which is created if needed. Never
     /// overwrites files.
     pub fn save(&self, dir: &Path, role: Role, name: &str) -> Result<KeyPairFiles, CertsError> {
-        let files = KeyPairFiles::of(dir, role, name);
+        let files = KeyPairFiles::for_peer(dir, role, name);
         files::create(&files, &self.certificate_pem, &self.key_pem)?;
         Ok(files)
     }
@@ -60,30 +60,31 @@ impl Issued {
 
 impl Ca {
     /// Issues a certificate for a new ECDSA P-256 key. Aggregator certificates always include
-    /// `localhost`, `127.0.0.1` and `::1`, for health checks and for `tiercelctl` on the node.
-    /// Clients are viewers.
-    pub fn issue(&self, request: &Request) -> Result<Issued, CertsError> {
+    /// `localhost`, `127.0.0.1` and `::1`, for health checks and local use of `tiercelctl`. Clients
+    /// get the `viewer` role.
+    pub fn issue(&self, request: &Request) -> Result<IssuedCertificate, CertsError> {
         self.issue_with_role(request, ClientRole::Viewer)
     }
 
-    /// Issues a certificate like [`Self::issue`]. `client_role` has an effect only for a client.
+    /// Like [`Self::issue`], but with an explicit `client_role`, which applies only to client
+    /// certificates.
     pub fn issue_with_role(
         &self,
         request: &Request,
         client_role: ClientRole,
-    ) -> Result<Issued, CertsError> {
+    ) -> Result<IssuedCertificate, CertsError> {
         let key = KeyPair::generate()?;
         let certificate = self
             .params(request, client_role)?
             .signed_by(&key, &self.issuer)?;
-        Ok(Issued {
+        Ok(IssuedCertificate {
             certificate_pem: certificate.pem(),
             key_pem: key.serialize_pem(),
         })
     }
 
-    /// Issues a certificate for a [`SigningRequest`], and appends the certificate of this CA. The
-    /// signing request proves only that the sender has the key: names in it are ignored.
+    /// Issues a certificate for a [`SigningRequest`] and appends this CA's certificate. The signing
+    /// request only proves possession of the key. Any names in it are ignored.
     pub fn sign(&self, request: &Request, signing_request: &str) -> Result<String, CertsError> {
         let key = CertificateSigningRequestParams::from_pem(signing_request)?.public_key;
         let certificate = self
@@ -108,9 +109,9 @@ impl Ca {
     }
 }
 
-/// A new key, with a request for a certificate.
+/// A new key and its certificate signing request.
 pub struct SigningRequest {
-    /// The request, in PEM (PKCS #10).
+    /// The PEM-encoded PKCS #10 request.
     pub request_pem: String,
     key: KeyPair,
 }
@@ -127,7 +128,7 @@ impl SigningRequest {
         })
     }
 
-    /// Writes key and certificate as a unit. Both paths can be the same.
+    /// Writes the key and certificate as a unit. The two paths may be the same.
     pub fn save(&self, certificate_pem: &str, files: &TlsFiles) -> Result<(), CertsError> {
         let files = KeyPairFiles {
             certificate: files.certificate.clone(),
@@ -169,10 +170,11 @@ fn alternative_names(identity: &Identity, request: &Request) -> Result<Vec<SanTy
 }
 
 fn dns_name(name: &str) -> Result<&str, CertsError> {
-    // An IP address as DNS name would make clients fail with a misleading host name mismatch.
-    let wrong =
+    // Using an IP address as a DNS name would make clients fail with a misleading hostname
+    // mismatch.
+    let is_invalid =
         rustls_pki_types::DnsName::try_from(name).is_err() || name.parse::<IpAddr>().is_ok();
-    if wrong {
+    if is_invalid {
         Err(CertsError::DnsName {
             name: name.to_owned(),
         })
@@ -181,7 +183,7 @@ fn dns_name(name: &str) -> Result<&str, CertsError> {
     }
 }
 
-/// Members of the cluster are servers and clients; agents and API clients are only clients.
+/// Cluster members act as both servers and clients. Agents and API clients are only clients.
 fn purposes(role: Role) -> Vec<ExtendedKeyUsagePurpose> {
     match role {
         Role::Agent | Role::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],

@@ -1,6 +1,6 @@
-//! `kubernetes`: keeps the certificates of a Helm release in Secrets.
+//! The `kubernetes` subcommand, which stores a Helm release's certificates in Secrets.
 //!
-//! The CA is in a Secret that no pod mounts, because a node can read the Secrets of its pods.
+//! The CA is stored in a Secret that no pod mounts, because a node can read its pods' Secrets.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,50 +20,51 @@ use tiercel_certs::{
 use tiercel_http_client::{HttpClient, HttpOptions, Method, StatusCode, header, read_text};
 use tiercel_tls::{ClientRole, Role};
 
-/// Files of the service account, in every pod that has one.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Name of the release. The Secrets are NAME-ca, NAME-aggregator and NAME-agent.
+    /// Release name. The Secrets are named NAME-ca, NAME-aggregator and NAME-agent.
     name: String,
-    /// Name of the installation. Peers of other installations are rejected.
+    /// Installation name. Peers from other installations are rejected.
     #[arg(long, default_value = DEFAULT_TRUST_DOMAIN)]
     trust_domain: String,
     /// Number of aggregators. Their pods are NAME-aggregator-1 and so on.
     #[arg(long, default_value_t = 3)]
     replicas: u32,
-    /// DNS name of all aggregators; can be repeated.
+    /// DNS name shared by all aggregators; can be repeated.
     #[arg(long = "dns", value_name = "NAME")]
     dns_names: Vec<String>,
 }
 
 impl Arguments {
-    /// Returns the names of the pods, with the DNS names of each.
+    /// Returns each aggregator's pod name and DNS names.
     fn aggregators(&self) -> impl Iterator<Item = (String, Vec<String>)> {
         (1..=self.replicas).map(|number| {
             let pod = format!("{}-aggregator-{number}", self.name);
-            let own = format!("{pod}.{}-aggregator", self.name);
-            (pod, [std::slice::from_ref(&own), &self.dns_names].concat())
+            let pod_dns_name = format!("{pod}.{}-aggregator", self.name);
+            (
+                pod,
+                [std::slice::from_ref(&pod_dns_name), &self.dns_names].concat(),
+            )
         })
     }
 }
 
-/// The content of a Secret: the texts of files by name.
-type Data = BTreeMap<String, String>;
+/// A Secret's file contents, keyed by filename.
+type SecretData = BTreeMap<String, String>;
 
-/// Creates the Secrets that are missing, and renews certificates that expire soon or lack a name.
+/// Creates any missing Secrets, and renews certificates that expire soon or are missing a DNS name.
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Result<()> {
     let Arguments { name, .. } = arguments;
-    let secrets = Secrets::of_this_pod()?;
+    let secrets = Secrets::in_cluster()?;
 
-    // The directory holds the key of the CA, and is removed when this function returns.
-    let temporary = tempfile::tempdir().context("failed to create a temporary directory")?;
-    let directory = temporary.path();
+    // The directory holds the CA key and is removed when this function returns.
+    let temp_dir = tempfile::tempdir().context("failed to create a temporary directory")?;
+    let directory = temp_dir.path();
 
-    // The Secret of the CA. `read_ca` creates a CA if there is no Secret yet.
-    let (ca, must_write) = read_ca(
+    let (ca, must_write) = load_or_create_ca(
         arguments,
         secrets.read(&format!("{name}-ca")).await?,
         &directory.join("ca"),
@@ -77,7 +78,6 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
             .await?;
     }
 
-    // The Secret of the aggregators. `renew` returns it unchanged if nothing is due.
     let stored = secrets
         .read(&format!("{name}-aggregator"))
         .await?
@@ -89,24 +89,24 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
             .await?;
     }
 
-    // Agents need only the CA: they join with the tokens of their service account.
-    let for_agents: Data = aggregator
+    // Agents need only the CA certificate, because they enroll with their service account tokens.
+    let agent_data: SecretData = aggregator
         .get_key_value("ca.crt")
         .into_iter()
         .map(|(file, text)| (file.clone(), text.clone()))
         .collect();
-    if secrets.read(&format!("{name}-agent")).await?.as_ref() != Some(&for_agents) {
-        secrets.write(&format!("{name}-agent"), &for_agents).await?;
+    if secrets.read(&format!("{name}-agent")).await?.as_ref() != Some(&agent_data) {
+        secrets.write(&format!("{name}-agent"), &agent_data).await?;
     }
 
     println!("certificates are valid");
     Ok(())
 }
 
-/// Returns the CA, and whether its Secret has to be written.
-fn read_ca(
+/// Returns the CA and whether its Secret needs to be written.
+fn load_or_create_ca(
     arguments: &Arguments,
-    data: Option<Data>,
+    data: Option<SecretData>,
     directory: &Path,
     now: SystemTime,
 ) -> anyhow::Result<(Ca, bool)> {
@@ -120,21 +120,21 @@ fn read_ca(
         certificate: certificate?,
         key: key?,
     };
-    let (ca, reason) = Ca::take_over(&files, Some(&arguments.trust_domain), validity)?;
+    let (ca, reason) = Ca::import(&files, Some(&arguments.trust_domain), validity)?;
     Ok((ca, reason.is_some()))
 }
 
-/// Returns the Secret of the aggregators with valid certificates. Its token is never replaced:
-/// aggregators read it only at startup, and external senders have copies.
+/// Returns the aggregator Secret, with its certificates renewed if necessary. The token is never
+/// rotated, because aggregators read it only at startup and external senders have copies.
 fn renew(
-    mut data: Data,
+    mut data: SecretData,
     ca: &Ca,
     arguments: &Arguments,
     directory: &Path,
     now: SystemTime,
-) -> anyhow::Result<Data> {
+) -> anyhow::Result<SecretData> {
     if let Some(reason) = reason_to_renew(&data, ca, arguments, directory, now)? {
-        println!("new certificates: {reason}");
+        println!("issuing new certificates: {reason}");
         data.extend(issue(ca, arguments, directory, now)?);
     }
     data.entry("http-input-token".to_owned())
@@ -142,49 +142,48 @@ fn renew(
     Ok(data)
 }
 
-/// Returns why the certificates in the Secret of the aggregators must be replaced, if they must.
-/// `data` has the files of the Secret by name. `directory` is for temporary copies, because
-/// `inspect` reads only files.
+/// Returns why the certificates in the aggregator Secret need renewal, or `None` if they don't.
+/// `directory` holds temporary copies, because `inspect` can only read files.
 fn reason_to_renew(
-    data: &Data,
+    data: &SecretData,
     ca: &Ca,
     arguments: &Arguments,
     directory: &Path,
     now: SystemTime,
 ) -> anyhow::Result<Option<&'static str>> {
     if data.get("ca.crt").map(String::as_str) != Some(ca.certificate_pem()) {
-        return Ok(Some("there are none of this CA"));
+        return Ok(Some("no certificates from this CA"));
     }
 
     for (pod, dns_names) in arguments.aggregators() {
         let file = format!("{pod}.crt");
         if !data.contains_key(&file) {
-            return Ok(Some("an aggregator has none"));
+            return Ok(Some("an aggregator has no certificate"));
         }
         let certificate = inspect(&write_file(directory, &file, data)?)?;
         if certificate.days_left(now) < EXPIRY_WARNING_DAYS {
-            return Ok(Some("the old ones expire soon"));
+            return Ok(Some("the current certificates expire soon"));
         }
         if dns_names
             .iter()
             .any(|name| !certificate.dns_names.contains(name))
         {
-            return Ok(Some("the aggregators have other names"));
+            return Ok(Some("the aggregator DNS names changed"));
         }
     }
     Ok(None)
 }
 
-/// Issues the files for the Secret of the aggregators: a certificate for each pod, the CA with
-/// which they admit agents, and an admin's certificate for `tiercelctl` inside the pods.
+/// Creates the files for the aggregator Secret: a certificate for each pod, the agent CA, and an
+/// admin certificate for running `tiercelctl` inside the pods.
 fn issue(
     ca: &Ca,
     arguments: &Arguments,
     directory: &Path,
     now: SystemTime,
-) -> anyhow::Result<Data> {
+) -> anyhow::Result<SecretData> {
     let validity = Validity::days(now, CERTIFICATE_DAYS);
-    let request = |role, name: &str, dns_names| {
+    let issue_for = |role, name: &str, dns_names| {
         let request = Request {
             role,
             name: name.to_owned(),
@@ -193,11 +192,11 @@ fn issue(
             validity,
         };
 
-        // The client role has an effect only on the certificate of a client.
+        // The client role applies only to client certificates.
         ca.issue_with_role(&request, ClientRole::Admin)
     };
 
-    let client = request(Role::Client, "kubectl-exec", Vec::new())?;
+    let client = issue_for(Role::Client, "kubectl-exec", Vec::new())?;
     let agent_ca = ca.create_agent_ca(&directory.join("agent-ca"), Validity::days(now, CA_DAYS))?;
 
     let mut data = read_files(&[
@@ -205,7 +204,7 @@ fn issue(
         ("agent-ca.key", &agent_ca.key),
     ])?;
     for (pod, dns_names) in arguments.aggregators() {
-        let issued = request(Role::Aggregator, &pod, dns_names)?;
+        let issued = issue_for(Role::Aggregator, &pod, dns_names)?;
         data.insert(format!("{pod}.crt"), issued.certificate_pem);
         data.insert(format!("{pod}.key"), issued.key_pem);
     }
@@ -221,7 +220,7 @@ fn issue(
     Ok(data)
 }
 
-fn read_files(files: &[(&str, &PathBuf)]) -> anyhow::Result<Data> {
+fn read_files(files: &[(&str, &PathBuf)]) -> anyhow::Result<SecretData> {
     let read = |(name, path): &(&str, &PathBuf)| {
         fs::read_to_string(path).map(|text| ((*name).to_owned(), text))
     };
@@ -232,31 +231,31 @@ fn read_files(files: &[(&str, &PathBuf)]) -> anyhow::Result<Data> {
         .context("failed to read new certificates")
 }
 
-fn write_file(directory: &Path, name: &str, data: &Data) -> anyhow::Result<PathBuf> {
+fn write_file(directory: &Path, name: &str, data: &SecretData) -> anyhow::Result<PathBuf> {
     let text = data
         .get(name)
-        .with_context(|| format!("the Secret has no {name}"))?;
+        .with_context(|| format!("the Secret is missing {name}"))?;
     let path = directory.join(name);
-    let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, text));
-    written.with_context(|| format!("failed to write {}", path.display()))?;
+    let result = fs::create_dir_all(directory).and_then(|()| fs::write(&path, text));
+    result.with_context(|| format!("failed to write {}", path.display()))?;
     Ok(path)
 }
 
-/// The Secrets in the namespace of this pod.
+/// A client for the Secrets in this pod's namespace.
 struct Secrets(HttpClient);
 
-/// The part of a Secret that is used.
+/// The subset of a Secret that we use.
 #[derive(Deserialize)]
 struct Secret {
     #[serde(default)]
-    data: Data,
+    data: SecretData,
 }
 
 impl Secrets {
-    fn of_this_pod() -> anyhow::Result<Self> {
-        let file = |name| Path::new(ACCOUNT).join(name);
+    fn in_cluster() -> anyhow::Result<Self> {
+        let file = |name| Path::new(SERVICE_ACCOUNT_DIR).join(name);
         let namespace =
-            fs::read_to_string(file("namespace")).context("this command runs only in a pod")?;
+            fs::read_to_string(file("namespace")).context("this command must run in a pod")?;
         let options = HttpOptions {
             url: Some(format!(
                 "https://kubernetes.default.svc/api/v1/namespaces/{namespace}/secrets"
@@ -268,8 +267,8 @@ impl Secrets {
         Ok(Self(options.client(&[])?))
     }
 
-    async fn read(&self, name: &str) -> anyhow::Result<Option<Data>> {
-        let response = match self.0.send(self.0.get(self.0.url_below(name))).await {
+    async fn read(&self, name: &str) -> anyhow::Result<Option<SecretData>> {
+        let response = match self.0.send(self.0.get(self.0.endpoint_url(name))).await {
             Err(error) if error.status == Some(StatusCode::NOT_FOUND) => return Ok(None),
             response => response.with_context(|| format!("failed to read Secret {name}"))?,
         };
@@ -283,15 +282,15 @@ impl Secrets {
             .data
             .into_iter()
             .map(decode)
-            .collect::<anyhow::Result<Data>>();
+            .collect::<anyhow::Result<SecretData>>();
         Ok(Some(data.with_context(|| {
             format!("Secret {name} does not contain text")
         })?))
     }
 
-    /// Creates or replaces a Secret by server-side apply. Unlike a POST, an apply can be restricted
-    /// by RBAC to Secrets with certain names.
-    async fn write(&self, name: &str, data: &Data) -> anyhow::Result<()> {
+    /// Creates or replaces a Secret using server-side apply. Unlike with POST, RBAC can restrict an
+    /// apply to specific Secret names.
+    async fn write(&self, name: &str, data: &SecretData) -> anyhow::Result<()> {
         let data: BTreeMap<_, _> = data
             .iter()
             .map(|(file, text)| (file, STANDARD.encode(text)))
@@ -299,7 +298,7 @@ impl Secrets {
         let secret =
             json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": data});
 
-        let mut url = self.0.url_below(name);
+        let mut url = self.0.endpoint_url(name);
         url.set_query(Some("fieldManager=tiercel-certs&force=true"));
         let request = self
             .0
@@ -321,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificates_are_renewed_before_they_expire_and_for_new_names() {
+    fn renews_on_expiry_or_name_change() {
         let directory = tempfile::tempdir().unwrap();
         let now = SystemTime::now();
         let arguments = |replicas, dns_names: &[&str]| {
@@ -334,41 +333,50 @@ mod tests {
             }
         };
 
-        // The settings of an installation: its number of aggregators and their additional DNS
-        // names.
-        let three = arguments(3, &["tiercel"]);
-        let five = arguments(5, &[]);
+        let three_replicas = arguments(3, &["tiercel"]);
+        let five_replicas = arguments(5, &[]);
         let with_new_name = arguments(3, &["ui.example.org"]);
 
-        // A new installation gets a CA and the certificates for three aggregators. `data` has the
-        // files of their Secret by name.
-        let (ca, is_new) = read_ca(&three, None, directory.path(), now).unwrap();
+        // A new installation gets a CA and certificates for three aggregators.
+        let (ca, is_new) = load_or_create_ca(&three_replicas, None, directory.path(), now).unwrap();
         assert!(is_new);
-        let data = renew(Data::new(), &ca, &three, directory.path(), now).unwrap();
+        let data = renew(
+            SecretData::new(),
+            &ca,
+            &three_replicas,
+            directory.path(),
+            now,
+        )
+        .unwrap();
 
-        // `reason` says why the certificates must be renewed after this many days, if they must.
-        let reason = |data: &Data, arguments: &Arguments, days: u64| {
+        let reason = |data: &SecretData, arguments: &Arguments, days: u64| {
             let now = now + Duration::from_hours(24 * days);
             reason_to_renew(data, &ca, arguments, directory.path(), now).unwrap()
         };
         assert_eq!(
-            reason(&Data::new(), &three, 0),
-            Some("there are none of this CA")
+            reason(&SecretData::new(), &three_replicas, 0),
+            Some("no certificates from this CA")
         );
-        assert_eq!(reason(&data, &three, 0), None);
+        assert_eq!(reason(&data, &three_replicas, 0), None);
         // Certificates last 365 days and are renewed in the last 30.
-        assert_eq!(reason(&data, &three, 340), Some("the old ones expire soon"));
-        assert_eq!(reason(&data, &five, 0), Some("an aggregator has none"));
+        assert_eq!(
+            reason(&data, &three_replicas, 340),
+            Some("the current certificates expire soon")
+        );
+        assert_eq!(
+            reason(&data, &five_replicas, 0),
+            Some("an aggregator has no certificate")
+        );
         assert_eq!(
             reason(&data, &with_new_name, 0),
-            Some("the aggregators have other names")
+            Some("the aggregator DNS names changed")
         );
 
-        // A renewal replaces all files except for the token and the certificate of the CA.
+        // A renewal replaces everything except the token and the CA certificate.
         let renewed = renew(
             data.clone(),
             &ca,
-            &five,
+            &five_replicas,
             &directory.path().join("later"),
             now,
         )

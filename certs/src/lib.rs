@@ -1,13 +1,12 @@
-//! PKI of an installation: creates the CA, and issues, renews and describes certificates.
+//! Tiercel's PKI: creates the CA, and issues, renews and inspects certificates.
 //!
-//! An installation has one CA and one trust domain, stored as SAN URI of the CA certificate. Issued
-//! certificates have the SAN URI `spiffe://<trust domain>/<role>/<name>`, which `tiercel_tls`
-//! reads.
+//! An installation has one CA and one trust domain, which is stored as a SAN URI in the CA
+//! certificate. Issued certificates have the SAN URI `spiffe://<trust domain>/<role>/<name>`, which
+//! `tiercel_tls` reads.
 //!
-//! Start with [`Ca`], which is created, saved and loaded in `ca.rs`, and issues a certificate for a
-//! [`Request`] in `issue.rs`. [`inspect()`] and [`renew()`] work on existing files. The program
-//! `tiercel-certs` in `main.rs` offers all of this, and aggregators use the library to issue
-//! certificates to agents that join.
+//! Start with [`Ca`]. It is created, saved and loaded in `ca.rs`, and issues a certificate for a
+//! [`Request`] in `issue.rs`. [`inspect()`] and [`renew()`] work on existing files. The
+//! `tiercel-certs` binary exposes all of this, and aggregators use the library to enroll agents.
 
 mod ca;
 mod error;
@@ -22,7 +21,7 @@ pub use ca::{CA_DAYS, Ca, DEFAULT_TRUST_DOMAIN};
 pub use error::CertsError;
 pub use files::{KeyPairFiles, replace_ca_file};
 pub use inspect::{EXPIRY_WARNING_DAYS, Inspection, inspect};
-pub use issue::{CERTIFICATE_DAYS, Issued, Request, SigningRequest};
+pub use issue::{CERTIFICATE_DAYS, IssuedCertificate, Request, SigningRequest};
 pub use renew::{Names, renew, renew_files};
 pub use token::{ca_certificates, is_service_account_token, split_token, token_with_ca};
 pub use validity::Validity;

@@ -2,7 +2,7 @@
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "the output of a command is its purpose"
+    reason = "a CLI prints its output"
 )]
 
 mod kubernetes;
@@ -22,10 +22,10 @@ use tiercel_cli::Generate;
 use tiercel_proto::error::Chain;
 use tiercel_tls::{ClientRole, Role};
 
-/// Limit for validity periods: 100 years, within the range of the date format.
+/// The maximum validity period: 100 years, which is within the date format's range.
 const DAYS_MAX: i64 = 36_500;
 
-/// Create a CA, and issue, renew and inspect certificates of agents, aggregators and clients.
+/// Create a CA, and issue, renew and inspect agent, aggregator and client certificates.
 #[derive(Debug, Parser)]
 #[command(name = "tiercel-certs", version, after_help = EXAMPLES)]
 struct Cli {
@@ -47,61 +47,61 @@ Exit codes: 0 success, 1 error or expired certificate, 2 invalid usage.";
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a CA: ca.pem is copied to every node, ca.key must stay on this machine. Aggregators
-    /// with agent-ca.pem and agent-ca.key can issue certificates to agents.
+    /// Create a CA. Copy ca.pem to every host, and keep ca.key on this machine. Aggregators that
+    /// have agent-ca.pem and agent-ca.key can issue certificates to agents.
     Init {
-        /// Directory for the two files; created if needed.
+        /// Output directory; created if needed.
         #[arg(long)]
         dir: PathBuf,
-        /// Name of the installation. Peers of other installations are rejected [default: tiercel,
-        /// or that of --ca-cert].
+        /// Installation name. Peers from other installations are rejected [default: taken from
+        /// --ca-cert, or tiercel].
         #[arg(long)]
         trust_domain: Option<String>,
-        /// Certificate of an existing CA to use instead of a new one.
+        /// Existing CA certificate to import instead of creating a new CA.
         #[arg(long, value_name = "FILE", requires = "ca_key")]
         ca_cert: Option<PathBuf>,
-        /// Private key of the existing CA.
+        /// Private key for --ca-cert.
         #[arg(long, value_name = "FILE", requires = "ca_cert")]
         ca_key: Option<PathBuf>,
-        /// Validity of the CA in days.
+        /// CA validity period in days.
         #[arg(long, default_value_t = CA_DAYS, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
     },
-    /// Issue a certificate: writes ROLE-NAME.pem and ROLE-NAME.key.
+    /// Issue a certificate and write it to ROLE-NAME.pem and ROLE-NAME.key.
     Issue {
-        /// Role of the peer.
+        /// Peer role.
         role: RoleArgument,
-        /// Name of the peer; for an agent, the name of the node.
+        /// Peer name. For an agent, use the node name.
         name: String,
-        /// Permissions of a client: viewer, analyst, responder or admin [default: viewer].
+        /// Client role: viewer, analyst, responder or admin [default: viewer].
         #[arg(long = "role", value_name = "ROLE")]
         client_role: Option<ClientRole>,
-        /// Directory of the CA.
+        /// CA directory.
         #[arg(long)]
         dir: PathBuf,
-        /// DNS name of the peer; can be repeated. Aggregator certificates always include localhost.
+        /// DNS name to include; can be repeated. Aggregator certificates always include localhost.
         #[arg(long = "dns", value_name = "NAME")]
         dns_names: Vec<String>,
-        /// IP address of the peer; can be repeated. Aggregator certificates always include
-        /// 127.0.0.1 and ::1.
+        /// IP address to include; can be repeated. Aggregator certificates always include 127.0.0.1
+        /// and ::1.
         #[arg(long = "ip", value_name = "ADDR")]
         addresses: Vec<IpAddr>,
-        /// Validity of the certificate in days.
+        /// Validity period in days.
         #[arg(long, default_value_t = CERTIFICATE_DAYS, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
-        /// Directory for the two files [default: directory of the CA].
+        /// Output directory [default: the CA directory].
         #[arg(long)]
         out: Option<PathBuf>,
     },
     /// Replace a certificate and its key with new ones for the same identity and names.
     Renew {
-        /// Certificate file. The key is the file with the same name and extension .key.
+        /// Certificate file. The key file must have the same name, with a .key extension.
         #[arg(value_name = "FILE")]
         certificate: PathBuf,
-        /// Directory of the CA.
+        /// CA directory.
         #[arg(long)]
         dir: PathBuf,
-        /// Validity of the new certificate in days.
+        /// Validity period in days.
         #[arg(long, default_value_t = CERTIFICATE_DAYS, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
         /// Additional DNS name; can be repeated.
@@ -111,10 +111,10 @@ enum Command {
         #[arg(long = "ip", value_name = "ADDR")]
         addresses: Vec<IpAddr>,
     },
-    /// Create the certificates of a Helm release as Secrets, and renew those that expire soon. Runs
-    /// in a pod of the chart.
+    /// Create the certificate Secrets for a Helm release, and renew expiring certificates. The
+    /// chart runs this command in a pod.
     Kubernetes(kubernetes::Arguments),
-    /// Show the content of certificates and when they expire.
+    /// Show certificate details and expiration dates.
     Inspect {
         /// Certificate files.
         #[arg(required = true, value_name = "FILE")]
@@ -126,9 +126,9 @@ enum Command {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum RoleArgument {
-    /// Agent of a node.
+    /// Node agent.
     Agent,
-    /// Member of the cluster.
+    /// Cluster member.
     Aggregator,
     /// Person or program that uses the API.
     Client,
@@ -154,7 +154,6 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one subcommand of `tiercel-certs`.
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     let now = SystemTime::now();
     match command {
@@ -167,8 +166,6 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         } => {
             let validity = Validity::days(now, days);
 
-            // With `--ca-cert` and `--ca-key`, an existing CA is taken over instead of a new one
-            // being created.
             let existing = ca_cert
                 .zip(ca_key)
                 .map(|(certificate, key)| KeyPairFiles { certificate, key });
@@ -191,7 +188,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
                 Cli::command()
                     .error(
                         ErrorKind::ArgumentConflict,
-                        "--role is only for client certificates",
+                        "--role applies only to client certificates",
                     )
                     .exit();
             }
@@ -232,8 +229,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the files of a new CA, or of an `existing` one that is taken over, and those of the agent
-/// CA.
+/// Creates a CA or imports an `existing` one, then writes the CA and agent CA files.
 fn init(
     dir: &Path,
     trust_domain: Option<&str>,
@@ -241,7 +237,7 @@ fn init(
     validity: Validity,
 ) -> Result<(), CertsError> {
     let (ca, reason) = match existing {
-        Some(existing) => Ca::take_over(existing, trust_domain, validity)?,
+        Some(existing) => Ca::import(existing, trust_domain, validity)?,
         None => {
             let trust_domain = trust_domain.unwrap_or(DEFAULT_TRUST_DOMAIN);
             (Ca::create(trust_domain, validity)?, None)
@@ -255,7 +251,7 @@ fn init(
     if let Some((existing, reason)) = existing.zip(reason) {
         let new = files.certificate.display();
         let old = existing.certificate.display();
-        println!("{new} is a new certificate for the same name and key as {old}: {reason}");
+        println!("reissued {old} as {new} with the same name and key: {reason}");
     }
     Ok(())
 }

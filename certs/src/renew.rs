@@ -10,7 +10,7 @@ use crate::inspect::inspect;
 use crate::issue::Request;
 use crate::validity::Validity;
 
-/// DNS names and IP addresses of a peer.
+/// A peer's DNS names and IP addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Names {
     pub dns_names: Vec<String>,
@@ -33,7 +33,7 @@ pub fn renew(
     Ok(files)
 }
 
-/// Like [`renew`], but `files` names the key file, which need not be next to the certificate.
+/// Like [`renew`], but with an explicit key path.
 pub fn renew_files(
     ca: &Ca,
     files: &KeyPairFiles,
@@ -42,20 +42,20 @@ pub fn renew_files(
 ) -> Result<(), CertsError> {
     let certificate = files.certificate.as_path();
     let old = inspect(certificate)?;
-    let wrong = |reason| CertsError::Content {
+    let invalid = |reason| CertsError::Content {
         path: certificate.to_owned(),
         reason,
     };
-    let identity = old
-        .identity
-        .ok_or_else(|| wrong("no Tiercel identity, cannot be renewed".to_owned()))?;
+    let identity = old.identity.ok_or_else(|| {
+        invalid("cannot renew a certificate without a Tiercel identity".to_owned())
+    })?;
     if identity.trust_domain() != ca.trust_domain() {
         let reason = format!(
-            "trust domain is {}, but the CA has {}",
+            "trust domain {} does not match the CA's trust domain {}",
             identity.trust_domain(),
             ca.trust_domain()
         );
-        return Err(wrong(reason));
+        return Err(invalid(reason));
     }
 
     let request = Request {

@@ -1,5 +1,5 @@
-//! Tokens with which hosts join as agents: `SECRET:CA`. `CA` holds the CA certificates. The host
-//! uses them to verify an aggregator before it sends the secret.
+//! Agent join tokens, in the form `SECRET:CA`. `CA` holds the CA certificates, which the host uses
+//! to verify an aggregator before sending the secret.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use tiercel_tls::read_certificates;
 
 use crate::error::CertsError;
 
-/// Characters in a line of a PEM file (RFC 7468, section 2).
+/// The PEM line length (RFC 7468, section 2).
 const PEM_LINE_CHARS: usize = 64;
 
 /// Creates a token from a secret and a PEM file.
@@ -21,19 +21,19 @@ pub fn token_with_ca(secret: &str, ca_file: &Path) -> Result<String, CertsError>
     Ok(format!("{secret}:{}", certificates.join(",")))
 }
 
-/// Returns the certificates of a PEM file as [`split_token`] does. Nothing else of the file is
-/// returned, because it might also contain a key.
+/// Returns the certificates in a PEM file, formatted as by [`split_token`]. Everything else is
+/// dropped, because the file might also contain a key.
 pub fn ca_certificates(ca_file: &Path) -> Result<String, CertsError> {
     let token = token_with_ca("", ca_file)?;
     Ok(split_token(&token).1.unwrap_or_default())
 }
 
-/// Returns whether a token is a JSON Web Token, as Kubernetes issues them for service accounts.
+/// Returns whether a token looks like a JWT, the format of Kubernetes service account tokens.
 pub fn is_service_account_token(token: &str) -> bool {
     token.starts_with("eyJ") && token.matches('.').count() == 2
 }
 
-/// Returns the secret, and the certificates in PEM if the token has any.
+/// Splits a token into its secret and its PEM-encoded certificates, if any.
 pub fn split_token(token: &str) -> (&str, Option<String>) {
     let Some((secret, certificates)) = token.split_once(':') else {
         return (token, None);
@@ -62,10 +62,10 @@ mod tests {
 
     #[test]
     fn token_contains_the_certificates() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("ca.pem");
-        let new = || Ca::create("tiercel", Validity::days(SystemTime::now(), 1)).unwrap();
-        let text = [new().certificate_pem(), new().certificate_pem()].concat();
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ca.pem");
+        let new_ca = || Ca::create("tiercel", Validity::days(SystemTime::now(), 1)).unwrap();
+        let text = [new_ca().certificate_pem(), new_ca().certificate_pem()].concat();
         std::fs::write(&path, &text).unwrap();
         let token = token_with_ca("1a2b.3c4d", &path).unwrap();
         assert_eq!(split_token(&token), ("1a2b.3c4d", Some(text)));

@@ -1,8 +1,8 @@
-//! Validity of a certificate.
+//! Certificate validity periods.
 
 use std::time::{Duration, SystemTime};
 
-/// Certificates are backdated by this time, so that a peer with a slow clock accepts a new one.
+/// Certificates are backdated by this much so that peers with slow clocks accept them right away.
 const CLOCK_SKEW: Duration = Duration::from_secs(300);
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -10,14 +10,14 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// Validity period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
-    /// Start.
+    /// Start of the period.
     pub not_before: SystemTime,
-    /// End.
+    /// End of the period.
     pub not_after: SystemTime,
 }
 
 impl Validity {
-    /// Returns a period of `days` from now.
+    /// Returns a period that ends `days` days after `now`.
     pub fn days(now: SystemTime, days: u32) -> Self {
         Self {
             not_before: now - CLOCK_SKEW,
@@ -25,16 +25,16 @@ impl Validity {
         }
     }
 
-    /// Returns a period of `days` that is valid by each of two clocks, one of which may be wrong.
-    pub fn days_by_both(one: SystemTime, other: SystemTime, days: u32) -> Self {
+    /// Returns a period that covers `days` according to both clocks, in case one of them is wrong.
+    pub fn days_on_both_clocks(first: SystemTime, second: SystemTime, days: u32) -> Self {
         Self {
-            not_before: Self::days(one.min(other), days).not_before,
-            not_after: Self::days(one.max(other), days).not_after,
+            not_before: Self::days(first.min(second), days).not_before,
+            not_after: Self::days(first.max(second), days).not_after,
         }
     }
 
-    /// Returns a period that ended `days_ago`, for tests.
-    pub fn ended(now: SystemTime, days_ago: u32) -> Self {
+    /// Returns a period that ended `days_ago` days ago, for tests.
+    pub fn expired(now: SystemTime, days_ago: u32) -> Self {
         Self {
             not_before: now - DAY * (days_ago + 1),
             not_after: now - DAY * days_ago,

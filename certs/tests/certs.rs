@@ -1,8 +1,5 @@
-//! The command line of tiercel-certs.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot be set up has failed"
-)]
+//! Tests for the `tiercel-certs` CLI.
+#![expect(clippy::unwrap_used, reason = "setup failures should fail the test")]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +11,7 @@ use tempfile::TempDir;
 use tiercel_certs::{Ca, KeyPairFiles, Request, Validity, inspect};
 use tiercel_tls::Role;
 
-// The exit codes of the program.
+// Exit codes.
 const SUCCESS: i32 = 0;
 const FAILURE: i32 = 1;
 const USAGE_ERROR: i32 = 2;
@@ -28,7 +25,7 @@ fn run(dir: &Path, arguments: &str) -> Output {
         .unwrap()
 }
 
-/// Runs the program in `dir`, and checks its exit code and that it prints `expected`.
+/// Runs `tiercel-certs` in `dir`, and asserts that it exits with `code` and prints `expected`.
 #[track_caller]
 fn check(dir: &Path, arguments: &str, code: i32, expected: &str) {
     let output = run(dir, arguments);
@@ -42,7 +39,7 @@ fn check(dir: &Path, arguments: &str, code: i32, expected: &str) {
     assert!(text.contains(expected), "expected {expected:?} in:\n{text}");
 }
 
-fn with_ca() -> TempDir {
+fn temp_dir_with_ca() -> TempDir {
     let dir = TempDir::new().unwrap();
     check(
         dir.path(),
@@ -65,7 +62,7 @@ fn request(role: Role, name: &str, validity: Validity) -> Request {
 
 #[test]
 fn keys_are_readable_by_owner_only() {
-    let dir = with_ca();
+    let dir = temp_dir_with_ca();
     check(
         dir.path(),
         "issue agent web-1 --dir pki",
@@ -88,11 +85,9 @@ fn keys_are_readable_by_owner_only() {
     }
 }
 
-/// `with_ca` returns a temporary directory with a CA in `pki`. `check` runs `tiercel-certs` there,
-/// and expects an exit code and a part of the output.
 #[test]
 fn files_are_never_overwritten() {
-    let dir = with_ca();
+    let dir = temp_dir_with_ca();
     check(dir.path(), "issue client ops --dir pki", SUCCESS, "");
     let before = fs::read(dir.path().join("pki/client-ops.key")).unwrap();
 
@@ -101,25 +96,25 @@ fn files_are_never_overwritten() {
         dir.path(),
         "issue client ops --dir pki",
         FAILURE,
-        "pki/client-ops.pem exists already, nothing was written",
+        "pki/client-ops.pem already exists, so nothing was written",
     );
 
-    // The key alone is an obstacle too, and so is an existing CA.
+    // A leftover key or an existing CA also blocks the command.
     fs::remove_file(dir.path().join("pki/client-ops.pem")).unwrap();
     check(
         dir.path(),
         "issue client ops --dir pki",
         FAILURE,
-        "pki/client-ops.key exists already, nothing was written",
+        "pki/client-ops.key already exists, so nothing was written",
     );
     check(
         dir.path(),
         "init --dir pki",
         FAILURE,
-        "pki/ca.pem exists already, nothing was written",
+        "pki/ca.pem already exists, so nothing was written",
     );
 
-    // The refused commands have neither changed the key nor written a certificate.
+    // The failed commands didn't change the key or write a certificate.
     assert_eq!(
         fs::read(dir.path().join("pki/client-ops.key")).unwrap(),
         before
@@ -127,11 +122,9 @@ fn files_are_never_overwritten() {
     assert!(!dir.path().join("pki/client-ops.pem").exists());
 }
 
-/// `with_ca` returns a temporary directory with a CA in `pki`. `check` runs `tiercel-certs` there,
-/// and expects an exit code and a part of the output. The CA has the trust domain example.org.
 #[test]
 fn client_role_is_part_of_the_identity() {
-    let dir = with_ca();
+    let dir = temp_dir_with_ca();
 
     // The role survives a renewal.
     check(
@@ -162,12 +155,12 @@ fn client_role_is_part_of_the_identity() {
         "role        client, viewer",
     );
 
-    // Only clients have such a role, and it must be a known one.
+    // `--role` applies only to clients and must name a known role.
     check(
         dir.path(),
         "issue agent web --role admin --dir pki",
         USAGE_ERROR,
-        "--role is only for client certificates",
+        "--role applies only to client certificates",
     );
     check(
         dir.path(),
@@ -179,7 +172,7 @@ fn client_role_is_part_of_the_identity() {
 
 #[test]
 fn aggregator_certificate_includes_loopback_and_requested_names() {
-    let dir = with_ca();
+    let dir = temp_dir_with_ca();
     check(
         dir.path(),
         "issue aggregator a1 --dir pki --dns a1.example.org --ip 10.0.0.1 --ip 127.0.0.1",
@@ -193,11 +186,11 @@ fn aggregator_certificate_includes_loopback_and_requested_names() {
 
 #[test]
 fn inspect_fails_when_a_certificate_has_expired() {
-    let dir = with_ca();
+    let dir = temp_dir_with_ca();
     let ca = Ca::load(&dir.path().join("pki")).unwrap();
     let now = SystemTime::now();
     let expired = ca
-        .issue(&request(Role::Agent, "old", Validity::ended(now, 3)))
+        .issue(&request(Role::Agent, "old", Validity::expired(now, 3)))
         .unwrap();
     expired
         .save(&dir.path().join("pki"), Role::Agent, "old")
@@ -208,17 +201,15 @@ fn inspect_fails_when_a_certificate_has_expired() {
     assert!(text.contains("(EXPIRED 3 days ago)"), "{text}");
     assert!(
         text.contains("role        CA"),
-        "the other files are printed too: {text}"
+        "the remaining files should still be printed: {text}"
     );
 }
 
-/// `with_ca` returns a temporary directory with a CA in `pki`. `check` runs `tiercel-certs` there,
-/// and expects an exit code and a part of the output.
 #[test]
 fn inspect_warns_30_days_before_expiration() {
-    let dir = with_ca();
+    let dir = temp_dir_with_ca();
 
-    // The days left are rounded down, so a new certificate for 30 days has 29.
+    // Days are rounded down, so a new 30-day certificate has 29 left.
     check(
         dir.path(),
         "issue agent soon --dir pki --days 30",
@@ -232,7 +223,7 @@ fn inspect_warns_30_days_before_expiration() {
         "(29 days left, WARNING: renew soon)",
     );
 
-    // With 31 days left, there is no warning before the closing parenthesis.
+    // There is no warning with 31 days left.
     check(
         dir.path(),
         "issue agent later --dir pki --days 32",
@@ -248,8 +239,8 @@ fn inspect_warns_30_days_before_expiration() {
 }
 
 #[test]
-fn days_left_are_negative_after_expiration() {
-    let dir = with_ca();
+fn days_left_is_negative_after_expiration() {
+    let dir = temp_dir_with_ca();
     let inspection = inspect(&dir.path().join("pki/ca.pem")).unwrap();
     let second = Duration::from_secs(1);
     assert_eq!(inspection.days_left(inspection.not_after - second), 0);
@@ -258,18 +249,16 @@ fn days_left_are_negative_after_expiration() {
     assert!(inspection.is_expired(inspection.not_after + second));
 }
 
-/// `with_ca` returns a temporary directory with a CA in `pki`. `check` runs `tiercel-certs` there,
-/// and expects an exit code and a part of the output.
 #[test]
 fn renewal_keeps_identity_and_names_and_replaces_the_key() {
-    let dir = with_ca();
+    let dir = temp_dir_with_ca();
     check(
         dir.path(),
         "issue aggregator a1 --dir pki --dns a1.example.org --days 5",
         SUCCESS,
         "",
     );
-    let files = KeyPairFiles::of(&dir.path().join("pki"), Role::Aggregator, "a1");
+    let files = KeyPairFiles::for_peer(&dir.path().join("pki"), Role::Aggregator, "a1");
     let old = inspect(&files.certificate).unwrap();
     let old_key = fs::read(&files.key).unwrap();
 
@@ -286,8 +275,8 @@ fn renewal_keeps_identity_and_names_and_replaces_the_key() {
         (old.identity, old.dns_names, old.addresses)
     );
 
-    // The old certificate was for 5 days, and the new one has the default of a year. The new key is
-    // readable only by its owner.
+    // The old certificate was valid for 5 days, and the new one gets the one-year default. The new
+    // key is readable only by its owner.
     assert!(new.not_after > old.not_after + Duration::from_secs(300 * 86_400));
     assert_ne!(fs::read(&files.key).unwrap(), old_key);
     assert_eq!(
@@ -296,12 +285,9 @@ fn renewal_keeps_identity_and_names_and_replaces_the_key() {
     );
 }
 
-/// Each command has one mistake, which its error must name. `with_ca` returns a temporary directory
-/// with a CA in `pki`. `check` runs `tiercel-certs` there, and expects an exit code and a part of
-/// the output.
 #[test]
 fn errors_name_the_cause() {
-    let dir = with_ca();
+    let dir = temp_dir_with_ca();
     check(
         dir.path(),
         "issue agent x --dir nowhere",
@@ -345,17 +331,16 @@ fn errors_name_the_cause() {
         "0 is not in 1..=36500",
     );
 
-    // The failed `init` commands have left nothing behind.
+    // The failed `init` commands left nothing behind.
     assert!(!dir.path().join("other").exists());
 }
 
-/// Each case has a script that creates a CA with `openssl`, further options of `init`, and the
-/// reason why `init` must replace the CA's certificate. An empty reason means that the certificate
-/// is kept. Only the last CA is usable as it is: it has X.509 version 3, may sign certificates, and
-/// names a trust domain in a `spiffe://` URI.
+/// Each case has an `openssl` script that creates a CA, extra `init` options, and the expected
+/// reason for reissuing the CA certificate (empty if it is kept). Only the last CA is usable as is:
+/// it uses X.509 version 3, can sign certificates, and has a trust domain in a `spiffe://` URI.
 #[test]
-fn existing_ca_is_taken_over() {
-    let replacement_notice = "is a new certificate for the same name and key as ca.crt: ";
+fn imports_existing_ca() {
+    let replacement_notice = "reissued ca.crt as pki/ca.pem with the same name and key: ";
     for (script, options, reason) in [
         (
             "openssl req -x509 -newkey rsa:2048 -nodes -subj /O=Lab/CN=lab -keyout ca.key -out ca.crt",
@@ -363,19 +348,19 @@ fn existing_ca_is_taken_over() {
             "trust domain",
         ),
         (
-            // Since OpenSSL 3.2, version 1 needs an option that older releases do not know.
+            // OpenSSL 3.2 and later need an option for version 1 that older releases don't support.
             "openssl genrsa -out ca.key 2048
             openssl req -x509v1 -config /dev/null -key ca.key -subj /C=DE/O=Lab/CN=lab -out ca.crt ||
                 openssl req -new -key ca.key -subj /C=DE/O=Lab/CN=lab |
                 openssl x509 -req -signkey ca.key -out ca.crt",
             "--trust-domain lab",
-            "it has X.509 version 1",
+            "the certificate uses X.509 version 1",
         ),
         (
             "openssl req -x509 -newkey ed25519 -nodes -subj /CN=lab -addext basicConstraints=critical,CA:FALSE \
                 -keyout ca.key -out ca.crt",
             "--days 100",
-            "it does not allow signing certificates",
+            "the certificate cannot sign other certificates",
         ),
         (
             "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=lab -addext subjectAltName=URI:spiffe://lab \
@@ -391,7 +376,7 @@ fn existing_ca_is_taken_over() {
             String::from_utf8(output.stdout).unwrap()
         };
 
-        // Create the CA, take it over, and check that a replacement is reported with its reason.
+        // Create and import the CA, and check that any reissue is reported with its reason.
         shell(script);
         let output = run(dir.path(), &format!("init --dir pki --ca-cert ca.crt --ca-key ca.key {options}"));
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -405,16 +390,16 @@ fn existing_ca_is_taken_over() {
             SUCCESS,
             "wrote pki/aggregator-one.pem",
         );
-        // `openssl` can still issue certificates with the old files, and the CA that was taken over
-        // verifies both those and ours.
+        // `openssl` can still issue certificates with the old files, and the imported CA verifies
+        // certificates from both tools.
         shell(
             "openssl req -newkey rsa:2048 -nodes -keyout old.key -subj /CN=old -out old.csr
             openssl x509 -req -in old.csr -CA ca.crt -CAkey ca.key -set_serial 7 -out old.crt
             openssl verify -CAfile pki/ca.pem old.crt pki/aggregator-one.pem",
         );
 
-        // A CA without a key ID must keep its serial number. The `openssl verify` above notices a
-        // changed number only since OpenSSL 3.2, so compare the numbers directly.
+        // A CA without a key ID must keep its serial number. `openssl verify` detects a change only
+        // in OpenSSL 3.2 and later, so compare the numbers directly.
         let describe = |file: &str, option: &str| {
             shell(&format!("openssl x509 -noout -in {file} {option}"))
         };
@@ -427,31 +412,29 @@ fn existing_ca_is_taken_over() {
     }
 }
 
-/// A renewal replaces both the certificate and its key, or neither. `check` runs `tiercel-certs` in
-/// a directory, and expects an exit code and a part of the output.
 #[test]
-fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
+fn renewal_is_atomic_for_any_path_form() {
     let dir = TempDir::new().unwrap();
-    let here = dir.path();
-    check(here, "init --dir . --trust-domain example.org", SUCCESS, "");
-    check(here, "issue aggregator one --dir .", SUCCESS, "");
-    let certificate = here.join("aggregator-one.pem");
-    let key = here.join("aggregator-one.key");
+    let root = dir.path();
+    check(root, "init --dir . --trust-domain example.org", SUCCESS, "");
+    check(root, "issue aggregator one --dir .", SUCCESS, "");
+    let certificate = root.join("aggregator-one.pem");
+    let key = root.join("aggregator-one.key");
     let read = || [&certificate, &key].map(|file| fs::read_to_string(file).unwrap());
 
-    // The pair can also be reached through symbolic links, and its key has an unusual mode.
-    fs::create_dir(here.join("links")).unwrap();
+    // Add symlinks to both files, and give the key a nondefault mode.
+    fs::create_dir(root.join("links")).unwrap();
     for name in ["pem", "key"] {
         std::os::unix::fs::symlink(
             format!("../aggregator-one.{name}"),
-            here.join(format!("links/a.{name}")),
+            root.join(format!("links/a.{name}")),
         )
         .unwrap();
     }
     fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).unwrap();
 
-    // With each form of the path, both files are replaced and the key keeps its mode. The
-    // certificate file has two certificates during the renewal, but only one afterwards.
+    // However the path is written, both files are replaced and the key keeps its mode. The
+    // certificate file holds two certificates during the renewal, but only one afterward.
     for path in [
         "aggregator-one.pem",
         "links/../aggregator-one.pem",
@@ -459,7 +442,7 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
         certificate.to_str().unwrap(),
     ] {
         let before = read();
-        check(here, &format!("renew {path} --dir ."), SUCCESS, "");
+        check(root, &format!("renew {path} --dir ."), SUCCESS, "");
         assert!(read()[0] != before[0] && read()[1] != before[1], "{path}");
         assert_eq!(
             tiercel_tls::read_key_pair(&certificate, &key)
@@ -476,13 +459,17 @@ fn pair_is_replaced_as_a_unit_with_any_form_of_path() {
         );
     }
 
-    // A directory in the place of a temporary file makes the write of the key or of the certificate
-    // fail. Both files must then stay as they were.
-    for obstacle in ["aggregator-one.key.partial", "aggregator-one.pem.partial"] {
+    // A directory at the temporary file's path makes the write fail. Neither file may change.
+    for blocked_path in ["aggregator-one.key.partial", "aggregator-one.pem.partial"] {
         let before = read();
-        fs::create_dir(here.join(obstacle)).unwrap();
-        check(here, "renew aggregator-one.pem --dir .", FAILURE, obstacle);
-        assert_eq!(read(), before, "{obstacle}");
-        fs::remove_dir(here.join(obstacle)).unwrap();
+        fs::create_dir(root.join(blocked_path)).unwrap();
+        check(
+            root,
+            "renew aggregator-one.pem --dir .",
+            FAILURE,
+            blocked_path,
+        );
+        assert_eq!(read(), before, "{blocked_path}");
+        fs::remove_dir(root.join(blocked_path)).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! The list of commands. Their arguments are in `commands/`.
+//! The top-level commands. Their arguments are defined in `commands/`.
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use tiercel_cli::Generate;
@@ -33,7 +33,7 @@ Examples:
   tiercelctl cluster add aggregator-4.example.org | ssh root@aggregator-4.example.org sh
   tiercelctl cluster replace aggregator-1 --with aggregator-4 --wait --timeout 10m
 
-Command groups can be written in singular or plural: `agent list`, `agents list`.";
+Command group names can be singular or plural: `agent list`, `agents list`.";
 
 /// Manage a Tiercel cluster: alerts, agents, silences, receivers and members.
 #[derive(Debug, Parser)]
@@ -42,7 +42,7 @@ pub(crate) struct Cli {
     #[command(flatten)]
     connection: Connection,
 
-    /// Output format: a table, also with further columns, or one JSON or YAML document for each
+    /// Output format: a table, a table with additional columns, or one JSON or YAML document per
     /// item.
     #[arg(long, short, global = true, value_enum, default_value_t = Format::Table, env = "TIERCEL_OUTPUT")]
     output: Format,
@@ -53,10 +53,10 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Search what processes did on all nodes.
+    /// Search process activity on all nodes.
     #[command(subcommand)]
     Activity(activity::ActivityCommand),
-    /// Suspend or resume response on all nodes.
+    /// Suspend or resume response actions on all nodes.
     #[command(subcommand)]
     Response(response::ResponseCommand),
     /// List, show, add and remove agents.
@@ -65,17 +65,17 @@ enum Command {
     /// Search, show and follow alerts.
     #[command(subcommand, alias = "alert")]
     Alerts(alerts::AlertsCommand),
-    /// Show and change the members of the cluster; back up its state.
+    /// Manage cluster members and backups.
     #[command(subcommand, alias = "clusters")]
     Cluster(cluster::ClusterCommand),
     /// Add, remove, list and test receivers.
     #[command(subcommand, alias = "receivers")]
     Receiver(receivers::ReceiverCommand),
-    /// Revoke all certificates of an agent, a client or a former member, and close their connections.
+    /// Revoke all certificates for an agent, client or former member, and close its connections.
     Revoke(revocations::RevokeArguments),
     /// List the agents, clients and members whose certificates were revoked.
     Revocations,
-    /// Show the rules of the agents, and distribute new ones.
+    /// Show and distribute detection rules.
     #[command(subcommand, alias = "rule")]
     Rules(rules::RulesCommand),
     /// Manage silences.
@@ -84,41 +84,40 @@ enum Command {
     /// List findings.
     #[command(subcommand, alias = "finding")]
     Findings(findings::FindingsCommand),
-    /// Show the queue; list, show and export incidents, and decide about them.
+    /// Show the queue, and list, show, export and triage incidents.
     #[command(subcommand, alias = "incident")]
     Incidents(incidents::IncidentsCommand),
-    /// List routes, and test the routing of an alert.
+    /// List routes and test how an alert is routed.
     #[command(subcommand, alias = "routes")]
     Route(routes::RouteCommand),
-    /// List, resend and discard what could not be delivered to a receiver.
+    /// List, resend and discard undeliverable notifications and alerts.
     #[command(subcommand, alias = "dead-letter")]
     DeadLetters(dead_letters::DeadLettersCommand),
     /// List pending notifications.
     #[command(subcommand, alias = "notification")]
     Notifications(notifications::NotificationsCommand),
-    /// Show and change the configuration that all aggregators share, and import that of other
-    /// programs.
+    /// Manage the shared cluster configuration, and import configuration from other tools.
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Manage users of the web UI and the API.
+    /// Manage web UI and API users.
     #[command(subcommand, alias = "users")]
     User(users::UserCommand),
-    /// Manage API tokens for programs.
+    /// Manage API tokens.
     #[command(subcommand, alias = "tokens")]
     Token(users::TokenCommand),
-    /// Log in with a password or with --token-file. Later commands need no credentials.
+    /// Log in with a password or --token-file, and save the session for later commands.
     Login(login::LoginArguments),
-    /// End the session of `login`.
+    /// Log out of the current session.
     Logout,
     #[command(flatten)]
     Generate(Generate),
 }
 
 impl Cli {
-    /// Runs the subcommand. Those that get `connection` instead of a client create the client
-    /// themselves, because some of their commands need no server.
+    /// Runs the subcommand. Groups that have offline commands take `connection` and create a client
+    /// only when they need one.
     pub(crate) async fn run(&self) -> anyhow::Result<()> {
-        let connection = &self.connection.clone().with_defaults_of_member();
+        let connection = &self.connection.clone().with_member_defaults();
         let client = || Client::new(connection);
         let output = &mut Output::new(self.output);
         match &self.command {
@@ -188,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_need_a_silence() {
+    fn hosts_flag_requires_silence_flag() {
         let resolve = "incidents resolve --group 1f --classification benign --hosts *";
         assert!(!parses(resolve));
         assert!(parses(&format!("{resolve} --silence 30days")));

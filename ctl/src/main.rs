@@ -1,12 +1,15 @@
 //! `tiercelctl`: the command-line client for operators.
 //!
-//! It reaches the cluster only through the public REST API, with the types of `tiercel-rest`. A few
-//! commands need no cluster: `config import`, `rules keygen` and `cluster verify-backup`.
+//! It talks to the cluster only through the public REST API, using the `tiercel-rest` types. A few
+//! commands work offline: `config import`, `rules keygen` and `cluster verify-backup`.
 //!
-//! Start with [`cli`], which lists the groups of commands. Each group has a module in [`commands`]
-//! with its arguments. A command sends requests with [`client::Client`], and prints the response
-//! with [`output::Output`], either as JSON or YAML or as a [`table::Table`]. [`import`] is a part
-//! of its own: it converts the configuration of Falco, falcosidekick and Alertmanager.
+//! Start with [`cli`], which lists the command groups. Each group has a module in [`commands`] that
+//! defines its arguments. A command sends requests with [`client::Client`] and prints the response
+//! with [`output::Output`] as JSON, YAML or a [`table::Table`]. The self-contained [`import`]
+//! module converts Falco, falcosidekick and Alertmanager configuration.
+//!
+//! Rule bundles start in `commands/rules`, which reads the rule files, signs them and pushes them
+//! to the cluster.
 
 mod cli;
 mod client;
@@ -27,7 +30,7 @@ use commands::cluster::Warnings;
 async fn main() -> ExitCode {
     match Cli::parse().run().await {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if output::is_closed_pipe(&error) => ExitCode::SUCCESS,
+        Err(error) if output::is_broken_pipe(&error) => ExitCode::SUCCESS,
         // `cluster doctor` has already printed the warnings.
         Err(error) if error.is::<Warnings>() => ExitCode::FAILURE,
         Err(error) => {

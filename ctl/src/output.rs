@@ -12,11 +12,11 @@ use crate::table::Table;
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Table for people.
+    /// Human-readable table.
     Table,
     /// Table with all columns.
     Wide,
-    /// JSON for programs.
+    /// Machine-readable JSON.
     Json,
     /// YAML.
     Yaml,
@@ -33,8 +33,8 @@ impl Output {
         Self { format }
     }
 
-    /// Returns whether the output is JSON or YAML, and not text for people.
-    pub(crate) fn is_data(&self) -> bool {
+    /// Returns whether the output is JSON or YAML.
+    pub(crate) fn is_structured(&self) -> bool {
         matches!(self.format, Format::Json | Format::Yaml)
     }
 
@@ -65,31 +65,31 @@ impl Output {
         self.line(&serde_json::to_string(document)?)
     }
 
-    /// Prints a document as JSON or YAML, or else the lines that `text` makes of it.
+    /// Prints a document as JSON or YAML, or as plain text using `render`.
     pub(crate) fn document<T: Serialize>(
         &mut self,
         document: &T,
-        text: impl FnOnce(&T) -> Vec<String>,
+        render: impl FnOnce(&T) -> Vec<String>,
     ) -> anyhow::Result<()> {
-        if self.is_data() {
+        if self.is_structured() {
             return Ok(self.data(document)?);
         }
-        Ok(self.lines(&text(document))?)
+        Ok(self.lines(&render(document))?)
     }
 
-    /// Prints each item as JSON or YAML, or else all items in a table. The text `empty` takes the
-    /// place of a table without rows.
+    /// Prints items as individual JSON or YAML documents, or as a table. Prints `empty_message`
+    /// instead of an empty table.
     pub(crate) fn list<T: Serialize>(
         &mut self,
         items: &[T],
         table: fn(&[T]) -> Table,
-        empty: &str,
+        empty_message: &str,
     ) -> anyhow::Result<()> {
-        if self.is_data() {
+        if self.is_structured() {
             return Ok(items.iter().try_for_each(|item| self.data(item))?);
         }
         if items.is_empty() {
-            return Ok(self.line(empty)?);
+            return Ok(self.line(empty_message)?);
         }
 
         let table = table(items);
@@ -102,27 +102,27 @@ impl Output {
     }
 }
 
-/// Formats a YAML document. Each string stays on one line, with escapes, because [`Output::line`]
-/// would change the tabs in a block of several lines.
+/// Formats a YAML document. Avoids block scalars, because [`Output::line`] would mangle any tabs in
+/// them.
 pub(crate) fn yaml(document: &impl Serialize) -> io::Result<String> {
     let options =
         serde_saphyr::ser_options! { compact_list_indent: false, prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(document, options).map_err(io::Error::other)
 }
 
-/// Prints a message for people to standard error, with control characters escaped.
+/// Prints a message to standard error, with control characters escaped.
 pub(crate) fn message(text: &str) {
     let text = text
         .lines()
         .map(escape_controls)
         .collect::<Vec<_>>()
         .join("\n");
-    // If standard error is closed, the message cannot be reported.
+    // If stderr is closed, there is nowhere to report the failure.
     drop(writeln!(io::stderr(), "{text}"));
 }
 
-/// Returns whether the reader of standard output has closed it, as `head` does.
-pub(crate) fn is_closed_pipe(error: &anyhow::Error) -> bool {
+/// Returns whether `error` was caused by a broken pipe, as when piping to `head`.
+pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| {
         cause
             .downcast_ref::<io::Error>()
@@ -130,14 +130,14 @@ pub(crate) fn is_closed_pipe(error: &anyhow::Error) -> bool {
     })
 }
 
-/// Prints warnings to standard error, each on one line: they can quote texts of alerts.
+/// Prints warnings to standard error. Newlines are escaped because warnings can quote alert text.
 pub(crate) fn warn(warnings: &[String]) {
     for warning in warnings {
         message(&format!("warning: {}", escape_controls(warning)));
     }
 }
 
-/// Splits a text into lines, for [`Output::document`].
+/// Splits `text` into lines for [`Output::document`].
 pub(crate) fn lines(text: &str) -> Vec<String> {
     text.lines().map(str::to_owned).collect()
 }
@@ -147,7 +147,14 @@ pub(crate) fn optional(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Formats a JSON value without the quotes of a string.
+/// Formats a count and a noun, such as `1 alert` or `2 alerts`.
+pub(crate) fn pluralize(count: impl Copy + ToString, noun: &str) -> String {
+    let count = count.to_string();
+    let suffix = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{suffix}")
+}
+
+/// Formats a JSON value, leaving strings unquoted.
 pub(crate) fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -165,9 +172,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn printed_yaml_is_read_as_the_same_document() {
-        // Without correct quoting, YAML would read most of these texts as something else.
-        let texts = [
+    fn yaml_round_trips() {
+        // Most of these strings would be misparsed without proper quoting.
+        let strings = [
             "20:00",
             "no",
             "0x10",
@@ -182,10 +189,9 @@ mod tests {
             "\u{9b}",
             "é",
         ];
-        let document =
-            json!({"texts": texts, "a: b": [{"empty": {}, "none": null, "list": [], "number": 1}]});
+        let document = json!({"texts": strings, "a: b": [{"empty": {}, "none": null, "list": [], "number": 1}]});
 
-        // Control characters are escaped in each line, as they are for the terminal.
+        // Escape control characters the same way as for terminal output.
         let printed: Vec<_> = yaml(&document)
             .unwrap()
             .lines()

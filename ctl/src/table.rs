@@ -1,32 +1,32 @@
 //! Text tables with aligned columns.
 
-/// Rows below a heading.
+/// A table with a header row.
 #[derive(Debug)]
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
     /// Number of columns that are always shown.
-    narrow: usize,
+    narrow_columns: usize,
 }
 
 impl Table {
-    pub(crate) fn new(heading: &[&str]) -> Self {
+    pub(crate) fn new(header: &[&str]) -> Self {
         Self {
-            rows: vec![heading.iter().map(|text| (*text).to_owned()).collect()],
-            narrow: usize::MAX,
+            rows: vec![header.iter().map(|text| (*text).to_owned()).collect()],
+            narrow_columns: usize::MAX,
         }
     }
 
     /// Adds columns that are shown only with `--output wide`.
-    pub(crate) fn with_wide(mut self, heading: &[&str]) -> Self {
-        self.narrow = self.rows[0].len();
-        self.rows[0].extend(heading.iter().map(|text| (*text).to_owned()));
+    pub(crate) fn with_wide(mut self, header: &[&str]) -> Self {
+        self.narrow_columns = self.rows[0].len();
+        self.rows[0].extend(header.iter().map(|text| (*text).to_owned()));
         self
     }
 
-    /// Removes the columns that [`Self::with_wide`] has added.
+    /// Removes the columns added by [`Self::with_wide`].
     pub(crate) fn without_wide(mut self) -> Self {
         for row in &mut self.rows {
-            row.truncate(self.narrow);
+            row.truncate(self.narrow_columns);
         }
         self
     }
@@ -36,26 +36,29 @@ impl Table {
             .push(cells.iter().map(|cell| (*cell).to_owned()).collect());
     }
 
-    /// Returns the heading and the rows, aligned and without trailing spaces.
+    /// Returns the header and rows, aligned and without trailing spaces.
     pub(crate) fn lines(&self) -> Vec<String> {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let widths: Vec<usize> = (0..columns).map(|column| self.width(column)).collect();
-        self.rows.iter().map(|row| line(row, &widths)).collect()
+        self.rows
+            .iter()
+            .map(|row| format_row(row, &widths))
+            .collect()
     }
 
-    /// Returns the aligned rows without the heading.
+    /// Returns the aligned rows without the header.
     pub(crate) fn body_lines(&self) -> Vec<String> {
         self.lines().split_off(1)
     }
 
-    /// Returns the number of characters in the longest cell of a column.
+    /// Returns the width of the column's longest cell, in characters.
     fn width(&self, column: usize) -> usize {
         let cells = self.rows.iter().filter_map(|row| row.get(column));
         cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
     }
 }
 
-fn line(row: &[String], widths: &[usize]) -> String {
+fn format_row(row: &[String], widths: &[usize]) -> String {
     let padded = row
         .iter()
         .zip(widths)
@@ -68,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned_by_characters() {
+    fn aligns_columns_by_char_count() {
         let mut table = Table::new(&["NAME", "N"]);
         table.row(&["é", "1"]);
         table.row(&["longer", "22"]);

@@ -23,16 +23,15 @@ use tiercel_tls::{ClientTls, Credentials, HandshakeError, Role, TlsFiles};
 
 pub(crate) use session::session_file;
 
-/// Timeout of a request; the node limits searches to less than a second.
+/// The default request timeout. The server limits searches to less than a second.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Timeout of a change, which may have to wait for an election.
+/// The timeout for requests that change state, which may have to wait for an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Timeout of a backup download.
+/// The timeout for backup downloads.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Timeout of connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const SERVER_DEFAULT: &str = "https://127.0.0.1:2802";
@@ -41,11 +40,11 @@ const SERVER_DEFAULT: &str = "https://127.0.0.1:2802";
 const MEMBER_ADMIN_DIRECTORY: &str = "/etc/tiercel/admin";
 const MEMBER_CA: &str = "/etc/tiercel/certs/ca.pem";
 
-/// Node to connect to, and credentials.
+/// The server address and credentials.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// API address of any member of the cluster.
+    /// API address of any cluster member.
     #[arg(
         long,
         global = true,
@@ -55,34 +54,34 @@ pub(crate) struct Connection {
     )]
     pub(crate) server: String,
 
-    /// CA certificate of the cluster (PEM).
+    /// Cluster CA certificate (PEM).
     #[arg(long, global = true, env = "TIERCEL_CA", value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
 
-    /// Client certificate with role client (PEM).
+    /// Certificate with the `client` role (PEM).
     #[arg(long, global = true, env = "TIERCEL_CERT", value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
 
-    /// Private key of the client certificate (PEM).
+    /// Private key for --cert (PEM).
     #[arg(long, global = true, env = "TIERCEL_KEY", value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
 
-    /// File with a bearer token, used instead of a client certificate.
+    /// File containing a bearer token to use instead of a client certificate.
     #[arg(long, global = true, env = "TIERCEL_TOKEN_FILE", value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
 }
 
 impl Connection {
-    /// Fills in the CA, the admin certificate and the default server from the files on a member, so
-    /// that root needs no settings there. If the user has named a CA or any credentials, nothing is
-    /// filled in, so that the user cannot become admin by accident.
-    pub(crate) fn with_defaults_of_member(self) -> Self {
+    /// Fills in the CA, admin certificate and default server from a member's local files, so that
+    /// root needs no configuration there. Does nothing if the user specified a CA or any
+    /// credentials, to avoid acting as admin by accident.
+    pub(crate) fn with_member_defaults(self) -> Self {
         let directory = Path::new(MEMBER_ADMIN_DIRECTORY);
-        let has_own_files = [&self.ca, &self.cert, &self.key, &self.token_file]
+        let has_explicit_files = [&self.ca, &self.cert, &self.key, &self.token_file]
             .iter()
             .any(|file| file.is_some());
         let member_url = fs::read_to_string(directory.join("server")).ok();
-        let Some(member_url) = member_url.filter(|_| !has_own_files) else {
+        let Some(member_url) = member_url.filter(|_| !has_explicit_files) else {
             return self;
         };
 
@@ -100,7 +99,7 @@ impl Connection {
     }
 }
 
-/// Sends requests to one member of the cluster, and turns failures into messages with a next step.
+/// Sends requests to one cluster member and turns failures into actionable errors.
 #[derive(Debug)]
 pub(crate) struct Client {
     http: reqwest::Client,
@@ -110,20 +109,20 @@ pub(crate) struct Client {
     credentials: Option<Credentials>,
 }
 
-/// Reason why a request failed. Polling commands continue after `Unreachable`.
+/// A failed request. Polling commands keep going after `Unreachable`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
-    /// The node is unreachable or did not respond in time.
+    /// The server is unreachable or timed out.
     #[error("{0:#}")]
     Unreachable(anyhow::Error),
-    /// The node rejected the request, or one side rejected the certificate of the other.
+    /// The server rejected the request, or one side rejected the other's certificate.
     #[error("{0:#}")]
     Rejected(anyhow::Error),
 }
 
 impl Client {
-    /// Reads the certificates, the token or the session of `tiercelctl login`. Connects at the
-    /// first request.
+    /// Loads the certificates, token or saved login session. Doesn't connect until the first
+    /// request.
     pub(crate) fn new(connection: &Connection) -> anyhow::Result<Self> {
         let mut connection = connection.clone();
         let has_credentials = connection.cert.is_some()
@@ -138,8 +137,7 @@ impl Client {
         Self::anonymous(&connection)
     }
 
-    /// Creates a client that uses the certificate and the token file of the connection, if it has
-    /// them. Unlike [`Self::new`], it also works without credentials, as a login must.
+    /// Like [`Self::new`], but credentials are optional, as they must be for logging in.
     pub(crate) fn anonymous(connection: &Connection) -> anyhow::Result<Self> {
         let mut server: Url = connection.server.parse().with_context(|| {
             format!(
@@ -149,12 +147,12 @@ impl Client {
         })?;
         if server.scheme() != "https" || server.host_str().is_none() {
             bail!(
-                "invalid server `{}`: expected https://host:port, plaintext is not supported",
+                "invalid server `{}`: expected https://host:port; plaintext is not supported",
                 connection.server
             );
         }
 
-        // A proxy can serve the API below a path.
+        // A reverse proxy may serve the API under a path prefix.
         server.set_path(&format!("{}/", server.path().trim_end_matches('/')));
 
         let (tls, credentials) = load_tls(connection)?;
@@ -164,7 +162,7 @@ impl Client {
             .connect_timeout(CONNECT_TIMEOUT)
             .user_agent(concat!("tiercelctl/", env!("CARGO_PKG_VERSION")));
 
-        // Without the URL of a proxy, the environment variables decide which one is used.
+        // With no explicit proxy URL, the proxy environment variables apply.
         let (builder, proxies) = Proxies::configure(builder, &server, None);
         let http = builder.build().context("failed to create HTTPS client")?;
 
@@ -182,7 +180,7 @@ impl Client {
         })
     }
 
-    /// Sends GET and returns the JSON response.
+    /// Sends a GET request and returns the JSON response.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -191,7 +189,7 @@ impl Client {
         self.json(self.http.get(self.url(path, parameters)?)).await
     }
 
-    /// Sends POST with a JSON body and returns the JSON response.
+    /// Sends a POST request with a JSON body and returns the JSON response.
     pub(crate) async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -201,7 +199,7 @@ impl Client {
         self.json(request.timeout(CHANGE_TIMEOUT)).await
     }
 
-    /// Sends PATCH with a JSON body and returns the JSON response.
+    /// Sends a PATCH request with a JSON body and returns the JSON response.
     pub(crate) async fn patch<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -219,7 +217,7 @@ impl Client {
             .json(login);
         let response = self.send(request.timeout(CHANGE_TIMEOUT)).await?;
         session_cookie(&response).ok_or_else(|| {
-            RequestError::Rejected(anyhow!("the response of {} has no session", self.server))
+            RequestError::Rejected(anyhow!("{} did not return a session cookie", self.server))
         })
     }
 
@@ -228,23 +226,23 @@ impl Client {
         self.token.as_deref()
     }
 
-    /// Returns the URL of the server, with a final slash.
+    /// Returns the server URL, with a trailing slash.
     pub(crate) fn server(&self) -> &Url {
         &self.server
     }
 
-    /// Returns `host:port` of the server, for a command that the user will run on another host. If
-    /// the host is `localhost` or a loopback address, also prints that the user must replace it.
-    pub(crate) fn server_for_others(&self) -> String {
+    /// Returns the server's `host:port` for a command that the user will run on another host.
+    /// Prints a reminder to replace the host if it is `localhost` or a loopback address.
+    pub(crate) fn join_address(&self) -> String {
         let host = self.server.host_str().unwrap_or_default();
         if matches!(host, "localhost" | "[::1]") || host.starts_with("127.") {
-            crate::output::message(&format!("replace {host} by the name of this aggregator"));
+            crate::output::message(&format!("replace {host} with this aggregator's hostname"));
         }
         let port = self.server.port_or_known_default().unwrap_or_default();
         format!("{host}:{port}")
     }
 
-    /// Sends DELETE and returns the JSON response.
+    /// Sends a DELETE request and returns the JSON response.
     pub(crate) async fn delete<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -254,7 +252,7 @@ impl Client {
         self.json(request.timeout(CHANGE_TIMEOUT)).await
     }
 
-    /// Sends GET and returns the response as a stream.
+    /// Sends a GET request and returns the response for streaming.
     pub(crate) async fn download(
         &self,
         path: &str,
@@ -277,11 +275,11 @@ impl Client {
 
     async fn json<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, RequestError> {
         let response = self.send(request).await?;
-        let read = response
+        let result = response
             .json()
             .await
-            .with_context(|| format!("failed to read response of {}", self.server));
-        read.map_err(RequestError::Unreachable)
+            .with_context(|| format!("failed to read response from {}", self.server));
+        result.map_err(RequestError::Unreachable)
     }
 
     async fn send(&self, mut request: RequestBuilder) -> Result<Response, RequestError> {
@@ -290,67 +288,67 @@ impl Client {
         }
         let response = request.send().await.map_err(|error| self.explain(&error))?;
         if !response.status().is_success() {
-            return Err(rejection(response).await);
+            return Err(error_from_response(response).await);
         }
         Ok(response)
     }
 
-    /// Describes a request that got no response, with the next step.
+    /// Converts a transport error into an actionable message.
     fn explain(&self, error: &reqwest::Error) -> RequestError {
         let server = self.proxies.route(&self.server);
         if error.is_timeout() {
-            return RequestError::Unreachable(anyhow!("no response from {server} in time"));
+            return RequestError::Unreachable(anyhow!("request to {server} timed out"));
         }
         let Some(cause) = io_cause(error) else {
-            let cause = last_cause(error);
+            let cause = root_cause(error);
             return RequestError::Unreachable(anyhow!("request to {server} failed: {cause}"));
         };
         if cause.kind() != io::ErrorKind::ConnectionRefused {
-            return self.explain_handshake(&HandshakeError::of(cause));
+            return self.explain_handshake(&HandshakeError::from_io(cause));
         }
 
-        let next_step = if self.proxies.intercept(&self.server) {
+        let hint = if self.proxies.is_proxied(&self.server) {
             "check the proxy, or add the host to NO_PROXY"
         } else {
-            "check that the aggregator is running and listen.api is this address"
+            "check that the aggregator is running and that this address matches listen.api"
         };
         RequestError::Unreachable(anyhow!(
-            "failed to connect to {server}: connection refused; {next_step}"
+            "failed to connect to {server}: connection refused; {hint}"
         ))
     }
 
-    /// Describes a failed TLS handshake, with the next step. Errors about certificates count as
-    /// rejected, because a retry would not help.
+    /// Converts a TLS handshake error into an actionable message. Certificate errors are
+    /// `Rejected`, because retrying wouldn't help.
     fn explain_handshake(&self, error: &HandshakeError) -> RequestError {
-        let failed = format!("failed to connect to {}", self.proxies.route(&self.server));
+        let prefix = format!("failed to connect to {}", self.proxies.route(&self.server));
         let is_rejected_by_server = matches!(error, HandshakeError::ByPeer(_));
 
-        // Our own check of the client certificate gives a more precise reason than the server.
-        // `None` skips the check of the address, which only servers need.
+        // Verifying the client certificate locally gives a more precise reason than the server
+        // does. `None` skips the address check, which applies only to servers.
         if is_rejected_by_server
             && let Some(credentials) = &self.credentials
             && let Err(reason) = credentials.verify(None)
         {
-            return RequestError::Rejected(anyhow!("{failed}: {reason}"));
+            return RequestError::Rejected(anyhow!("{prefix}: {reason}"));
         }
         if matches!(
             error,
             HandshakeError::OtherProtocol | HandshakeError::Closed
         ) {
-            let next_step = "check that listen.api is this address";
-            return RequestError::Unreachable(anyhow!("{failed}: {error}; {next_step}"));
+            let hint = "check that this address matches listen.api";
+            return RequestError::Unreachable(anyhow!("{prefix}: {error}; {hint}"));
         }
 
-        let next_step = if *error == HandshakeError::UnknownAuthority {
-            "set --ca to the ca.pem of this cluster"
+        let hint = if *error == HandshakeError::UnknownAuthority {
+            "set --ca to this cluster's ca.pem"
         } else if matches!(error, HandshakeError::WrongName(_)) {
-            "use a host name for which the certificate of the server was issued"
+            "use a hostname listed in the server's certificate"
         } else if is_rejected_by_server {
-            "--cert needs a valid certificate with role client, issued by the CA of this cluster"
+            "--cert must be a valid client certificate issued by this cluster's CA"
         } else {
-            return RequestError::Unreachable(anyhow!("{failed}: {error}"));
+            return RequestError::Unreachable(anyhow!("{prefix}: {error}"));
         };
-        RequestError::Rejected(anyhow!("{failed}: {error}; {next_step}"))
+        RequestError::Rejected(anyhow!("{prefix}: {error}; {hint}"))
     }
 }
 
@@ -362,18 +360,19 @@ pub(crate) fn query<'a>(parameters: &[(&'a str, Option<&str>)]) -> Vec<(&'a str,
         .collect()
 }
 
-/// Encodes a name as one segment of a path. The names of rules and receivers can contain `/`, `?`,
-/// `#` and `%`.
+/// Percent-encodes a name as one path segment. Rule and receiver names can contain `/`, `?`, `#`
+/// and `%`.
 pub(crate) fn segment(name: &str) -> PercentEncode<'_> {
     utf8_percent_encode(name, NON_ALPHANUMERIC)
 }
 
-/// Reads the CA certificate and, if the connection names them, the client certificate and its key.
+/// Loads the CA certificate and, if configured, the client certificate and key.
 fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Credentials>)> {
-    let ca = connection
-        .ca
-        .clone()
-        .context("no CA certificate: set --ca or TIERCEL_CA to the ca.pem of the cluster, which is in /etc/tiercel/certs on a member. Only root on a member needs none, if it names no credentials")?;
+    let ca = connection.ca.clone().context(
+        "no CA certificate: set --ca or TIERCEL_CA to the cluster's ca.pem (in \
+             /etc/tiercel/certs on any member), or run as root on a member without specifying \
+             credentials",
+    )?;
     match (&connection.cert, &connection.key) {
         (Some(certificate), Some(key)) => {
             let files = TlsFiles {
@@ -382,7 +381,7 @@ fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Creden
                 key: key.clone(),
             };
             let credentials = Credentials::load(files, Role::Client)?;
-            warn_of_expiry(&credentials);
+            warn_if_expiring(&credentials);
             Ok((ClientTls::new(&credentials), Some(credentials)))
         }
         (None, None) => Ok((ClientTls::anonymous(&ca)?, None)),
@@ -392,17 +391,18 @@ fn load_tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Creden
 }
 
 /// Prints a warning if the client certificate expires within 30 days.
-fn warn_of_expiry(credentials: &Credentials) {
+fn warn_if_expiring(credentials: &Credentials) {
     const WARN_BEFORE_DAYS: u64 = 30;
 
-    let left = credentials
+    let remaining = credentials
         .not_after()
         .duration_since(std::time::SystemTime::now());
-    if let Ok(left) = left
-        && let days @ ..WARN_BEFORE_DAYS = left.as_secs() / (24 * 3_600)
+    if let Ok(remaining) = remaining
+        && let days @ ..WARN_BEFORE_DAYS = remaining.as_secs() / (24 * 3_600)
     {
         crate::output::message(&format!(
-            "warning: the client certificate expires in {days} days; renew it with `tiercel-certs renew`"
+            "warning: the client certificate expires in {}; renew it with `tiercel-certs renew`",
+            crate::output::pluralize(days, "day")
         ));
     }
 }
@@ -420,16 +420,15 @@ fn read_token(path: &Path) -> anyhow::Result<String> {
     Ok(token.to_owned())
 }
 
-/// Returns the value of the cookie that a login has set.
+/// Returns the session cookie's value from a login response.
 fn session_cookie(response: &Response) -> Option<Secret> {
     let header = response.headers().get(SET_COOKIE)?.to_str().ok()?;
     let (_, secret) = header.split(';').next()?.split_once('=')?;
     Some(Secret(secret.to_owned()))
 }
 
-/// Converts a response with an error status. An error of the server counts as unreachable, because
-/// a retry may succeed.
-async fn rejection(response: Response) -> RequestError {
+/// Converts an error response. Server errors are `Unreachable`, because a retry may succeed.
+async fn error_from_response(response: Response) -> RequestError {
     let status = response.status();
     let document: Value = response.json().await.unwrap_or_default();
     let error = match (ErrorResponse::deserialize(&document), document.as_str()) {
@@ -446,19 +445,19 @@ async fn rejection(response: Response) -> RequestError {
     }
 }
 
-/// Returns the socket or TLS error below the layers of the HTTP client.
+/// Returns the underlying socket or TLS error.
 fn io_cause(error: &reqwest::Error) -> Option<&io::Error> {
     let mut cause = error.source();
     while let Some(error) = cause {
-        if let Some(found) = error.downcast_ref::<io::Error>() {
-            return Some(innermost(found));
+        if let Some(io_error) = error.downcast_ref::<io::Error>() {
+            return Some(innermost(io_error));
         }
         cause = error.source();
     }
     None
 }
 
-/// Unwraps nested IO errors, which `source` skips.
+/// Unwraps nested I/O errors, which `source` skips.
 fn innermost(mut error: &io::Error) -> &io::Error {
     while let Some(inner) = error
         .get_ref()
@@ -469,10 +468,10 @@ fn innermost(mut error: &io::Error) -> &io::Error {
     error
 }
 
-fn last_cause(error: &reqwest::Error) -> String {
+fn root_cause(error: &reqwest::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
+    while let Some(inner) = cause.source() {
+        cause = inner;
     }
     cause.to_string()
 }

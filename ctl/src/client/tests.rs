@@ -1,17 +1,17 @@
-//! Error messages of failed connections, tested with real TLS.
+//! Tests connection error messages over real TLS.
 
 use std::path::Path;
 use std::time::SystemTime;
 
 use serde_json::Value;
 use tiercel_certs::{Ca, Request, Validity};
-use tiercel_tls::{Credentials, Handshakes, PendingPeers, Role, ServerTls, TlsFiles};
+use tiercel_tls::{Credentials, Handshaker, PendingPeers, Role, ServerTls, TlsFiles};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::{Client, Connection, RequestError, segment};
 
-/// CA with certificates of an aggregator, a client and an agent.
+/// A CA with aggregator, client and agent certificates.
 struct Installation(tempfile::TempDir);
 
 impl Installation {
@@ -45,7 +45,7 @@ impl Installation {
     }
 
     fn files(&self, pair: &str) -> TlsFiles {
-        let file = |end: &str| self.path().join(format!("{pair}{end}"));
+        let file = |extension: &str| self.path().join(format!("{pair}{extension}"));
         TlsFiles {
             ca: self.path().join("ca.pem"),
             certificate: file(".pem"),
@@ -72,12 +72,12 @@ impl Installation {
     async fn serve(&self, response: &'static str) -> String {
         let credentials = Credentials::load(self.files("aggregator-a"), Role::Aggregator).unwrap();
         let config = ServerTls::new(&credentials, &[Role::Client]).web_config();
-        let handshakes = Handshakes::new(config, PendingPeers::new(8), credentials.rejections());
+        let handshaker = Handshaker::new(config, PendingPeers::new(8), credentials.rejections());
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
             while let Ok((socket, address)) = listener.accept().await {
-                let Some((mut stream, _)) = handshakes.complete(socket, address).await else {
+                let Some((mut stream, _)) = handshaker.complete(socket, address).await else {
                     continue;
                 };
                 let mut request = [0; 4096];
@@ -95,7 +95,7 @@ impl Installation {
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 8\r\nconnection: close\r\n\r\n{\"a\": 1}";
 const UNAUTHORIZED: &str = "HTTP/1.1 401 Unauthorized\r\ncontent-length: 66\r\nconnection: close\r\n\r\n{\"error\":{\"code\":\"c\",\"message\":\"the token is invalid\",\"hint\":\"x\"}}";
 
-async fn failure(connection: &Connection) -> RequestError {
+async fn request_error(connection: &Connection) -> RequestError {
     Client::new(connection)
         .unwrap()
         .get::<Value>("/api/v1/status", &[])
@@ -123,7 +123,7 @@ async fn client_reads_json_response() {
 }
 
 #[test]
-fn name_is_one_segment_of_the_path() {
+fn name_is_encoded_as_one_path_segment() {
     let client = Client::new(&Installation::new().connection("https://one/tiercel")).unwrap();
     let url = client
         .url(&format!("/rules/{}", segment("Read /etc? #1 100%")), &[])
@@ -137,29 +137,29 @@ fn name_is_one_segment_of_the_path() {
 #[tokio::test]
 async fn refused_connection_names_the_configuration_key() {
     let installation = Installation::new();
-    let taken = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-    let server = format!("https://{}", taken.local_addr().unwrap());
-    drop(taken);
-    let error = failure(&installation.connection(&server)).await;
+    let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+    let server = format!("https://{}", listener.local_addr().unwrap());
+    drop(listener);
+    let error = request_error(&installation.connection(&server)).await;
     check(
         &error,
-        "connection refused; check that the aggregator is running and listen.api is this address",
+        "connection refused; check that the aggregator is running and that this address matches listen.api",
     );
     assert!(matches!(error, RequestError::Unreachable(_)));
 }
 
 #[tokio::test]
 async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
-    // The variable must not affect other tests, so this test runs itself again in a child process
-    // that has the variable. Nothing listens on port 9, so the proxy refuses every connection.
+    // Rerun this test in a child process so that `HTTPS_PROXY` doesn't affect other tests. Nothing
+    // listens on port 9, so every proxy connection is refused.
     if std::env::var_os("HTTPS_PROXY").is_none() {
-        let mut itself = std::process::Command::new(std::env::current_exe().unwrap());
-        itself.args([
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        child.args([
             "--exact",
             "client::tests::proxy_is_named_in_errors_and_not_used_for_loopback",
         ]);
         assert!(
-            itself
+            child
                 .env("HTTPS_PROXY", "http://127.0.0.1:9")
                 .status()
                 .unwrap()
@@ -168,9 +168,7 @@ async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
         return;
     }
 
-    // A request to a loopback address succeeds, so it does not use the proxy. `Installation` has
-    // the certificates for both sides, and `serve` starts a local server that always responds with
-    // 200.
+    // Loopback requests bypass the proxy.
     let installation = Installation::new();
     let server = installation.serve(OK).await;
     Client::new(&installation.connection(&server))
@@ -180,7 +178,7 @@ async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
         .unwrap();
 
     // A request to another host uses the proxy, and the error names the proxy.
-    let error = failure(&installation.connection("https://aggregator.example:2802")).await;
+    let error = request_error(&installation.connection("https://aggregator.example:2802")).await;
     check(
         &error,
         "https://aggregator.example:2802 through proxy http://127.0.0.1:9/: connection refused; check the proxy",
@@ -193,15 +191,15 @@ async fn wrong_ca_and_wrong_certificate_have_different_messages() {
     let server = installation.serve(OK).await;
     let other = Installation::new();
     check(
-        &failure(&other.connection(&server)).await,
-        "set --ca to the ca.pem of this cluster",
+        &request_error(&other.connection(&server)).await,
+        "set --ca to this cluster's ca.pem",
     );
 
     let mut mixed = other.connection(&server);
     mixed.ca = Some(installation.path().join("ca.pem"));
     check(
-        &failure(&mixed).await,
-        "client-ada.pem: it was not issued by the CA in",
+        &request_error(&mixed).await,
+        "client-ada.pem: not issued by the CA in",
     );
 }
 
@@ -209,7 +207,7 @@ async fn wrong_ca_and_wrong_certificate_have_different_messages() {
 async fn rejection_contains_message_and_hint() {
     let installation = Installation::new();
     let server = installation.serve(UNAUTHORIZED).await;
-    let error = failure(&installation.connection(&server)).await;
+    let error = request_error(&installation.connection(&server)).await;
     check(&error, "the token is invalid\nhint: x");
     assert!(matches!(error, RequestError::Rejected(_)));
 }
@@ -221,44 +219,43 @@ fn check_invalid(connection: &Connection, expected: &str) {
 }
 
 #[test]
-fn missing_options_are_named_with_their_environment_variable() {
+fn errors_name_missing_flags_and_variables() {
     let installation = Installation::new();
-    let good = installation.connection("https://127.0.0.1:2802");
+    let valid = installation.connection("https://127.0.0.1:2802");
 
-    // Each case spoils one part of a good connection. `check_invalid` expects that creating a
-    // client fails, with an error that contains the given text.
+    // Each case breaks one field of a valid connection.
     check_invalid(
         &Connection {
             server: "127.0.0.1:2802".into(),
-            ..good.clone()
+            ..valid.clone()
         },
         "expected https://host:port",
     );
     check_invalid(
         &Connection {
             server: "http://127.0.0.1:2802".into(),
-            ..good.clone()
+            ..valid.clone()
         },
         "plaintext is not supported",
     );
     check_invalid(
         &Connection {
             ca: None,
-            ..good.clone()
+            ..valid.clone()
         },
         "set --ca or TIERCEL_CA",
     );
     check_invalid(
         &Connection {
             key: None,
-            ..good.clone()
+            ..valid.clone()
         },
         "--cert requires --key",
     );
     check_invalid(
         &Connection {
             cert: None,
-            ..good.clone()
+            ..valid.clone()
         },
         "--key requires --cert",
     );
@@ -266,19 +263,19 @@ fn missing_options_are_named_with_their_environment_variable() {
         &Connection {
             cert: None,
             key: None,
-            ..good.clone()
+            ..valid.clone()
         },
         "TIERCEL_CERT",
     );
     check_invalid(
         &Connection {
             token_file: Some("/no/such".into()),
-            ..good.clone()
+            ..valid.clone()
         },
         "failed to read token file /no/such",
     );
 
-    // The certificate of an agent is refused, because the role must be client.
+    // An agent certificate is rejected because it doesn't have the `client` role.
     let TlsFiles {
         certificate, key, ..
     } = installation.files("agent-web-1");
@@ -286,7 +283,7 @@ fn missing_options_are_named_with_their_environment_variable() {
         &Connection {
             cert: Some(certificate),
             key: Some(key),
-            ..good
+            ..valid
         },
         "client",
     );

@@ -1,4 +1,4 @@
-//! `activity ...`.
+//! The `activity` commands.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use crate::client::Client;
 use crate::output::Output;
 use crate::table::Table;
 
-/// How many hosts are named for each reason. `--output json` has all.
+/// The maximum number of hosts listed per reason. `--output json` includes all of them.
 const NAMES_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ActivityCommand {
-    /// Search the journals of all agents, also for what has raised no alert. The search is added to the
-    /// audit log.
+    /// Search every agent's journal, including activity that didn't raise an alert. The search is
+    /// recorded in the audit log.
     Search {
-        /// A SHA-256, a domain, an IP address, or any text of a command line or a path.
+        /// SHA-256 hash, domain, IP address, or substring of a command line or path.
         text: String,
     },
 }
@@ -40,33 +40,39 @@ fn describe(search: &ActivitySearch) -> Vec<String> {
     }
     lines.push(search.summary.clone());
 
-    let missing = search.missing.iter().map(|it| (&it.reason, &it.hostname));
-    lines.extend(by_reason("not searched", missing));
+    let missing = search
+        .missing
+        .iter()
+        .map(|host| (&host.reason, &host.hostname));
+    lines.extend(group_by_reason("not searched", missing));
 
     let searched = search.searched.iter();
-    let limited = searched.flat_map(|it| it.warnings.iter().map(|warning| (warning, &it.hostname)));
-    lines.extend(by_reason("searched in part", limited));
+    let partial = searched.flat_map(|host| {
+        host.warnings
+            .iter()
+            .map(|warning| (warning, &host.hostname))
+    });
+    lines.extend(group_by_reason("partially searched", partial));
     lines
 }
 
 fn table(matches: &[ActivityMatch]) -> Table {
     let mut table = Table::new(&["HOST", "LAST SEEN", "ENTRIES", "ORIGIN", "USER", "ACTIVITY"]);
-    for found in matches {
+    for hit in matches {
         table.row(&[
-            &found.hostname,
-            &found.last_seen,
-            &found.entries.to_string(),
-            &found.origin,
-            &found.user,
-            &found.activity,
+            &hit.hostname,
+            &hit.last_seen,
+            &hit.entries.to_string(),
+            &hit.origin,
+            &hit.user,
+            &hit.activity,
         ]);
     }
     table
 }
 
-/// Groups pairs of a reason and a host by their reason. Returns one line for each reason, in the
-/// form `TITLE: HOSTS (REASON)`.
-pub(super) fn by_reason<'a>(
+/// Groups `(reason, host)` pairs into one `TITLE: HOSTS (REASON)` line per reason.
+pub(super) fn group_by_reason<'a>(
     title: &str,
     pairs: impl Iterator<Item = (&'a String, &'a String)>,
 ) -> Vec<String> {
@@ -76,10 +82,10 @@ pub(super) fn by_reason<'a>(
     }
 
     let describe = |(reason, hosts): (&str, Vec<&str>)| {
-        let named = hosts[..hosts.len().min(NAMES_MAX)].join(", ");
+        let names = hosts[..hosts.len().min(NAMES_MAX)].join(", ");
         match hosts.len().saturating_sub(NAMES_MAX) {
-            0 => format!("{title}: {named} ({reason})"),
-            more => format!("{title}: {named} and {more} more ({reason})"),
+            0 => format!("{title}: {names} ({reason})"),
+            more => format!("{title}: {names} and {more} more ({reason})"),
         }
     };
     hosts_by_reason.into_iter().map(describe).collect()

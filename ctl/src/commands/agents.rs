@@ -1,4 +1,4 @@
-//! `agents ...`.
+//! The `agents` commands.
 
 use std::num::NonZeroU32;
 
@@ -15,29 +15,29 @@ use crate::table::Table;
 const AGENTS: &str = "/api/v1/agents";
 const TOKENS: &str = "/api/v1/agent-tokens";
 
-/// Number of characters of a digest shown in the list.
-const DIGEST_SHOWN: usize = 12;
+/// Digests are truncated to this length in the list.
+const SHORT_DIGEST_CHARS: usize = 12;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AgentsCommand {
-    /// List agents: offline ones first, then those that differ from the others.
+    /// List agents, starting with offline agents and then outliers.
     List {
-        /// Only agents in this state.
+        /// Filter by state.
         #[arg(long, value_parser = ["offline", "rejected", "stopped", "connected"])]
         state: Option<String>,
     },
     /// Show one agent.
     Show {
-        /// Name in the certificate of the agent.
+        /// Agent name, as it appears in the certificate.
         name: String,
     },
-    /// Remove decommissioned agents. A running agent registers again.
+    /// Remove decommissioned agents. An agent that is still running will register again.
     Remove {
-        /// Names in the certificates of the agents.
+        /// Agent names, as they appear in the certificates.
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Manage the tokens with which hosts join as agents.
+    /// Manage agent join tokens.
     #[command(subcommand, alias = "tokens")]
     Token(AgentTokenCommand),
 }
@@ -46,16 +46,16 @@ pub(crate) enum AgentsCommand {
 pub(crate) enum AgentTokenCommand {
     /// Create a token and print the command to run on the new host.
     Create {
-        /// How many hosts can join.
+        /// Number of hosts that can join with the token.
         #[arg(long, default_value = "1")]
         uses: NonZeroU32,
-        /// Time until the token expires, at most a year.
+        /// Token lifetime, up to one year.
         #[arg(long, default_value = "24h", value_name = "DURATION")]
         expires_in: String,
     },
     /// List valid tokens.
     List,
-    /// Revoke tokens. Agents that have joined with them are not affected.
+    /// Revoke tokens. Agents that already joined are not affected.
     Revoke {
         /// IDs, as shown by `agents token list`.
         #[arg(required = true)]
@@ -76,13 +76,11 @@ pub(crate) async fn run(
     }
 }
 
-/// Lists agents.
 async fn list(client: &Client, state: Option<&str>, output: &mut Output) -> anyhow::Result<()> {
-    let found: Agents = client.get(AGENTS, &query(&[("state", state)])).await?;
-    output.list(&found.agents, table, "no agents")
+    let response: Agents = client.get(AGENTS, &query(&[("state", state)])).await?;
+    output.list(&response.agents, table, "no agents")
 }
 
-/// Shows one agent.
 async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
     let agent: Agent = client
         .get(&format!("{AGENTS}/{}", segment(name.trim())), &[])
@@ -90,20 +88,18 @@ async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
     output.document(&agent, details)
 }
 
-/// Removes agents.
 async fn remove(client: &Client, names: &[String], output: &mut Output) -> anyhow::Result<()> {
     for name in names {
         let Empty {} = client
             .delete(&format!("{AGENTS}/{}", segment(name.trim())), &[])
             .await?;
-        if !output.is_data() {
+        if !output.is_structured() {
             output.line(&format!("removed {}", name.trim()))?;
         }
     }
     Ok(())
 }
 
-/// Runs `agents token ...`.
 async fn run_token(
     client: &Client,
     command: &AgentTokenCommand,
@@ -116,7 +112,7 @@ async fn run_token(
                 expires_in: Some(expires_in.clone()),
             };
             let added: TokenAdded = client.post(TOKENS, &token).await?;
-            if output.is_data() {
+            if output.is_structured() {
                 return Ok(output.data(&added)?);
             }
             print_join_command(client, &added, *uses, output)
@@ -135,7 +131,7 @@ async fn run_token(
     }
 }
 
-/// Prints the command for the new host to standard output, and instructions to standard error.
+/// Prints the join command to stdout and the instructions to stderr.
 fn print_join_command(
     client: &Client,
     added: &TokenAdded,
@@ -143,11 +139,11 @@ fn print_join_command(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     message(&format!(
-        "run this as root on the new host (uses: {uses}, expires at {}):",
+        "run this as root on the new host (max uses: {uses}, expires: {}):",
         added.expires_at
     ));
 
-    let server = client.server_for_others();
+    let server = client.join_address();
     Ok(output.line(&tiercel_rest::agent_join_command(&server, &added.token))?)
 }
 
@@ -177,7 +173,7 @@ fn table(agents: &[Agent]) -> Table {
     .with_wide(&["KERNEL", "EVENTS", "ALERTS"]);
 
     for agent in agents {
-        let rules = agent.rules_sha256.get(..DIGEST_SHOWN).unwrap_or("-");
+        let rules = agent.rules_sha256.get(..SHORT_DIGEST_CHARS).unwrap_or("-");
         let bundle = agent.rule_bundle.map(|version| format!("bundle {version}"));
         table.row(&[
             &agent.name,
@@ -195,7 +191,7 @@ fn table(agents: &[Agent]) -> Table {
     table
 }
 
-/// The cluster stores the time of the last heartbeat only when an agent stops sending them.
+/// The cluster records the last heartbeat time only after an agent's heartbeats stop.
 fn last_heartbeat(agent: &Agent) -> &str {
     if agent.state == AgentState::Connected {
         "now"
@@ -208,8 +204,14 @@ fn last_heartbeat(agent: &Agent) -> &str {
 fn notes(agent: &Agent) -> String {
     let mut notes = Vec::new();
     for (label, values) in [
-        ("failed", &components_in(agent, ComponentState::Failed)),
-        ("degraded", &components_in(agent, ComponentState::Degraded)),
+        (
+            "failed",
+            &components_in_state(agent, ComponentState::Failed),
+        ),
+        (
+            "degraded",
+            &components_in_state(agent, ComponentState::Degraded),
+        ),
         ("differs in", &agent.differences),
         ("missing hooks", &agent.missing_hooks),
     ] {
@@ -220,8 +222,7 @@ fn notes(agent: &Agent) -> String {
     notes.join("; ")
 }
 
-/// Returns the names of the components of an agent that have this state.
-fn components_in(agent: &Agent, state: ComponentState) -> Vec<String> {
+fn components_in_state(agent: &Agent, state: ComponentState) -> Vec<String> {
     agent
         .components
         .iter()
@@ -230,8 +231,7 @@ fn components_in(agent: &Agent, state: ComponentState) -> Vec<String> {
         .collect()
 }
 
-/// Formats one agent as aligned lines of a label and a value, followed by the health of its
-/// components.
+/// Formats an agent as aligned label-value lines, followed by its component health.
 fn details(agent: &Agent) -> Vec<String> {
     let mut table = Table::new(&[]);
     table.row(&["name", &agent.name]);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn details_contain_the_whole_digest() {
+    fn details_show_full_digest() {
         let lines = details(&agent());
         assert!(
             lines.contains(&"rules             0123456789abcdef".to_owned()),

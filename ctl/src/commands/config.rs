@@ -1,4 +1,4 @@
-//! `config ...`.
+//! The `config` commands.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,13 +16,13 @@ use crate::table::Table;
 pub(super) const CONFIG: &str = "/api/v1/config";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const IN_USE_TIMEOUT: Duration = Duration::from_secs(45);
+const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Print the shared sections of aggregator.yaml that the cluster uses.
+    /// Print the cluster's shared aggregator.yaml sections.
     Show {
-        /// Number of an earlier version.
+        /// Earlier version to show.
         #[arg(value_name = "VERSION")]
         number: Option<u64>,
     },
@@ -30,26 +30,26 @@ pub(crate) enum ConfigCommand {
     Apply {
         /// An aggregator.yaml, or its shared sections; - for standard input.
         file: PathBuf,
-        /// Only validate the file and show what would change.
+        /// Validate the file and show the changes without applying them.
         #[arg(long)]
         dry_run: bool,
     },
-    /// List the versions, with their authors and changed keys.
+    /// List configuration versions with their authors and changed keys.
     History,
-    /// Apply an earlier version again. The last 10 are stored.
+    /// Roll back to an earlier version. The last 10 versions are kept.
     Rollback {
-        /// Number of the version. Default: the one before the current version.
+        /// Version to restore [default: the previous version].
         #[arg(value_name = "VERSION")]
         number: Option<u64>,
-        /// Only show what would change.
+        /// Show the changes without applying them.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Convert a configuration to a part of aggregator.yaml, or Falco's Helm values to those of
-    /// Tiercel, and list what has no equivalent. Secrets are not printed.
+    /// Convert another tool's configuration to aggregator.yaml sections, or Falco Helm values to
+    /// Tiercel values, and list unsupported settings. Secrets are not printed.
     Import(import::ImportArguments),
-    /// Report what stays and what changes if Tiercel's Helm chart replaces a release of Falco's
-    /// chart. Needs no cluster. Fails if the chart would refuse the values.
+    /// Preview what would change if the Tiercel Helm chart replaced a Falco release. Works offline,
+    /// and fails if the chart would reject the values.
     Preview(import::PreviewArguments),
 }
 
@@ -71,12 +71,10 @@ pub(crate) async fn run(
     }
 }
 
-/// Prints a version of the shared configuration.
 async fn show(client: &Client, version: Option<u64>, output: &mut Output) -> anyhow::Result<()> {
     output.document(&get(client, version).await?, |config| lines(&config.text))
 }
 
-/// Applies the shared sections of a file to the cluster, or only shows what would change.
 async fn apply(
     client: &Client,
     file: &Path,
@@ -92,12 +90,11 @@ async fn apply(
     post(client, &config, output).await
 }
 
-/// Lists the versions.
 async fn history(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     output.list(&versions(client).await?, table, "no versions")
 }
 
-/// Applies an earlier version again, by default the one before the current version.
+/// Reapplies an earlier version, defaulting to the previous one.
 async fn rollback(
     client: &Client,
     version: Option<u64>,
@@ -131,11 +128,11 @@ async fn get(client: &Client, version: Option<u64>) -> anyhow::Result<Config> {
 }
 
 async fn versions(client: &Client) -> anyhow::Result<Vec<ConfigVersion>> {
-    let found: ConfigVersions = client.get("/api/v1/config/versions", &[]).await?;
-    Ok(found.versions)
+    let response: ConfigVersions = client.get("/api/v1/config/versions", &[]).await?;
+    Ok(response.versions)
 }
 
-/// Sends a configuration to the cluster and prints the result: for a dry run, as a diff.
+/// Submits a configuration and prints the result, or a diff for a dry run.
 async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyhow::Result<()> {
     let before = if config.dry_run {
         get(client, None).await?.text
@@ -145,14 +142,14 @@ async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyho
     let change: ConfigChange = client.post(CONFIG, config).await?;
     warn(&change.warnings);
     if !config.dry_run {
-        wait_until_in_use(client, change.version).await?;
+        wait_until_active(client, change.version).await?;
     }
 
     output.document(&change, |change| {
         if change.changes.is_empty() {
-            vec![format!("no changes, version {} is current", change.version)]
+            vec![format!("no changes; version {} is current", change.version)]
         } else if config.dry_run {
-            difference(&before, &change.text)
+            unified_diff(&before, &change.text)
         } else {
             let keys = change.changes.join(", ");
             vec![format!("applied version {}: {keys}", change.version)]
@@ -160,29 +157,24 @@ async fn post(client: &Client, config: &NewConfig, output: &mut Output) -> anyho
     })
 }
 
-/// Waits until the connected member uses this version of the configuration or a later one, so that
-/// the user's next command already sees the change.
-pub(super) async fn wait_until_in_use(client: &Client, version: u64) -> anyhow::Result<()> {
-    let deadline = Instant::now() + IN_USE_TIMEOUT;
+/// Waits until the connected member has activated `version` or a later one, so that the user's next
+/// command sees the change.
+pub(super) async fn wait_until_active(client: &Client, version: u64) -> anyhow::Result<()> {
+    let deadline = Instant::now() + ACTIVATION_TIMEOUT;
     while get(client, None).await?.active_version < version {
         ensure!(
             Instant::now() < deadline,
-            "version {version} was applied, but the member does not use it; see `tiercelctl cluster doctor`"
+            "version {version} was applied, but is not active on the connected member; run \
+             `tiercelctl cluster doctor`"
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-/// Returns the changed lines with some context, as `diff -u`.
-fn difference(before: &str, after: &str) -> Vec<String> {
-    let difference = TextDiff::from_lines(before, after);
-    lines(
-        &difference
-            .unified_diff()
-            .header("current", "new")
-            .to_string(),
-    )
+fn unified_diff(before: &str, after: &str) -> Vec<String> {
+    let diff = TextDiff::from_lines(before, after);
+    lines(&diff.unified_diff().header("current", "new").to_string())
 }
 
 fn table(versions: &[ConfigVersion]) -> Table {
@@ -204,8 +196,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn difference_shows_changed_lines() {
-        let text = difference("route:\n  receiver: a\n", "route:\n  receiver: b\n").join("\n");
+    fn diff_shows_changed_lines() {
+        let text = unified_diff("route:\n  receiver: a\n", "route:\n  receiver: b\n").join("\n");
         assert_eq!(
             text,
             "--- current\n+++ new\n@@ -1,2 +1,2 @@\n route:\n-  receiver: a\n+  receiver: b"

@@ -1,4 +1,4 @@
-//! `dead-letters list`, `resend` and `discard`.
+//! The `dead-letters` commands.
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
@@ -7,29 +7,30 @@ use tiercel_rest::{
 };
 
 use crate::client::{Client, query};
-use crate::output::{Output, optional};
+use crate::output::{Output, optional, pluralize};
 use crate::table::Table;
 
 const DEAD_LETTERS: &str = "/api/v1/dead-letters";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeadLettersCommand {
-    /// List failed notifications, those pending in a restored backup, and alerts that archives
-    /// rejected.
+    /// List failed notifications, notifications that were pending in a restored backup, and alerts
+    /// rejected by archives.
     List(Filter),
-    /// Send dead letters again. Without IDs or --reason, also retry pending notifications now.
+    /// Resend dead letters. Unless you specify IDs or --reason, pending notifications are also
+    /// retried immediately.
     Resend(Selection),
-    /// Delete dead letters without sending them. Their alerts stay in the history.
+    /// Delete dead letters without sending them. Their alerts remain in the history.
     Discard(Selection),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Filter {
-    /// Only this receiver's dead letters.
+    /// Filter by receiver.
     #[arg(long)]
     receiver: Option<String>,
 
-    /// Only dead letters with this reason.
+    /// Filter by failure reason.
     #[arg(long, value_parser = PossibleValuesParser::new(FailureReason::NAMES))]
     reason: Option<String>,
 }
@@ -43,7 +44,7 @@ pub(crate) struct Selection {
     #[command(flatten)]
     filter: Filter,
 
-    /// All dead letters.
+    /// Select all dead letters.
     #[arg(long, conflicts_with_all = ["ids", "receiver", "reason"])]
     all: bool,
 }
@@ -70,9 +71,12 @@ pub(crate) async fn run(
             let path = format!("{DEAD_LETTERS}/resend");
             let response: ResendResult = client.post(&path, &selection.to_request()).await?;
             output.document(&response, |ResendResult { resent, retried }| {
-                let mut lines = vec![format!("resending {resent} dead letters")];
+                let mut lines = vec![format!("resending {}", pluralize(*resent, "dead letter"))];
                 if *retried > 0 {
-                    lines.push(format!("retrying {retried} pending notifications"));
+                    lines.push(format!(
+                        "retrying {}",
+                        pluralize(*retried, "pending notification")
+                    ));
                 }
                 lines
             })
@@ -81,7 +85,10 @@ pub(crate) async fn run(
             let path = format!("{DEAD_LETTERS}/discard");
             let response: DiscardResult = client.post(&path, &selection.to_request()).await?;
             output.document(&response, |response| {
-                vec![format!("discarded {} dead letters", response.discarded)]
+                vec![format!(
+                    "discarded {}",
+                    pluralize(response.discarded, "dead letter")
+                )]
             })
         }
     }
@@ -92,31 +99,31 @@ async fn list(client: &Client, filter: &Filter, output: &mut Output) -> anyhow::
         ("receiver", filter.receiver.as_deref()),
         ("reason", filter.reason.as_deref()),
     ]);
-    let found: DeadLetters = client.get(DEAD_LETTERS, &parameters).await?;
-    output.list(&found.dead_letters, table, "no dead letters")?;
+    let response: DeadLetters = client.get(DEAD_LETTERS, &parameters).await?;
+    output.list(&response.dead_letters, table, "no dead letters")?;
 
-    let omitted = found.total.saturating_sub(found.dead_letters.len());
-    if omitted > 0 && !output.is_data() {
+    let omitted = response.total.saturating_sub(response.dead_letters.len());
+    if omitted > 0 && !output.is_structured() {
         output.line(&format!("{omitted} more not shown"))?;
     }
     Ok(())
 }
 
-fn table(letters: &[DeadLetter]) -> Table {
+fn table(dead_letters: &[DeadLetter]) -> Table {
     let mut table = Table::new(&["ID", "RECEIVER", "REASON", "FAILED", "SUMMARY", "ERROR"])
         .with_wide(&["ATTEMPTS", "CREATED"]);
 
-    for letter in letters {
-        let notification = letter.notification.as_ref();
+    for dead_letter in dead_letters {
+        let notification = dead_letter.notification.as_ref();
         table.row(&[
-            &letter.id,
-            &letter.receiver,
-            letter.reason.as_str(),
-            &optional(notification.map(|it| &it.at)),
-            notification.map_or("archive alert", |it| &it.summary),
-            &optional(notification.and_then(|it| it.error.as_ref())),
-            &optional(notification.map(|it| it.attempts)),
-            &optional(notification.map(|it| &it.created_at)),
+            &dead_letter.id,
+            &dead_letter.receiver,
+            dead_letter.reason.as_str(),
+            &optional(notification.map(|notification| &notification.at)),
+            notification.map_or("archive alert", |notification| &notification.summary),
+            &optional(notification.and_then(|notification| notification.error.as_ref())),
+            &optional(notification.map(|notification| notification.attempts)),
+            &optional(notification.map(|notification| &notification.created_at)),
         ]);
     }
     table

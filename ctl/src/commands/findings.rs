@@ -1,4 +1,4 @@
-//! `findings ...`.
+//! The `findings` commands.
 
 use clap::{Args, Subcommand};
 use tiercel_rest::{Finding, Findings};
@@ -11,18 +11,18 @@ const FINDINGS: &str = "/api/v1/findings";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FindingsCommand {
-    /// List the findings in the history, those with the highest priority first. To decide about a
-    /// finding, use `incidents` with its incident.
+    /// List findings from the history, highest priority first. To triage a finding, use the
+    /// `incidents` commands on its incident.
     List(FindingsArguments),
 }
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct FindingsArguments {
-    /// Only the alerts of incidents with this status.
+    /// Include only alerts from incidents with this status.
     #[arg(long, value_parser = ["open", "acknowledged", "resolved", "expired"])]
     status: Option<String>,
 
-    /// Only findings with an alert that matches this condition, such as 'proc.name = cat and
+    /// Show only findings with an alert that matches this condition, such as 'proc.name = cat and
     /// priority <= warning'.
     #[arg(long)]
     condition: Option<String>,
@@ -42,7 +42,6 @@ pub(crate) async fn run(
     }
 }
 
-/// Lists findings, the highest priority first.
 async fn list(
     client: &Client,
     arguments: &FindingsArguments,
@@ -57,13 +56,13 @@ async fn list(
     output.list(&page.findings, table, "no findings")?;
 
     let shown = page.findings.len();
-    if !output.is_data() && (page.total > shown || !page.complete) {
-        let remark = if page.complete {
+    if !output.is_structured() && (page.total > shown || !page.complete) {
+        let suffix = if page.complete {
             ""
         } else {
-            "; the search took too long, narrow it with --condition"
+            " (the search timed out; narrow it with --condition)"
         };
-        output.line(&format!("{shown} of {} findings{remark}", page.total))?;
+        output.line(&format!("{shown} of {} findings{suffix}", page.total))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `login` and `logout`. The session is stored in a file that only the user can read.
+//! The `login` and `logout` commands. The session is stored in a file that only the user can read.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,10 @@ const SESSION: &str = "/api/v1/session";
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LoginArguments {
-    /// Name of the user; not needed with --token-file.
+    /// Username; not needed with --token-file.
     name: Option<String>,
 
-    /// File with the password [default: ask].
+    /// File containing the password [default: prompt].
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
@@ -30,27 +30,27 @@ pub(crate) async fn log_in(
     connection: &Connection,
     arguments: &LoginArguments,
 ) -> anyhow::Result<()> {
-    // Each cluster has its own session file, which is found by the cluster's CA.
+    // Each cluster has its own session file, keyed by its CA.
     let path = connection.ca.as_deref().and_then(session_file);
-    let path = path.context("no folder for the session: set HOME or XDG_CONFIG_HOME")?;
+    let path =
+        path.context("cannot determine the session directory; set HOME or XDG_CONFIG_HOME")?;
 
     let (name, secret) = match (&arguments.name, client.token()) {
         (Some(name), _) => {
             let login = Login {
                 name: name.clone(),
-                password: read_or_ask_password(arguments)?,
+                password: read_or_prompt_password(arguments)?,
                 new_password: None,
             };
             (name.clone(), client.log_in(&login).await?)
         }
         (None, Some(token)) => {
-            // If the server does not accept the token, it identifies the sender by the client
-            // certificate instead.
+            // If the token is invalid, the server falls back to the client certificate.
             let Session { kind, name, .. } = client.get(SESSION, &[]).await?;
             ensure!(kind != AuthorKind::Certificate, "unknown or expired token");
             (name, Secret(token.to_owned()))
         }
-        (None, None) => bail!("name the user, or set --token-file"),
+        (None, None) => bail!("specify a username or --token-file"),
     };
 
     write(&path, &secret.0).with_context(|| format!("failed to write {}", path.display()))?;
@@ -58,39 +58,40 @@ pub(crate) async fn log_in(
     Ok(())
 }
 
-fn read_or_ask_password(arguments: &LoginArguments) -> anyhow::Result<Secret> {
+fn read_or_prompt_password(arguments: &LoginArguments) -> anyhow::Result<Secret> {
     if let Some(password) = read_password(arguments.password_file.as_deref())? {
         return Ok(password);
     }
-    let typed = rpassword::prompt_password("Password: ").context("failed to read the password")?;
-    Ok(Secret(typed))
+    let input = rpassword::prompt_password("Password: ").context("failed to read the password")?;
+    Ok(Secret(input))
 }
 
-/// Ends the session on every member and removes the file. A token stays valid until it is revoked.
+/// Ends the session on every member and removes the session file. A token remains valid until it is
+/// revoked.
 pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow::Result<()> {
     let is_token = client
         .get::<Session>(SESSION, &[])
         .await
         .is_ok_and(|session| session.kind == AuthorKind::Token);
-    let ended = if is_token {
+    let result = if is_token {
         Ok(Empty {})
     } else {
         client.delete(SESSION, &[]).await
     };
 
-    // The file is removed even if the request has failed.
+    // Remove the file even if the request failed.
     if let Some(path) = connection.ca.as_deref().and_then(session_file)
         && path.exists()
     {
         fs::remove_file(&path).with_context(|| format!("failed to remove {}", path.display()))?;
     }
-    let Empty {} = ended?;
+    let Empty {} = result?;
     Ok(())
 }
 
 fn write(path: &Path, session: &str) -> std::io::Result<()> {
-    if let Some(folder) = path.parent() {
-        create_private_directory(folder)?;
+    if let Some(dir) = path.parent() {
+        create_private_directory(dir)?;
     }
     write_atomically(path, session.as_bytes(), Durability::Synced)
 }

@@ -1,4 +1,4 @@
-//! One module for each group of commands, with its arguments.
+//! One module per command group.
 
 pub(crate) mod activity;
 pub(crate) mod agents;

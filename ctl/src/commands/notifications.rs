@@ -1,4 +1,4 @@
-//! `notifications list`.
+//! The `notifications list` command.
 
 use clap::{Args, Subcommand};
 use tiercel_rest::{Notification, Notifications};
@@ -17,7 +17,7 @@ pub(crate) enum NotificationsCommand {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NotificationsArguments {
-    /// Only notifications to this receiver.
+    /// Filter by receiver.
     #[arg(long)]
     receiver: Option<String>,
 }
@@ -32,7 +32,6 @@ pub(crate) async fn run(
     }
 }
 
-/// Lists pending notifications.
 async fn list(
     client: &Client,
     arguments: &NotificationsArguments,
@@ -46,7 +45,7 @@ async fn list(
     output.list(&notifications, table, "no pending notifications")?;
 
     let omitted = total.saturating_sub(notifications.len());
-    if omitted > 0 && !output.is_data() {
+    if omitted > 0 && !output.is_structured() {
         output.line(&format!("{omitted} more not shown"))?;
     }
     Ok(())

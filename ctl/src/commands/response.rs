@@ -1,4 +1,4 @@
-//! `response ...`.
+//! The `response` commands.
 
 use clap::Subcommand;
 use tiercel_rest::{Empty, Suspension};
@@ -10,11 +10,11 @@ const SUSPENSION: &str = "/api/v1/response/suspension";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ResponseCommand {
-    /// Change all nodes to dry runs, and undo their pauses and isolations.
+    /// Switch all nodes to dry-run mode and undo active pauses and isolations.
     Suspend,
-    /// Let each node respond again as its own configuration says.
+    /// Resume response actions as configured on each node.
     Resume,
-    /// Show whether response is suspended.
+    /// Show whether response actions are suspended.
     Status,
 }
 
@@ -35,16 +35,16 @@ fn describe(suspension: &Suspension) -> Vec<String> {
     let state = if suspension.suspended {
         "response is suspended: all actions are dry runs"
     } else {
-        "response is not suspended: each node does what its configuration says"
+        "response is not suspended: each node follows its own configuration"
     };
 
     let missing = suspension
         .missing
         .iter()
-        .map(|it| (&it.reason, &it.hostname));
+        .map(|host| (&host.reason, &host.hostname));
     let mut lines = vec![state.to_owned()];
-    lines.extend(super::activity::by_reason(
-        "follows when it is connected",
+    lines.extend(super::activity::group_by_reason(
+        "takes effect on reconnect",
         missing,
     ));
     lines

@@ -1,4 +1,4 @@
-//! `revoke` and `revocations`.
+//! The `revoke` and `revocations` commands.
 
 use clap::{Args, ValueEnum};
 use tiercel_rest::{CertificateRole, Empty, NewRevocation, Revocation, Revocations};
@@ -18,14 +18,14 @@ enum Role {
 
 #[derive(Debug, Args)]
 pub(crate) struct RevokeArguments {
-    /// Role in the certificates. Remove an aggregator from the cluster first.
+    /// Certificate role. Remove an aggregator from the cluster before revoking its certificates.
     role: Role,
-    /// Name in the certificates.
+    /// Certificate name.
     name: String,
-    /// For the audit log.
+    /// Reason to record in the audit log.
     #[arg(long)]
     reason: Option<String>,
-    /// Revoke them even if the cluster does not know the name.
+    /// Revoke even if the name is unknown to the cluster.
     #[arg(long)]
     force: bool,
 }
@@ -34,16 +34,17 @@ pub(crate) async fn revoke(client: &Client, arguments: &RevokeArguments) -> anyh
     let (role, hint) = match arguments.role {
         Role::Agent => (
             CertificateRole::Agent,
-            "the node can join again with a new token, or in Kubernetes as a new node; revoke the \
-             tokens that it had, which still admit other names",
+            "the node can rejoin with a new token (or, in Kubernetes, as a new node); also revoke \
+             any join tokens it had, because they can still enroll other names",
         ),
         Role::Aggregator => (
             CertificateRole::Aggregator,
-            "agents and clients still trust them as servers, and the node had a copy of all data",
+            "agents and clients still trust them as server certificates, and the member had a \
+             copy of all data",
         ),
         Role::Client => (
             CertificateRole::Client,
-            "a new one is accepted if `tiercel-certs` issues it more than 5 minutes from now",
+            "wait more than 5 minutes before issuing a replacement with `tiercel-certs`",
         ),
     };
 
@@ -55,7 +56,7 @@ pub(crate) async fn revoke(client: &Client, arguments: &RevokeArguments) -> anyh
         force: arguments.force,
     };
     let Empty {} = client.post(REVOCATIONS, &revocation).await?;
-    message(&format!("revoked all certificates of {name}; {hint}"));
+    message(&format!("revoked all certificates for {name}; {hint}"));
     Ok(())
 }
 

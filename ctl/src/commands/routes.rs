@@ -1,4 +1,4 @@
-//! `route list` and `route test`.
+//! The `route` commands.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use crate::table::Table;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RouteCommand {
-    /// List routes in the order of evaluation, with the alerts of the last 24 h that each one
-    /// selects now.
+    /// List routes in evaluation order, with the number of alerts from the last 24 hours that each
+    /// would match.
     List,
-    /// Show which receivers would get an alert now, or what suppresses it.
+    /// Show which receivers would get an alert, or why it would be suppressed.
     Test(RouteTestArguments),
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct RouteTestArguments {
     /// ID of an alert in the history.
     alert: Option<String>,
 
-    /// File with an alert in Falco's JSON format; - for standard input.
+    /// File containing an alert in Falco's JSON format; - for standard input.
     #[arg(long)]
     file: Option<PathBuf>,
 }
@@ -43,7 +43,6 @@ pub(crate) async fn run(
     }
 }
 
-/// Lists the routes with their alerts.
 async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let Routes {
         routes,
@@ -66,7 +65,7 @@ fn table(routes: &[Route]) -> Table {
         table.row(&[
             &route.receiver,
             &alerts,
-            &path(&route.path),
+            &format_path(&route.path),
             &optional(group_by),
             &continues,
         ]);
@@ -74,7 +73,7 @@ fn table(routes: &[Route]) -> Table {
     table
 }
 
-/// Shows the receivers of an alert of the history, or of one in a file.
+/// Shows how an alert from the history or a file would be routed.
 async fn test(
     client: &Client,
     arguments: &RouteTestArguments,
@@ -110,8 +109,8 @@ fn read(file: &Path) -> anyhow::Result<Value> {
     })
 }
 
-/// Formats the result of a route test: the outcome, the routes that the alert would take, and why
-/// it would not take the others.
+/// Formats a route test result: the outcome, the matching routes, and why the other routes were
+/// skipped.
 fn details(result: &RouteTest) -> Vec<String> {
     let mut lines = vec![format!(
         "{} on {}: {}",
@@ -120,13 +119,13 @@ fn details(result: &RouteTest) -> Vec<String> {
         outcome(result)
     )];
     for route in &result.routes {
-        let mut line = format!("  {}: route {}", route.receiver, path(&route.path));
+        let mut line = format!("  {}: route {}", route.receiver, format_path(&route.path));
         if let Some(at) = &route.notified_at {
             line.push_str(&format!(", notification at {at}"));
         }
         lines.push(line);
         if let Some(route_group) = &route.group {
-            lines.push(format!("    {}", group(route_group)));
+            lines.push(format!("    {}", format_group(route_group)));
         }
     }
 
@@ -137,7 +136,7 @@ fn details(result: &RouteTest) -> Vec<String> {
         lines.push(format!(
             "  {}: route {}: {}",
             route.receiver,
-            path(&route.path),
+            format_path(&route.path),
             route.reason
         ));
     }
@@ -149,9 +148,9 @@ fn outcome(result: &RouteTest) -> String {
     match &result.outcome {
         OutcomeKind::Notified => "would trigger a notification".to_owned(),
         OutcomeKind::RateLimited => {
-            "above the rate limit of the rule, would be part of a summary".to_owned()
+            "would exceed the rule's rate limit and be included in a summary".to_owned()
         }
-        OutcomeKind::Silenced => format!("silenced by silence {}", result.silences.join(", ")),
+        OutcomeKind::Silenced => format!("suppressed by silence {}", result.silences.join(", ")),
         OutcomeKind::Acknowledged => format!(
             "acknowledged by {}",
             optional(result.acknowledged_by.as_ref())
@@ -172,8 +171,9 @@ fn outcome(result: &RouteTest) -> String {
     }
 }
 
-/// Formats the matchers from the top route down to a route. `*` is a route without matchers.
-fn path(steps: &[String]) -> String {
+/// Formats the matchers on the path from the root to a route. `*` stands for a route without
+/// matchers.
+fn format_path(steps: &[String]) -> String {
     let steps: Vec<_> = steps
         .iter()
         .map(|step| if step.is_empty() { "*" } else { step })
@@ -181,7 +181,7 @@ fn path(steps: &[String]) -> String {
     steps.join(" > ")
 }
 
-fn group(group: &Group) -> String {
+fn format_group(group: &Group) -> String {
     let labels: Vec<String> = group
         .labels
         .iter()

@@ -1,4 +1,4 @@
-//! `silence add`, `silence list` and `silence expire`.
+//! The `silence` commands.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,20 +9,20 @@ use tiercel_rest::{
 };
 
 use crate::client::Client;
-use crate::output::{Output, message, warn};
+use crate::output::{Output, message, pluralize, warn};
 use crate::table::Table;
 
 pub(super) const SILENCES: &str = "/api/v2/silences";
 
-/// Period of the preview.
+/// How far back the preview looks.
 const PREVIEW_SINCE: &str = "24h";
 
-/// The first time that RFC 3339 cannot express.
+/// The earliest time that RFC 3339 can't represent.
 const YEAR_10000: Duration = Duration::from_secs(253_402_300_800);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SilenceCommand {
-    /// Add a silence, after showing which alerts of the last 24 h it would have matched.
+    /// Add a silence, and show which alerts it would have matched in the last 24 hours.
     Add(SilenceArguments),
     /// List active and pending silences.
     List {
@@ -40,16 +40,16 @@ pub(crate) enum SilenceCommand {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SilenceArguments {
-    /// Matchers; an alert must match all of them. Format: FIELD OPERATOR VALUE, operators = != =~
-    /// !~ < <= > >=.
+    /// Matchers in the form FIELD OPERATOR VALUE, using the operators = != =~ !~ < <= > >=. An
+    /// alert must match all of them.
     #[arg(required = true, value_name = "MATCHER")]
     matchers: Vec<String>,
 
-    /// Start in UTC, such as 2027-01-09T02:00:00Z [default: now].
+    /// Start time in UTC, such as 2027-01-09T02:00:00Z [default: now].
     #[arg(long, value_parser = humantime::parse_rfc3339, value_name = "TIME")]
     start: Option<SystemTime>,
 
-    /// Duration of the silence; with --every, of each period.
+    /// How long the silence lasts, or with --every, how long each occurrence lasts.
     #[arg(long, default_value = "1h", value_parser = humantime::parse_duration, value_name = "DURATION")]
     duration: Duration,
 
@@ -57,7 +57,7 @@ pub(crate) struct SilenceArguments {
     #[arg(long, requires = "until", value_parser = humantime::parse_duration, value_name = "DURATION")]
     every: Option<Duration>,
 
-    /// End of the repetitions, in UTC.
+    /// When to stop repeating, in UTC.
     #[arg(long, requires = "every", value_parser = humantime::parse_rfc3339, value_name = "TIME")]
     until: Option<SystemTime>,
 
@@ -65,11 +65,11 @@ pub(crate) struct SilenceArguments {
     #[arg(long, short, default_value = "")]
     comment: String,
 
-    /// Show the matching alerts of the last 24 h without adding the silence.
+    /// Show matching alerts from the last 24 hours without adding the silence.
     #[arg(long)]
     preview: bool,
 
-    /// Accept matchers that match nearly all alerts.
+    /// Allow matchers that match nearly all alerts.
     #[arg(long)]
     force: bool,
 }
@@ -86,8 +86,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Shows which alerts the silence would have matched, and adds it unless only the preview was
-/// requested.
+/// Previews the silence, and then adds it unless `--preview` is set.
 async fn add(
     client: &Client,
     arguments: &SilenceArguments,
@@ -114,7 +113,7 @@ async fn add(
 }
 
 fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<NewSilence> {
-    let time = |at| humantime::format_rfc3339_millis(at).to_string();
+    let format_time = |at| humantime::format_rfc3339_millis(at).to_string();
     let length = |duration| humantime::format_duration(duration).to_string();
 
     let start = arguments.start.unwrap_or(now);
@@ -123,7 +122,7 @@ fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<
 
     Ok(NewSilence {
         matchers: arguments.matchers.clone(),
-        starts_at: arguments.start.map(time),
+        starts_at: arguments.start.map(format_time),
         ends_at,
         comment: arguments.comment.clone(),
         recurrence: arguments.every.map(|every| Recurrence {
@@ -133,26 +132,24 @@ fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<
     })
 }
 
-/// Formats the end of a silence. Returns `None` if it is too late to be expressed.
+/// Formats a silence's end time. Returns `None` if it is out of range.
 pub(super) fn format_end(ends_at: Option<SystemTime>) -> Option<String> {
     let ends_at = ends_at.filter(|at| *at < SystemTime::UNIX_EPOCH + YEAR_10000)?;
     Some(humantime::format_rfc3339_millis(ends_at).to_string())
 }
 
-/// Lists silences.
 async fn list(client: &Client, all: bool, output: &mut Output) -> anyhow::Result<()> {
-    let mut shown: Vec<Silence> = client.get(SILENCES, &[]).await?;
-    shown.retain(|silence| all || silence.status.state != SilenceState::Expired);
-    output.list(&shown, table, "no silences")
+    let mut silences: Vec<Silence> = client.get(SILENCES, &[]).await?;
+    silences.retain(|silence| all || silence.status.state != SilenceState::Expired);
+    output.list(&silences, table, "no silences")
 }
 
-/// Expires silences.
 async fn expire(client: &Client, ids: &[String], output: &mut Output) -> anyhow::Result<()> {
     for id in ids {
         let Empty {} = client
             .delete(&format!("/api/v2/silence/{}", id.trim()), &[])
             .await?;
-        if !output.is_data() {
+        if !output.is_structured() {
             output.line(&format!("expired silence {}", id.trim()))?;
         }
     }
@@ -163,8 +160,10 @@ async fn expire(client: &Client, ids: &[String], output: &mut Output) -> anyhow:
 fn preview_text(preview: &Preview) -> String {
     let at_least = if preview.complete { "" } else { "at least " };
     let mut text = format!(
-        "would have silenced {at_least}{} alerts in the last 24 h, {} of which triggered a notification",
-        preview.alerts, preview.notified,
+        "would have silenced {at_least}{} in the last 24 hours, {} of which triggered a \
+         notification",
+        pluralize(preview.alerts, "alert"),
+        preview.notified,
     );
 
     let rules: Vec<_> = preview
@@ -191,8 +190,8 @@ fn preview_text(preview: &Preview) -> String {
 
     if preview.open_incidents > 0 {
         text.push_str(&format!(
-            "; {} open incidents have such alerts and stay open",
-            preview.open_incidents
+            "; {} with matching alerts will remain open",
+            pluralize(preview.open_incidents, "incident")
         ));
     }
     text
@@ -225,11 +224,11 @@ fn table(silences: &[Silence]) -> Table {
     table
 }
 
-/// Formats the state of a silence, with its schedule if it is pending or recurs.
+/// Formats a silence's state, including its schedule if it is pending or recurring.
 fn state_text(silence: &Silence) -> String {
     let mut text = silence.status.state.to_string();
     if silence.status.state == SilenceState::Pending || silence.recurrence.is_some() {
-        text.push_str(&format!(", start {}", silence.starts_at));
+        text.push_str(&format!(", starting at {}", silence.starts_at));
     }
     if let Some(Recurrence { duration, every }) = &silence.recurrence {
         text.push_str(&format!(" ({duration} every {every})"));
@@ -252,16 +251,17 @@ mod tests {
         .unwrap();
         assert_eq!(
             preview_text(&preview),
-            "would have silenced at least 412 alerts in the last 24 h, 12 of which triggered a notification (Read: 400), \
-             on web-1, shop/db and 7 more; 2 open incidents have such alerts and stay open"
+            "would have silenced at least 412 alerts in the last 24 hours, 12 of which triggered \
+             a notification (Read: 400), on web-1, shop/db and 7 more; 2 incidents with matching \
+             alerts will remain open"
         );
     }
 
     #[test]
     fn silence_can_start_later_and_recur() {
-        // Returns `[start, end, recurrence]` of the silence that these flags create at the
-        // beginning of 1970, or `None` if the flags are refused.
-        let periods = |flags: &str| {
+        // Returns `[start, end, recurrence]` for a silence created at the Unix epoch, or `None` if
+        // the flags are rejected.
+        let schedule = |flags: &str| {
             let words = ["add", "rule=Read"]
                 .into_iter()
                 .chain(flags.split_whitespace());
@@ -277,13 +277,13 @@ mod tests {
             ]))
         };
 
-        // By default a silence starts at once and lasts an hour.
+        // By default, a silence starts immediately and lasts an hour.
         assert_eq!(
-            periods(""),
+            schedule(""),
             Some(json!([null, "1970-01-01T01:00:00.000Z", null]))
         );
         assert_eq!(
-            periods("--start 2027-01-09T02:00:00Z"),
+            schedule("--start 2027-01-09T02:00:00Z"),
             Some(json!([
                 "2027-01-09T02:00:00.000Z",
                 "2027-01-09T03:00:00.000Z",
@@ -291,21 +291,21 @@ mod tests {
             ]))
         );
 
-        // For a recurring silence, `--duration` is the length of each period.
+        // For a recurring silence, `--duration` is the length of each occurrence.
         assert_eq!(
-            periods("--duration 2h --every 1day --until 2027-02-01T00:00:00Z"),
+            schedule("--duration 2h --every 1day --until 2027-02-01T00:00:00Z"),
             Some(json!([null, "2027-02-01T00:00:00.000Z", {"every": "1day", "duration": "2h"}]))
         );
 
-        // `--every` and `--until` need each other, a time must be in UTC, and the end must be a
-        // possible date.
+        // `--every` and `--until` require each other, times must be in UTC, and the end time must
+        // be in range.
         for invalid in [
             "--every 1day",
             "--until 2027-02-01T00:00:00Z",
             "--start 2027-01-09T02:00:00+01:00",
             "--duration 9000years",
         ] {
-            assert_eq!(periods(invalid), None, "{invalid}");
+            assert_eq!(schedule(invalid), None, "{invalid}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! `user` and `token`.
+//! The `user` and `token` commands.
 
 use std::path::{Path, PathBuf};
 
@@ -25,23 +25,23 @@ pub(crate) enum UserCommand {
     Add(NewUserArguments),
     /// List users.
     List,
-    /// Delete a user with all sessions and tokens.
+    /// Delete a user and all of their sessions and tokens.
     Delete {
-        /// Name of the user.
+        /// Username.
         name: String,
     },
-    /// Remove the password of a user, end all sessions, and print a one-time link to set a new
+    /// Clear a user's password, end their sessions, and print a one-time link to set a new
     /// password.
     ResetPassword {
-        /// Name of the user.
+        /// Username.
         name: String,
-        /// File with the new password, instead of a link.
+        /// Read the new password from a file instead of printing a link.
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
     /// Change a user's role or scope, or disable or enable the user.
     Update {
-        /// Name of the user.
+        /// Username.
         name: String,
         #[command(flatten)]
         change: UserChangeArguments,
@@ -51,33 +51,35 @@ pub(crate) enum UserCommand {
 #[derive(Debug, Clone, Args)]
 #[group(required = true)]
 pub(crate) struct UserChangeArguments {
-    /// New role. All sessions end; tokens lose permissions, but gain none.
+    /// New role. This ends the user's sessions. Existing tokens can lose permissions but never gain
+    /// any.
     #[arg(long, value_parser = ROLES)]
     role: Option<String>,
 
-    /// New scope: condition that all visible alerts match; '' for all alerts.
+    /// New scope: a condition that limits which alerts the user can see, or '' for all alerts.
     #[arg(long, value_name = "CONDITION")]
     scope: Option<String>,
 
-    /// Reject the user's logins and tokens, and end all sessions.
+    /// Block the user's logins and tokens, and end their sessions.
     #[arg(long)]
     disable: bool,
 
-    /// Accept a disabled user's logins and tokens again.
+    /// Re-enable a disabled user's logins and tokens.
     #[arg(long, conflicts_with = "disable")]
     enable: bool,
 }
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NewUserArguments {
-    /// Name: letters, digits and . _ - + @.
+    /// Username; can contain letters, digits and . _ - + @.
     name: String,
 
-    /// Role.
+    /// Role to grant.
     #[arg(long, default_value = "viewer", value_parser = ROLES)]
     role: String,
 
-    /// Condition that all visible alerts match, such as 'k8s.ns.name = shop' [default: all alerts].
+    /// Condition that limits which alerts the user can see, such as 'k8s.ns.name = shop' [default:
+    /// all alerts].
     #[arg(
         long,
         value_name = "CONDITION",
@@ -86,7 +88,7 @@ pub(crate) struct NewUserArguments {
     )]
     scope: String,
 
-    /// File with the password, instead of a link.
+    /// Read the password from a file instead of printing a link.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
@@ -95,7 +97,7 @@ pub(crate) struct NewUserArguments {
 pub(crate) enum TokenCommand {
     /// Create a token and print it.
     Create(NewTokenArguments),
-    /// List your tokens; admins see all.
+    /// List your tokens, or all tokens if you are an admin.
     List,
     /// Revoke tokens.
     Revoke {
@@ -107,19 +109,19 @@ pub(crate) enum TokenCommand {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NewTokenArguments {
-    /// Name: letters, digits and . _ - + @.
+    /// Token name; can contain letters, digits and . _ - + @.
     name: String,
 
-    /// User whose permissions limit those of the token [default: the user who has logged in].
+    /// Token owner, whose permissions the token can't exceed [default: the current user].
     #[arg(long)]
     user: Option<String>,
 
-    /// Role, at most that of the user.
+    /// Role to grant; can't exceed the user's role.
     #[arg(long, default_value = "viewer", value_parser = ROLES)]
     role: String,
 
-    /// Condition that all visible alerts match, such as 'k8s.ns.name = shop' [default: all alerts
-    /// of the user].
+    /// Condition that limits which alerts the token can access, such as 'k8s.ns.name = shop'
+    /// [default: the user's scope].
     #[arg(
         long,
         value_name = "CONDITION",
@@ -128,12 +130,12 @@ pub(crate) struct NewTokenArguments {
     )]
     scope: String,
 
-    /// Time until the token expires, at most a year.
+    /// Token lifetime, up to one year.
     #[arg(long, default_value = "90days", value_name = "DURATION")]
     expires_in: String,
 }
 
-/// Runs `user ...`.
+/// Runs a `user` subcommand.
 pub(crate) async fn run(
     client: &Client,
     command: &UserCommand,
@@ -187,7 +189,7 @@ fn user_path(name: &str) -> String {
     format!("{USERS}/{}", segment(name))
 }
 
-/// Runs `token ...`.
+/// Runs a `token` subcommand.
 pub(crate) async fn run_token(
     client: &Client,
     command: &TokenCommand,
@@ -209,11 +211,11 @@ pub(crate) async fn run_token(
                 expires_in: Some(expires_in.clone()),
             };
             let added: TokenAdded = client.post(TOKENS, &token).await?;
-            if output.is_data() {
+            if output.is_structured() {
                 return Ok(output.data(&added)?);
             }
             message(&format!(
-                "the token has the role {role}, is shown only once, and expires at {}",
+                "this token has the `{role}` role and expires at {}; it will not be shown again",
                 added.expires_at
             ));
             Ok(output.line(&added.token.0)?)
@@ -232,19 +234,19 @@ pub(crate) async fn run_token(
     }
 }
 
-/// Reads a password from a file, if one is given. A password is never an argument, because `ps`
-/// would show it.
+/// Reads a password from `file`, if given. Passwords are never passed as arguments, because `ps`
+/// would expose them.
 pub(crate) fn read_password(file: Option<&Path>) -> anyhow::Result<Option<Secret>> {
     Ok(file.map(read_secret).transpose()?.map(Secret))
 }
 
-/// Prints the one-time link with which a user sets a password, or that the password is set.
+/// Prints the one-time password link, or a confirmation if the password was set directly.
 fn show_link(client: &Client, link: &PasswordLink, output: &mut Output) -> anyhow::Result<()> {
-    if output.is_data() {
+    if output.is_structured() {
         return Ok(output.data(link)?);
     }
     let (Some(Secret(path)), Some(expires_at)) = (&link.link, &link.expires_at) else {
-        message("the password is set");
+        message("password set");
         return Ok(());
     };
     message(&format!(

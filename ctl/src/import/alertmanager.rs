@@ -1,5 +1,5 @@
-//! Converts the configuration of Alertmanager. Label names in matchers and `group_by` are assumed
-//! to come from falcosidekick, and are mapped to the fields of alerts.
+//! Converts Alertmanager configuration. Label names in matchers and `group_by` are assumed to come
+//! from falcosidekick and are mapped to alert fields.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -10,18 +10,18 @@ use serde_json::{Value, json};
 
 use super::converter::{Converter, Reason};
 use super::input::{expect_one_of, parse};
-use super::labels::{field_of_label, is_ambiguous};
+use super::labels::{is_ambiguous, label_to_field};
 use super::options::{discard, merge};
 use super::rule::{Rule, rules};
 use super::section::{Section, text};
 
-/// Where the values of the charts of Prometheus contain the configuration.
-const CHARTS: [&str; 1] = ["alertmanager.config"];
+/// Paths to the Alertmanager configuration within Prometheus Helm chart values.
+const CHART_CONFIG_PATHS: [&str; 1] = ["alertmanager.config"];
 
-/// The longest `group_interval` and `repeat_interval` of the aggregator.
+/// The maximum `group_interval` and `repeat_interval` that the aggregator accepts.
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Each priority, with the label `severity` that falcosidekick sends for it.
+/// Each priority and the `severity` label that falcosidekick sends for it.
 const PRIORITIES: [(&str, &str); 8] = [
     ("Emergency", "critical"),
     ("Alert", "critical"),
@@ -33,28 +33,25 @@ const PRIORITIES: [(&str, &str); 8] = [
     ("Debug", "information"),
 ];
 
-/// A matcher that no alert matches.
-const NO_ALERT: &str = "priority < emergency";
+const MATCH_NOTHING: &str = "priority < emergency";
 
-/// For each receiver of Alertmanager, the names of the receivers that it has become. A receiver of
-/// Alertmanager has any number of integrations, but a receiver of Tiercel has exactly one.
+/// Maps each Alertmanager receiver to the Tiercel receivers that replace it. An Alertmanager
+/// receiver can have any number of integrations, but a Tiercel receiver has exactly one.
 type ReceiverNames = BTreeMap<String, Vec<String>>;
 
-static TABLE: LazyLock<Value> =
-    LazyLock::new(|| parse(include_str!("alertmanager.yaml")).expect("tests read it"));
+static TABLE: LazyLock<Value> = LazyLock::new(|| {
+    parse(include_str!("alertmanager.yaml")).expect("the embedded table should be valid YAML")
+});
 
-/// Converts alertmanager.yml, or the values of a Helm chart that contain it. Returns the
-/// configuration for the aggregator.
+/// Converts alertmanager.yml, or Helm values that embed it, to aggregator configuration.
 pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<Value> {
-    // Reject a file that has none of Alertmanager's keys. `CHARTS` lists the paths at which Helm
-    // values contain the configuration.
     let source = parse(text)?;
-    let expected = ["route", "receivers", "global"].into_iter().chain(CHARTS);
+    let expected = ["route", "receivers", "global"]
+        .into_iter()
+        .chain(CHART_CONFIG_PATHS);
     expect_one_of(&source, expected, "Alertmanager")?;
-    let root = converter.unwrap_chart(Section::root(&source), &CHARTS);
+    let root = converter.unwrap_chart(Section::root(&source), &CHART_CONFIG_PATHS);
 
-    // One receiver of Alertmanager can become several of ours. `names` records which, for the
-    // routes.
     let mut receivers = Vec::new();
     let mut names = ReceiverNames::new();
     for receiver in root.items("receivers") {
@@ -65,8 +62,8 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
     }
 
     let mut target = json!({});
-    if let Some(top) = root.get("route") {
-        target["route"] = convert_route(&top, None, &names, converter);
+    if let Some(root_route) = root.get("route") {
+        target["route"] = convert_route(&root_route, None, &names, converter);
     }
 
     let intervals = convert_time_intervals(&root, converter);
@@ -81,9 +78,9 @@ pub(super) fn convert(text: &str, converter: &mut Converter) -> anyhow::Result<V
 
     target["receivers"] = receivers.into();
 
-    // Every setting that was not read above is reported as not imported. The table of conversion
-    // rules has a reason for each top-level key.
-    converter.leave_out_rest(&root, Reason::ByTopKey(&TABLE["left_out"]));
+    // Report every setting that wasn't read above. The conversion table has a reason for each
+    // top-level key.
+    converter.skip_unread(&root, Reason::ByTopKey(&TABLE["skipped"]));
     Ok(target)
 }
 
@@ -91,11 +88,10 @@ fn receiver_name(receiver: &Value) -> String {
     receiver["name"].as_str().unwrap_or_default().to_owned()
 }
 
-/// Returns one receiver for each supported integration of a receiver of Alertmanager. If there are
-/// several, they are named `NAME-KIND-NUMBER`.
+/// Returns one receiver per supported integration in an Alertmanager receiver. If there are
+/// several, they are named `NAME-TYPE-NUMBER`.
 fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converter) -> Vec<Value> {
-    // The table has conversion rules for each type of integration, under keys such as
-    // `slack_configs`.
+    // The table has conversion rules for each integration type, under keys such as `slack_configs`.
     let mut integrations = Vec::new();
     for (key, table) in rules(&TABLE["receivers"]) {
         for integration in receiver.items(key) {
@@ -103,11 +99,11 @@ fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converte
         }
     }
 
-    // Routes may name this receiver, so it must exist even without an integration.
+    // Routes may refer to this receiver, so it must exist even without an integration.
     if integrations.is_empty() {
-        converter.leave_out(
+        converter.skip(
             &receiver.path,
-            "nothing to send to: it discards notifications",
+            "no supported integrations, so this receiver discards notifications",
         );
         return vec![discard(name)];
     }
@@ -123,30 +119,30 @@ fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converte
     receivers
 }
 
-/// Returns the kind and the options of the receiver for one integration, such as an item of
-/// `slack_configs`. Reports an integration that Tiercel does not have, and returns `None`.
-/// `table` has the conversion rules for this type of integration.
+/// Converts one integration, such as a `slack_configs` entry, to a receiver type and its options.
+/// Reports an unsupported integration and returns `None`.
 fn convert_integration<'t>(
     table: &'t Value,
     integration: &Section<'_>,
     converter: &mut Converter,
 ) -> Option<(&'t str, Value)> {
-    // For an unsupported integration, the table has only the reason. `mark` keeps its settings from
-    // being reported once more as unread.
+    // For an unsupported integration, the table holds only a reason. Mark its settings as read so
+    // that they aren't reported twice.
     let Some(kind) = table["kind"].as_str() else {
-        let reason = Rule::of(table).and_then(Rule::reason).unwrap_or_default();
-        converter.mark(integration);
-        converter.leave_out(&integration.path, reason);
+        let reason = Rule::from_entry(table)
+            .and_then(Rule::reason)
+            .unwrap_or_default();
+        converter.mark_read(integration);
+        converter.skip(&integration.path, reason);
         return None;
     };
 
-    // Apply the rules for this type, and then the common rules for the settings that it does not
-    // cover.
+    // Apply the type-specific rules, then the common rules for any remaining settings.
     let mut options = json!({});
     converter.apply(table, integration, &mut options);
-    converter.apply_rest(&TABLE["common"], table, integration, &mut options);
+    converter.apply_common(&TABLE["common"], table, integration, &mut options);
 
-    // The HTTP settings of the integration replace the global ones. Mail does not use HTTP.
+    // The integration's HTTP settings replace the global ones. Email doesn't use HTTP.
     let global_http = Section::root(integration.root)
         .get("global.http_config")
         .filter(|_| kind != "smtp");
@@ -154,15 +150,14 @@ fn convert_integration<'t>(
         converter.apply(&TABLE["http_config"], &http, &mut options);
     }
 
-    // A hint tells the user what is left to do, and is reported like a setting that was left out.
+    // A hint describes a manual step, and is reported along with the skipped settings.
     if let Some(hint) = table["hint"].as_str() {
-        converter.leave_out(&integration.path, hint);
+        converter.skip(&integration.path, hint);
     }
     Some((kind, options))
 }
 
-/// Converts a route with its children. `parent_receiver` is `None` for the top route.
-/// `names` lists the receivers that each receiver of Alertmanager has become.
+/// Converts a route and its children. `parent_receiver` is `None` for the root route.
 fn convert_route(
     source: &Section<'_>,
     parent_receiver: Option<&str>,
@@ -176,21 +171,21 @@ fn convert_route(
         route["matchers"] = matchers.into();
     }
 
-    // A route without a receiver inherits the receiver of its parent. One receiver of Alertmanager
-    // can become several of ours, and the converted route names the first of them.
+    // A route without a receiver inherits its parent's. If that receiver was split into several,
+    // the converted route uses the first.
     let receiver = converter.take_text(source, "receiver");
     let receiver = receiver.as_deref().or(parent_receiver).unwrap_or_default();
     let receivers = names.get(receiver).cloned().unwrap_or_default();
     route["receiver"] = receivers.first().map_or(receiver, String::as_str).into();
 
-    let is_top = parent_receiver.is_none();
-    convert_grouping(source, is_top, converter, &mut route);
+    let is_root = parent_receiver.is_none();
+    convert_grouping(source, is_root, converter, &mut route);
     if converter.take_flag(source, "continue") {
         route["continue"] = true.into();
     }
 
-    // The time intervals belong to the route that has the receiver: this route, or each of the
-    // catch-all children that are added below.
+    // Time intervals go on the route that delivers the alert: either this route or each catch-all
+    // child added below.
     let time_intervals = take_time_intervals(source, converter);
 
     let mut children = Vec::new();
@@ -199,13 +194,14 @@ fn convert_route(
     }
 
     if receivers.len() > 1 {
-        // A Tiercel route has only one receiver, so add a catch-all child for each receiver. These
-        // children come last, so they get the alerts that would have gone to the route's own
-        // receiver. One difference is reported to the user: they also get an alert that has matched
-        // an earlier child with `continue`, which Alertmanager would not send there.
+        // A Tiercel route has only one receiver, so add a catch-all child for each. These children
+        // come last, so they get the alerts that would have gone to the route's own receiver.
+        // Unlike in Alertmanager, they also get alerts that matched an earlier child with
+        // `continue`, so report that difference.
         if children.iter().any(|child| child["continue"] == true) {
-            let reason = "its receivers also get alerts that only children with `continue` match";
-            converter.leave_out(&source.path, reason);
+            let reason = "this route's receivers now also get alerts that match only child routes with \
+                 `continue`";
+            converter.skip(&source.path, reason);
         }
         for name in &receivers {
             let mut child = json!({"receiver": name, "continue": true});
@@ -222,21 +218,21 @@ fn convert_route(
     route
 }
 
-/// Converts `group_by` and the intervals of a route. The top route gets the defaults of
-/// Alertmanager: one group for all alerts, which is sent after 30 seconds.
+/// Converts a route's `group_by` and intervals. The root route gets Alertmanager's defaults: a
+/// single group for all alerts, sent after 30 seconds.
 fn convert_grouping(
     source: &Section<'_>,
-    is_top: bool,
+    is_root: bool,
     converter: &mut Converter,
     route: &mut Value,
 ) {
     if let Some(labels) = converter.take_list(source, "group_by") {
         route["group_by"] = convert_labels(&labels, source, converter).into();
-    } else if is_top || source.value["group_by"].is_array() {
+    } else if is_root || source.value["group_by"].is_array() {
         route["group_by"] = json!([]);
     }
 
-    if is_top {
+    if is_root {
         route["group_wait"] = "30s".into();
     }
     for key in ["group_wait", "group_interval", "repeat_interval"] {
@@ -246,7 +242,7 @@ fn convert_grouping(
     }
 }
 
-/// Returns the options of a route that name the time intervals in which it is active or muted.
+/// Returns a route's active and mute time interval options.
 fn take_time_intervals(route: &Section<'_>, converter: &mut Converter) -> Value {
     let mut options = json!({});
     for key in ["active_time_intervals", "mute_time_intervals"] {
@@ -257,7 +253,7 @@ fn take_time_intervals(route: &Section<'_>, converter: &mut Converter) -> Value 
     options
 }
 
-/// Returns the definitions of time intervals, which have the same format in Tiercel.
+/// Returns the time interval definitions, which use the same format in Tiercel.
 fn convert_time_intervals(root: &Section<'_>, converter: &mut Converter) -> Vec<Value> {
     let mut intervals = Vec::new();
     // `mute_time_intervals` is the older name of `time_intervals`.
@@ -286,7 +282,7 @@ fn convert_inhibit_rule(rule: &Section<'_>, converter: &mut Converter) -> Value 
     let source_matchers = or_all_alerts(convert_matchers(rule, "source_", converter));
     let target_matchers = or_all_alerts(convert_matchers(rule, "target_", converter));
     if let Some(name) = converter.take(rule, "name") {
-        converter.leave_out(&name.path, "these rules have no names");
+        converter.skip(&name.path, "inhibit rule names are not supported");
     }
 
     let equal = converter.take_list(rule, "equal").unwrap_or_default();
@@ -299,13 +295,13 @@ fn convert_inhibit_rule(rule: &Section<'_>, converter: &mut Converter) -> Value 
     })
 }
 
-/// Returns the field for a label in `source`, with a note if the label can mean another field.
+/// Maps a label to an alert field, and adds a note if the mapping is ambiguous.
 fn convert_label(label: &str, source: &Section<'_>, converter: &mut Converter) -> String {
     if is_ambiguous(label) {
-        let reason = "the label is taken for a custom field; if it is a field of Falco, write it with its dots";
-        converter.leave_out(&format!("{} ({label})", source.path), reason);
+        let reason = "treated as a custom field; if this is a Falco field, use its dotted name";
+        converter.skip(&format!("{} ({label})", source.path), reason);
     }
-    field_of_label(label)
+    label_to_field(label)
 }
 
 fn convert_labels(
@@ -327,26 +323,26 @@ fn or_all_alerts(matchers: Vec<String>) -> Vec<String> {
     }
 }
 
-/// Returns the duration of a setting, limited to [`INTERVAL_MAX`].
+/// Returns a setting's duration, capped at [`INTERVAL_MAX`].
 fn convert_duration(setting: &Section<'_>, converter: &mut Converter) -> Value {
     let text = setting.text();
     if humantime::parse_duration(&text).is_ok_and(|interval| interval > INTERVAL_MAX) {
-        converter.leave_out(&setting.path, "the longest interval is 1d");
+        converter.skip(&setting.path, "capped at the maximum interval of 1d");
         return "1d".into();
     }
     text.into()
 }
 
-/// Converts the settings `match`, `match_re` and `matchers`. In an inhibit rule, their names have
-/// the prefix `source_` or `target_`.
+/// Converts the `match`, `match_re` and `matchers` settings. In an inhibit rule, they have a
+/// `source_` or `target_` prefix.
 fn convert_matchers(source: &Section<'_>, prefix: &str, converter: &mut Converter) -> Vec<String> {
     let mut converted = Vec::new();
     for (key, operator) in [("match", "="), ("match_re", "=~")] {
         let key = format!("{prefix}{key}");
         converter.take(source, &key);
 
-        // `take` has only marked the setting as read. The mapping is read directly because `take`
-        // skips empty values. In a matcher, an empty value means that the label must be missing.
+        // The call above only marks the setting as read. Read the mapping directly, because `take`
+        // skips empty values, and an empty matcher value means that the label must be absent.
         for (label, value) in source.value[&key].as_object().into_iter().flatten() {
             let quoted = Value::from(text(value)).to_string();
             let matcher = Matcher {
@@ -358,7 +354,7 @@ fn convert_matchers(source: &Section<'_>, prefix: &str, converter: &mut Converte
         }
     }
 
-    // `matchers` is one text or a list of texts, and each text can have several matchers.
+    // `matchers` is a string or a list of strings, each of which can hold several matchers.
     if let Some(setting) = converter.take(source, &format!("{prefix}matchers")) {
         let items = match setting.value.as_array() {
             Some(items) => items.as_slice(),
@@ -392,7 +388,7 @@ fn split(text: &str) -> Vec<&str> {
         .collect()
 }
 
-/// A matcher of Alertmanager.
+/// An Alertmanager matcher.
 #[derive(Debug)]
 struct Matcher<'a> {
     label: &'a str,
@@ -402,7 +398,7 @@ struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
-    /// Parses a text such as `severity =~ "critical|warning"`.
+    /// Parses a matcher such as `severity =~ "critical|warning"`.
     fn parse(text: &'a str) -> Self {
         let operator_start = text.find(['=', '!']).unwrap_or(text.len());
         let (label, rest) = text.split_at(operator_start);
@@ -419,22 +415,22 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Returns the matcher in the syntax of Tiercel, or `None` if all alerts of Falco match it.
+    /// Returns the matcher in Tiercel syntax, or `None` if it matches every Falco alert.
     fn convert(&self, source: &Section<'_>, converter: &mut Converter) -> Option<String> {
         let path = format!("{} ({})", source.path, self.label);
         let Some(priorities) = self.matching_priorities() else {
             if self.label == "tags" {
-                let reason = "the matcher is now tested with each tag, not with their list";
-                converter.leave_out(&path, reason);
+                let reason = "the matcher now applies to each tag instead of the whole list";
+                converter.skip(&path, reason);
             }
             let field = convert_label(self.label, source, converter);
             return Some(format!("{field} {} {}", self.operator, self.value));
         };
 
         if priorities.is_empty() {
-            let reason = "no alert of Falco matches it, so it has become `priority < emergency`";
-            converter.leave_out(&path, reason);
-            Some(NO_ALERT.to_owned())
+            let reason = "matches no Falco alerts, so it was converted to `priority < emergency`";
+            converter.skip(&path, reason);
+            Some(MATCH_NOTHING.to_owned())
         } else if priorities.len() < PRIORITIES.len() {
             Some(format!("priority =~ \"{}\"", priorities.join("|")))
         } else {
@@ -442,11 +438,10 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Returns the priorities of the alerts that match, if the priority alone decides that.
+    /// Returns the matching priorities, or `None` if the result depends on more than the priority.
     ///
-    /// The values of the labels `priority`, `severity` and `source` differ from those of our
-    /// fields. But the priority determines each of them, so the matcher is tried with every
-    /// priority.
+    /// The `priority`, `severity` and `source` labels have different values than our fields. All
+    /// three are determined by the priority, so we can evaluate the matcher once for each priority.
     fn matching_priorities(&self) -> Option<Vec<String>> {
         let label_values = match self.label {
             "priority" => PRIORITIES.map(|(priority, _)| priority),
@@ -466,7 +461,7 @@ impl<'a> Matcher<'a> {
         Some(priorities)
     }
 
-    /// Returns the value as an anchored regular expression, or `None` if it is an invalid one.
+    /// Compiles the value as an anchored regular expression. Returns `None` if it is invalid.
     fn regex(&self) -> Option<Regex> {
         let unquoted = serde_json::from_str(self.value)
             .unwrap_or_else(|_| self.value.trim_matches('"').to_owned());

@@ -1,13 +1,13 @@
-# Settings of Alertmanager. rule.rs describes the rules.
-left_out:
-  templates: files are not read; write their templates again as `title`, `text` or `body` of receivers
-  global: no receiver uses it
+# Import table for Alertmanager settings. See rule.rs for the syntax.
+skipped:
+  templates: template files are not imported; rewrite them in each receiver's `title`, `text` or `body`
+  global: not used by any receiver
 
-# Settings of all receivers.
+# Settings shared by all receivers.
 common:
-  send_resolved: "- PagerDuty, Opsgenie, Splunk On-Call, Telegram and bots of Slack always hear of resolved findings, the others never"
+  send_resolved: "- resolved notifications are always sent to PagerDuty, Opsgenie, Splunk On-Call, Telegram and Slack bots, and never to other receivers"
 
-  title: &message "- messages are made from the alert; change `title` and `text` of the receiver"
+  title: &message "- messages are generated from the alert; customize the receiver's `title` and `text`"
   title_link: *message
   message: *message
   text: *message
@@ -55,7 +55,7 @@ common:
   attributes: *message
   html: *message
 
-# Each receiver has its own http_config, or that of `global`.
+# A receiver without its own http_config inherits the global one.
 http_config:
   basic_auth.username: basic_auth.username
   basic_auth.password: secret basic_auth.password_file
@@ -66,28 +66,28 @@ http_config:
   authorization.credentials: secret bearer_token_file
   authorization.credentials_file: bearer_token_file
   proxy_url: proxy_url
-  proxy_from_environment: {"true": "", else: "- the variables HTTPS_PROXY and NO_PROXY are always used"}
-  no_proxy: "- use the environment variable NO_PROXY"
-  follow_redirects: "- redirects are followed to the same host only"
-  enable_http2: {"false": "", else: "- HTTP/1.1 is used"}
+  proxy_from_environment: {"true": "", else: "- HTTPS_PROXY and NO_PROXY are always honored"}
+  no_proxy: "- use the NO_PROXY environment variable"
+  follow_redirects: "- only same-host redirects are followed"
+  enable_http2: {"false": "", else: "- only HTTP/1.1 is supported"}
   http_headers: "- add them to `headers`"
   tls_config.ca_file: ca_file
   tls_config.cert_file: cert_file
   tls_config.key_file: key_file
-  tls_config.server_name: "- the host name of the URL is verified"
-  tls_config.min_version: {tls10: "", tls11: "", tls12: "", else: "- TLS 1.2 and 1.3 are used"}
-  tls_config.max_version: {tls13: "", else: "- TLS 1.2 and 1.3 are used"}
+  tls_config.server_name: "- certificates are verified against the hostname in the URL"
+  tls_config.min_version: {tls10: "", tls11: "", tls12: "", else: "- TLS 1.2 and 1.3 are always enabled"}
+  tls_config.max_version: {tls13: "", else: "- TLS 1.2 and 1.3 are always enabled"}
   oauth2: "- not supported; use `bearer_token_file`"
-  tls_config.insecure_skip_verify: {"false": "", else: "- certificates are always verified; set `ca_file` to the CA or to the certificate of the server"}
+  tls_config.insecure_skip_verify: {"false": "", else: "- certificates are always verified; set `ca_file` to the CA or server certificate"}
 
 receivers:
   webhook_configs:
     kind: alertmanager_webhook
-    hint: of the output fields, only k8s_ns_name, k8s_pod_name and container_name are labels; add others to `labels`
+    hint: the only output fields sent as labels are k8s_ns_name, k8s_pod_name and container_name; add others to `labels`
     send_resolved: send_resolved
     url: url
     url_file: url_file
-    max_alerts: {"0": "", else: "- a notification of a group has a limited size"}
+    max_alerts: {"0": "", else: "- grouped notifications have a fixed size limit"}
     timeout: timeout
   slack_configs:
     kind: slack
@@ -143,8 +143,8 @@ receivers:
     /global.smtp_auth_password_file: auth_password_file
     auth_secret: "- only PLAIN and LOGIN are supported"
     /global.smtp_auth_secret: "- only PLAIN and LOGIN are supported"
-    auth_identity: "- the user acts as itself"
-    /global.smtp_auth_identity: "- the user acts as itself"
+    auth_identity: "- a separate authorization identity is not supported"
+    /global.smtp_auth_identity: "- a separate authorization identity is not supported"
     hello: hello
     /global.smtp_hello: hello
     require_tls: {"true": "", else: "- connections use STARTTLS; set `tls: none` if the server does not support it"}
@@ -158,20 +158,20 @@ receivers:
     options: {format: text}
     topic_arn: topic_arn
     sigv4.region: region
-    sigv4.secret_key: secret credentials_file (in the format of ~/.aws/credentials, with the access key ID)
-    sigv4.access_key: "- write it to the `credentials_file`"
+    sigv4.secret_key: secret credentials_file (in ~/.aws/credentials format, including the access key ID)
+    sigv4.access_key: "- add it to `credentials_file`"
     sigv4.role_arn: role_arn
     sigv4.external_id: external_id
     sigv4.profile: "- not supported"
-    phone_number: "- a topic is required"
-    target_arn: "- a topic is required"
+    phone_number: "- only topics are supported"
+    target_arn: "- only topics are supported"
     api_url: url
   pagerduty_configs:
     kind: pagerduty
     description: notification title
     routing_key: secret routing_key_file
     routing_key_file: routing_key_file
-    service_key: secret routing_key_file (it must belong to an integration with Events API v2)
+    service_key: secret routing_key_file (must be an Events API v2 integration key)
     service_key_file: routing_key_file
     url: url
     /global.pagerduty_url: url
@@ -187,7 +187,7 @@ receivers:
     /global.opsgenie_api_url: {"https://api.opsgenie.com/": "", else: "url={}/v2/alerts"}
   telegram_configs:
     kind: telegram
-    hint: HTML and Markdown in a message are shown as text
+    hint: HTML and Markdown in messages are displayed as plain text
     message: notification text
     bot_token: secret token_file
     bot_token_file: token_file
@@ -195,20 +195,20 @@ receivers:
     /global.telegram_bot_token_file: token_file
     chat_id: chat_id
     message_thread_id: thread_id
-    api_url: {"https://api.telegram.org": "", else: "- set `url` to the address with /botTOKEN/sendMessage"}
-    /global.telegram_api_url: {"https://api.telegram.org": "", else: "- set `url` to the address with /botTOKEN/sendMessage"}
+    api_url: {"https://api.telegram.org": "", else: "- set `url` to the full URL, including /botTOKEN/sendMessage"}
+    /global.telegram_api_url: {"https://api.telegram.org": "", else: "- set `url` to the full URL, including /botTOKEN/sendMessage"}
     parse_mode: "- messages are plain text"
   victorops_configs:
     kind: splunk_oncall
     entity_display_name: notification title
     state_message: notification text
-    api_key: secret url_file (write the URL of the REST endpoint, with this key and the routing key)
-    /global.victorops_api_key: secret url_file (write the URL of the REST endpoint, with this key and the routing key)
-    routing_key: "- it belongs to the URL"
-  # `kind` is missing: these receivers discard their notifications until a person replaces them.
+    api_key: secret url_file (the REST endpoint URL, including this key and the routing key)
+    /global.victorops_api_key: secret url_file (the REST endpoint URL, including this key and the routing key)
+    routing_key: "- include it in the URL"
+  # These have no `kind`, so the imported receivers discard notifications until the user replaces them.
   pushover_configs: "- not supported; use `webhook` or `ntfy`"
-  webex_configs: "- `webex` needs the URL of an incoming webhook instead of a token and a room"
-  rocketchat_configs: "- `rocketchat` needs the URL of an incoming webhook instead of a token"
+  webex_configs: "- `webex` takes an incoming webhook URL instead of a token and room"
+  rocketchat_configs: "- `rocketchat` takes an incoming webhook URL instead of a token"
   wechat_configs: "- not supported; use `webhook` with `body`"
   jira_configs: "- not supported; use `webhook` with `body`"
   incidentio_configs: "- not supported; use `webhook` with `body`"

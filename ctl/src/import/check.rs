@@ -1,5 +1,5 @@
-//! Keeps one bad setting from stopping the aggregators. In falcosidekick, such a setting would have
-//! broken only its own output.
+//! Drops invalid settings that would prevent the aggregators from starting. In falcosidekick, an
+//! invalid setting only breaks its own output.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,27 +14,27 @@ use crate::output::yaml;
 
 /// Runs `tiercel-aggregator check` on parts of a converted configuration.
 #[derive(Debug)]
-pub(super) struct Check<'a> {
-    /// Path of `tiercel-aggregator`.
-    pub(super) program: &'a Path,
-    /// The file that each run of the check overwrites with the configuration to test.
+pub(super) struct Checker<'a> {
+    /// Path to the `tiercel-aggregator` binary.
+    pub(super) binary: &'a Path,
+    /// Temporary file for the configuration under test. Overwritten by every check.
     pub(super) file: &'a Path,
-    /// The configuration to which the converted one is added.
+    /// The base configuration that the converted settings are merged into.
     pub(super) base: &'a Value,
 }
 
-impl Check<'_> {
+impl Checker<'_> {
     /// Removes the sections and receivers that the aggregator rejects, and reports them.
     pub(super) fn remove_rejected(
         &self,
         converted: &mut Value,
         converter: &mut Converter,
     ) -> anyhow::Result<()> {
-        if self.error(converted.clone())?.is_none() {
+        if self.validation_error(converted.clone())?.is_none() {
             return Ok(());
         }
         // An error in the base configuration is left for the aggregator to report.
-        if self.error(json!({}))?.is_some() {
+        if self.validation_error(json!({}))?.is_some() {
             return Ok(());
         }
 
@@ -42,8 +42,7 @@ impl Check<'_> {
         self.remove_rejected_receivers(converted, converter)
     }
 
-    /// Removes and reports the sections that the aggregator rejects. Each section is checked on its
-    /// own; `route` and `receivers` are skipped.
+    /// Checks each section in isolation, except for `route` and `receivers`.
     fn remove_rejected_sections(
         &self,
         converted: &mut Value,
@@ -54,36 +53,34 @@ impl Check<'_> {
                 continue;
             }
 
-            // Run the aggregator's check on the base configuration with only this section added.
-            // `None` means that the aggregator accepts it.
-            let Some(error) = self.error(json!({&key: section}))? else {
+            let Some(error) = self.validation_error(json!({&key: section}))? else {
                 continue;
             };
 
-            // If one option is to blame, the rest of the section is kept. The rest can be
-            // important, such as `tls` next to a bad template.
-            let reason = format!("not used: {error}");
+            // If a single option is to blame, keep the rest of the section. A bad template
+            // shouldn't disable `tls`, for example.
+            let reason = format!("ignored: {error}");
             if let Some(option) = self.invalid_option(&key, &section) {
-                converter.leave_out(&format!("{key}.{option}"), &reason);
+                converter.skip(&format!("{key}.{option}"), &reason);
                 remove(&mut converted[&key], option);
             } else {
-                converter.leave_out(&key, &reason);
+                converter.skip(&key, &reason);
                 remove(converted, &key);
             }
         }
         Ok(())
     }
 
-    /// Returns the first option of a section without which the section passes the check.
+    /// Returns the first option whose removal makes the section valid.
     fn invalid_option<'s>(&self, key: &str, section: &'s Value) -> Option<&'s String> {
         section.as_object()?.keys().find(|option| {
             let mut rest = section.clone();
             remove(&mut rest, option);
-            matches!(self.error(json!({key: rest})), Ok(None))
+            matches!(self.validation_error(json!({key: rest})), Ok(None))
         })
     }
 
-    /// Checks each receiver in a configuration of its own.
+    /// Checks each receiver in isolation.
     fn remove_rejected_receivers(
         &self,
         converted: &mut Value,
@@ -93,34 +90,37 @@ impl Check<'_> {
         for receiver in receivers.unwrap_or_default() {
             let name = &receiver["name"];
 
-            // The receiver gets a route only if it had one, because archives must not have any.
+            // Archives can't be routed to, so only add a route if the receiver already had one.
             let mut route = json!({"receiver": "unused", "routes": []});
             if has_route(converted, name) {
                 route["routes"] = json!([{"receiver": name}]);
             }
 
-            let alone = json!({"route": route, "receivers": [discard("unused"), receiver]});
-            if let Some(error) = self.error(alone)? {
-                converter.leave_out(&text(name), &format!("this output gets no alerts: {error}"));
+            let isolated = json!({"route": route, "receivers": [discard("unused"), receiver]});
+            if let Some(error) = self.validation_error(isolated)? {
+                converter.skip(
+                    &text(name),
+                    &format!("this output will not receive alerts: {error}"),
+                );
                 remove_receiver(converted, name);
             }
         }
         Ok(())
     }
 
-    /// Checks the base configuration with this part added. If the check fails, returns its error
-    /// message without the lines that quote the file.
-    fn error(&self, part: Value) -> anyhow::Result<Option<String>> {
+    /// Merges `part` into the base configuration and checks the result. Returns the error message,
+    /// if any, without the source snippet.
+    fn validation_error(&self, part: Value) -> anyhow::Result<Option<String>> {
         let mut config = self.base.clone();
         merge(&mut config, part);
         std::fs::write(self.file, yaml(&config)?)
             .with_context(|| format!("failed to write {}", self.file.display()))?;
 
-        let output = Command::new(self.program)
+        let output = Command::new(self.binary)
             .args(["check", "--config"])
             .arg(self.file)
             .output()
-            .with_context(|| format!("failed to run {}", self.program.display()))?;
+            .with_context(|| format!("failed to run {}", self.binary.display()))?;
         if output.status.success() {
             return Ok(None);
         }
@@ -130,18 +130,22 @@ impl Check<'_> {
             .lines()
             .rev()
             .find_map(|line| line.strip_prefix("error: "));
-        Ok(Some(last_error.unwrap_or("the check failed").to_owned()))
+        Ok(Some(
+            last_error
+                .unwrap_or("configuration check failed")
+                .to_owned(),
+        ))
     }
 }
 
-/// Returns whether the top route or one of its children sends to this receiver.
+/// Returns whether the root route or one of its children uses `receiver`.
 fn has_route(config: &Value, receiver: &Value) -> bool {
-    let top = &config["route"];
-    let mut children = top["routes"].as_array().into_iter().flatten();
-    top["receiver"] == *receiver || children.any(|route| route["receiver"] == *receiver)
+    let root = &config["route"];
+    let mut children = root["routes"].as_array().into_iter().flatten();
+    root["receiver"] == *receiver || children.any(|route| route["receiver"] == *receiver)
 }
 
-/// Removes a receiver and the routes to it.
+/// Removes a receiver and its routes.
 fn remove_receiver(config: &mut Value, name: &Value) {
     if let Some(Value::Array(receivers)) = config.pointer_mut("/receivers") {
         receivers.retain(|receiver| receiver["name"] != *name);
@@ -150,7 +154,7 @@ fn remove_receiver(config: &mut Value, name: &Value) {
         routes.retain(|route| route["receiver"] != *name);
     }
 
-    // The top route always needs a receiver.
+    // The root route must have a receiver.
     if config["route"]["receiver"] == *name {
         config["route"]["receiver"] = "discard".into();
         if let Value::Array(receivers) = &mut config["receivers"] {

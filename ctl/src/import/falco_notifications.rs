@@ -1,4 +1,4 @@
-//! Converts the values of falcosidekick and of its web UI within the values of Falco's Helm chart.
+//! Converts the falcosidekick and falcosidekick-ui values in Falco's Helm chart.
 
 use std::path::Path;
 
@@ -10,15 +10,14 @@ use super::input::Variables;
 use super::options::{merge, set};
 use super::section::{Section, text};
 
-/// The Secret with the files that the receivers need.
+/// Name of the Secret that holds the receivers' secret files.
 const SECRET: &str = "tiercel-receivers";
 
-/// The variable of falcosidekick-ui with `NAME:PASSWORD`.
+/// The falcosidekick-ui environment variable that holds `NAME:PASSWORD`.
 const USER_VARIABLE: &str = "FALCOSIDEKICK_UI_USER";
 
-/// Sets the receivers, the routes and the first user of the aggregators. `variables` holds the
-/// content of falcosidekick's Secrets. It is `Some` only when a pod of our chart runs the
-/// conversion.
+/// Configures the aggregators' receivers, routes and initial user. `variables` holds the contents
+/// of falcosidekick's Secrets, and is only `Some` when running in one of our chart's pods.
 pub(super) fn convert(
     values: &Section<'_>,
     variables: Option<Variables>,
@@ -32,23 +31,23 @@ pub(super) fn convert(
         .partition(|(name, _)| name.starts_with("FALCOSIDEKICK_UI_"));
     convert_user(values, ui_variables, converter, target);
 
-    // Settings that are handled here are removed from this copy with `Value::take`, so that the
-    // conversion of the outputs below does not see them.
+    // Work on a copy, so that the settings handled here can be removed before the outputs are
+    // converted.
     let mut config = converter
         .take(values, "falcosidekick.config")
         .map_or_else(|| json!({}), |config| config.value.clone());
     let extra_variables = read_extra_env(&config["extraEnv"].take(), is_in_pod);
     let overrides = merge_variables(variables, extra_variables, converter);
     if is_in_pod {
-        // The content of this Secret is already in `variables`.
+        // This Secret's contents are already in `variables`.
         config["existingSecret"].take();
     }
     remove_listener(&mut config, converter);
     convert_aws_role(&mut config, converter, target);
 
-    // Variables must override `config`, even if a key differs in case. Lookups ignore case and take
-    // the first match. So the variables are merged first, to come first, and again last, to win on
-    // identical keys.
+    // Variables must override `config` even if the keys differ in case. Lookups are
+    // case-insensitive and use the first match, so merge the variables twice: first to put their
+    // keys in front, and last to overwrite identical keys.
     let mut merged = overrides.clone();
     merge(&mut merged, config);
     merge(&mut merged, overrides);
@@ -60,9 +59,8 @@ pub(super) fn convert(
     }
 }
 
-/// Makes the user of falcosidekick-ui the first admin. Its variable overrides the Helm value. Both
-/// have the form `NAME:PASSWORD`. A user that is configured but cannot be read in this form is
-/// reported as not imported.
+/// Makes the falcosidekick-ui user the initial admin. The environment variable overrides the Helm
+/// value. Skips and reports a user that isn't available as `NAME:PASSWORD`.
 fn convert_user(
     values: &Section<'_>,
     ui_variables: Variables,
@@ -88,12 +86,12 @@ fn convert_user(
         let option = "aggregator.config.api.admin_password_file";
         converter.add_secret(option, SETTING, password, target);
     } else if user.is_some() || has_secret {
-        converter.leave_out(SETTING, "expected NAME:PASSWORD");
+        converter.skip(SETTING, "expected NAME:PASSWORD");
     }
 }
 
-/// Returns the variables in `extraEnv`. A pod takes their values from its own environment, where
-/// Kubernetes has already read references to Secrets and expanded `$(NAME)`.
+/// Returns the variables in `extraEnv`. In a pod, the values come from the environment, where
+/// Kubernetes has already resolved Secret references and expanded `$(NAME)`.
 fn read_extra_env(extra_env: &Value, is_in_pod: bool) -> Variables {
     let mut variables = Vec::new();
     for variable in extra_env.as_array().into_iter().flatten() {
@@ -107,34 +105,34 @@ fn read_extra_env(extra_env: &Value, is_in_pod: bool) -> Variables {
     variables
 }
 
-/// Returns the settings in environment variables. As in the chart of falcosidekick, the variables
-/// of `extraEnv` override the variables of the Secret.
-fn merge_variables(of_secret: Variables, extra: Variables, converter: &mut Converter) -> Value {
-    let (of_outputs, others) = extra
+/// Converts environment variables to settings. As in the falcosidekick chart, `extraEnv` takes
+/// precedence over the Secret.
+fn merge_variables(from_secret: Variables, extra: Variables, converter: &mut Converter) -> Value {
+    let (output_variables, others) = extra
         .into_iter()
-        .partition(|(name, _)| falcosidekick::is_of_output(name));
-    let mut settings = settings_from_variables(of_secret, converter);
+        .partition(|(name, _)| falcosidekick::is_output_variable(name));
+    let mut settings = settings_from_variables(from_secret, converter);
     merge(
         &mut settings,
-        settings_from_variables(of_outputs, converter),
+        settings_from_variables(output_variables, converter),
     );
 
-    // Other unknown variables, such as those for a proxy, are passed on to the aggregators. They
-    // need no report, so they go through a converter that is thrown away.
-    let mut unreported = Converter::new(Path::new(""));
+    // Other unknown variables, such as proxy settings, are passed through to the aggregators. Use a
+    // throwaway converter to keep them out of the report.
+    let mut throwaway = Converter::new(Path::new(""));
     merge(
         &mut settings,
-        settings_from_variables(others, &mut unreported),
+        settings_from_variables(others, &mut throwaway),
     );
     settings
 }
 
-/// Removes the settings of the HTTP server of falcosidekick, to which agents do not send.
+/// Removes falcosidekick's HTTP server settings, since agents don't use that server.
 fn remove_listener(config: &mut Value, converter: &mut Converter) {
     for name in ["listenaddress", "listenport", "tlsserver"] {
         let removed = config[name].take();
         if removed["deploy"] == true {
-            converter.leave_out(
+            converter.skip(
                 "falcosidekick.config.tlsserver",
                 "agents always use TLS; set `aggregator.config.http_input.tls`",
             );
@@ -142,8 +140,7 @@ fn remove_listener(config: &mut Value, converter: &mut Converter) {
     }
 }
 
-/// Gives the AWS role of falcosidekick to the service account of the aggregators (IRSA), unless the
-/// values disable that.
+/// Assigns falcosidekick's AWS role to the aggregators' service account, unless IRSA is disabled.
 fn convert_aws_role(config: &mut Value, converter: &mut Converter, target: &mut Value) {
     let has_role = config["aws"]["rolearn"]
         .as_str()
@@ -155,14 +152,14 @@ fn convert_aws_role(config: &mut Value, converter: &mut Converter, target: &mut 
     config["aws"]["useirsa"] = true.into();
     let annotations = json!({"eks.amazonaws.com/role-arn": config["aws"]["rolearn"]});
     set(target, "aggregator.serviceAccountAnnotations", annotations);
-    converter.leave_out(
+    converter.skip(
         "aws.rolearn",
-        "the role must now trust the service account NAME-aggregator",
+        "update the role to trust the NAME-aggregator service account",
     );
 }
 
-/// Copies the converted configuration of falcosidekick to `aggregator.config`. Routes and receivers
-/// are only copied if there is an output, and if the values have no receivers for Tiercel.
+/// Copies the converted falcosidekick configuration to `aggregator.config`. Omits routes and
+/// receivers if there are no outputs or the values already define Tiercel receivers.
 fn add_to_aggregator(
     converted: &Value,
     values: &Section<'_>,
@@ -173,11 +170,12 @@ fn add_to_aggregator(
     let has_outputs = receivers.any(|receiver| receiver["name"] != "discard");
     let has_own_receivers = values.get("aggregator.config.receivers").is_some();
     if has_outputs && has_own_receivers {
-        let reason = "`aggregator.config.receivers` replaces its outputs";
-        converter.leave_out("falcosidekick.config", reason);
+        let reason = "outputs are overridden by `aggregator.config.receivers`";
+        converter.skip("falcosidekick.config", reason);
     } else if has_outputs && values.get("falcosidekick.enabled").is_none() {
-        let reason = "its outputs get alerts, unlike with Falco; set it to true or false";
-        converter.leave_out("falcosidekick.enabled", reason);
+        let reason =
+            "unlike in Falco, outputs are enabled when this is unset; set it to true or false";
+        converter.skip("falcosidekick.enabled", reason);
     }
 
     let uses_outputs = has_outputs && !has_own_receivers;

@@ -1,4 +1,4 @@
-//! Converts the values of Falco's chart that select rules: those of falcoctl, `rules_files` and
+//! Converts the rule-related values in Falco's chart: `falcoctl`, `rules_files` and
 //! `append_output`.
 
 use std::path::Path;
@@ -15,13 +15,13 @@ const AUDIT_ARTIFACT: &str = "k8saudit-rules:0";
 const AUDIT_FILE: &str = "k8s_audit_rules.yaml";
 const DEFAULT_INDEX: &str = "https://falcosecurity.github.io/falcoctl/index.yaml";
 
-/// The time between two pulls, unless the values set `follow.every`.
+/// The pull interval if `follow.every` is unset.
 const DEFAULT_INTERVAL: &str = "168h";
 
-/// The value of `rules.pull.interval` with which the agent does not repeat the pull.
+/// The `rules.pull.interval` value that disables periodic pulls.
 const NO_INTERVAL: &str = "0s";
 
-/// Where falcoctl installs the files of artifacts.
+/// Where falcoctl installs artifact files.
 const INSTALL_DIR: &str = "/etc/falco";
 
 /// Where Falco's chart mounts `customRules`.
@@ -33,7 +33,7 @@ const CUSTOM_DIR: &str = "/etc/tiercel/rules.d";
 /// A rule file that Falco loads by default, if it exists.
 const LOCAL_FILE: &str = "/etc/falco/falco_rules.local.yaml";
 
-/// The rule files that Falco loads, by their origin.
+/// The rule files that Falco loads, grouped by source.
 #[derive(Debug, Default)]
 struct RuleFiles {
     /// Names of files that come from artifacts.
@@ -42,43 +42,40 @@ struct RuleFiles {
     local: Vec<String>,
 }
 
-/// What falcoctl is set to do when the pod starts (`install`) or at intervals (`follow`).
+/// A falcoctl action: `install` runs at pod startup, and `follow` runs periodically.
 #[derive(Debug, Default)]
 struct Action {
     is_enabled: bool,
-    /// The artifacts. `None` stands for the defaults of the chart.
+    /// Artifact references, or `None` for the chart defaults.
     references: Option<Vec<String>>,
     plain_http: bool,
 }
 
-/// Sets `rules` and `agent.config.rules`. `values` are those of Falco's chart, and `target` gets
-/// those of our chart.
+/// Sets `rules` and `agent.config.rules` in `target` based on the Falco chart's `values`.
 pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
     convert_append_output(values, converter, target);
 
-    // Sort the rule files that Falco loads into those that falcoctl pulls from a registry and the
-    // local ones, which are mounted into the pod. `rules_file` is the older name of `rules_files`.
-    let listed = converter.take_list(values, "falco.rules_files");
-    let listed = listed.or(converter.take_list(values, "falco.rules_file"));
+    // `rules_file` is the old name for `rules_files`.
+    let rules_files = converter.take_list(values, "falco.rules_files");
+    let rules_files = rules_files.or(converter.take_list(values, "falco.rules_file"));
     report_falcoctl_variables(&target["agent"], converter);
     let mounts = mount_paths(&target["agent"], converter);
-    let files = classify_files(values, listed.as_deref(), &mounts, converter);
+    let files = classify_files(values, rules_files.as_deref(), &mounts, converter);
 
-    // `pull` says which artifacts the agent pulls, and which of their files it loads.
     let mut pull = convert_falcoctl(values, &files.pulled, &mounts, converter);
-    select_files(&mut pull, files.pulled, listed.is_some(), converter);
+    select_files(&mut pull, files.pulled, rules_files.is_some(), converter);
 
-    // Local files outside of `customRules` may not exist, so the agent must skip missing ones.
+    // Local files outside `customRules` may not exist.
     if files.local.iter().any(|path| !path.starts_with(CUSTOM_DIR)) {
         set(target, "agent.config.rules.skip_missing", true.into());
     }
     set(target, "agent.config.rules.files", files.local.into());
 
-    // `rules` is a value of our own chart. With `builtin`, no rules of Falco are pulled.
+    // `rules` belongs to our chart. Setting it to `builtin` disables pulling Falco's rules.
     if values.value["rules"] == "builtin" {
         for path in ["falcoctl", "falco.rules_files"] {
             if let Some(unused) = values.get(path) {
-                converter.leave_out(&unused.path, "`rules` is builtin");
+                converter.skip(&unused.path, "ignored because `rules` is `builtin`");
             }
         }
     } else {
@@ -89,12 +86,12 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
     }
 }
 
-/// Sets which files of the artifacts are loaded. `is_listed` is true if `files` come from
-/// `falco.rules_files`, and false if they are Falco's default.
+/// Selects the artifact files to load. `is_explicit` is true if `files` comes from
+/// `falco.rules_files` rather than Falco's defaults.
 fn select_files(
     pull: &mut Value,
     mut files: Vec<String>,
-    is_listed: bool,
+    is_explicit: bool,
     converter: &mut Converter,
 ) {
     let artifact_count = pull["artifacts"].as_array().map_or(0, Vec::len);
@@ -102,11 +99,11 @@ fn select_files(
 
     if files.is_empty() {
         *pull = json!({"artifacts": []});
-    } else if !is_listed && !has_default_artifact {
-        // Other artifacts may lack the default file. An empty list loads all of their files.
+    } else if !is_explicit && !has_default_artifact {
+        // Other artifacts may not contain the default file. An empty list loads all of their files.
         files.clear();
     } else if files.len() < artifact_count {
-        converter.leave_out(
+        converter.skip(
             "falcoctl.config.artifact.install.refs",
             "as in Falco, only the files in `falco.rules_files` are loaded",
         );
@@ -114,16 +111,13 @@ fn select_files(
     pull["files"] = files.into();
 }
 
-/// Converts the values of falcoctl to `rules.pull`, except for its option `files`.
-/// `files` are the names of the rule files to pull, and `mounts` are the paths of the volume
-/// mounts.
+/// Converts the falcoctl values to `rules.pull`, leaving its `files` option unset.
 fn convert_falcoctl(
     values: &Section<'_>,
     files: &[String],
     mounts: &[String],
     converter: &mut Converter,
 ) -> Value {
-    // falcoctl pulls artifacts when the pod starts (`install`) and at intervals (`follow`).
     let install = take_action(values, "install", converter);
     let follow = take_action(values, "follow", converter);
     let every = converter.take_text(values, "falcoctl.config.artifact.follow.every");
@@ -138,7 +132,7 @@ fn convert_falcoctl(
         pull["plain_http"] = true.into();
     }
 
-    // The names of the plugins are needed to tell their artifacts from those with rules.
+    // Plugin names are needed to distinguish plugin artifacts from rule artifacts.
     let plugins = values
         .get("falco.load_plugins")
         .map(|plugins| plugins.list())
@@ -147,15 +141,16 @@ fn convert_falcoctl(
 
     report_custom_indexes(values, converter);
     if !install.is_enabled && interval == NO_INTERVAL && !files.is_empty() {
-        let reason = "the image has no rules of Falco, so each node pulls them once; see docs/tasks/air-gapped.md";
-        converter.leave_out("falcoctl.artifact.install.enabled", reason);
+        let reason = "the image does not include Falco's rules, so each node pulls them once; see \
+             docs/tasks/air-gapped.md";
+        converter.skip("falcoctl.artifact.install.enabled", reason);
     }
 
     add_credentials(values, mounts, converter, &mut pull);
     pull
 }
 
-/// Reads the values of the action `install` or `follow`, and reports unsupported arguments.
+/// Reads the `install` or `follow` values and reports unsupported arguments.
 fn take_action(values: &Section<'_>, name: &str, converter: &mut Converter) -> Action {
     let references = converter.take_list(values, &format!("falcoctl.config.artifact.{name}.refs"));
     let enabled = converter.take_text(values, &format!("falcoctl.artifact.{name}.enabled"));
@@ -169,7 +164,7 @@ fn take_action(values: &Section<'_>, name: &str, converter: &mut Converter) -> A
         match argument.split('=').next() {
             Some("--plain-http") => plain_http |= !argument.ends_with("=false"),
             Some("--verbose" | "--log-format" | "--log-level") => {}
-            _ => converter.leave_out(&path, "set `falcoctl.config.artifact`"),
+            _ => converter.skip(&path, "use `falcoctl.config.artifact` instead"),
         }
     }
 
@@ -180,24 +175,22 @@ fn take_action(values: &Section<'_>, name: &str, converter: &mut Converter) -> A
     }
 }
 
-/// Returns the artifacts to pull, in the order of loading. `files` are the names of the rule files
-/// that must be in them. `actions` are falcoctl's `install` and `follow`. Artifacts of `plugins`
-/// are left out.
+/// Returns the artifacts to pull for the rule `files`, in load order. Excludes plugin artifacts.
 fn artifacts(actions: [&Action; 2], files: &[String], plugins: &[String]) -> Vec<String> {
-    // An action without references uses the defaults of Falco's chart.
+    // An action without references uses the Falco chart's defaults.
     let mut references = Vec::new();
     let mut uses_defaults = false;
     for action in actions.into_iter().filter(|action| action.is_enabled) {
         match &action.references {
-            Some(named) => references.extend(named.iter().cloned()),
+            Some(explicit) => references.extend(explicit.iter().cloned()),
             None => uses_defaults = true,
         }
     }
     references.retain(|reference| has_rules(reference, plugins));
 
-    // Falco's image ships `DEFAULT_FILE` and `AUDIT_FILE`, so the values may load them without
-    // naming an artifact. Add their artifacts, unless a custom artifact may provide the files.
-    // An official artifact has a short name; a custom one names its registry before a `/`.
+    // Falco's image ships `DEFAULT_FILE` and `AUDIT_FILE`, so the values can load them without
+    // naming an artifact. Add their artifacts unless a custom artifact might provide the files.
+    // Official artifacts have short names, while custom ones have a registry prefix.
     let are_all_official = references.iter().all(|reference| !reference.contains('/'));
     let needs = |file: &str| files.iter().any(|listed| listed == file);
     if needs(DEFAULT_FILE) && (uses_defaults || are_all_official) {
@@ -207,10 +200,13 @@ fn artifacts(actions: [&Action; 2], files: &[String], plugins: &[String]) -> Vec
         references.push(AUDIT_ARTIFACT.to_owned());
     }
 
-    // Keep only the first reference to each artifact, whatever its version.
+    // Deduplicate, ignoring versions. The first reference wins.
     let mut artifacts: Vec<String> = Vec::new();
     for reference in references {
-        if !artifacts.iter().any(|known| is_same(known, &reference)) {
+        if !artifacts
+            .iter()
+            .any(|existing| is_same_artifact(existing, &reference))
+        {
             artifacts.push(reference);
         }
     }
@@ -232,15 +228,15 @@ fn report_custom_indexes(values: &Section<'_>, converter: &mut Converter) {
         .iter()
         .any(|index| index.value["url"] != DEFAULT_INDEX)
     {
-        converter.leave_out(
+        converter.skip(
             "falcoctl.config.indexes",
-            "write the registry into `refs`, or set `agent.config.rules.pull.mirror`",
+            "include the registry in `refs`, or set `agent.config.rules.pull.mirror`",
         );
     }
 }
 
-/// Sets `credentials_file`, which has the format of Docker's config.json: to a new file with the
-/// logins of falcoctl, or else to a config.json that is mounted into the pod.
+/// Sets `credentials_file` to a Docker config.json generated from falcoctl's logins. Falls back to
+/// a config.json mounted in the pod.
 fn add_credentials(
     values: &Section<'_>,
     mounts: &[String],
@@ -264,8 +260,8 @@ fn add_credentials(
     }
 }
 
-/// Returns the name of an artifact: `ghcr.io/org/my-rules:1` has the name `my-rules`.
-fn name(reference: &str) -> &str {
+/// Extracts the name from a reference, such as `my-rules` from `ghcr.io/org/my-rules:1`.
+fn artifact_name(reference: &str) -> &str {
     reference
         .rsplit('/')
         .next()
@@ -274,20 +270,21 @@ fn name(reference: &str) -> &str {
 }
 
 fn is_default_artifact(reference: &str) -> bool {
-    name(reference) == name(DEFAULT_ARTIFACT)
+    artifact_name(reference) == artifact_name(DEFAULT_ARTIFACT)
 }
 
-/// Returns whether two references name the same artifact, in any version. A short name such as
-/// `falco-rules` stands for that name in any registry.
-fn is_same(first: &str, second: &str) -> bool {
-    let places = first.rsplit_once('/').zip(second.rsplit_once('/'));
-    name(first) == name(second) && places.is_none_or(|((first, _), (second, _))| first == second)
+/// Compares two references, ignoring versions. A short name such as `falco-rules` matches any
+/// registry.
+fn is_same_artifact(first: &str, second: &str) -> bool {
+    let prefixes = first.rsplit_once('/').zip(second.rsplit_once('/'));
+    artifact_name(first) == artifact_name(second)
+        && prefixes.is_none_or(|((first, _), (second, _))| first == second)
 }
 
 /// Guesses from its reference whether an artifact contains rules. Other artifacts are plugins,
 /// which Tiercel does not pull.
 fn has_rules(reference: &str, plugins: &[String]) -> bool {
-    let name = name(reference);
+    let name = artifact_name(reference);
     if name.ends_with("-rules") || reference.contains("/ruleset/") {
         return true;
     }
@@ -298,18 +295,18 @@ fn has_rules(reference: &str, plugins: &[String]) -> bool {
     reference.contains('/') && !is_plugin
 }
 
-/// Reports the environment variables of the pod that would have configured falcoctl.
+/// Reports pod environment variables that would have configured falcoctl.
 fn report_falcoctl_variables(agent: &Value, converter: &mut Converter) {
     for variable in agent["env"].as_array().into_iter().flatten() {
         let name = text(&variable["name"]);
         if name.starts_with("FALCOCTL_ARTIFACT_") {
-            converter.leave_out(&name, "set `falcoctl.config.artifact`");
+            converter.skip(&name, "use `falcoctl.config.artifact` instead");
         }
     }
 }
 
-/// Returns the paths of the volume mounts of the agent. Mounts that have no volume, or that contain
-/// the configuration of Falco, are reported instead.
+/// Returns the agent's volume mount paths. Skips and reports mounts that have no volume or that
+/// contain Falco configuration.
 fn mount_paths(agent: &Value, converter: &mut Converter) -> Vec<String> {
     let items = |key: &str| agent[key].as_array().into_iter().flatten();
     let mut paths = Vec::new();
@@ -317,9 +314,9 @@ fn mount_paths(agent: &Value, converter: &mut Converter) -> Vec<String> {
         let path = text(&mount["mountPath"]);
         let setting = format!("volumeMounts[{path}]");
         if !items("volumes").any(|volume| volume["name"] == mount["name"]) {
-            converter.leave_out(&setting, "`mounts.volumes` lacks its volume");
+            converter.skip(&setting, "volume not found in `mounts.volumes`");
         } else if path.starts_with("/etc/falco/config.d") || path == "/etc/falco/falco.yaml" {
-            converter.leave_out(&setting, "set `agent.config`");
+            converter.skip(&setting, "use `agent.config` instead");
         } else {
             paths.push(path);
         }
@@ -327,12 +324,11 @@ fn mount_paths(agent: &Value, converter: &mut Converter) -> Vec<String> {
     paths
 }
 
-/// Finds out where each entry of `falco.rules_files` comes from. `listed` is `None` if the values
-/// do not have that setting. A file is either pulled from an artifact or local, that is, in
-/// `customRules` or in one of the volume `mounts`.
+/// Classifies each entry in `falco.rules_files` as pulled (from an artifact) or local (from
+/// `customRules` or a volume mount). Uses Falco's defaults if `rules_files` is `None`.
 fn classify_files(
     values: &Section<'_>,
-    listed: Option<&[String]>,
+    rules_files: Option<&[String]>,
     mounts: &[String],
     converter: &mut Converter,
 ) -> RuleFiles {
@@ -347,27 +343,26 @@ fn classify_files(
         .unwrap_or_default();
 
     let mut files = RuleFiles::default();
-    for entry in listed.unwrap_or(&default) {
+    for entry in rules_files.unwrap_or(&default) {
         files.add(entry, &custom_rules, mounts, converter);
     }
 
-    // Report `customRules` if no entry of `falco.rules_files` loads them. `add` has already changed
-    // the directory in such entries to `CUSTOM_DIR`, where our chart mounts these files.
+    // Report `customRules` if nothing loads them. At this point, their paths have already been
+    // rewritten to `CUSTOM_DIR`.
     if !custom_rules.is_empty() && !files.local.iter().any(|path| path.starts_with(CUSTOM_DIR)) {
-        let reason = format!("`falco.rules_files` lacks {FALCO_CUSTOM_DIR}");
-        converter.leave_out("customRules", &reason);
+        let reason = format!("`falco.rules_files` does not include {FALCO_CUSTOM_DIR}");
+        converter.skip("customRules", &reason);
     }
     if files.pulled.is_empty() && files.local.is_empty() {
-        let reason = "none of them exists, so the built-in rules are used";
-        converter.leave_out("falco.rules_files", reason);
+        let reason = "none of the files exist; using the built-in rules";
+        converter.skip("falco.rules_files", reason);
     }
     files
 }
 
 impl RuleFiles {
-    /// Adds an entry of `falco.rules_files`. `custom_rules` are the names and texts of the files in
-    /// `customRules`, and `mounts` are the paths of the volume mounts. The entry goes to `local` if
-    /// its file is mounted into the pod, and to `pulled` if falcoctl would install it.
+    /// Adds a `falco.rules_files` entry to `local` if it is mounted in the pod, or to `pulled` if
+    /// falcoctl would install it.
     fn add(
         &mut self,
         entry: &str,
@@ -378,7 +373,7 @@ impl RuleFiles {
         let path = Path::new(entry);
         let file_name = path.file_name().unwrap_or_default().to_string_lossy();
 
-        // Our chart mounts `customRules` in another directory.
+        // Our chart mounts `customRules` in a different directory.
         let is_custom_dir = path == Path::new(FALCO_CUSTOM_DIR);
         let is_custom_file = path.parent() == Some(Path::new(FALCO_CUSTOM_DIR))
             && custom_rules.iter().any(|(name, _)| *name == file_name);
@@ -387,19 +382,19 @@ impl RuleFiles {
                 .push(entry.replacen(FALCO_CUSTOM_DIR, CUSTOM_DIR, 1));
         }
 
-        // The entry is within a mount, or it is a directory into which something is mounted.
+        // The entry is either inside a mount or the parent directory of one.
         let is_mounted = mounts
             .iter()
             .any(|mount| path.starts_with(mount) || Path::new(mount).parent() == Some(path));
         if is_mounted {
             self.local.push(entry.to_owned());
         } else if is_custom_file || is_custom_dir || path == Path::new(LOCAL_FILE) {
-            // The entry was added above, or it is a default of Falco that need not exist.
+            // Either already added above, or an optional Falco default.
         } else if path.parent() == Some(Path::new(INSTALL_DIR)) {
             self.pulled.push(file_name.into_owned());
         } else {
             let setting = format!("falco.rules_files[{entry}]");
-            converter.leave_out(&setting, "no volume has this path");
+            converter.skip(&setting, "path is not on a mounted volume");
         }
     }
 }
@@ -414,7 +409,7 @@ fn convert_append_output(values: &Section<'_>, converter: &mut Converter, target
     }
 }
 
-/// Converts an item of `append_output`. Returns `None` if the item adds neither text nor fields.
+/// Converts an `append_output` item. Returns `None` if it adds neither text nor fields.
 fn output_addition(item: &Section<'_>) -> Option<Value> {
     let fields = item.get("extra_fields");
     if fields.is_none() && item.get("extra_output").is_none() {
@@ -433,7 +428,7 @@ fn output_addition(item: &Section<'_>) -> Option<Value> {
         }
     }
 
-    // An extra field is the name of a field, or a mapping from a new name to a format.
+    // An extra field is either a field name or a map from a custom name to a format string.
     let fields = fields
         .and_then(|fields| fields.value.as_array().cloned())
         .unwrap_or_default();

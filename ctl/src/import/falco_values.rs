@@ -1,5 +1,5 @@
-//! Converts the values of Falco's Helm chart to the values of our chart. The pods of our chart also
-//! run this conversion when they start.
+//! Converts Falco Helm values to Tiercel Helm values. Our chart's pods also run this conversion at
+//! startup.
 
 use std::path::{Path, PathBuf};
 
@@ -13,13 +13,13 @@ use super::rule::{Rule, rules};
 use super::section::{Section, text};
 use super::{falco_notifications, falco_rules};
 
-/// The default values of our chart.
-pub(super) const OWN_VALUES: &str = include_str!("../../../deploy/helm/tiercel/values.yaml");
+/// Our chart's default values.
+pub(super) const TIERCEL_VALUES: &str = include_str!("../../../deploy/helm/tiercel/values.yaml");
 
-/// Maps the values of Falco that shape Kubernetes objects to ours. Our chart uses the same file.
+/// Maps Falco's Kubernetes object values to ours. Shared with our chart.
 const OBJECT_VALUES: &str = include_str!("../../../deploy/helm/tiercel/falco-values.yaml");
 
-/// The values that name CRI sockets, each with one of Falco's default sockets.
+/// The CRI socket settings, each paired with one of Falco's default sockets.
 const CRI_SOCKETS: [(&str, &str); 7] = [
     (
         "collectors.containerEngine.engines.cri.sockets",
@@ -42,22 +42,20 @@ const CRI_SOCKETS: [(&str, &str); 7] = [
     ),
 ];
 
-/// Converts values.yaml. `variables` holds the content of falcosidekick's Secrets. It is `Some`
-/// only when a pod of our chart runs the conversion.
+/// Converts values.yaml. `variables` holds the contents of falcosidekick's Secrets, and is only
+/// `Some` when running in one of our chart's pods.
 pub(super) fn convert(
     text: &str,
     variables: Option<Variables>,
     converter: &mut Converter,
 ) -> anyhow::Result<Value> {
-    // The table has the rules for values that need no code of their own.
+    // The table covers values that don't need custom conversion code.
     let table = parse(include_str!("falco_values.yaml"))?;
     let mut source = parse_values(text)?;
     remove_disabled_sidekick(&mut source, converter);
     remove_disabled_web_ui(&mut source, converter);
     let values = Section::root(&source);
 
-    // Each step adds to the values of our chart in `target`. The converter tracks what has been
-    // read, so that the rest can be reported at the end.
     let mut target = json!({"falcoName": "falco"});
     copy_object_values(&values, converter, &mut target)?;
     convert_web_ui(&values, converter, &mut target);
@@ -69,18 +67,18 @@ pub(super) fn convert(
     convert_plugins(&values, converter, &mut target);
     convert_sockets(&values, converter, &mut target);
     falco_notifications::convert(&values, variables, converter, &mut target);
-    copy_own_values(&values, converter, &mut target)?;
+    copy_tiercel_values(&values, converter, &mut target)?;
 
     report_unread(&table, &values, converter);
     Ok(target)
 }
 
-/// Parses values as Helm does: unlike with [`parse`], a quoted `"true"` remains a text.
+/// Parses values the way Helm does. Unlike [`parse`], keeps a quoted `"true"` as a string.
 pub(super) fn parse_values(text: &str) -> anyhow::Result<Value> {
     // The error must not quote the file, which contains secrets.
     let values = serde_saphyr::from_str::<Value>(text)
         .map_err(|error| anyhow!("{}", error.without_snippet()))?;
-    ensure!(values.is_object(), "expected YAML with keys and values");
+    ensure!(values.is_object(), "expected a YAML mapping");
     Ok(values)
 }
 
@@ -90,24 +88,24 @@ fn take_if_disabled(source: &mut Value, path: &str) -> Option<Value> {
     (section["enabled"] == false).then(|| section.take())
 }
 
-/// Removes the values of falcosidekick if it is disabled, and reports them.
+/// Removes and reports the falcosidekick values if falcosidekick is disabled.
 fn remove_disabled_sidekick(source: &mut Value, converter: &mut Converter) {
     let Some(mut sidekick) = take_if_disabled(source, "falcosidekick") else {
         return;
     };
 
-    // These two values are not worth a report.
+    // These two aren't worth reporting.
     sidekick["enabled"].take();
     sidekick["fullfqdn"].take();
     let section = Section {
         path: "falcosidekick".to_owned(),
         ..Section::root(&sidekick)
     };
-    converter.leave_out_rest(&section, Reason::Text("`falcosidekick.enabled` is false"));
+    converter.skip_unread(&section, Reason::Text("`falcosidekick.enabled` is false"));
 }
 
-/// Removes the values of the web UI of falcosidekick if it is disabled. Reports them only if the
-/// user has configured the web UI, because they are often just the defaults.
+/// Removes the falcosidekick-ui values if the UI is disabled. They are often just the defaults, so
+/// they are only reported if customized.
 fn remove_disabled_web_ui(source: &mut Value, converter: &mut Converter) {
     let Some(web_ui) = take_if_disabled(source, "falcosidekick.webui") else {
         return;
@@ -120,7 +118,7 @@ fn remove_disabled_web_ui(source: &mut Value, converter: &mut Converter) {
         || is_set(&web_ui["existingSecret"])
         || is_set(&web_ui["redis"]["storageClass"]);
     if is_configured {
-        converter.leave_out(
+        converter.skip(
             "falcosidekick.webui",
             "`falcosidekick.webui.enabled` is false",
         );
@@ -131,7 +129,7 @@ fn is_set(value: &Value) -> bool {
     ![json!(null), json!(false), json!(""), json!([]), json!({})].contains(value)
 }
 
-/// Copies the values that shape Kubernetes objects, as the templates of our chart do.
+/// Copies the values that configure Kubernetes objects, mirroring our chart's templates.
 fn copy_object_values(
     values: &Section<'_>,
     converter: &mut Converter,
@@ -145,28 +143,28 @@ fn copy_object_values(
             continue;
         };
 
-        // If several lists go to the same option, their items are joined without duplicates.
+        // Merge and deduplicate lists that map to the same option.
         let option = text(option);
-        if let Some(Value::Array(earlier)) = target.pointer(&pointer(&option))
+        if let Some(Value::Array(existing)) = target.pointer(&pointer(&option))
             && let Value::Array(items) = &mut value
         {
-            items.retain(|item| !earlier.contains(item));
-            items.splice(..0, earlier.clone());
+            items.retain(|item| !existing.contains(item));
+            items.splice(..0, existing.clone());
         }
         set(target, &option, value);
     }
     Ok(())
 }
 
-/// Converts the ingress and the storage of the web UI of falcosidekick.
+/// Converts the falcosidekick-ui ingress and storage settings.
 fn convert_web_ui(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
     let web_ui = &values.value["falcosidekick"]["webui"];
 
     let hosts = &web_ui["ingress"]["hosts"];
     let first_path = hosts[0]["paths"][0]["path"].as_str();
     if hosts.get(1).is_some() || first_path.is_some_and(|path| path != "/") {
-        let reason = "the web UI is at / of the first host";
-        converter.leave_out("falcosidekick.webui.ingress.hosts", reason);
+        let reason = "the web UI is only served at / on the first host";
+        converter.skip("falcosidekick.webui.ingress.hosts", reason);
     }
 
     if web_ui["redis"]["storageEnabled"] == false {
@@ -175,40 +173,39 @@ fn convert_web_ui(values: &Section<'_>, converter: &mut Converter, target: &mut 
     }
 }
 
-/// Copies values of our own chart that the file contains. They override the converted values.
-fn copy_own_values(
+/// Copies any Tiercel chart values in the input. These override the converted values.
+fn copy_tiercel_values(
     values: &Section<'_>,
     converter: &mut Converter,
     target: &mut Value,
 ) -> anyhow::Result<()> {
-    for (name, _) in parse(OWN_VALUES)?.as_object().into_iter().flatten() {
-        if let Some(own) = converter.take(values, name) {
-            merge(target, json!({name: own.value}));
+    for (name, _) in parse(TIERCEL_VALUES)?.as_object().into_iter().flatten() {
+        if let Some(section) = converter.take(values, name) {
+            merge(target, json!({name: section.value}));
         }
     }
     Ok(())
 }
 
-/// Reports the values that no conversion has read. The table can have a rule such as `image.else`
-/// for the unread values of a section; all other values are unknown.
+/// Reports unread values as unknown, unless their section has a fallback rule such as `image.else`.
 fn report_unread(table: &Value, values: &Section<'_>, converter: &mut Converter) {
     for (name, entry) in rules(table) {
         let Some(section) = name.strip_suffix(".else").and_then(|path| values.get(path)) else {
             continue;
         };
-        if let Some(reason) = Rule::of(entry).and_then(Rule::reason) {
-            converter.leave_out_rest(&section, Reason::Text(reason));
+        if let Some(reason) = Rule::from_entry(entry).and_then(Rule::reason) {
+            converter.skip_unread(&section, Reason::Text(reason));
         }
-        converter.mark(&section);
+        converter.mark_read(&section);
     }
 
-    converter.leave_out_rest(values, Reason::Unknown);
+    converter.skip_unread(values, Reason::Unknown);
 }
 
-/// Converts the outputs of Falco itself, except for standard output and gRPC.
+/// Converts Falco's own outputs, except for stdout and gRPC.
 fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    // `falco.json_output` applies to all outputs. It has already been converted to the format of
-    // standard output.
+    // `falco.json_output` applies to all outputs, and has already been converted to the stdout
+    // format.
     let stdout = &target["agent"]["config"]["outputs"]["stdout"];
     let format = if stdout["format"] == "json" {
         "json"
@@ -216,10 +213,10 @@ fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut
         "text"
     };
 
-    // Syslog output is not imported. Report that only if standard output is disabled too.
+    // The syslog output isn't imported. Only report this if stdout is also disabled.
     if converter.take_flag(values, "falco.syslog_output.enabled") && stdout["enabled"] == false {
-        let reason = "add a receiver of the kind `syslog`";
-        converter.leave_out("falco.syslog_output.enabled", reason);
+        let reason = "add a `syslog` receiver";
+        converter.skip("falco.syslog_output.enabled", reason);
     }
 
     let mut outputs = json!({});
@@ -230,7 +227,7 @@ fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut
         outputs["program"] = json!({"enabled": true, "format": format, "command": command});
     }
 
-    // The certificates are read even if the output is not used, so that they are marked as read.
+    // Mark the certificates as read even if the output is unused.
     let certificates = http_certificates(values, converter);
     if let Some(url) = http_output(values, converter) {
         outputs["http"] = json!({"enabled": true, "format": format, "url": url});
@@ -242,7 +239,7 @@ fn convert_outputs(values: &Section<'_>, converter: &mut Converter, target: &mut
     }
 }
 
-/// Returns the path for the file output, if that output is enabled.
+/// Returns the file output's path, if the output is enabled.
 fn file_output(values: &Section<'_>, mounts: &Value, converter: &mut Converter) -> Option<PathBuf> {
     let name = converter.take_text(values, "falco.file_output.filename");
     if !converter.take_flag(values, "falco.file_output.enabled") {
@@ -255,15 +252,15 @@ fn file_output(values: &Section<'_>, mounts: &Value, converter: &mut Converter) 
         return Some(path.to_owned());
     }
 
-    // The root file system of the agent is read-only, so the file goes to the data directory.
+    // The agent's root filesystem is read-only, so use the data directory.
     if path.is_absolute() {
-        let reason = "no volume has this path; it is in /var/lib/tiercel";
-        converter.leave_out("falco.file_output.filename", reason);
+        let reason = "path is not on a mounted volume; writing to /var/lib/tiercel instead";
+        converter.skip("falco.file_output.filename", reason);
     }
     Some(Path::new("/var/lib/tiercel").join(path.file_name().unwrap_or_default()))
 }
 
-/// Returns the command for the program output, if that output is enabled.
+/// Returns the program output's command, if the output is enabled.
 fn program_output(values: &Section<'_>, converter: &mut Converter) -> Option<String> {
     let is_enabled = converter.take_flag(values, "falco.program_output.enabled");
     let command = converter.take_text(values, "falco.program_output.program")?;
@@ -271,45 +268,45 @@ fn program_output(values: &Section<'_>, converter: &mut Converter) -> Option<Str
         return None;
     }
 
-    let reason = "it finds only BusyBox in the image, without jq and curl";
-    converter.leave_out("falco.program_output.program", reason);
+    let reason = "the image only includes BusyBox; jq and curl are not available";
+    converter.skip("falco.program_output.program", reason);
     Some(command)
 }
 
-/// Returns the URL for the HTTP output, if that output is enabled and does not go to falcosidekick.
+/// Returns the HTTP output's URL, unless the output is disabled or points to falcosidekick.
 fn http_output(values: &Section<'_>, converter: &mut Converter) -> Option<String> {
     let is_enabled = converter.take_flag(values, "falco.http_output.enabled");
     let url = converter.take_text(values, "falco.http_output.url");
 
-    // With falcosidekick, Falco's chart enables the output, and gives it a URL unless it has one.
+    // When falcosidekick is enabled, Falco's chart enables this output and sets a default URL.
     let has_sidekick = values.value["falcosidekick"]["enabled"] == true;
     if !is_enabled && !has_sidekick {
         return None;
     }
     let Some(url) = url else {
         if !has_sidekick {
-            converter.leave_out("falco.http_output.enabled", "there is no URL");
+            converter.skip("falco.http_output.enabled", "no URL is set");
         }
         return None;
     };
 
-    // The aggregators replace the falcosidekick of this Helm release, whose Service is named
-    // `RELEASE-falcosidekick`. Our chart passes the name of the release as the value `release`.
-    let goes_to_sidekick = if has_sidekick {
+    // The aggregators replace this Helm release's `RELEASE-falcosidekick` Service. Our chart passes
+    // the release name in the `release` value.
+    let targets_sidekick = if has_sidekick {
         url.contains("falcosidekick")
     } else {
         let release = values.value["release"].as_str().unwrap_or("falco");
         url.contains(&format!("//{release}-falcosidekick"))
     };
-    if goes_to_sidekick {
-        let reason = "the agents send their alerts to the aggregators";
-        converter.leave_out("falco.http_output.url", reason);
+    if targets_sidekick {
+        let reason = "agents send alerts directly to the aggregators";
+        converter.skip("falco.http_output.url", reason);
         return None;
     }
     Some(url)
 }
 
-/// Returns the options of the HTTP output that name its certificates and its key.
+/// Returns the HTTP output's certificate and key options.
 fn http_certificates(values: &Section<'_>, converter: &mut Converter) -> Value {
     let mut options = json!({});
     let bundle = converter.take_text(values, "falco.http_output.ca_bundle");
@@ -328,9 +325,8 @@ fn http_certificates(values: &Section<'_>, converter: &mut Converter) -> Value {
     options
 }
 
-/// Makes the gRPC output listen on the network if it did so in Falco. The port is always 5060,
-/// because our chart has certificates, a Service and a NetworkPolicy only for that port.
-/// `is_in_pod` is true when a pod of our chart runs the conversion.
+/// Exposes the gRPC output on the network if Falco did. Always uses port 5060, the only port for
+/// which our chart sets up certificates, a Service and a NetworkPolicy.
 fn convert_grpc(
     values: &Section<'_>,
     is_in_pod: bool,
@@ -343,11 +339,11 @@ fn convert_grpc(
     if let Some(address) = &address
         && !address.ends_with(":5060")
     {
-        converter.leave_out("falco.grpc.bind_address", "the port is 5060");
+        converter.skip("falco.grpc.bind_address", "the port is always 5060");
     }
 
-    // In Falco, an empty socket path also means listening on the network. When the conversion runs
-    // in a pod, our chart handles this case: it opens the port only if it has certificates.
+    // Falco also listens on the network if the socket path is empty. In a pod, leave this case to
+    // our chart, which only opens the port if it has certificates.
     let has_empty_socket_path = values.value["falco"]["grpc"]["unixSocketPath"] == "";
     if address.is_some() || (has_empty_socket_path && !is_in_pod) {
         set(
@@ -358,7 +354,7 @@ fn convert_grpc(
     }
 }
 
-/// Converts the plugin `k8saudit`, and reports other loaded plugins that need attention.
+/// Converts the `k8saudit` plugin and reports other loaded plugins that need attention.
 fn convert_plugins(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
     let plugins = converter
         .take(values, "falco.plugins")
@@ -378,14 +374,14 @@ fn convert_plugins(values: &Section<'_>, converter: &mut Converter, target: &mut
                     audit_options(plugin),
                 );
             }
-            "container" | "k8smeta" => converter.leave_out(&path, "set `collectors`"),
-            _ => converter.leave_out(&path, "not supported"),
+            "container" | "k8smeta" => converter.skip(&path, "use `collectors` instead"),
+            _ => converter.skip(&path, "not supported"),
         }
     }
 }
 
-/// Returns `kubernetes_audit` for the settings of the plugin `k8saudit`, or for its defaults. The
-/// plugin either reads a file or listens for webhooks.
+/// Builds `kubernetes_audit` from the `k8saudit` plugin's settings or defaults. The plugin either
+/// reads a file or listens for webhooks.
 fn audit_options(plugin: Option<&Section<'_>>) -> Value {
     let source = plugin.and_then(|plugin| plugin.get_text("open_params"));
     let source = source.as_deref().unwrap_or("http://:9765/k8s-audit").trim();
@@ -412,30 +408,33 @@ fn audit_options(plugin: Option<&Section<'_>>) -> Value {
     json!({"webhook": webhook})
 }
 
-/// Returns the file with the certificate and the key of the plugin `k8saudit`.
+/// Returns the path to the `k8saudit` plugin's combined certificate and key file.
 fn audit_certificate(plugin: &Section<'_>) -> Option<String> {
-    // `init_config` is a mapping, or a text with YAML or JSON.
+    // `init_config` is either a mapping or a string containing YAML or JSON.
     let config = plugin.get("init_config")?.value;
     let parsed = config.as_str().and_then(|text| parse(text).ok());
     let config = parsed.as_ref().unwrap_or(config);
     config["sslCertificate"].as_str().map(str::to_owned)
 }
 
-/// Sets the CRI sockets if the values name one that is not a default of Falco. The default sockets
-/// then stay in use after the named ones.
+/// Sets the CRI sockets if the values include a non-default socket. Falco's defaults are appended
+/// after the configured sockets.
 fn convert_sockets(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    let mut named = Vec::new();
+    let mut configured_sockets = Vec::new();
     for (path, _) in CRI_SOCKETS {
-        named.extend(converter.take_list(values, path).unwrap_or_default());
+        configured_sockets.extend(converter.take_list(values, path).unwrap_or_default());
     }
 
     let defaults = CRI_SOCKETS.map(|(_, socket)| socket.to_owned());
-    if named.iter().all(|socket| defaults.contains(socket)) {
+    if configured_sockets
+        .iter()
+        .all(|socket| defaults.contains(socket))
+    {
         return;
     }
 
     let mut sockets = Vec::new();
-    for socket in named.into_iter().chain(defaults) {
+    for socket in configured_sockets.into_iter().chain(defaults) {
         if !sockets.contains(&socket) {
             sockets.push(socket);
         }

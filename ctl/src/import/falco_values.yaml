@@ -1,6 +1,6 @@
-# Values of Falco's charts that do not shape Kubernetes objects; rule.rs describes the rules, and falco_values.rs has those that
-# need more. The empty rule belongs to a value without meaning here, or to a default that nobody has chosen. `else` is the rule for
-# all other values of a section, and must follow those of its parts.
+# Import table for the Falco chart values that don't affect Kubernetes objects. See rule.rs for the syntax, and falco_values.rs for
+# values that need custom logic. An empty rule marks an irrelevant value or an unchanged default. `else` covers the rest of a section
+# and must come after the section's more specific rules.
 
 # Pods.
 release: ""
@@ -12,24 +12,24 @@ image.else: "- set `images`"
 extra.else: "- set `agent.config`"
 extraArgs: "- set `agent.config`"
 mounts.enforceProcMount: ""
-controller.kind: {daemonset: "", else: "- the agent runs on each node"}
+controller.kind: {daemonset: "", else: "- the agent always runs as a DaemonSet"}
 controller.deployment: ""
-controller.else: "- the chart has no such value"
+controller.else: "- this chart has no equivalent"
 daemonset.else: "- set `agent.env`"
-podSecurityContext: "- the agent needs other privileges than Falco; to change them, set `agent.securityContext`"
-containerSecurityContext: "- the agent needs other privileges than Falco; to change them, set `agent.securityContext`"
-securityContext: "- the agent needs other privileges than Falco; to change them, set `agent.securityContext`"
+podSecurityContext: "- the agent and Falco need different privileges; to customize them, set `agent.securityContext`"
+containerSecurityContext: "- the agent and Falco need different privileges; to customize them, set `agent.securityContext`"
+securityContext: "- the agent and Falco need different privileges; to customize them, set `agent.securityContext`"
 leastPrivileged: ""
-serviceAccount.create: {"true": "", else: "- the chart creates its own accounts and roles"}
-serviceAccount.else: "- the chart creates its own accounts and roles"
-rbac.create: {"true": "", else: "- the chart creates its own accounts and roles"}
-scc.create: {"true": "", else: "- the chart creates its own accounts and roles"}
+serviceAccount.create: {"true": "", else: "- the chart creates its own service accounts and roles"}
+serviceAccount.else: "- the chart creates its own service accounts and roles"
+rbac.create: {"true": "", else: "- the chart creates its own service accounts and roles"}
+scc.create: {"true": "", else: "- the chart creates its own service accounts and roles"}
 podSecurityPolicy: ""
-podHostname: "- alerts contain the name of the node"
-falcoHostnameEnv: {"true": "", else: "- alerts contain the name of the node"}
+podHostname: "- alerts always use the node name"
+falcoHostnameEnv: {"true": "", else: "- alerts always use the node name"}
 healthChecks: ""
 tty: ""
-timezone: "- times are in UTC"
+timezone: "- timestamps are always in UTC"
 proxy: "- set `agent.env` and `aggregator.env`"
 auditLog: "- set `agent.config.kubernetes_audit`"
 fakeEventGenerator: "- run `helm test`"
@@ -44,10 +44,10 @@ driver.else: ""
 ebpf: ""
 gvisor.enabled: {"false": "", else: "- not supported"}
 gvisor.else: ""
-collectors.enabled: {"true": "", else: "- the agent always reads the metadata of containers"}
-collectors.kubernetes.collectorHostname: "- the agents ask the API server themselves"
+collectors.enabled: {"true": "", else: "- the agent always collects container metadata"}
+collectors.kubernetes.collectorHostname: "- agents query the API server directly"
 collectors.kubernetes.else: ""
-collectors.containerEngine.enabled: {"true": "", else: "- the agent always reads the metadata of containers"}
+collectors.containerEngine.enabled: {"true": "", else: "- the agent always collects container metadata"}
 collectors.containerEngine.labelMaxLen: agent.config.containers.label_max_len
 collectors.containerEngine.withSize: {"false": "", else: "- not supported"}
 collectors.containerEngine.engines.docker.sockets: agent.config.containers.sockets.docker
@@ -62,17 +62,17 @@ docker.enabled: ""
 containerd.enabled: ""
 crio.enabled: ""
 kubernetesSupport.else: ""
-k8s-metacollector: "- the agents ask the API server themselves"
+k8s-metacollector: "- agents query the API server directly"
 
 # falco.yaml.
 falco.rules: copy agent.config.rules.overrides
 falco.rule_matching: agent.config.rules.matching
 falco.priority: agent.config.rules.minimum_priority
 falco.json_output: {"true": agent.config.outputs.stdout.format=json, else: ""}
-falco.json_include_output_property: {"true": "", else: "- alerts in JSON always have this property"}
-falco.json_include_tags_property: {"true": "", else: "- alerts in JSON always have this property"}
+falco.json_include_output_property: {"true": "", else: "- JSON alerts always include this property"}
+falco.json_include_tags_property: {"true": "", else: "- JSON alerts always include this property"}
 falco.json_include_message_property: {"false": "", else: "- not supported"}
-falco.json_include_output_fields_property: {"true": "", else: "- alerts in JSON always have this property"}
+falco.json_include_output_fields_property: {"true": "", else: "- JSON alerts always include this property"}
 falco.stdout_output.enabled: agent.config.outputs.stdout.enabled
 falco.file_output.keep_alive: ""
 falco.program_output.keep_alive: agent.config.outputs.program.keep_alive
@@ -94,25 +94,25 @@ falco.grpc_output.enabled: ""
 falco.syscall_event_drops.actions: agent.config.capture.event_drops.actions
 falco.syscall_event_drops.threshold: agent.config.capture.event_drops.threshold
 falco.syscall_event_drops.rate: agent.config.capture.event_drops.rate
-falco.syscall_event_drops.max_burst: {"0": "- it must be at least 1", else: agent.config.capture.event_drops.max_burst}
+falco.syscall_event_drops.max_burst: {"0": "- must be at least 1", else: agent.config.capture.event_drops.max_burst}
 falco.syscall_event_drops.simulate_drops: {"false": "", else: "- not supported"}
 falco.log_level: {info: "", else: "- set RUST_LOG in `agent.env`"}
 falco.engine: ""
-falco.metrics.enabled: {"false": "", else: "- the agent always serves its metrics on port 8765, and takes no snapshots"}
+falco.metrics.enabled: {"false": "", else: "- metrics snapshots are not supported; the agent always serves metrics on port 8765"}
 falco.metrics.else: ""
 falco.webserver.enabled: ""
 falco.webserver.threadiness: ""
 falco.webserver.prometheus_metrics_enabled: ""
-falco.webserver.listen_port: {"8765": "", else: "- the agent serves its probes and metrics on port 8765, without TLS"}
-falco.webserver.listen_address: {0.0.0.0: "", else: "- the agent serves its probes and metrics on port 8765, without TLS"}
-falco.webserver.ssl_enabled: {"false": "", else: "- the agent serves its probes and metrics on port 8765, without TLS"}
+falco.webserver.listen_port: {"8765": "", else: "- the agent serves health checks and metrics over plain HTTP on port 8765"}
+falco.webserver.listen_address: {0.0.0.0: "", else: "- the agent serves health checks and metrics over plain HTTP on port 8765"}
+falco.webserver.ssl_enabled: {"false": "", else: "- the agent serves health checks and metrics over plain HTTP on port 8765"}
 falco.webserver.ssl_certificate: ""
 falco.webserver.k8s_healthz_endpoint: ""
 falco.watch_config_files: agent.config.rules.watch
 falco.config_files: {/etc/falco/config.d: "", else: "- set `agent.config`"}
 falco.capture.enabled: {"false": "", else: "- use `tiercel-agent record`"}
 falco.capture.else: ""
-falco.time_format_iso_8601: {"false": "", else: "- only alerts in JSON have the date"}
+falco.time_format_iso_8601: {"false": "", else: "- only JSON alerts include the date"}
 falco.buffer_format_base64: {"false": "", else: "- not supported"}
 falco.buffered_outputs: ""
 falco.outputs_queue: ""
@@ -123,7 +123,7 @@ falco.log_stderr: ""
 falco.log_syslog: ""
 falco.libs_logger: ""
 falco.falco_libs: ""
-falco.base_syscalls.custom_set: "- the agent captures the system calls that its rules need"
+falco.base_syscalls.custom_set: "- the agent automatically captures the syscalls that its rules need"
 falco.base_syscalls.else: ""
 falco.plugins_hostinfo: ""
 falco.syscall_event_timeouts: ""
@@ -151,12 +151,12 @@ falcosidekick.podSecurityPolicy: ""
 falcosidekick.testConnection: ""
 falcosidekick.global: ""
 falcosidekick.grafana.else: ""
-falcosidekick.ingress.enabled: {"false": "", else: "- the input for other senders has no Ingress; create one for the Service RELEASE-falcosidekick"}
+falcosidekick.ingress.enabled: {"false": "", else: "- the HTTP input has no Ingress; create one for the RELEASE-falcosidekick Service"}
 falcosidekick.ingress.else: ""
-falcosidekick.prometheusRules.enabled: {"false": "", else: "- set `monitoring.prometheusRule`, and route alerts to Alertmanager"}
+falcosidekick.prometheusRules.enabled: {"false": "", else: "- set `monitoring.prometheusRule` and route alerts to Alertmanager"}
 falcosidekick.prometheusRules.else: ""
 falcosidekick.webui.ttl: {"0": "", else: "- set `aggregator.config.history`"}
-falcosidekick.webui.disableauth: {"false": "", else: "- the web UI always needs a login; see `api.proxy` in aggregator.yaml"}
+falcosidekick.webui.disableauth: {"false": "", else: "- the web UI always requires authentication; see `api.proxy` in aggregator.yaml"}
 falcosidekick.webui.allowcors: {"false": "", else: "- not supported"}
 falcosidekick.webui.replicaCount: ""
 falcosidekick.webui.loglevel: ""
@@ -164,12 +164,12 @@ falcosidekick.webui.image: ""
 falcosidekick.webui.initContainer: ""
 falcosidekick.webui.podSecurityContext: ""
 falcosidekick.webui.service.targetPort: ""
-falcosidekick.webui.externalRedis.enabled: {"false": "", else: "- alerts are stored in the volumes of the aggregators"}
+falcosidekick.webui.externalRedis.enabled: {"false": "", else: "- alerts are stored on the aggregators' volumes"}
 falcosidekick.webui.externalRedis.else: ""
-falcosidekick.webui.redis.storageEnabled: {"true": "", else: "- there is one aggregator, which loses users, silences and alerts with its pod"}
+falcosidekick.webui.redis.storageEnabled: {"true": "", else: "- runs a single aggregator without persistence; users, silences and alerts are lost when its pod is deleted"}
 falcosidekick.webui.redis.storageSize: {1gi: "", else: "- set `aggregator.persistence.size`"}
 falcosidekick.webui.redis.else: ""
-falcosidekick.webui.else: "- the web UI belongs to the aggregators; set `aggregator`"
+falcosidekick.webui.else: "- the aggregators serve the web UI; set `aggregator`"
 falcosidekick.else: "- the aggregators replace falcosidekick; set `aggregator` or `monitoring`"
 responseActions.enabled: {"false": "", else: "- not supported"}
 falcotalon.enabled: {"false": "", else: "- not supported"}
@@ -177,8 +177,8 @@ falcotalon.else: "- not supported"
 falco-talon: "- not supported"
 
 # Monitoring.
-metrics.outputRule: {"false": "", else: "- the agent always serves its metrics on port 8765, and takes no snapshots"}
-metrics.outputFile: "- the agent always serves its metrics on port 8765, and takes no snapshots"
+metrics.outputRule: {"false": "", else: "- metrics snapshots are not supported; the agent always serves metrics on port 8765"}
+metrics.outputFile: "- metrics snapshots are not supported; the agent always serves metrics on port 8765"
 metrics.service.type: {clusterip: "", else: "- set `agent.services`"}
 metrics.service.labels: "- set `agent.services`"
 metrics.service.annotations: "- set `agent.services`"

@@ -1,5 +1,4 @@
-//! Converts the configuration of falcosidekick: its YAML file, its environment variables, or the
-//! values of a Helm chart.
+//! Converts falcosidekick configuration from a YAML file, environment variables or Helm values.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -14,10 +13,10 @@ use super::options::{discard, remove, set};
 use super::rule::{Rule, Verb, rules};
 use super::section::Section;
 
-/// Where the values of the charts of Falco and of falcosidekick contain the configuration.
-const CHARTS: [&str; 2] = ["falcosidekick.config", "config"];
+/// Paths to the configuration in the Falco and falcosidekick Helm values.
+const CHART_PATHS: [&str; 2] = ["falcosidekick.config", "config"];
 
-/// The values of `minimumpriority`. With any other value, falcosidekick sends all alerts.
+/// Valid `minimumpriority` values. With any other value, falcosidekick sends all alerts.
 const PRIORITIES: [&str; 8] = [
     "emergency",
     "alert",
@@ -29,14 +28,13 @@ const PRIORITIES: [&str; 8] = [
     "debug",
 ];
 
-/// Directory of client certificates, if the configuration has none.
-const CERTIFICATES: &str = "/etc/certs";
+const DEFAULT_CERT_DIR: &str = "/etc/certs";
 
-/// A file for mutual TLS.
+/// A certificate or key file for mutual TLS.
 struct ClientFile {
     setting: &'static str,
     option: &'static str,
-    /// Name of the file in the directory of certificates, if the setting is missing.
+    /// The filename to use in the certificate directory if the setting is missing.
     default_name: &'static str,
 }
 
@@ -58,8 +56,8 @@ const CLIENT_FILES: [ClientFile; 3] = [
     },
 ];
 
-/// Labels that a custom field with the same name does not replace.
-const FIXED_LABELS: [&str; 8] = [
+/// Labels that custom fields can't override.
+const RESERVED_LABELS: [&str; 8] = [
     "alertname",
     "eventsource",
     "hostname",
@@ -71,20 +69,21 @@ const FIXED_LABELS: [&str; 8] = [
 ];
 
 const DISABLED: &str = "disabled in falcosidekick";
-const NO_MUTUAL_TLS: &str = "no output uses it";
+const NO_MUTUAL_TLS: &str = "not used by any output";
 
-/// Disabled outputs are reported only up to this number. A file with more of them is a copy of the
-/// chart's defaults, as after `--reuse-values`.
+/// The maximum number of disabled outputs to report. A file with more is assumed to be a copy of
+/// the chart defaults, for example from `--reuse-values`.
 const DISABLED_OUTPUTS_MAX: usize = 20;
 
-static TABLE: LazyLock<Value> =
-    LazyLock::new(|| parse(include_str!("falcosidekick.yaml")).expect("tests read it"));
+static TABLE: LazyLock<Value> = LazyLock::new(|| {
+    parse(include_str!("falcosidekick.yaml")).expect("embedded table should be valid")
+});
 
-/// Converts the configuration of falcosidekick in any of its forms.
+/// Converts falcosidekick configuration in any supported format.
 pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result<Value> {
     let source = match input {
         Input::Variables(variables) => require_settings(variables, converter)?,
-        Input::Text(text) if is_environment(&text) => {
+        Input::Text(text) if is_env_file(&text) => {
             require_settings(parse_variables(&text)?, converter)?
         }
         Input::Text(text) => parse(&text)?,
@@ -94,9 +93,9 @@ pub(super) fn convert(input: Input, converter: &mut Converter) -> anyhow::Result
         .into_iter()
         .flat_map(|part| rules(&TABLE[part]))
         .map(|(name, _)| name);
-    expect_one_of(&source, settings.chain(CHARTS), "falcosidekick")?;
+    expect_one_of(&source, settings.chain(CHART_PATHS), "falcosidekick")?;
 
-    let config = converter.unwrap_chart(Section::root(&source), &CHARTS);
+    let config = converter.unwrap_chart(Section::root(&source), &CHART_PATHS);
     Ok(convert_section(&config, converter))
 }
 
@@ -109,18 +108,17 @@ pub(super) fn convert_section(config: &Section<'_>, converter: &mut Converter) -
     convert_outputs(config, converter, &mut target);
 
     let reasons = json!({"mutualtlsclient": NO_MUTUAL_TLS, "mutualtlsfilespath": NO_MUTUAL_TLS});
-    converter.leave_out_rest(config, Reason::ByTopKey(&reasons));
+    converter.skip_unread(config, Reason::ByTopKey(&reasons));
     target
 }
 
-/// Returns whether a text begins like a file of environment variables, and not like YAML.
-fn is_environment(text: &str) -> bool {
+/// Guesses from the first line whether `text` is an env file rather than YAML.
+fn is_env_file(text: &str) -> bool {
     let first_line = text.lines().map(str::trim).find(|line| has_content(line));
     let Some((name, _)) = first_line.and_then(split_variable) else {
         return false;
     };
-    name.chars()
-        .all(|next| next.is_ascii_alphanumeric() || next == '_')
+    name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
 fn has_content(line: &str) -> bool {
@@ -149,24 +147,24 @@ fn parse_variables(text: &str) -> anyhow::Result<Variables> {
     Ok(variables)
 }
 
-/// Returns the settings in environment variables, and fails if there are none.
+/// Converts environment variables to settings. Fails if none are recognized.
 fn require_settings(variables: Variables, converter: &mut Converter) -> anyhow::Result<Value> {
     let settings = settings_from_variables(variables, converter);
     anyhow::ensure!(
         settings != json!({}),
-        "found no setting of falcosidekick; expected variables such as SLACK_WEBHOOKURL"
+        "no falcosidekick settings found; expected variables such as SLACK_WEBHOOKURL"
     );
     Ok(settings)
 }
 
-/// Returns whether the name of a variable begins with the name of an output, as `SLACK_CHANNEL`
-/// does. Such a variable is meant for falcosidekick even if the setting is unknown.
-pub(super) fn is_of_output(variable: &str) -> bool {
+/// Returns whether `variable` starts with an output name, like `SLACK_CHANNEL`. If so, it is meant
+/// for falcosidekick even if the setting is unknown.
+pub(super) fn is_output_variable(variable: &str) -> bool {
     let variable = variable.to_ascii_lowercase();
     rules(&TABLE["outputs"]).any(|(output, _)| variable.starts_with(&output.replace('.', "_")))
 }
 
-/// Puts environment variables into the structure of the YAML file: `SLACK_CHANNEL` becomes
+/// Maps environment variables to their YAML equivalents, such as `SLACK_CHANNEL` to
 /// `slack.channel`. Reports unknown variables.
 pub(super) fn settings_from_variables(variables: Variables, converter: &mut Converter) -> Value {
     let paths = setting_paths();
@@ -177,7 +175,7 @@ pub(super) fn settings_from_variables(variables: Variables, converter: &mut Conv
             .find(|path| path.replace('.', "_").eq_ignore_ascii_case(&name));
         match path {
             Some(path) => set(&mut settings, path, value.trim_end().into()),
-            None => converter.leave_out(&name, "unknown variable"),
+            None => converter.skip(&name, "unknown variable"),
         }
     }
     settings
@@ -199,7 +197,7 @@ fn setting_paths() -> Vec<String> {
     paths
 }
 
-/// Joins the converted listen address and port into the single option `listen.http_input`.
+/// Combines the listen address and port into `listen.http_input`.
 fn join_listen_address(config: &Section<'_>, target: &mut Value) {
     let Some(listen) = target.get_mut("listen") else {
         return;
@@ -220,29 +218,29 @@ fn join_listen_address(config: &Section<'_>, target: &mut Value) {
     *listen = json!({"http_input": address});
 }
 
-/// Removes the certificates of the HTTP input that falcosidekick has, but does not use.
+/// Removes HTTP input certificates that were configured but unused in falcosidekick.
 fn remove_unused_tls(config: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    let Some(input) = target.get_mut("http_input").and_then(Value::as_object_mut) else {
+    let Some(http_input) = target.get_mut("http_input").and_then(Value::as_object_mut) else {
         return;
     };
 
-    if !is_on(config, "tlsserver.deploy") {
-        if input.shift_remove("tls").is_some() {
-            converter.leave_out("tlsserver", DISABLED);
+    if !is_enabled(config, "tlsserver.deploy") {
+        if http_input.shift_remove("tls").is_some() {
+            converter.skip("tlsserver", DISABLED);
         }
-    } else if !is_on(config, "tlsserver.mutualtls")
-        && let Some(Value::Object(tls)) = input.get_mut("tls")
+    } else if !is_enabled(config, "tlsserver.mutualtls")
+        && let Some(Value::Object(tls)) = http_input.get_mut("tls")
         && tls.shift_remove("client_ca_file").is_some()
     {
-        converter.leave_out("tlsserver.cacertfile", DISABLED);
+        converter.skip("tlsserver.cacertfile", DISABLED);
     }
 
-    if input.is_empty() {
+    if http_input.is_empty() {
         remove(target, "http_input");
     }
 }
 
-fn is_on(section: &Section<'_>, name: &str) -> bool {
+fn is_enabled(section: &Section<'_>, name: &str) -> bool {
     section.get_text(name).is_some_and(|text| text == "true")
 }
 
@@ -251,24 +249,22 @@ fn convert_outputs(config: &Section<'_>, converter: &mut Converter, target: &mut
     let mut routing = Routing::default();
     let mut disabled = Vec::new();
 
-    // Go through all outputs that falcosidekick has, each with its table of conversion rules. An
-    // output without an address is disabled. `mark` keeps its settings from being reported as
-    // unread.
+    // An output without an address is disabled. Its settings aren't reported individually.
     for (name, table) in rules(&TABLE["outputs"]) {
         let Some(settings) = config.get(name) else {
             continue;
         };
         let Some(addresses) = addresses(&settings, table) else {
-            converter.mark(&settings);
+            converter.mark_read(&settings);
             disabled.push(name);
             continue;
         };
 
-        // An output without a kind is not supported, and its table says why.
+        // Outputs without a `kind` are unsupported. The table gives the reason.
         let Some(kind) = table["kind"].as_str() else {
-            let reason = rules(table).find_map(|(_, entry)| Rule::of(entry)?.reason());
-            converter.mark(&settings);
-            converter.leave_out(name, reason.unwrap_or_default());
+            let reason = rules(table).find_map(|(_, entry)| Rule::from_entry(entry)?.reason());
+            converter.mark_read(&settings);
+            converter.skip(name, reason.unwrap_or_default());
             continue;
         };
 
@@ -289,23 +285,23 @@ fn convert_outputs(config: &Section<'_>, converter: &mut Converter, target: &mut
 
 fn report_disabled(outputs: &[&str], config: &Section<'_>, converter: &mut Converter) {
     if outputs.len() > DISABLED_OUTPUTS_MAX {
-        // The file is a copy of the defaults of the chart, which also include these settings.
+        // The file is a copy of the chart defaults, which also include these settings.
         for setting in ["mutualtlsfilespath", "aws.checkidentity", "aws.useirsa"] {
             converter.take(config, setting);
         }
     } else {
         for output in outputs {
-            converter.leave_out(output, DISABLED);
+            converter.skip(output, DISABLED);
         }
     }
 }
 
-/// An output of falcosidekick that is enabled and supported.
+/// An enabled, supported falcosidekick output.
 #[derive(Debug)]
 struct Output<'a> {
-    /// Path of its settings, such as `slack` or `aws.sqs`.
+    /// The settings path, such as `slack` or `aws.sqs`.
     name: &'a str,
-    /// Kind of the receiver that it becomes.
+    /// The corresponding receiver type.
     kind: &'a str,
     table: &'a Value,
     settings: Section<'a>,
@@ -313,21 +309,19 @@ struct Output<'a> {
 }
 
 impl Output<'_> {
-    /// Returns the options of the receiver. `http_input` is the converted section of that name.
+    /// Returns the receiver options. `http_input` must already be converted.
     fn convert_options(
         &self,
         config: &Section<'_>,
         http_input: &Value,
         converter: &mut Converter,
     ) -> Value {
-        // Apply the rules for this output, and then the common rules for the settings that it does
-        // not cover.
         let mut options = json!({});
         converter.apply(self.table, &self.settings, &mut options);
-        converter.apply_rest(&TABLE["common"], self.table, &self.settings, &mut options);
+        converter.apply_common(&TABLE["common"], self.table, &self.settings, &mut options);
 
-        // For these outputs, falcosidekick turns its custom fields into labels. Those fields are
-        // now options of the HTTP input.
+        // For these outputs, falcosidekick turns custom fields into labels. In Tiercel, custom
+        // fields are configured on the HTTP input.
         if ["alertmanager", "loki"].contains(&self.kind) {
             add_custom_labels(http_input, &mut options);
         }
@@ -340,26 +334,25 @@ impl Output<'_> {
             let table = &TABLE["providers"][provider];
             add_credentials(table, &settings, converter, &mut options);
         }
-        if is_on(&self.settings, "mutualtls") {
+        if is_enabled(&self.settings, "mutualtls") {
             add_client_certificate(config, converter, &mut options);
         }
 
-        // A hint tells the user what is left to do, and is reported like a setting that was left
-        // out.
+        // Hints describe manual steps and are reported alongside skipped settings.
         if let Some(hint) = self.table["hint"].as_str() {
-            converter.leave_out(self.name, hint);
+            converter.skip(self.name, hint);
         }
         options
     }
 
-    /// Adds a receiver for each address of the output. `options` are those of the first address.
+    /// Adds one receiver per address. `options` must be configured for the first address.
     fn add_receivers(&self, mut options: Value, converter: &mut Converter, routing: &mut Routing) {
         let matcher = priority_matcher(&self.settings, converter);
         for (index, address) in self.addresses.iter().enumerate() {
             let mut name = self.name.replace('.', "-");
             if index > 0 {
                 let Some(url) = options["url"].as_str() else {
-                    converter.leave_out(&self.settings.path, "add a receiver for each address");
+                    converter.skip(&self.settings.path, "add a receiver for each address");
                     break;
                 };
                 let previous_address = &self.addresses[index - 1];
@@ -377,7 +370,7 @@ impl Output<'_> {
     }
 }
 
-/// The converted receivers, and the children of the top route.
+/// The converted receivers and the root route's children.
 #[derive(Debug, Default)]
 struct Routing {
     receivers: Vec<Value>,
@@ -385,8 +378,8 @@ struct Routing {
 }
 
 impl Routing {
-    /// Adds a receiver and a route to it. The route has `continue`, because falcosidekick sends an
-    /// alert to every output that matches.
+    /// Adds a receiver and its route. The route sets `continue` because falcosidekick sends each
+    /// alert to every matching output.
     fn add_with_route(&mut self, receiver: Value, matcher: Option<&str>) {
         let mut route = json!({"receiver": receiver["name"]});
         if let Some(matcher) = matcher {
@@ -398,9 +391,9 @@ impl Routing {
         self.receivers.push(receiver);
     }
 
-    /// Adds an archive, which has matchers of its own instead of a route.
+    /// Adds an archive, which has its own matchers instead of a route.
     fn add_archive(&mut self, mut receiver: Value, kind: &str, matcher: Option<&str>) {
-        // Receivers of these kinds are archives only if their mode says so.
+        // These receiver types aren't archives by default.
         if ["cloudevents", "webhook"].contains(&kind) {
             receiver["mode"] = "archive".into();
         }
@@ -410,15 +403,15 @@ impl Routing {
         self.receivers.push(receiver);
     }
 
-    /// Sets `route` and `receivers`. The top route needs a receiver for the alerts that no child
-    /// matches: a receiver that gets all alerts anyway, or else a receiver that discards them.
+    /// Sets `route` and `receivers`. The root route needs a default receiver for unmatched alerts,
+    /// so reuse one that already gets every alert, or fall back to discarding them.
     fn write(self, target: &mut Value) {
         let Self {
             mut receivers,
             routes,
         } = self;
-        let for_all_alerts = routes.iter().find(|route| route["matchers"].is_null());
-        target["route"] = match for_all_alerts {
+        let catch_all = routes.iter().find(|route| route["matchers"].is_null());
+        target["route"] = match catch_all {
             Some(route) if routes.len() == 1 => json!({"receiver": route["receiver"]}),
             Some(route) => json!({"receiver": route["receiver"], "routes": routes}),
             None => {
@@ -430,18 +423,18 @@ impl Routing {
     }
 }
 
-/// Adds a label for each custom field of the HTTP input, as falcosidekick does.
+/// Adds a label for each custom field, as falcosidekick does.
 fn add_custom_labels(http_input: &Value, options: &mut Value) {
     for key in ["custom_fields", "templated_fields"] {
         for (field, _) in http_input[key].as_object().into_iter().flatten() {
-            if !FIXED_LABELS.contains(&field.as_str()) {
+            if !RESERVED_LABELS.contains(&field.as_str()) {
                 add_label(options, field);
             }
         }
     }
 }
 
-/// Adds the settings of a cloud provider to a receiver, without replacing its own options.
+/// Adds cloud provider settings to a receiver without overwriting existing options.
 fn add_credentials(
     table: &Value,
     provider: &Section<'_>,
@@ -452,12 +445,12 @@ fn add_credentials(
     converter.apply(table, provider, &mut shared);
 
     // With IAM roles for service accounts (IRSA), the pod already has the role.
-    let assumes_role = shared["role_arn"].is_string() && !is_on(provider, "useirsa");
+    let assumes_role = shared["role_arn"].is_string() && !is_enabled(provider, "useirsa");
     if !assumes_role {
         remove(&mut shared, "role_arn");
         remove(&mut shared, "external_id");
         if let Some(id) = provider.get("externalid") {
-            converter.leave_out(&id.path, "no role is assumed");
+            converter.skip(&id.path, "only used when assuming a role");
         }
     }
 
@@ -468,22 +461,21 @@ fn add_credentials(
     }
 }
 
-/// Returns the addresses of an output, or `None` if the output is disabled. The first setting in
-/// the table of an output is its address. Only the output for Alertmanager can have several.
+/// Returns an output's addresses, or `None` if it is disabled. The address is the first setting in
+/// the output's table. Only the Alertmanager output can have more than one.
 fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
-    // For some outputs the first setting is a switch instead, which `false` turns off.
+    // For some outputs, the first setting is a boolean flag instead.
     let (name, entry) = rules(table).next()?;
     let setting = output.get(name).filter(|value| value.text() != "false")?;
 
-    // Security Lake is only enabled with these further settings.
-    let further = ["region", "prefix", "accountid"];
-    if table["kind"] == "security_lake" && further.iter().any(|name| output.get(name).is_none()) {
+    // Security Lake is only enabled if these settings are also present.
+    let required = ["region", "prefix", "accountid"];
+    if table["kind"] == "security_lake" && required.iter().any(|name| output.get(name).is_none()) {
         return None;
     }
 
-    // The verb `Each` marks a setting that is a list, with one receiver for each item.
     let is_list = matches!(
-        Rule::of(entry),
+        Rule::from_entry(entry),
         Some(Rule::Set {
             verb: Verb::Each,
             ..
@@ -500,21 +492,21 @@ fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
     Some(trimmed.collect())
 }
 
-/// Adds the files for mutual TLS, which all outputs share, to the options of a receiver.
+/// Adds the mutual TLS files, which all outputs share, to a receiver's options.
 fn add_client_certificate(config: &Section<'_>, converter: &mut Converter, options: &mut Value) {
     for file in CLIENT_FILES {
         let path = converter
             .take_text(config, file.setting)
             .unwrap_or_else(|| {
                 let directory = converter.take_text(config, "mutualtlsfilespath");
-                let directory = Path::new(directory.as_deref().unwrap_or(CERTIFICATES));
+                let directory = Path::new(directory.as_deref().unwrap_or(DEFAULT_CERT_DIR));
                 directory.join(file.default_name).display().to_string()
             });
         set(options, file.option, path.into());
     }
 }
 
-/// Returns the matcher for the minimum priority of an output, or `None` if it gets all alerts.
+/// Returns a matcher for the output's minimum priority, or `None` if it receives all alerts.
 fn priority_matcher(output: &Section<'_>, converter: &mut Converter) -> Option<String> {
     let setting = output.get("minimumpriority")?;
     match setting.text().to_ascii_lowercase().as_str() {
@@ -522,9 +514,9 @@ fn priority_matcher(output: &Section<'_>, converter: &mut Converter) -> Option<S
         "info" => Some("priority <= informational".to_owned()),
         priority if PRIORITIES.contains(&priority) => Some(format!("priority <= {priority}")),
         _ => {
-            converter.leave_out(
+            converter.skip(
                 &setting.path,
-                "unknown priority, which falcosidekick ignores",
+                "unknown priority (also ignored by falcosidekick)",
             );
             None
         }

@@ -1,15 +1,15 @@
-# Settings of falcosidekick. rule.rs describes the rules. The first setting of each output enables it.
+# Import table for falcosidekick settings. See rule.rs for the syntax. An output is enabled by the first setting listed for it.
 general:
   customfields: map http_input.custom_fields
-  existingsecret: "- outputs whose addresses are in this secret are missing; import its variables too"
+  existingsecret: "- outputs configured in this Secret were not imported; import its variables too"
   extraenv: "- import these variables too"
-  extraargs: "- import the configuration file that they name too"
+  extraargs: "- also import the configuration file that these arguments refer to"
   customtags: list http_input.custom_tags
   templatedfields: template http_input.templated_fields
   bracketreplacer: http_input.bracket_replacer
-  outputfieldformat: "- change `title` and `text` of the receivers"
+  outputfieldformat: "- customize each receiver's `title` and `text`"
   debug: {"false": "", else: "- see `tiercelctl dead-letters list` for failed notifications"}
-  prometheus.extralabels: "- the labels of the metrics are fixed"
+  prometheus.extralabels: "- metric labels are not configurable"
   listenaddress: listen.address
   listenport: listen.port
   tlsserver.deploy: ""
@@ -17,37 +17,37 @@ general:
   tlsserver.certfile: http_input.tls.cert_file
   tlsserver.keyfile: http_input.tls.key_file
   tlsserver.cacertfile: http_input.tls.client_ca_file
-  tlsserver.notlsport: {"2810": "", else: "- /metrics and /healthz are on the same port as the input"}
-  tlsserver.notlspaths: "- all paths of the input use TLS"
-  tlsclient.cacertfile: "- set `ca_file` in receivers whose certificates this CA has issued"
+  tlsserver.notlsport: {"2810": "", else: "- /metrics and /healthz are served on the HTTP input port"}
+  tlsserver.notlspaths: "- TLS applies to every HTTP input path"
+  tlsclient.cacertfile: "- set `ca_file` on each receiver that should trust this CA"
 
-# Settings of several outputs.
+# Settings shared by several outputs.
 common:
   minimumpriority: ""
   mutualtls: ""
   customheaders: map headers
-  checkcert: {"true": "", else: "- certificates are always verified; set `ca_file` to the CA or to the certificate of the server"}
-  maxconcurrentrequests: {"1": "", else: "- the number of concurrent requests is fixed"}
-  outputformat: {all: "", else: "- change `title` and `text` of the receiver"}
+  checkcert: {"true": "", else: "- certificates are always verified; set `ca_file` to the CA or server certificate"}
+  maxconcurrentrequests: {"1": "", else: "- request concurrency is not configurable"}
+  outputformat: {all: "", else: "- customize the receiver's `title` and `text`"}
   messageformat: event title
 
-# Settings of all outputs of a provider.
+# Settings shared by all of a cloud provider's outputs.
 providers:
   aws:
     region: region
-    secretaccesskey: secret credentials_file (in the format of ~/.aws/credentials, with the access key ID)
-    accesskeyid: "- write it to the `credentials_file`"
+    secretaccesskey: secret credentials_file (in ~/.aws/credentials format, including the access key ID)
+    accesskeyid: "- add it to `credentials_file`"
     rolearn: role_arn
     externalid: external_id
-    checkidentity: {"true": "", else: "- credentials are checked by the first request; see `tiercelctl receiver list`"}
-    useirsa: {"true": "- annotate the service account of the aggregators with eks.amazonaws.com/role-arn, and let the role trust it", "false": ""}
+    checkidentity: {"true": "", else: "- credentials are checked on the first request; see `tiercelctl receiver list`"}
+    useirsa: {"true": "- annotate the aggregator service account with eks.amazonaws.com/role-arn and add the account to the role's trust policy", "false": ""}
   yandex:
     region: region
-    secretaccesskey: secret credentials_file (in the format of ~/.aws/credentials, with the access key ID)
-    accesskeyid: "- write it to the `credentials_file`"
+    secretaccesskey: secret credentials_file (in ~/.aws/credentials format, including the access key ID)
+    accesskeyid: "- add it to `credentials_file`"
   gcp:
     credentials: secret credentials_file (decoded from Base64)
-    workloadidentity: {"false": "", else: "- bind the service account of the aggregators to that of Google"}
+    workloadidentity: {"false": "", else: "- bind the aggregator service account to the Google service account"}
 
 outputs:
   # Chat
@@ -57,26 +57,26 @@ outputs:
     channel: channel
     username: username
     icon: "- set it in the webhook"
-    footer: "- messages have a link to the web UI instead, with `external_url`"
+    footer: "- messages link to the web UI instead if `external_url` is set"
   rocketchat:
     kind: rocketchat
     webhookurl: secret url_file
     username: username
     icon: "- set it in the webhook"
-    footer: "- messages have a link to the web UI instead, with `external_url`"
+    footer: "- messages link to the web UI instead if `external_url` is set"
   mattermost:
     kind: mattermost
     webhookurl: secret url_file
     channel: channel
     username: username
     icon: "- set it in the webhook"
-    footer: "- messages have a link to the web UI instead, with `external_url`"
+    footer: "- messages link to the web UI instead if `external_url` is set"
   teams:
     kind: teams
     hint: Microsoft has retired the connectors that falcosidekick uses; create a workflow and use its URL
     webhookurl: secret url_file
     activityimage: "- set it in the workflow"
-    outputformat: {all: "", else: "- change `title` and `text` of the receiver"}
+    outputformat: {all: "", else: "- customize the receiver's `title` and `text`"}
   webex:
     kind: webex
     webhookurl: secret url_file
@@ -91,13 +91,13 @@ outputs:
     kind: cliq
     webhookurl: secret url_file
     icon: "- set it in the webhook"
-    useemoji: {"false": "", else: "- change `title` of the receiver"}
+    useemoji: {"false": "", else: "- customize the receiver's `title`"}
   telegram:
     kind: telegram
     token: secret token_file
     chatid: chat_id
     messagethreadid: thread_id
-    host: {https://api.telegram.org: "", else: "- set `url` to the address with /botTOKEN/sendMessage"}
+    host: {https://api.telegram.org: "", else: "- set `url` to the full URL, including /botTOKEN/sendMessage"}
 
   smtp:
     kind: smtp
@@ -107,25 +107,25 @@ outputs:
     user: auth_username
     password: secret auth_password_file
     tls: {"true": "", else: "- connections use STARTTLS; set `tls: none` if the server does not support it"}
-    authmechanism: {plain: "", none: "", else: "- PLAIN and LOGIN are supported, and XOAUTH2 with `oauth2`"}
-    identity: "- the user acts as itself"
-    token: "- set `oauth2`, which renews tokens"
-    trace: "- the mechanism ANONYMOUS is not supported"
-    outputformat: {html: "", else: "- mails contain text and HTML"}
+    authmechanism: {plain: "", none: "", else: "- only PLAIN, LOGIN and XOAUTH2 (with `oauth2`) are supported"}
+    identity: "- a separate authorization identity is not supported"
+    token: "- set `oauth2`, which refreshes tokens automatically"
+    trace: "- the ANONYMOUS mechanism is not supported"
+    outputformat: {html: "", else: "- emails always include both text and HTML"}
 
   # Alerting
   alertmanager:
     kind: alertmanager
     options: {annotations.summary: "{{ rule }}"}
-    hint: of the output fields, only k8s_ns_name, k8s_pod_name, container_name and custom fields are labels; add others that routes use to `labels`
+    hint: the only fields sent as labels are k8s_ns_name, k8s_pod_name, container_name and custom fields; if your routes use others, add them to `labels`
     hostport: each url
     endpoint: {/api/v2/alerts: "", /api/v1/alerts: "", else: path url}
-    expiresafter: {"0": "- an alert ends an hour after its last notification; see `resolve_timeout`", else: "resolve_timeout={}s"}
+    expiresafter: {"0": "- alerts resolve an hour after their last notification; see `resolve_timeout`", else: "resolve_timeout={}s"}
     extralabels: map labels
     extraannotations: map annotations
     customseveritymap: "- set `labels.severity` to a template"
-    dropeventdefaultpriority: {critical: "", else: "- alerts about dropped events keep their priority"}
-    dropeventthresholds: "- alerts about dropped events keep their priority"
+    dropeventdefaultpriority: {critical: "", else: "- event drop alerts keep their original priority"}
+    dropeventthresholds: "- event drop alerts keep their original priority"
   opsgenie:
     kind: opsgenie
     apikey: secret api_key_file
@@ -141,7 +141,7 @@ outputs:
     kind: gotify
     hostport: url
     token: secret token_file
-    format: {markdown: "", else: "- change `text` of the receiver"}
+    format: {markdown: "", else: "- customize the receiver's `text`"}
 
   # Logs and metrics
   datadog:
@@ -168,9 +168,9 @@ outputs:
     kind: grafana
     hostport: url
     apikey: secret bearer_token_file
-    dashboardid: "- annotations belong to all dashboards"
-    panelid: "- annotations belong to all dashboards"
-    allfieldsastags: {"false": "", else: "- the tags are fixed"}
+    dashboardid: "- annotations apply to all dashboards"
+    panelid: "- annotations apply to all dashboards"
+    allfieldsastags: {"false": "", else: "- tags are not configurable"}
   dynatrace:
     kind: dynatrace
     archive: true
@@ -181,16 +181,16 @@ outputs:
     archive: true
     receiverurl: secret url_file
     sourcecategory: category
-    sourcehost: "- set it in the source"
-    name: "- set it in the source"
+    sourcehost: "- set it on the Sumo Logic source"
+    name: "- set it on the Sumo Logic source"
   quickwit:
     kind: quickwit
     archive: true
     hostport: url
     index: index
-    apiendpoint: {/api/v1: "", else: "- set `url` with the whole path"}
-    version: "- the API of 0.7 and later is used"
-    autocreateindex: {"false": "", else: "- the index must exist"}
+    apiendpoint: {/api/v1: "", else: "- include the full path in `url`"}
+    version: "- only Quickwit 0.7 and later are supported"
+    autocreateindex: {"false": "", else: "- the index must already exist"}
   openobserve:
     kind: openobserve
     archive: true
@@ -215,22 +215,22 @@ outputs:
     kind: otlp_logs
     archive: true
     endpoint: url
-    protocol: {http/protobuf: "", http/json: "", else: "- only HTTP is supported; set `url` to its port, usually 4318"}
-    headers: "- it may contain a secret; add it to `headers` yourself"
+    protocol: {http/protobuf: "", http/json: "", else: "- only HTTP is supported; point `url` at the collector's HTTP port, usually 4318"}
+    headers: "- may contain secrets; add them to `headers` manually"
     timeout: timeout={}ms
-    synced: {"true": "", else: "- each request is awaited"}
-    extraenvvars: "- set options of the receiver instead"
+    synced: {"true": "", else: "- requests are always synchronous"}
+    extraenvvars: "- use the receiver's options instead"
   otlp.traces:
     kind: otlp_traces
     archive: true
     endpoint: url
-    protocol: {http/protobuf: "", http/json: "", else: "- only HTTP is supported; set `url` to its port, usually 4318"}
-    headers: "- it may contain a secret; add it to `headers` yourself"
+    protocol: {http/protobuf: "", http/json: "", else: "- only HTTP is supported; point `url` at the collector's HTTP port, usually 4318"}
+    headers: "- may contain secrets; add them to `headers` manually"
     timeout: timeout={}ms
-    synced: {"true": "", else: "- each request is awaited"}
+    synced: {"true": "", else: "- requests are always synchronous"}
     duration: "- spans have no duration"
-    extraenvvars: "- set options of the receiver instead"
-  otlp.metrics: {endpoint: "- Prometheus and collectors can read /metrics on port 2801"}
+    extraenvvars: "- use the receiver's options instead"
+  otlp.metrics: {endpoint: "- scrape /metrics on port 2801 with Prometheus or a collector"}
   statsd:
     kind: statsd
     archive: true
@@ -242,8 +242,8 @@ outputs:
     options: {tags: true}
     forwarder: address
     namespace: {falcosidekick.: "", else: "- set `metric`"}
-    tags: "- the tags are fixed"
-  wavefront: {endpointhost: "- collectors can read /metrics on port 2801"}
+    tags: "- tags are not configurable"
+  wavefront: {endpointhost: "- scrape /metrics on port 2801 with a collector"}
   influxdb:
     kind: influxdb
     archive: true
@@ -251,29 +251,29 @@ outputs:
     organization: organization
     bucket: bucket
     token: secret token_file
-    precision: {"ns": "", else: "- times have nanoseconds"}
-    database: "- InfluxDB 1 needs the path /write?db=DATABASE in `url`, and `basic_auth`"
-    user: "- InfluxDB 1 needs the path /write?db=DATABASE in `url`, and `basic_auth`"
-    password: "- InfluxDB 1 needs the path /write?db=DATABASE in `url`, and `basic_auth`"
+    precision: {"ns": "", else: "- timestamps always have nanosecond precision"}
+    database: "- for InfluxDB 1, append /write?db=DATABASE to `url` and set `basic_auth`"
+    user: "- for InfluxDB 1, append /write?db=DATABASE to `url` and set `basic_auth`"
+    password: "- for InfluxDB 1, append /write?db=DATABASE to `url` and set `basic_auth`"
   spyderbat: {orguid: "- not supported; use `webhook`"}
-  logstash: {address: "- Logstash can receive HTTP: use `webhook` and its input `http`"}
+  logstash: {address: "- use `webhook` with Logstash's `http` input"}
 
   elasticsearch:
     kind: elasticsearch
     archive: true
     hostport: url
     index: index={}-%Y.%m.%d
-    suffix: {daily: "", else: "- set the date in `index`, such as falco-%Y.%m"}
+    suffix: {daily: "", else: "- put the date pattern in `index`, such as falco-%Y.%m"}
     type: {_doc: "", event: "", else: "- document types no longer exist"}
     apikey: secret api_key_file
     username: basic_auth.username
     password: secret basic_auth.password_file
     pipeline: pipeline
-    flattenfields: {"false": "", else: "- the index template makes it unnecessary"}
+    flattenfields: {"false": "", else: "- not needed with the index template"}
     createindextemplate: create_index_template
-    numberofshards: "- set it in an index template with a higher priority"
-    numberofreplicas: "- set it in an index template with a higher priority"
-    batching.enabled: &batches "- alerts are sent at once, up to 1000 in a request"
+    numberofshards: "- set it in a higher-priority index template"
+    numberofreplicas: "- set it in a higher-priority index template"
+    batching.enabled: &batches "- alerts are sent immediately, in batches of up to 1000"
     batching.batchsize: *batches
     batching.flushinterval: *batches
     enablecompression: {"false": "", else: "- requests are not compressed"}
@@ -294,13 +294,13 @@ outputs:
     password: secret password_file
     database: database
     storagetype: "- alerts are stored in a stream"
-    key: "- a key with a list cannot become a stream; set `key` to a new one"
+    key: "- an existing list cannot be reused as a stream; set `key` to a new name"
     tls: tls
   syslog:
     kind: syslog
     archive: true
     options: {app_name: Falco}
-    hint: messages have the header of RFC 5424 with the host of the alert, and the facility local0 instead of kern
+    hint: messages use an RFC 5424 header with the alert's hostname, and the local0 facility instead of kern
     host: address
     port: port address
     protocol: {tcp: framing=line_break, udp: protocol=udp}
@@ -315,22 +315,22 @@ outputs:
   aws.s3:
     kind: s3
     archive: true
-    hint: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
+    hint: alerts are batched into compressed JSON Lines objects named PREFIX/YYYY/MM/DD/HH/ID.json.gz
     bucket: bucket
     prefix: prefix
     endpoint: url
-    objectcannedacl: "- add the header x-amz-acl to `headers`"
+    objectcannedacl: "- add x-amz-acl to `headers`"
   yandex.s3:
     kind: s3
     archive: true
-    hint: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
+    hint: alerts are batched into compressed JSON Lines objects named PREFIX/YYYY/MM/DD/HH/ID.json.gz
     bucket: bucket
     prefix: prefix
     endpoint: url
   aws.securitylake:
     kind: security_lake
     archive: true
-    hint: create a custom source with the event class Detection Finding; falcosidekick writes Security Finding, which OCSF has deprecated
+    hint: create a custom source with the Detection Finding event class; falcosidekick writes Security Finding, which is deprecated in OCSF
     bucket: bucket
     region: region
     prefix: prefix
@@ -346,7 +346,7 @@ outputs:
     topicarn: topic_arn
     options: {format: text}
     rawjson: {"true": format=json, "false": ""}
-    hint: "the topic gets notifications, after deduplication and grouping; for programs, set `mode: archive` and remove its route"
+    hint: "the topic receives deduplicated, grouped notifications; to feed an integration, set `mode: archive` and remove the receiver's route"
   aws.kinesis:
     kind: kinesis
     archive: true
@@ -361,12 +361,12 @@ outputs:
     archive: true
     options: {batch_size: 1}
     functionname: function_name
-    invocationtype: {"requestresponse": "", else: "- the result of the function is awaited"}
-    logtype: "- logs of the function are not read"
+    invocationtype: {"requestresponse": "", else: "- the function is always invoked synchronously"}
+    logtype: "- function logs are not retrieved"
   gcp.storage:
     kind: gcp_storage
     archive: true
-    hint: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
+    hint: alerts are batched into compressed JSON Lines objects named PREFIX/YYYY/MM/DD/HH/ID.json.gz
     bucket: bucket
     prefix: prefix
   gcp.pubsub:
@@ -374,7 +374,7 @@ outputs:
     archive: true
     projectid: project_id
     topic: topic
-    customattributes: "- the attributes are fixed"
+    customattributes: "- attributes are not configurable"
   kafka:
     kind: kafka
     archive: true
@@ -385,18 +385,18 @@ outputs:
     sasl: {plain: "", scram_sha256: sasl_mechanism=SCRAM-SHA-256, scram_sha512: sasl_mechanism=SCRAM-SHA-512}
     compression: {none: "", gzip: compression=gzip, snappy: compression=snappy}
     tls: tls
-    topiccreation: {"false": "", else: "- the topic must exist"}
-    requiredacks: {all: "", else: "- all replicas must store an alert"}
-    balancer: "- the key of a message selects its partition"
-    partition: "- the key of a message selects its partition"
-    async: {"false": "", else: "- all replicas must store an alert"}
-    clientid: "- the client ID cannot be set; check the quotas of the brokers"
+    topiccreation: {"false": "", else: "- the topic must already exist"}
+    requiredacks: {all: "", else: "- the producer always waits for acks from all replicas"}
+    balancer: "- messages are partitioned by key"
+    partition: "- messages are partitioned by key"
+    async: {"false": "", else: "- the producer always waits for acks from all replicas"}
+    clientid: "- the client ID is not configurable; check your broker quotas"
   nats:
     kind: nats
     archive: true
     hint: create a stream for the subject, or set `jetstream` to false
     hostport: hosts servers
-    subjecttemplate: {"falco.<priority>.<rule>": "", else: "- write it again as `subject`"}
+    subjecttemplate: {"falco.<priority>.<rule>": "", else: "- rewrite it as a `subject` template"}
   rabbitmq:
     kind: rabbitmq
     archive: true
@@ -415,11 +415,11 @@ outputs:
     kind: kafka_rest
     archive: true
     address: url
-    version: {"2": "", else: "- version 2 of the API is used"}
+    version: {"2": "", else: "- only API version 2 is supported"}
   cloudevents:
     kind: cloudevents
     archive: true
-    hint: events are structured, not binary
+    hint: events are sent in structured mode, not binary mode
     address: url
     extensions: "- add them to `body`"
   webhook:
@@ -439,8 +439,8 @@ outputs:
     address: url
     user: basic_auth.username
     password: secret basic_auth.password_file
-    headerauthname: "- add it to `headers` with its value"
-    headerauthvalue: "- it is a secret; add it to `headers` yourself"
+    headerauthname: "- add the header and its value to `headers`"
+    headerauthvalue: "- contains a secret; add it to `headers` manually"
   talon:
     kind: webhook
     archive: true
@@ -454,13 +454,13 @@ outputs:
     archive: true
     endpoint: url
     jwt: secret bearer_token_file
-  openfaas: {functionname: "- use `webhook` with the URL of the function, such as http://gateway.openfaas:8080/function/NAME.NAMESPACE"}
-  fission: {function: "- use `webhook` with the URL of the function, such as http://router.fission:80/fission-function/NAME"}
-  kubeless: {function: "- the project is archived; use `webhook` with the URL of another function"}
-  gcp.cloudfunctions: {name: "- use `webhook` with the URL of the function, `mode: archive` and `google_id_token`"}
+  openfaas: {functionname: "- use `webhook` with the function URL, such as http://gateway.openfaas:8080/function/NAME.NAMESPACE"}
+  fission: {function: "- use `webhook` with the function URL, such as http://router.fission:80/fission-function/NAME"}
+  kubeless: {function: "- Kubeless is no longer maintained; host the function elsewhere and use `webhook`"}
+  gcp.cloudfunctions: {name: "- use `webhook` with the function URL, `mode: archive` and `google_id_token`"}
   stan: {hostport: "- NATS Streaming is no longer maintained; use `nats`"}
-  azure.eventhub: {name: "- use `kafka`, whose description has the options for Event Hubs"}
-  gcp.chronicle: {projectid: "- create a webhook feed, and use `google_secops`"}
+  azure.eventhub: {name: "- use `kafka`; its documentation lists the Event Hubs options"}
+  gcp.chronicle: {projectid: "- create a webhook feed and use `google_secops`"}
 
   # Kubernetes
   policyreport:
@@ -468,7 +468,7 @@ outputs:
     archive: true
     enabled: ""
     maxevents: max_results
-    kubeconfig: "- outside of the cluster, set `url`, `ca_file` and `bearer_token_file`"
-    falconamespace: "- alerts of namespaces that do not exist are in the ClusterPolicyReport"
-    prunebypriority: {"false": "", else: "- the oldest results are removed"}
-  webui: {url: "- the aggregator has a web UI, on port 2802"}
+    kubeconfig: "- when running outside the cluster, set `url`, `ca_file` and `bearer_token_file`"
+    falconamespace: "- alerts for nonexistent namespaces go to the ClusterPolicyReport"
+    prunebypriority: {"false": "", else: "- the oldest results are pruned first"}
+  webui: {url: "- the aggregator serves its own web UI on port 2802"}

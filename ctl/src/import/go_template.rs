@@ -1,29 +1,29 @@
-//! Converts templates of Go (https://pkg.go.dev/text/template) to those of Jinja: fields, `if`,
+//! Converts Go templates (https://pkg.go.dev/text/template) to Jinja. Supports fields, `if`,
 //! `range` and common functions.
 
-use super::labels::{field_of_label, is_ambiguous};
+use super::labels::{is_ambiguous, label_to_field};
 
-/// What the dot stands for in a Go template, as in `{{ .Rule }}`.
+/// The value of dot in a Go template, as in `{{ .Rule }}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dot {
-    /// The output fields, in `templatedfields` of falcosidekick.
+    /// The output fields, in falcosidekick's `templatedfields`.
     Fields,
-    /// An alert, in `messageformat` of falcosidekick.
+    /// An alert, in falcosidekick's `messageformat`.
     Event,
-    /// A notification of Alertmanager.
+    /// An Alertmanager notification.
     Notification,
-    /// An alert of Alertmanager, within `range .Alerts`.
+    /// An Alertmanager alert, within `range .Alerts`.
     Alert,
     /// A tag, within `range .Tags`.
     Item,
 }
 
-/// An `if` or a `range` whose `end` has not been read yet.
+/// An open `if` or `range` block.
 #[derive(Debug, Clone, Copy)]
 struct Block {
     /// The Jinja tag that closes the block.
     end_tag: &'static str,
-    /// What the dot stands for within the block.
+    /// The value of dot inside the block.
     dot: Dot,
 }
 
@@ -37,7 +37,7 @@ pub(super) enum Unsupported {
     /// A malformed pipeline or string.
     #[error("{0}")]
     Syntax(String),
-    /// An action, such as `template` or a `range` over a mapping.
+    /// An unsupported action, such as `template` or a `range` over a map.
     #[error("{0}")]
     Action(String),
     #[error("{0}")]
@@ -50,9 +50,8 @@ pub(super) enum Unsupported {
 
 type Result<T> = std::result::Result<T, Unsupported>;
 
-/// Converts a Go template to Jinja. The error is the first part that cannot be converted. `dot` is
-/// what `.` stands for in the template.
-pub(super) fn jinja(template: &str, dot: Dot) -> Result<String> {
+/// Converts a Go template to Jinja. Fails on the first unsupported construct.
+pub(super) fn to_jinja(template: &str, dot: Dot) -> Result<String> {
     let mut converted = String::new();
     let mut open_blocks = Vec::new();
     let mut rest = template;
@@ -61,7 +60,7 @@ pub(super) fn jinja(template: &str, dot: Dot) -> Result<String> {
             .split_once("}}")
             .ok_or(Unsupported::UnclosedAction)?;
 
-        // `{{- ` and ` -}}` remove the white space next to the action.
+        // `{{- ` and ` -}}` trim adjacent whitespace.
         if action.starts_with("- ") {
             before = before.trim_end();
         }
@@ -73,26 +72,24 @@ pub(super) fn jinja(template: &str, dot: Dot) -> Result<String> {
         let action = action.strip_prefix("- ").unwrap_or(action);
         let action = action.strip_suffix(" -").unwrap_or(action).trim();
 
-        // `literal` escapes plain text that Jinja would read as its own syntax.
-        converted.push_str(&literal(before));
+        converted.push_str(&escape_jinja(before));
         converted.push_str(&convert_action(action, dot, &mut open_blocks)?);
     }
 
     if !open_blocks.is_empty() {
         return Err(Unsupported::UnclosedBlock);
     }
-    Ok(converted + &literal(rest))
+    Ok(converted + &escape_jinja(rest))
 }
 
-/// Returns a Jinja template that prints this text.
-pub(super) fn literal(text: &str) -> String {
+/// Escapes `text` so that Jinja renders it verbatim.
+pub(super) fn escape_jinja(text: &str) -> String {
     text.replace("{{", "{{ '{{' }}")
         .replace("{%", "{{ '{%' }}")
         .replace("{#", "{{ '{#' }}")
 }
 
-/// Converts the text between `{{` and `}}` to a Jinja tag, and opens or closes a block. `outer_dot`
-/// is what the dot stands for outside of all blocks.
+/// Converts the text between `{{` and `}}` to a Jinja tag, updating `open_blocks`.
 fn convert_action(action: &str, outer_dot: Dot, open_blocks: &mut Vec<Block>) -> Result<String> {
     let is_comment = action.starts_with("/*");
     if is_comment {
@@ -106,7 +103,10 @@ fn convert_action(action: &str, outer_dot: Dot, open_blocks: &mut Vec<Block>) ->
     if keyword == "else"
         && let Some(condition) = rest.trim().strip_prefix("if ")
     {
-        return Ok(format!("{{% elif {} %}}", expression(condition, dot)?));
+        return Ok(format!(
+            "{{% elif {} %}}",
+            convert_pipeline(condition, dot)?
+        ));
     }
     if keyword == "end"
         && let Some(block) = open_blocks.pop()
@@ -120,20 +120,21 @@ fn convert_action(action: &str, outer_dot: Dot, open_blocks: &mut Vec<Block>) ->
                 end_tag: "endif",
                 dot,
             });
-            Ok(format!("{{% if {} %}}", expression(rest, dot)?))
+            Ok(format!("{{% if {} %}}", convert_pipeline(rest, dot)?))
         }
         "else" if rest.is_empty() => Ok("{% else %}".to_owned()),
         "range" => {
-            let list = expression(rest, dot)?;
+            let list = convert_pipeline(rest, dot)?;
 
-            // Go binds each item to the dot, while Jinja needs a named variable. Only the alerts
-            // and the tags are known to be lists.
+            // Go binds each item to dot, but Jinja needs a named variable. Only alerts and tags are
+            // known to be lists.
             let (variable, dot) = if rest.contains(".Alerts") {
                 ("alert", Dot::Alert)
             } else if list == "tags" {
                 ("item", Dot::Item)
             } else {
-                // This may be a mapping. Go would range over its values, but Jinja over its keys.
+                // This could be a map, where Go iterates over the values but Jinja iterates over
+                // the keys.
                 return Err(Unsupported::Action(action.to_owned()));
             };
             open_blocks.push(Block {
@@ -142,27 +143,27 @@ fn convert_action(action: &str, outer_dot: Dot, open_blocks: &mut Vec<Block>) ->
             });
             Ok(format!("{{% for {variable} in {list} %}}"))
         }
-        _ => Ok(format!("{{{{ {} }}}}", expression(action, dot)?)),
+        _ => Ok(format!("{{{{ {} }}}}", convert_pipeline(action, dot)?)),
     }
 }
 
 /// Converts a pipeline: the result of each command is the last argument of the next.
-fn expression(pipeline: &str, dot: Dot) -> Result<String> {
+fn convert_pipeline(pipeline: &str, dot: Dot) -> Result<String> {
     let mut result = None;
-    for command in words(pipeline)?.split(|word| *word == "|") {
+    for command in split_words(pipeline)?.split(|word| *word == "|") {
         let converted = match command {
-            [value] if result.is_none() => operand(value, dot)?,
+            [value] if result.is_none() => convert_operand(value, dot)?,
             ["index", mapping, key] if result.is_none() => {
-                field(mapping, Some(&unquote(key)?), dot)?
+                convert_field(mapping, Some(&unquote(key)?), dot)?
             }
             ["template", ..] => return Err(Unsupported::Action("template".to_owned())),
             [function, operands @ ..] => {
                 let mut arguments = Vec::new();
                 for word in operands {
-                    arguments.push(operand(word, dot)?);
+                    arguments.push(convert_operand(word, dot)?);
                 }
                 arguments.extend(result);
-                call(function, &arguments)?
+                convert_call(function, &arguments)?
             }
             [] => return Err(Unsupported::Syntax(pipeline.to_owned())),
         };
@@ -171,33 +172,33 @@ fn expression(pipeline: &str, dot: Dot) -> Result<String> {
     result.ok_or_else(|| Unsupported::Syntax(pipeline.to_owned()))
 }
 
-/// Splits at `|` and white space outside of quotes and parentheses. Each `|` is a word of its own.
-/// Returns the text as the error if a quote or a parenthesis is not matched.
-fn words(text: &str) -> Result<Vec<&str>> {
+/// Splits on `|` and whitespace outside quotes and parentheses, keeping each `|` as a separate
+/// word. Fails on unbalanced quotes or parentheses.
+fn split_words(text: &str) -> Result<Vec<&str>> {
     let mut words = Vec::new();
     let mut word_start = 0;
     let mut open_parentheses = 0;
     let mut open_quote = None;
     let mut is_escaped = false;
 
-    for (at, next) in text.char_indices() {
-        match next {
+    for (offset, c) in text.char_indices() {
+        match c {
             _ if is_escaped => {}
-            _ if open_quote == Some(next) => open_quote = None,
+            _ if open_quote == Some(c) => open_quote = None,
             _ if open_quote.is_some() => {}
-            '"' | '`' => open_quote = Some(next),
+            '"' | '`' => open_quote = Some(c),
             '(' => open_parentheses += 1,
             ')' => open_parentheses -= 1,
-            _ if open_parentheses == 0 && (next == '|' || next.is_whitespace()) => {
-                words.push(&text[word_start..at]);
-                if next == '|' {
+            _ if open_parentheses == 0 && (c == '|' || c.is_whitespace()) => {
+                words.push(&text[word_start..offset]);
+                if c == '|' {
                     words.push("|");
                 }
-                word_start = at + next.len_utf8();
+                word_start = offset + c.len_utf8();
             }
             _ => {}
         }
-        is_escaped = next == '\\' && open_quote == Some('"') && !is_escaped;
+        is_escaped = c == '\\' && open_quote == Some('"') && !is_escaped;
     }
     if open_parentheses != 0 || open_quote.is_some() {
         return Err(Unsupported::Syntax(text.to_owned()));
@@ -208,8 +209,8 @@ fn words(text: &str) -> Result<Vec<&str>> {
     Ok(words)
 }
 
-/// Converts the call of a function. The arguments are already converted.
-fn call(function: &str, arguments: &[String]) -> Result<String> {
+/// Converts a function call whose arguments have already been converted.
+fn convert_call(function: &str, arguments: &[String]) -> Result<String> {
     // The priority is a number in falcosidekick, but a name in Tiercel, so a comparison with a
     // number cannot be converted.
     let has_priority = arguments.iter().any(|argument| argument == "priority");
@@ -247,23 +248,23 @@ fn call(function: &str, arguments: &[String]) -> Result<String> {
     Ok(format!("({converted})"))
 }
 
-/// Converts a pipeline in parentheses, a literal or a field.
-fn operand(word: &str, dot: Dot) -> Result<String> {
+/// Converts a parenthesized pipeline, a literal or a field.
+fn convert_operand(word: &str, dot: Dot) -> Result<String> {
     if let Some(inner) = word
         .strip_prefix('(')
         .and_then(|word| word.strip_suffix(')'))
     {
-        expression(inner, dot)
+        convert_pipeline(inner, dot)
     } else if word.starts_with(['"', '`']) {
-        Ok(quoted(&unquote(word)?))
+        Ok(quote(&unquote(word)?))
     } else if word.parse::<u64>().is_ok() || word == "true" || word == "false" {
         Ok(word.to_owned())
     } else {
-        field(word, None, dot)
+        convert_field(word, None, dot)
     }
 }
 
-/// Returns the text of a Go string in double quotes or backticks.
+/// Parses a double-quoted or backtick-quoted Go string.
 fn unquote(word: &str) -> Result<String> {
     let raw = word
         .strip_prefix('`')
@@ -273,12 +274,12 @@ fn unquote(word: &str) -> Result<String> {
         .ok_or_else(|| Unsupported::Syntax(word.to_owned()))
 }
 
-fn quoted(text: &str) -> String {
+fn quote(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Converts `.Name` or `.Mapping.key`. `key` is the argument of `index`, which can contain dots.
-fn field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
+/// Converts `.Name` or `.Mapping.key`. `key` is the argument to `index` and may contain dots.
+fn convert_field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
     let converted = path.strip_prefix('.').and_then(|path| {
         let names = path.split('.').filter(|name| !name.is_empty());
         let names: Vec<&str> = names.chain(key).collect();
@@ -290,15 +291,13 @@ fn field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
     })
 }
 
-/// Returns the Jinja expression for a field path such as `.Labels.rule`, split into `names`.
-/// Returns `None` if Tiercel has no equivalent. `dot` is the object at which the path starts.
-/// `Fields`, `Event` and `Item` occur in templates of falcosidekick, and `Notification` and `Alert`
-/// in those of Alertmanager.
+/// Returns the Jinja expression for a field path relative to `dot`, such as `["Labels", "rule"]`,
+/// or `None` if Tiercel has no equivalent.
 fn variable(dot: Dot, names: &[&str]) -> Option<String> {
     Some(match (dot, names) {
         (Dot::Item, []) => "item".to_owned(),
         (Dot::Fields, [name]) | (Dot::Event, ["OutputFields", name]) => {
-            format!("output_fields[{}]", quoted(name))
+            format!("output_fields[{}]", quote(name))
         }
         (
             Dot::Event,
@@ -306,8 +305,8 @@ fn variable(dot: Dot, names: &[&str]) -> Option<String> {
         ) => name.to_ascii_lowercase(),
         (Dot::Event, ["Priority", "String"]) => "priority".to_owned(),
 
-        // In our templates, `event` says why the notification is sent. All its alerts are either
-        // resolved or firing.
+        // In our templates, `event` is the reason for the notification. The alerts are either all
+        // resolved or all firing.
         (Dot::Notification | Dot::Alert, ["Status"]) => {
             r#"("resolved" if event == "resolved" else "firing")"#.to_owned()
         }
@@ -334,16 +333,16 @@ fn variable(dot: Dot, names: &[&str]) -> Option<String> {
 /// Returns the Jinja expression for a label of `subject`, which is `alert` or `alerts`.
 fn label(subject: &str, name: &str) -> Option<String> {
     match name {
-        // These are methods of the set of labels.
+        // These are methods on the label set.
         "SortedPairs" | "Names" | "Values" | "Remove" => None,
-        "source" => Some(quoted("falco")),
+        "source" => Some(quote("falco")),
         "severity" => Some(format!("({subject} | label(\"severity\"))")),
-        // The label may stand for a field of Falco or for a custom field. With the wrong guess the
-        // template would show nothing, so the template is left out with a note.
+        // This could be a Falco field or a custom field. A wrong guess would render nothing, so
+        // skip the template and report it.
         _ if is_ambiguous(name) => None,
         _ => Some(format!(
             "({subject} | label({}))",
-            quoted(&field_of_label(name))
+            quote(&label_to_field(name))
         )),
     }
 }
@@ -362,11 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_blocks_and_functions_are_converted() {
-        // Each case is what the dot stands for, a Go template, and the equivalent in Jinja. In
-        // falcosidekick, the dot is either the output fields of an alert or the whole alert
-        // (`Event`). In the second case, the comment vanishes with the spaces around it, and the
-        // plain text `{%` must be escaped for Jinja.
+    fn converts_fields_blocks_and_functions() {
         for (dot, go, expected) in [
             (
                 Dot::Fields,
@@ -390,14 +385,13 @@ mod tests {
                 r#"{% if (rule in ["a", "b"]) %}1{% elif tags %}2{% else %}3{% endif %}"#,
             ),
         ] {
-            assert_eq!(jinja(go, dot).unwrap(), expected);
+            assert_eq!(to_jinja(go, dot).unwrap(), expected);
         }
     }
 
     #[test]
-    fn what_has_no_equivalent_is_named() {
-        // Each case is a Go template of Alertmanager that is malformed or uses something that
-        // Tiercel lacks, and the part of it that the error names.
+    fn error_names_unsupported_construct() {
+        // Alertmanager templates.
         for (go, expected) in [
             (r#"{{ template "slack.title" . }}"#, "template"),
             (r#"{{ .Status | reReplaceAll "a" "b" }}"#, "reReplaceAll"),
@@ -416,30 +410,31 @@ mod tests {
             ("{{ }}", ""),
         ] {
             assert_eq!(
-                jinja(go, Dot::Notification).unwrap_err().to_string(),
+                to_jinja(go, Dot::Notification).unwrap_err().to_string(),
                 expected,
                 "{go}"
             );
         }
 
-        // The remaining templates are those of falcosidekick, where the dot is the fields or the
-        // event. The priority is a number there but a name in Tiercel, so it cannot be compared
-        // with 5.
-        assert_eq!(jinja("{{ . }}", Dot::Fields).unwrap_err().to_string(), ".");
+        // falcosidekick templates.
         assert_eq!(
-            jinja("{{ .a | lower }}", Dot::Fields)
+            to_jinja("{{ . }}", Dot::Fields).unwrap_err().to_string(),
+            "."
+        );
+        assert_eq!(
+            to_jinja("{{ .a | lower }}", Dot::Fields)
                 .unwrap_err()
                 .to_string(),
             "lower"
         );
         assert_eq!(
-            jinja(r#"{{ printf "%s" .a }}"#, Dot::Fields)
+            to_jinja(r#"{{ printf "%s" .a }}"#, Dot::Fields)
                 .unwrap_err()
                 .to_string(),
             "printf"
         );
         assert_eq!(
-            jinja("{{ if ge .Priority 5 }}!{{ end }}", Dot::Event)
+            to_jinja("{{ if ge .Priority 5 }}!{{ end }}", Dot::Event)
                 .unwrap_err()
                 .to_string(),
             "ge .Priority"

@@ -1,14 +1,14 @@
-//! Reads and parses the files that are imported.
+//! Reads and parses input files.
 
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::Value;
 
-/// Names and values of environment variables.
+/// Environment variables as name-value pairs.
 pub(super) type Variables = Vec<(String, String)>;
 
-/// The configuration of another program.
+/// The configuration to import.
 #[derive(Debug)]
 pub(super) enum Input {
     Text(String),
@@ -26,12 +26,12 @@ impl Input {
     }
 }
 
-/// Reads a directory with a file for each variable, such as a mounted Kubernetes Secret.
+/// Reads a directory with one file per variable, such as a mounted Kubernetes Secret.
 pub(super) fn read_variables(directory: &Path) -> anyhow::Result<Variables> {
-    let failed = || format!("failed to read {}", directory.display());
+    let context = || format!("failed to read {}", directory.display());
     let mut variables = Vec::new();
-    for entry in std::fs::read_dir(directory).with_context(failed)? {
-        let entry = entry.with_context(failed)?;
+    for entry in std::fs::read_dir(directory).with_context(context)? {
+        let entry = entry.with_context(context)?;
         // Hidden entries, such as `..data`, belong to the kubelet.
         if let Some(name) = entry.file_name().to_str()
             && !name.starts_with('.')
@@ -51,7 +51,7 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(file).with_context(|| format!("failed to read {}", file.display()))
 }
 
-/// Parses YAML with one document, which must be a mapping.
+/// Parses a single YAML document, which must be a mapping.
 pub(super) fn parse(text: &str) -> anyhow::Result<Value> {
     let documents = tiercel_config::yaml::parse(text).map_err(|error| anyhow!(error.message))?;
     let [document] = &documents[..] else {
@@ -59,16 +59,16 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Value> {
     };
 
     let document = document.to_json();
-    ensure!(document.is_object(), "expected YAML with keys and values");
+    ensure!(document.is_object(), "expected a YAML mapping");
     Ok(document)
 }
 
-/// Fails if a file has keys, but none of the `settings` of the program. It is probably the wrong
-/// file, and the converted configuration would discard all notifications.
+/// Fails if a non-empty file contains none of `settings`. It is probably the wrong file, and
+/// converting it would yield a configuration that discards all notifications.
 pub(super) fn expect_one_of<'a>(
     file: &Value,
     settings: impl IntoIterator<Item = &'a str>,
-    program: &str,
+    tool: &str,
 ) -> anyhow::Result<()> {
     let entries = file.as_object().into_iter().flatten();
     let keys: Vec<_> = entries.map(|(key, _)| key).collect();
@@ -79,8 +79,8 @@ pub(super) fn expect_one_of<'a>(
     let has_setting = top_keys.any(|top| keys.iter().any(|key| key.eq_ignore_ascii_case(top)));
     ensure!(
         keys.is_empty() || has_setting,
-        "found no setting of {program}; expected its configuration file or the values of its Helm chart, also within a \
-         Secret, a ConfigMap or a HelmRelease"
+        "no {tool} settings found; expected a configuration file or Helm values, optionally \
+         wrapped in a Secret, ConfigMap or HelmRelease"
     );
     Ok(())
 }

@@ -1,10 +1,10 @@
-//! Labels, as falcosidekick sends them to Alertmanager and Loki.
+//! The labels that falcosidekick sends to Alertmanager and Loki.
 
 use serde_json::Value;
 
 use super::options::insert;
 
-/// The fields that are common in the outputs of rules, separated by spaces.
+/// Space-separated list of fields commonly used in rule outputs.
 const COMMON_FIELDS: &str = "\
     container.id container.name container.image container.image.repository container.image.tag \
     container.image.digest container.privileged container.mounts container.start_ts container.type \
@@ -17,9 +17,9 @@ const COMMON_FIELDS: &str = "\
     proc.pcmdline proc.sname thread.tid thread.cap_effective user.uid user.name user.loginuid \
     user.loginname";
 
-/// Returns the field of an alert that falcosidekick sends as this label: `proc_name` is
-/// `proc.name`. Any other label is the custom field of that name, such as `k8s_cluster`.
-pub(super) fn field_of_label(label: &str) -> String {
+/// Maps a falcosidekick label to its alert field, such as `proc_name` to `proc.name`. Unrecognized
+/// labels, such as `k8s_cluster`, are treated as custom fields.
+pub(super) fn label_to_field(label: &str) -> String {
     let field = match label {
         "alertname" => "rule",
         "severity" => "priority",
@@ -32,8 +32,8 @@ pub(super) fn field_of_label(label: &str) -> String {
     field.to_owned()
 }
 
-/// Returns whether the label can be a rare field of Falco as well as a custom field. Its name does
-/// not tell, because falcosidekick turns dots into underscores.
+/// Returns whether `label` could be either an uncommon Falco field or a custom field. The two look
+/// alike because falcosidekick replaces dots with underscores.
 pub(super) fn is_ambiguous(label: &str) -> bool {
     const CLASSES: [&str; 10] = [
         "container",
@@ -49,23 +49,23 @@ pub(super) fn is_ambiguous(label: &str) -> bool {
     ];
 
     let class = label.split_once('_').map(|(class, _)| class);
-    class.is_some_and(|class| CLASSES.contains(&class)) && field_of_label(label) == label
+    class.is_some_and(|class| CLASSES.contains(&class)) && label_to_field(label) == label
 }
 
-/// Adds a label with the value of an output field, under the name that falcosidekick gives the
-/// label. An existing label of that name is kept.
+/// Adds a label for an output field, using falcosidekick's naming. Doesn't overwrite existing
+/// labels.
 pub(super) fn add_label(options: &mut Value, field: &str) {
     let name = field
         .replace(['[', ']'], "")
-        .replace(|next: char| !next.is_ascii_alphanumeric(), "_");
-    if options["labels"][&name].is_null() && is_label(&name) {
+        .replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+    if options["labels"][&name].is_null() && is_valid_label(&name) {
         let template = format!("{{{{ output_fields[{}] }}}}", Value::from(field));
         insert(options, "labels", &name, template);
     }
 }
 
-/// Returns whether Prometheus accepts this name for a label.
-pub(super) fn is_label(name: &str) -> bool {
+/// Returns whether `name` is a valid Prometheus label name.
+pub(super) fn is_valid_label(name: &str) -> bool {
     let is_word = name
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');

@@ -1,12 +1,11 @@
-//! `config import`: converts the configuration of other programs to that of Tiercel.
+//! The `config import` command, which converts other tools' configuration to Tiercel's format.
 //!
-//! Nothing is dropped silently: each setting is converted, or listed with the reason why it is not.
-//! Each program has a module, and a YAML table with one line for each simple setting.
+//! Nothing is dropped silently: every setting is either converted or reported with a reason. Each
+//! tool has a module and a YAML table with one line per simple setting.
 //!
 //! Start with [`rule`], which describes the tables. [`converter`] applies a table to a [`section`]
-//! of the imported file, and writes the result with the functions in [`options`]. Throughout, a
-//! "setting" belongs to the other program, an "option" belongs to Tiercel, and `target` is the
-//! configuration that is being built.
+//! of the imported file and writes the result using [`options`]. Throughout, a "setting" belongs to
+//! the other tool, an "option" belongs to Tiercel, and `target` is the configuration being built.
 
 mod alertmanager;
 mod check;
@@ -34,7 +33,7 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
 use crate::output::{Output, message, yaml};
-use check::Check;
+use check::Checker;
 use converter::Converter;
 use input::{Input, Variables, parse, read_variables};
 use options::merge;
@@ -44,44 +43,46 @@ pub(crate) use preview::{PreviewArguments, preview};
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ImportArguments {
-    /// Program that the file belongs to.
+    /// Tool to import from.
     source: ImportSource,
 
-    /// alertmanager.yml or values.yaml; for falcosidekick its YAML file, environment variables
-    /// (NAME=value, or a directory with a file for each) or the values of a Helm chart; a Secret,
-    /// ConfigMap, HelmRelease or Compose file with them; - for standard input.
+    /// File to import, such as alertmanager.yml or values.yaml; - for standard input. For
+    /// falcosidekick, this can be its YAML file, Helm values, or environment variables (NAME=value
+    /// lines, or a directory with one file per variable). The input can also be wrapped in a
+    /// Secret, ConfigMap, HelmRelease or Compose file.
     file: PathBuf,
 
-    /// Directory for files with secrets, on the aggregators.
+    /// Directory on the aggregators that will hold the secret files.
     #[arg(long, default_value = "/etc/tiercel/secrets", value_name = "DIRECTORY")]
     secrets_dir: PathBuf,
 
-    /// aggregator.yaml to add the result to.
+    /// Existing aggregator.yaml to merge the result into.
     #[arg(long, value_name = "FILE")]
     base: Option<PathBuf>,
 
-    /// Write aggregator.yaml and the files with secrets to this directory, instead of printing.
+    /// Write aggregator.yaml and the secret files to this directory instead of printing the result.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "secrets_dir")]
     output_dir: Option<PathBuf>,
 
-    /// For falco-values: produce only agent.yaml or aggregator.yaml, as the pods of the chart do.
+    /// For falco-values: generate only agent.yaml or aggregator.yaml, as the chart's pods do.
     #[arg(long, value_parser = ["agent", "aggregator"], requires = "variables")]
     daemon: Option<String>,
 
-    /// For falco-values: directory with the keys of the Secrets that `existingSecret` names.
+    /// For falco-values: directory containing the keys from the Secrets referenced by
+    /// `existingSecret`.
     #[arg(long, value_name = "DIRECTORY")]
     variables: Option<PathBuf>,
 
-    /// Leave out the receivers and sections that `check` of this tiercel-aggregator refuses, so
-    /// that it can start.
+    /// Validate with this tiercel-aggregator binary's `check` command, and omit any receivers and
+    /// sections that would prevent startup.
     #[arg(long, value_name = "BINARY", requires_all = ["output_dir", "daemon"])]
     check_with: Option<PathBuf>,
 }
 
-/// Program whose configuration can be imported.
+/// A tool whose configuration can be imported.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum ImportSource {
-    /// Values of Falco's Helm chart.
+    /// Falco Helm chart values.
     FalcoValues,
     /// falcosidekick.
     Falcosidekick,
@@ -89,11 +90,10 @@ enum ImportSource {
     Alertmanager,
 }
 
-/// Prints the converted configuration to standard output, or writes it to `--output-dir`. Prints
-/// what the user still has to do to standard error.
+/// Prints the converted configuration to stdout, or writes it to `--output-dir`. Any remaining
+/// manual steps go to stderr.
 pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
-    // With `--daemon agent` or `--daemon aggregator`, the result is only the configuration file
-    // of that daemon instead of Helm values.
+    // With `--daemon`, the result is that daemon's configuration file instead of Helm values.
     let output_dir = arguments.output_dir.as_ref();
     let daemon = arguments.daemon.as_deref();
 
@@ -112,19 +112,19 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     let mut converted = convert(arguments.source, input, variables, &mut converter)
         .with_context(|| format!("failed to import {}", arguments.file.display()))?;
     if let Some(daemon) = daemon {
-        converted = config_of_daemon(converted, daemon);
+        converted = daemon_config(converted, daemon);
     }
 
     if let Some(directory) = output_dir {
-        // The check of the aggregator reads the files with secrets, so they are written first.
+        // Write the secret files first, because the aggregator's `check` command reads them.
         converter.write_secrets()?;
         if let Some(aggregator_binary) = &arguments.check_with {
-            let check = Check {
-                program: aggregator_binary,
+            let checker = Checker {
+                binary: aggregator_binary,
                 file: &directory.join("aggregator.yaml"),
                 base: &config,
             };
-            check.remove_rejected(&mut converted, &mut converter)?;
+            checker.remove_rejected(&mut converted, &mut converter)?;
         }
     }
 
@@ -145,8 +145,8 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
     Ok(())
 }
 
-/// Returns the configuration file of `agent` or `aggregator` from the values of our Helm chart.
-fn config_of_daemon(mut values: Value, daemon: &str) -> Value {
+/// Extracts the `agent` or `aggregator` configuration from Tiercel Helm values.
+fn daemon_config(mut values: Value, daemon: &str) -> Value {
     let config = values[daemon]["config"].take();
     if config.is_object() {
         config
@@ -155,17 +155,17 @@ fn config_of_daemon(mut values: Value, daemon: &str) -> Value {
     }
 }
 
-/// Returns the `notes` of the base configuration, followed by what was not imported.
+/// Returns the base configuration's `notes`, followed by notes on settings that weren't imported.
 fn notes(base: &Value, converter: &Converter) -> Value {
     let mut notes = base["notes"].as_array().cloned().unwrap_or_default();
     for note in converter.notes() {
-        notes.push(format!("Helm values of Falco: {note}").into());
+        notes.push(format!("Falco Helm values: {note}").into());
     }
     notes.into()
 }
 
 fn print(config: &Value, arguments: &ImportArguments, output: &mut Output) -> anyhow::Result<()> {
-    if output.is_data() {
+    if output.is_structured() {
         return Ok(output.data(config)?);
     }
 

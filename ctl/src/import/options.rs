@@ -1,20 +1,20 @@
-//! Builds the converted configuration. Dots separate the levels in the name of an option.
+//! Helpers for building the converted configuration. Options are addressed by dotted paths.
 
 use serde_json::{Value, json};
 
-/// Sets an option, and creates the mappings above it.
+/// Sets an option, creating parent mappings as needed.
 pub(super) fn set(target: &mut Value, option: &str, value: Value) {
-    let mut place = target;
+    let mut current = target;
     for name in option.split('.') {
-        if !place.is_object() {
-            *place = json!({});
+        if !current.is_object() {
+            *current = json!({});
         }
-        place = &mut place[name];
+        current = &mut current[name];
     }
-    *place = value;
+    *current = value;
 }
 
-/// Adds an entry to an option that is a mapping. Dots in `key` are a part of the key.
+/// Adds an entry to the mapping at `option`. Dots in `key` are literal.
 pub(super) fn insert(target: &mut Value, option: &str, key: &str, value: String) {
     let mut entries = target
         .pointer(&pointer(option))
@@ -24,7 +24,8 @@ pub(super) fn insert(target: &mut Value, option: &str, key: &str, value: String)
     set(target, option, entries);
 }
 
-/// Merges `other` into `target`. Mappings get the keys of both; all other values are replaced.
+/// Merges `other` into `target`. Mappings are merged recursively, and all other values are
+/// replaced.
 pub(super) fn merge(target: &mut Value, other: Value) {
     match (target, other) {
         (Value::Object(target), Value::Object(other)) => {
@@ -36,14 +37,14 @@ pub(super) fn merge(target: &mut Value, other: Value) {
     }
 }
 
-/// Removes a key from a mapping, and keeps the order of the other keys.
+/// Removes a key from a mapping, preserving order.
 pub(super) fn remove(mapping: &mut Value, key: &str) {
     if let Some(entries) = mapping.as_object_mut() {
         entries.shift_remove(key);
     }
 }
 
-/// Returns whether an option is set, directly or as a file.
+/// Returns whether an option or its `_file` variant is set.
 pub(super) fn has(target: &Value, option: &str) -> bool {
     let name = option.trim_end_matches("_file");
     [name.to_owned(), format!("{name}_file")]

@@ -1,7 +1,7 @@
-//! `config preview`: says what an operator will notice when our Helm chart replaces Falco's.
+//! The `config preview` command, which shows what changes when our Helm chart replaces Falco's.
 //!
-//! The names and the refusals here repeat decisions of the chart's templates.
-//! `tests/operations/helm/test.py` compares both.
+//! The naming and validation logic here duplicates the chart's templates.
+//! `tests/operations/helm/test.py` checks that they stay in sync.
 
 use std::path::{Path, PathBuf};
 
@@ -12,22 +12,22 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::converter::Converter;
-use super::falco_values::{self, OWN_VALUES, parse_values};
+use super::falco_values::{self, TIERCEL_VALUES, parse_values};
 use super::input::Input;
 use super::section::text;
 use super::wrappers;
 use crate::output::Output;
 
-/// The plugins of Falco whose work the agent does itself.
+/// Falco plugins whose functionality is built into the agent.
 const REPLACED_PLUGINS: [&str; 4] = ["container", "json", "k8saudit", "k8smeta"];
 
-/// The line with which `helm get values` begins.
+/// The first line of `helm get values` output.
 const HELM_HEADING: &str = "USER-SUPPLIED VALUES:";
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PreviewArguments {
-    /// The values of Falco's chart, or a HelmRelease with them; - for standard input, as in
-    /// `helm get values falco | tiercelctl config preview -`.
+    /// Falco Helm values file, or a HelmRelease that contains the values. Use - for standard input,
+    /// as in `helm get values falco | tiercelctl config preview -`.
     file: PathBuf,
 
     /// Name of the Helm release.
@@ -35,39 +35,38 @@ pub(crate) struct PreviewArguments {
     release: String,
 }
 
-/// The report of `config preview`. Each entry of its lists is a sentence, and no entry contains a
-/// secret.
+/// The `config preview` report. Each entry is a sentence and never contains secrets.
 #[derive(Debug, Default, Serialize)]
 struct Preview {
-    /// Why the chart refuses these values.
-    refusals: Vec<String>,
-    stays: Vec<String>,
+    /// Reasons the chart would reject these values.
+    errors: Vec<String>,
+    unchanged: Vec<String>,
     changes: Vec<String>,
-    /// The values without an effect, each with the reason.
+    /// Values that have no effect, and why.
     ignored: Vec<String>,
 }
 
 /// The release, before and after the upgrade.
 struct Release<'a> {
     name: &'a str,
-    /// The values of Falco's chart.
+    /// The Falco chart values.
     falco: Value,
-    /// The values of our chart that they become, without the defaults.
+    /// The converted Tiercel chart values, excluding defaults.
     tiercel: Value,
 }
 
 /// Prints the report.
 ///
 /// # Errors
-/// If the file cannot be read, or if the chart would refuse its values.
+/// Fails if the file can't be read or the chart would reject its values.
 pub(crate) fn preview(arguments: &PreviewArguments, output: &mut Output) -> anyhow::Result<()> {
     let preview = Preview::read(arguments)
         .with_context(|| format!("failed to import {}", arguments.file.display()))?;
     output.document(&preview, Preview::lines)?;
 
     ensure!(
-        preview.refusals.is_empty(),
-        "the chart would refuse these values"
+        preview.errors.is_empty(),
+        "the chart would reject these values"
     );
     Ok(())
 }
@@ -85,7 +84,7 @@ impl Preview {
         let mut falco = parse_values(if file.trim() == "null" { "{}" } else { file })?;
         falco["release"] = arguments.release.as_str().into();
 
-        // This is the conversion of the pods, except that the contents of Secrets are unknown.
+        // Run the same conversion as the pods, but without the Secret contents.
         let no_variables = Some(Vec::new());
         let tiercel = falco_values::convert(&falco.to_string(), no_variables, &mut converter)?;
         let release = Release {
@@ -95,7 +94,7 @@ impl Preview {
         };
 
         let mut preview = Self {
-            refusals: [release.misspelt_values()?, release.refusals()].concat(),
+            errors: [release.typo_errors()?, release.compatibility_errors()].concat(),
             ignored: converter.notes().collect(),
             ..Self::default()
         };
@@ -109,20 +108,23 @@ impl Preview {
 
     fn describe_agents(&mut self, release: &Release<'_>) {
         let label = text(&release.tiercel["falcoName"]);
-        self.stays.push(format!(
-            "The pods on the nodes have the label app.kubernetes.io/name={label} and the container falco."
+        self.unchanged.push(format!(
+            "Agent pods keep the app.kubernetes.io/name={label} label and the falco container \
+             name."
         ));
         if release.tiercel["agent"]["config"]["outputs"]["stdout"]["enabled"] != false {
-            self.stays
-                .push("These pods print each alert, and no other pod does.".to_owned());
+            self.unchanged
+                .push("Agent pods are the only pods that log every alert.".to_owned());
         }
 
         let prefix = release.prefix();
         self.changes.push(format!(
-            "DaemonSet/{prefix}-agent replaces that of Falco, and Service/{prefix}-agent has its metrics."
+            "DaemonSet/{prefix}-agent replaces the Falco DaemonSet, and Service/{prefix}-agent \
+             exposes its metrics."
         ));
         self.changes.push(
-            "If a NetworkPolicy limits the egress of its pods, permit the ports 2802 and 5050 of the aggregators."
+            "If a NetworkPolicy restricts egress from agent pods, allow ports 2802 and 5050 to \
+             the aggregators."
                 .to_owned(),
         );
     }
@@ -130,11 +132,10 @@ impl Preview {
     fn describe_rules(&mut self, release: &Release<'_>) {
         let change = match release.tiercel["rules"].as_str() {
             Some("falco") => return,
-            Some("builtin") => {
-                "The built-in rules of Tiercel replace the rules of the Falco project."
-            }
+            Some("builtin") => "Tiercel's built-in rules replace the Falco project's rules.",
             _ => {
-                "The built-in rules of Tiercel raise alerts too. Set rules=falco to get only those of Falco."
+                "Tiercel's built-in rules also raise alerts. Set rules=falco to use only Falco's \
+                 rules."
             }
         };
         self.changes.push(change.to_owned());
@@ -151,31 +152,33 @@ impl Preview {
         let is_exposed = aggregator_service.is_some_and(|kind| kind != "ClusterIP");
         if service["requireToken"] == true || is_exposed {
             self.changes.push(format!(
-                "Service/{name} needs the token in Secret/{}-aggregator from other senders.",
+                "Service/{name} requires other senders to use the token in Secret/{}-aggregator.",
                 release.prefix()
             ));
         } else {
-            self.stays.push(format!(
-                "Service/{name} accepts alerts from other senders, without a token."
+            self.unchanged.push(format!(
+                "Service/{name} accepts alerts from other senders without a token."
             ));
         }
 
         let receivers = release.receivers();
         if !receivers.is_empty() {
-            self.stays.push(format!(
-                "These outputs get alerts: {}.",
+            self.unchanged.push(format!(
+                "These outputs receive alerts: {}.",
                 receivers.join(", ")
             ));
         }
         if let Some(secret) = release.falco["falcosidekick"]["config"]["existingSecret"].as_str()
             && !secret.is_empty()
         {
-            self.stays.push(format!(
-                "The outputs in the Secret {secret} are converted too. This report cannot read them."
+            self.unchanged.push(format!(
+                "Outputs in Secret/{secret} are also converted, but can't be shown in this \
+                 preview."
             ));
         }
         self.changes.push(
-            "Chats and pagers get one thread for each incident, instead of a message for each alert."
+            "Chat and paging services get one thread per incident instead of one message per \
+             alert."
                 .to_owned(),
         );
     }
@@ -186,23 +189,26 @@ impl Preview {
         }
 
         let name = release.sidekick_name();
-        self.stays
-            .push(format!("Service/{name}-ui leads to the web UI."));
+        self.unchanged
+            .push(format!("Service/{name}-ui serves the web UI."));
         self.changes.push(
-            "Logins to the web UI need HTTPS. The alerts in Redis are not copied.".to_owned(),
+            "Logging in to the web UI requires HTTPS. Alerts stored in Redis are not migrated."
+                .to_owned(),
         );
     }
 
     fn describe_aggregators(&mut self, release: &Release<'_>) {
         self.changes.push(format!(
-            "StatefulSet/{}-aggregator is new. Its pods have the label app.kubernetes.io/name=tiercel.",
+            "StatefulSet/{}-aggregator is new. Its pods are labeled \
+             app.kubernetes.io/name=tiercel.",
             release.prefix()
         ));
 
         let persistence = &release.tiercel["aggregator"]["persistence"];
         if persistence["enabled"] != false && persistence["storageClassName"].is_null() {
             self.changes.push(
-                "The aggregators need volumes. Without a default storage class, set aggregator.persistence.storageClassName."
+                "The aggregators need persistent volumes. If there is no default storage class, \
+                 set aggregator.persistence.storageClassName."
                     .to_owned(),
             );
         }
@@ -210,10 +216,10 @@ impl Preview {
 
     fn lines(&self) -> Vec<String> {
         let sections = [
-            ("The installation stops:", &self.refusals),
-            ("What stays:", &self.stays),
+            ("Installation errors:", &self.errors),
+            ("What stays the same:", &self.unchanged),
             ("What changes:", &self.changes),
-            ("Values without an effect:", &self.ignored),
+            ("Ignored values:", &self.ignored),
         ];
 
         let mut lines = Vec::new();
@@ -232,10 +238,12 @@ impl Preview {
 }
 
 impl Release<'_> {
-    /// Returns what the names of our objects begin with.
+    /// Returns the name prefix for our Kubernetes objects.
     fn prefix(&self) -> &str {
-        let chosen = self.tiercel["fullnameOverride"].as_str();
-        chosen.filter(|name| !name.is_empty()).unwrap_or(self.name)
+        let name_override = self.tiercel["fullnameOverride"].as_str();
+        name_override
+            .filter(|name| !name.is_empty())
+            .unwrap_or(self.name)
     }
 
     fn sidekick_name(&self) -> String {
@@ -246,7 +254,7 @@ impl Release<'_> {
         }
     }
 
-    /// Returns the names of the receivers that the outputs of falcosidekick become.
+    /// Returns the names of the receivers converted from falcosidekick outputs.
     fn receivers(&self) -> Vec<&str> {
         let receivers = self.tiercel["aggregator"]["config"]["receivers"].as_array();
         let receivers = receivers.into_iter().flatten();
@@ -256,40 +264,43 @@ impl Release<'_> {
             .collect()
     }
 
-    /// Returns a refusal for each unknown value whose name is nearly that of a value of our chart.
-    fn misspelt_values(&self) -> anyhow::Result<Vec<String>> {
-        let own_values = parse_values(OWN_VALUES)?;
-        let is_known = |name: &str| name == "image" || own_values.get(name).is_some();
+    /// Returns an error message for each unknown value that looks like a typo for one of our
+    /// chart's values.
+    fn typo_errors(&self) -> anyhow::Result<Vec<String>> {
+        let defaults = parse_values(TIERCEL_VALUES)?;
+        let is_known = |name: &str| name == "image" || defaults.get(name).is_some();
 
-        let mut refusals = Vec::new();
-        for own in names(&own_values) {
-            let misspelt = misspellings_of(own)?;
-            for name in names(&self.falco).filter(|name| !is_known(name) && misspelt.is_match(name))
+        let mut errors = Vec::new();
+        for known_name in top_level_keys(&defaults) {
+            let typo = typo_regex(known_name)?;
+            for name in
+                top_level_keys(&self.falco).filter(|name| !is_known(name) && typo.is_match(name))
             {
-                refusals.push(format!("The value {name} is unknown. Did you mean {own}?"));
+                errors.push(format!("Unknown value {name}. Did you mean {known_name}?"));
             }
         }
-        Ok(refusals)
+        Ok(errors)
     }
 
-    fn refusals(&self) -> Vec<String> {
+    fn compatibility_errors(&self) -> Vec<String> {
         let falco = &self.falco;
-        let keep_falco = "Keep a release of Falco for it, which sends its alerts to Tiercel.";
-        let mut refusals = Vec::new();
+        let keep_falco =
+            "To keep using it, run a separate Falco release that forwards alerts to Tiercel.";
+        let mut errors = Vec::new();
 
         let plugins = falco["falco"]["load_plugins"].as_array();
         for plugin in plugins.into_iter().flatten().map(text) {
             if !REPLACED_PLUGINS.contains(&plugin.as_str()) {
-                refusals.push(format!(
-                    "The plugin {plugin} is not supported. {keep_falco}"
+                errors.push(format!(
+                    "The {plugin} plugin is not supported. {keep_falco}"
                 ));
             }
         }
         if falco["gvisor"]["enabled"] == true || falco["driver"]["kind"] == "gvisor" {
-            refusals.push(format!("gVisor is not supported. {keep_falco}"));
+            errors.push(format!("gVisor is not supported. {keep_falco}"));
         }
         if falco["responseActions"]["enabled"] == true || falco["falcotalon"]["enabled"] == true {
-            refusals.push(
+            errors.push(
                 "Falco Talon would be removed. Install it with its own chart, or set response.enabled."
                     .to_owned(),
             );
@@ -297,22 +308,22 @@ impl Release<'_> {
         if self.tiercel["sidekickService"]["enabled"] == true
             && self.sidekick_name() == self.prefix()
         {
-            refusals.push(format!(
-                "Two Services would have the name {}. Set fullnameOverride to another name.",
+            errors.push(format!(
+                "Two Services would be named {}. Set fullnameOverride to a different name.",
                 self.prefix()
             ));
         }
-        if let Some(path) = self.path_of_web_ui() {
-            refusals.push(format!(
-                "The Ingress of the web UI has the path {path}. Give the web UI a host of its own."
+        if let Some(path) = self.web_ui_subpath() {
+            errors.push(format!(
+                "The web UI Ingress uses the subpath {path}. Give the web UI its own host."
             ));
         }
-        refusals
+        errors
     }
 
-    /// Returns the path, such as `/ui`, under which the Ingress of Falco's chart serves the web UI.
-    /// Returns `None` if that path is the root, or if our Ingress does not take over the same host.
-    fn path_of_web_ui(&self) -> Option<&str> {
+    /// Returns the subpath, such as `/ui`, where the Falco chart's Ingress serves the web UI.
+    /// Returns `None` for the root path, or if our Ingress doesn't take over the same host.
+    fn web_ui_subpath(&self) -> Option<&str> {
         let ingress = &self.tiercel["ingress"];
         let host = &self.falco["falcosidekick"]["webui"]["ingress"]["hosts"][0];
         if ingress["enabled"] != true || ingress["host"] != host["host"] {
@@ -326,15 +337,14 @@ impl Release<'_> {
     }
 }
 
-/// Returns the keys at the top of a file of values.
-fn names(values: &Value) -> impl Iterator<Item = &str> {
+fn top_level_keys(values: &Value) -> impl Iterator<Item = &str> {
     let keys = values.as_object().into_iter().flat_map(|map| map.keys());
     keys.map(String::as_str)
 }
 
-/// Returns a pattern for the names that differ from `name` by a missing or an additional letter, or
-/// by up to two wrong letters in a row. `name` must be ASCII.
-fn misspellings_of(name: &str) -> Result<Regex, regex::Error> {
+/// Returns a regex that matches `name` with one missing letter, one extra letter, or up to two
+/// consecutive wrong letters. `name` must be ASCII.
+fn typo_regex(name: &str) -> Result<Regex, regex::Error> {
     let rest_from = |start: usize| escape(name.get(start..).unwrap_or_default());
     let alternatives: Vec<_> = (0..name.len())
         .map(|index| {

@@ -1,35 +1,35 @@
-//! The rules of the import tables. A table maps each setting of another program to one of:
+//! Import table rules. A table maps each source setting to one of the following:
 //!
 //! ```yaml
-//! channel: channel                        # the option gets the same value
-//! timeout: timeout={}ms                   # the option gets this text, with the value for `{}`
-//! webhookurl: secret url_file             # the option gets what a verb makes of the value
-//! icon: "- set it in the webhook"         # not converted, for this reason
+//! channel: channel                        # copy the value to this option
+//! timeout: timeout={}ms                   # substitute the value for `{}`
+//! webhookurl: secret url_file             # transform the value with a verb
+//! icon: "- set it in the webhook"         # skip, and report this reason
 //! minimumpriority: ""                     # nothing to do
-//! region: {us: "", eu: url=https://eu/}   # a rule for each value in lower case, or for `else`
-//! /aws.region: region                     # a setting outside the section, unless the option is set
+//! region: {us: "", eu: url=https://eu/}   # one rule per lowercase value, or `else`
+//! /aws.region: region                     # use a setting outside the section as the default
 //! ```
 //!
-//! [`Verb`] lists the verbs.
+//! See [`Verb`] for the available verbs.
 
 use serde_json::Value;
 
-/// Keys of a table that are not settings: the kind of the receiver, whether the receiver is an
-/// archive, options that it always has, and a hint for the user.
+/// Table keys that aren't settings: the receiver type, whether it is an archive, its fixed options,
+/// and a hint for the user.
 const RESERVED: [&str; 4] = ["kind", "archive", "options", "hint"];
 
 /// What to do with one setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule<'a> {
-    /// The empty rule: the setting needs no conversion and no note.
+    /// The empty rule: the setting is neither converted nor reported.
     Ignore,
     /// `- REASON`: the setting is reported as not imported.
-    LeaveOut { reason: &'a str },
-    /// The setting becomes an option of Tiercel. Dots separate the levels of `option`.
+    Skip { reason: &'a str },
+    /// The setting maps to the Tiercel option at the dotted path `option`.
     Set { option: &'a str, verb: Verb<'a> },
 }
 
-/// How the value of a setting becomes the value of an option.
+/// How a setting's value is converted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb<'a> {
     /// `OPTION`, without a verb: the same value.
@@ -38,9 +38,9 @@ pub(super) enum Verb<'a> {
     Fill { pattern: &'a str },
     /// `copy`: the same value, even if it looks like a template or a secret.
     Copy,
-    /// `list`: a list. The setting can be a text with commas.
+    /// `list`: a list. Also accepts a comma-separated string.
     List,
-    /// `each`: the first item of a list. The other items get receivers of their own.
+    /// `each`: the first item in a list. The remaining items get their own receivers.
     Each,
     /// `path`: the value is appended to the option, after `/`.
     Path,
@@ -50,37 +50,33 @@ pub(super) enum Verb<'a> {
     Host,
     /// `hosts`: the hosts and ports of a list of URLs.
     Hosts,
-    /// `map`: keys and values. The setting can be a text such as `a:b,c:d`.
+    /// `map`: key-value pairs. Also accepts a string such as `a:b,c:d`.
     Map,
-    /// `template`: like `map`, but the values are Go templates, which become templates of Jinja.
+    /// `template`: like `map`, but converts the values from Go templates to Jinja.
     Template,
-    /// `event`: a Go template about an alert of falcosidekick.
+    /// `event`: a Go template for a falcosidekick alert.
     Event,
-    /// `notification`: a Go template about a notification of Alertmanager.
+    /// `notification`: a Go template for an Alertmanager notification.
     Notification,
     /// `labels`: a label for each of the listed output fields.
     Labels,
-    /// `secret OPTION [ABOUT]`: the path of a file that gets the value. `about` describes the
-    /// content of the file to the user.
-    Secret { about: &'a str },
+    /// `secret OPTION [NOTE]`: the path to a file that holds the value. The note describes the
+    /// expected contents to the user.
+    Secret { note: &'a str },
 }
 
-/// A mistake in a table.
+/// An invalid rule in a table.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RuleError {
     #[error("unknown verb `{0}`")]
     UnknownVerb(String),
-    #[error("`{0}` is not the name of an option")]
+    #[error("invalid option name `{0}`")]
     InvalidOption(String),
 }
 
 impl<'a> Rule<'a> {
-    /// Parses one rule of an import table, which says what becomes of a setting of another program.
-    /// For example, `list tags` puts the value of the setting into Tiercel's option `tags`, as a
-    /// list.
+    /// Parses a rule: `OPTION`, `OPTION=PATTERN`, `VERB OPTION`, `- REASON` or the empty string.
     pub(super) fn parse(text: &'a str) -> Result<Self, RuleError> {
-        // A rule is empty, `OPTION`, `OPTION=PATTERN`, `- REASON`, or `VERB OPTION`. A verb says
-        // how the value is converted, and a reason tells the user why the setting is not imported.
         if text.is_empty() {
             return Ok(Self::Ignore);
         }
@@ -92,7 +88,7 @@ impl<'a> Rule<'a> {
         };
 
         match word {
-            "-" => Ok(Self::LeaveOut { reason: option }),
+            "-" => Ok(Self::Skip { reason: option }),
             "copy" => Self::set(option, Verb::Copy),
             "list" => Self::set(option, Verb::List),
             "each" => Self::set(option, Verb::Each),
@@ -106,53 +102,53 @@ impl<'a> Rule<'a> {
             "notification" => Self::set(option, Verb::Notification),
             "labels" => Self::set(option, Verb::Labels),
             "secret" => {
-                let (option, about) = option.split_once(' ').unwrap_or((option, ""));
-                Self::set(option, Verb::Secret { about })
+                let (option, note) = option.split_once(' ').unwrap_or((option, ""));
+                Self::set(option, Verb::Secret { note })
             }
             _ => Err(RuleError::UnknownVerb(word.to_owned())),
         }
     }
 
     fn set(option: &'a str, verb: Verb<'a>) -> Result<Self, RuleError> {
-        let is_allowed = |next: char| next.is_ascii_alphanumeric() || next == '_' || next == '.';
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
         if option.is_empty() || !option.chars().all(is_allowed) {
             return Err(RuleError::InvalidOption(option.to_owned()));
         }
         Ok(Self::Set { option, verb })
     }
 
-    /// Returns the rule in an entry of a shipped table, or `None` if the rule depends on the value
-    /// of the setting.
-    pub(super) fn of(entry: &'a Value) -> Option<Self> {
+    /// Parses an entry from a built-in table. Returns `None` if the rule depends on the setting's
+    /// value.
+    pub(super) fn from_entry(entry: &'a Value) -> Option<Self> {
         let rule = Self::parse(entry.as_str()?);
-        Some(rule.expect("a test parses all rules of the shipped tables"))
+        Some(rule.expect("built-in tables should contain only valid rules"))
     }
 
-    /// Returns the rule that an entry of a shipped table has for this value of its setting.
+    /// Returns the rule for `value` from an entry in a built-in table.
     pub(super) fn for_value(entry: &'a Value, value: &str) -> Self {
-        let chosen = match entry.as_object() {
+        let rule = match entry.as_object() {
             Some(choices) => choices
                 .get(&value.to_ascii_lowercase())
                 .or_else(|| choices.get("else")),
             None => Some(entry),
         };
-        chosen.and_then(Self::of).unwrap_or(Self::LeaveOut {
+        rule.and_then(Self::from_entry).unwrap_or(Self::Skip {
             reason: "this value is not supported",
         })
     }
 
-    /// Returns why the setting is not imported, if that is what the rule says.
+    /// Returns the reason if this rule skips the setting.
     pub(super) fn reason(self) -> Option<&'a str> {
         match self {
-            Self::LeaveOut { reason } => Some(reason),
+            Self::Skip { reason } => Some(reason),
             Self::Ignore | Self::Set { .. } => None,
         }
     }
 }
 
 impl Verb<'_> {
-    /// Returns whether the verb must not be applied to a Go template or a secret, because it would
-    /// write them to the result as they are.
+    /// Returns whether the verb copies its input verbatim, which makes it unsafe for Go templates
+    /// and secrets.
     pub(super) fn needs_plain_value(self) -> bool {
         match self {
             Self::Plain | Self::Fill { .. } | Self::List | Self::Each | Self::Path | Self::Port => {
@@ -171,7 +167,8 @@ impl Verb<'_> {
     }
 }
 
-/// Returns the settings of a table, each with its entry: a rule, or a rule for each value.
+/// Iterates over a table's settings and their entries. An entry is either a rule or a map from
+/// values to rules.
 pub(super) fn rules(table: &Value) -> impl Iterator<Item = (&str, &Value)> {
     let entries = table.as_object().into_iter().flatten();
     entries
@@ -185,21 +182,21 @@ mod tests {
     use crate::import::input::parse;
 
     /// Returns a message for each invalid rule in a table, at any depth.
-    fn mistakes(entry: &Value, path: &str) -> Vec<String> {
+    fn rule_errors(entry: &Value, path: &str) -> Vec<String> {
         if entry.is_object() {
             return rules(entry)
-                .flat_map(|(name, entry)| mistakes(entry, &format!("{path}/{name}")))
+                .flat_map(|(name, entry)| rule_errors(entry, &format!("{path}/{name}")))
                 .collect();
         }
         match entry.as_str().map(Rule::parse) {
             Some(Ok(_)) => vec![],
             Some(Err(error)) => vec![format!("{path}: {error}")],
-            None => vec![format!("{path}: expected a text")],
+            None => vec![format!("{path}: expected a string")],
         }
     }
 
     #[test]
-    fn all_rules_of_the_shipped_tables_are_valid() {
+    fn builtin_tables_are_valid() {
         for (name, text) in [
             ("alertmanager.yaml", include_str!("alertmanager.yaml")),
             ("falco_values.yaml", include_str!("falco_values.yaml")),
@@ -207,14 +204,14 @@ mod tests {
         ] {
             let mut table = parse(text).unwrap();
             // This section has reasons instead of rules.
-            table.as_object_mut().unwrap().shift_remove("left_out");
+            table.as_object_mut().unwrap().shift_remove("skipped");
 
-            assert_eq!(mistakes(&table, name), [""; 0]);
+            assert_eq!(rule_errors(&table, name), [""; 0]);
         }
     }
 
     #[test]
-    fn misspelt_rule_is_an_error() {
+    fn rejects_malformed_rules() {
         let table = "
 slack:
   kind: slack
@@ -226,13 +223,13 @@ slack:
   tls: [tls]
 ";
         assert_eq!(
-            mistakes(&parse(table).unwrap(), ""),
+            rule_errors(&parse(table).unwrap(), ""),
             [
                 "/slack/webhookurl: unknown verb `secert`",
                 "/slack/endpoint/else: unknown verb `paht`",
-                "/slack/to: `to cc` is not the name of an option",
-                "/slack/icon: `-unsupported` is not the name of an option",
-                "/slack/tls: expected a text",
+                "/slack/to: invalid option name `to cc`",
+                "/slack/icon: invalid option name `-unsupported`",
+                "/slack/tls: expected a string",
             ]
         );
     }

@@ -1,4 +1,4 @@
-//! Recognises secrets, which must never be printed, and describes the files that get them.
+//! Detects secrets, which must never be printed, and stores them in files.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -12,7 +12,7 @@ use tiercel_rest::Secret;
 
 use super::section::Section;
 
-/// Words in the names of headers and fields with secrets.
+/// Substrings of header and field names that suggest a secret.
 const SECRET_NAMES: [&str; 9] = [
     "api",
     "auth",
@@ -25,25 +25,25 @@ const SECRET_NAMES: [&str; 9] = [
     "signature",
 ];
 
-/// A word of letters and digits with at least this length is taken for a token.
+/// The minimum length at which a mix of letters and digits is treated as a token.
 pub(super) const TOKEN_CHARS_MIN: usize = 20;
 
-/// The minimum length of a token in the path of a URL, where hyphens often split it.
+/// The minimum token length in URL paths, where tokens are often split by hyphens.
 const PATH_TOKEN_CHARS_MIN: usize = 8;
 
-/// A file with a secret, to which the converted configuration refers.
+/// A secret file referenced by the converted configuration.
 #[derive(Debug)]
 pub(super) struct SecretFile {
     pub(super) path: PathBuf,
-    /// Path of the imported setting that has the secret.
+    /// Path of the source setting.
     pub(super) setting: String,
-    /// A remark for the user about the form of the content.
-    pub(super) about: String,
+    /// Describes the expected file format to the user.
+    pub(super) note: String,
     pub(super) content: Secret,
 }
 
 impl SecretFile {
-    /// Writes the file. If it is new, only its owner can read it.
+    /// Writes the file. New files are readable only by the owner.
     pub(super) fn write(&self) -> anyhow::Result<()> {
         OpenOptions::new()
             .write(true)
@@ -56,14 +56,14 @@ impl SecretFile {
     }
 }
 
-/// Returns the content of the file for a setting, in the form that the remark `about` describes.
-pub(super) fn file_content(setting: &Section<'_>, about: &str) -> String {
+/// Returns the secret file contents for `setting`, in the format that `note` describes.
+pub(super) fn file_content(setting: &Section<'_>, note: &str) -> String {
     let text = setting.text();
-    if about.contains("Base64") {
+    if note.contains("Base64") {
         return decode_base64(&text).unwrap_or(text);
     }
 
-    if about.contains(".aws/credentials") {
+    if note.contains(".aws/credentials") {
         let (provider, _) = setting.path.rsplit_once('.').unwrap_or_default();
         let id = Section::root(setting.root).get(&format!("{provider}.accesskeyid"));
         let id = id.map(|id| id.text()).unwrap_or_default();
@@ -73,12 +73,12 @@ pub(super) fn file_content(setting: &Section<'_>, about: &str) -> String {
     text.trim_start_matches("Bearer ").to_owned()
 }
 
-/// Returns `None` unless the text is the Base64 of valid UTF-8.
+/// Returns `None` unless `text` is Base64-encoded UTF-8.
 pub(super) fn decode_base64(text: &str) -> Option<String> {
     String::from_utf8(STANDARD.decode(text).ok()?).ok()
 }
 
-/// Names the file for a setting: `receivers[team-x].slack_configs[0].api_url` becomes
+/// Derives a filename from a setting path: `receivers[team-x].slack_configs[0].api_url` becomes
 /// `team-x-slack-api-url`.
 pub(super) fn file_name(path: &str) -> String {
     let path = path
@@ -87,20 +87,20 @@ pub(super) fn file_name(path: &str) -> String {
         .replace("_configs[0]", "")
         .replace("_configs", "");
     let words = path
-        .split(|next: char| !next.is_ascii_alphanumeric())
+        .split(|c: char| !c.is_ascii_alphanumeric())
         .filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
 }
 
-/// Returns whether a text is a URL with a password or a query.
+/// Returns whether `text` is a URL with userinfo or a query string.
 pub(super) fn has_credentials(text: &str) -> bool {
     text.split_once("://")
         .is_some_and(|(_, address)| address.contains(['@', '?']))
 }
 
-/// Returns whether the name and the value of an entry suggest a secret.
+/// Returns whether a name-value pair looks like a secret.
 ///
-/// For a header, a suspicious name or a suspicious value is enough. Other entries need both,
+/// For headers, either a suspicious name or a suspicious value is enough. Other entries need both,
 /// because their values appear in every alert anyway.
 pub(super) fn may_be_secret(name: &str, value: &str, is_header: bool) -> bool {
     let has_secret_name = SECRET_NAMES.iter().any(|word| name.contains(word));
@@ -112,7 +112,7 @@ pub(super) fn may_be_secret(name: &str, value: &str, is_header: bool) -> bool {
     }
 }
 
-/// Returns whether the path of a URL contains a token, as the URLs of webhooks do.
+/// Returns whether the URL path contains a token, as is common for webhooks.
 pub(super) fn has_secret_path(url: &str) -> bool {
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     address
@@ -120,12 +120,13 @@ pub(super) fn has_secret_path(url: &str) -> bool {
         .is_some_and(|(_, path)| has_token(path, PATH_TOKEN_CHARS_MIN))
 }
 
-/// Returns whether a text has a word of at least this length with both letters and digits.
+/// Returns whether `text` contains a word of at least `length_min` characters that mixes letters
+/// and digits.
 pub(super) fn has_token(text: &str, length_min: usize) -> bool {
-    let mut words = text.split(|next: char| !next.is_ascii_alphanumeric());
+    let mut words = text.split(|c: char| !c.is_ascii_alphanumeric());
     words.any(|word| {
         word.len() >= length_min
-            && word.contains(|next: char| next.is_ascii_digit())
-            && word.contains(|next: char| next.is_ascii_alphabetic())
+            && word.contains(|c: char| c.is_ascii_digit())
+            && word.contains(|c: char| c.is_ascii_alphabetic())
     })
 }

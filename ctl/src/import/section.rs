@@ -1,4 +1,4 @@
-//! Navigates in the parsed file that is imported.
+//! Path-based access to the parsed input file.
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ pub(super) struct Section<'a> {
     /// The whole file.
     pub(super) root: &'a Value,
     pub(super) value: &'a Value,
-    /// The place in the file, such as `receivers[team-x].slack_configs[0]`. Empty for the root.
+    /// The location in the file, such as `receivers[team-x].slack_configs[0]`. Empty for the root.
     pub(super) path: String,
 }
 
@@ -21,7 +21,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Returns the part at a path such as `a.b`, unless it is missing or empty. Case is ignored.
+    /// Looks up a dotted path, ignoring case. Returns `None` if the value is missing or empty.
     pub(super) fn get(&self, path: &str) -> Option<Self> {
         let mut value = self.value;
         for name in path.split('.') {
@@ -30,16 +30,16 @@ impl<'a> Section<'a> {
                 .iter()
                 .find(|(key, _)| key.eq_ignore_ascii_case(name))?;
         }
-        (!is_empty(value)).then(|| self.child(self.path_of(path), value))
+        (!is_empty(value)).then(|| self.child(self.full_path(path), value))
     }
 
-    /// Returns the setting at this path as text, unless it is missing or empty.
+    /// Like [`Self::get`], but returns the value as a string.
     pub(super) fn get_text(&self, path: &str) -> Option<String> {
         Some(self.get(path)?.text())
     }
 
     /// Returns the full path of a setting in this section.
-    pub(super) fn path_of(&self, name: &str) -> String {
+    pub(super) fn full_path(&self, name: &str) -> String {
         if self.path.is_empty() {
             name.to_owned()
         } else {
@@ -52,7 +52,7 @@ impl<'a> Section<'a> {
         if let Some(entries) = self.value.as_object() {
             return entries
                 .iter()
-                .map(|(key, value)| self.child(self.path_of(key), value))
+                .map(|(key, value)| self.child(self.full_path(key), value))
                 .collect();
         }
 
@@ -75,10 +75,10 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Returns the children of the part at this path.
+    /// Returns the children of the section at `path`.
     pub(super) fn items(&self, path: &str) -> Vec<Self> {
         self.get(path)
-            .map(|part| part.children())
+            .map(|section| section.children())
             .unwrap_or_default()
     }
 
@@ -86,7 +86,7 @@ impl<'a> Section<'a> {
         text(self.value)
     }
 
-    /// Returns the items of a list, or of a text with commas.
+    /// Returns the items in a list or comma-separated string.
     pub(super) fn list(&self) -> Vec<String> {
         if let Some(items) = self.value.as_array() {
             return items.iter().map(text).collect();
@@ -98,7 +98,7 @@ impl<'a> Section<'a> {
             .collect()
     }
 
-    /// Returns keys and values of a mapping, or of a text such as `a:b,c:d`.
+    /// Returns the key-value pairs in a mapping or a string such as `a:b,c:d`.
     pub(super) fn entries(&self) -> Vec<(String, String)> {
         if let Some(entries) = self.value.as_object() {
             return entries
@@ -116,7 +116,7 @@ impl<'a> Section<'a> {
     }
 }
 
-/// Returns a value as text without quotes. Commas separate the items of a list.
+/// Formats a value as an unquoted string. List items are joined with commas.
 pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),

@@ -15,11 +15,11 @@ fn convert(
     super::convert(source, Input::Text(text.to_owned()), None, converter)
 }
 
-/// Looks like a secret of a service.
+/// A realistic-looking API token.
 const SECRET: &str = "xoxb0123456789abcdef0123";
 
-/// Imports `text`, and compares the configuration and the report, which follows after `---`. The
-/// word `SECRET` in `text` becomes a secret, which must appear in neither.
+/// Imports `text` and snapshots the configuration and the report, separated by `---`. Replaces
+/// `SECRET` in `text` with a token and asserts that it doesn't leak into either.
 #[track_caller]
 fn check(source: ImportSource, text: &str, expected: Expect) {
     let mut converter = Converter::new(Path::new("/secrets"));
@@ -30,13 +30,12 @@ fn check(source: ImportSource, text: &str, expected: Expect) {
 }
 
 #[test]
-fn values_of_falco_become_those_of_tiercel() {
-    // `check` imports these Helm values of Falco's chart. The snapshot has the values for our
-    // chart, then `---`, then the report for the user. What to look for in it:
-    // - The named CRI socket comes first, and Falco's four default sockets stay in use after it.
-    // - No rules are pulled, because `rules_files` names only the directory of `customRules`.
-    // - The password and the URL of Slack become files, and appear nowhere in the snapshot.
-    // - The name of the custom list only looks like a secret, so it is copied.
+fn converts_falco_values() {
+    // Things to note in the snapshot:
+    // - The configured CRI socket comes first, followed by Falco's four defaults.
+    // - No rules are pulled, because `rules_files` only lists the `customRules` directory.
+    // - The password and the Slack URL are moved to files.
+    // - The custom list name is copied even though it looks like a secret.
     // - Only the misspelled `jsonOutput` is reported. Values such as `tty` need no conversion.
     check(
         FalcoValues,
@@ -110,11 +109,9 @@ falcoctl: {artifact: {install: {enabled: false}}}
 }
 
 #[test]
-fn values_of_falco_without_effect_are_listed() {
-    // Three values have no effect: `rbac.create`, the misspelled `enabeld`, and the second host.
-    // The report after `---` names each of them. Before `---` are the values for our chart. Their
-    // `agent` section is not in the input: an enabled falcosidekick implies JSON output, and `pull`
-    // has the defaults with which Falco's chart downloads its rules.
+fn reports_ignored_falco_values() {
+    // The `agent` section in the output is implied: enabling falcosidekick turns on JSON output,
+    // and `pull` gets the Falco chart's defaults.
     check(
         FalcoValues,
         "
@@ -148,15 +145,15 @@ falcosidekick:
             rules: both
             ---
             Not imported:
-              falcosidekick.webui.ingress.hosts: the web UI is at / of the first host
-              rbac.create: the chart creates its own accounts and roles
+              falcosidekick.webui.ingress.hosts: the web UI is only served at / on the first host
+              rbac.create: the chart creates its own service accounts and roles
               falco.grpc.enabeld: unknown value; did you mean enabled?
         "#]],
     );
 }
 
 #[test]
-fn copy_of_the_defaults_of_falcosidekick_has_no_notes() {
+fn falcosidekick_defaults_are_not_reported() {
     let table = super::parse(include_str!("falcosidekick.yaml")).unwrap();
     let outputs = table["outputs"]
         .as_object()
@@ -178,11 +175,8 @@ fn copy_of_the_defaults_of_falcosidekick_has_no_notes() {
 }
 
 #[test]
-fn unknown_value_is_named_itself_also_in_place_of_a_section() {
-    // Each text has a misspelled key, or a plain value where a section belongs. A line of the
-    // report must begin with the full path of that key. A case is the program whose configuration
-    // is imported, that configuration, and the start of the line, which the report indents by two
-    // spaces.
+fn reports_full_path_of_unknown_value() {
+    // Each input has either a misspelled key or a scalar where a section is expected.
     for (source, text, expected) in [
         (
             FalcoValues,
@@ -212,12 +206,10 @@ fn unknown_value_is_named_itself_also_in_place_of_a_section() {
 }
 
 #[test]
-fn minimum_priority_of_an_output_becomes_a_route() {
-    // The snapshot has the converted configuration, then `---`, then the report for the user. The
-    // minimum priority of Slack becomes the matcher of a route. Loki is an archive and has no
-    // route, so its minimum priority becomes a matcher of the receiver. The webhook is an archive
-    // too. The top route needs a receiver for the alerts that are too mild for Slack, so `discard`
-    // is added. Teams has no URL and is therefore disabled.
+fn minimum_priority_becomes_route() {
+    // Loki and the webhook are archives and have no route, so Loki's matcher goes on the receiver.
+    // `discard` catches alerts below Slack's minimum priority. Teams is disabled because it has no
+    // URL.
     check(
         Falcosidekick,
         "
@@ -257,9 +249,9 @@ webhook: {address: 'http://soar:8080/falco', customHeaders: {X-Team: security, X
             Create these files, readable only by the aggregator:
               /secrets/slack-webhookurl: value of slack.webhookurl
             Not imported:
-              slack.footer: messages have a link to the web UI instead, with `external_url`
-              loki.checkcert: certificates are always verified; set `ca_file` to the CA or to the certificate of the server
-              webhook.customheaders.X-Api-Key: it may be a secret; add it to `headers` yourself
+              slack.footer: messages link to the web UI instead if `external_url` is set
+              loki.checkcert: certificates are always verified; set `ca_file` to the CA or server certificate
+              webhook.customheaders.X-Api-Key: may contain a secret; add it to `headers` manually
               teams: disabled in falcosidekick
               slack.color: no equivalent
         "#]],
@@ -267,12 +259,9 @@ webhook: {address: 'http://soar:8080/falco', customHeaders: {X-Team: security, X
 }
 
 #[test]
-fn environment_and_helm_values_are_read_like_the_file() {
-    // The settings of falcosidekick are given as environment variables. The snapshot has the
-    // converted configuration, then `---`, then the report for the user. Telegram gets only alerts
-    // of its minimum priority, and the added receiver `discard` gets the rest. CloudWatch is an
-    // archive, which needs no route. Elasticsearch has no address and is therefore disabled. Go
-    // templates become templates of Jinja.
+fn accepts_env_variables_and_helm_values() {
+    // Environment variables. CloudWatch is an archive and needs no route. Elasticsearch is disabled
+    // because it has no address.
     check(
         Falcosidekick,
         "
@@ -323,14 +312,13 @@ HOME=/root
               /secrets/telegram-token: value of telegram.token
             Not imported:
               HOME: unknown variable
-              customfields.owner: it is an environment variable; add its value to `http_input.custom_fields`
+              customfields.owner: refers to an environment variable; add its value to `http_input.custom_fields`
               elasticsearch: disabled in falcosidekick
         "#]],
     );
 
-    // The settings are given as Helm values. Only `falcosidekick.config` is converted. Each of the
-    // two addresses of Alertmanager becomes a receiver, with the certificates from
-    // `mutualtlsfilespath`.
+    // Helm values. Only `falcosidekick.config` is converted. Each Alertmanager address becomes a
+    // receiver that uses the certificates in `mutualtlsfilespath`.
     check(
         Falcosidekick,
         "
@@ -383,24 +371,21 @@ falcosidekick:
                   path: /dev/null
             ---
             Not imported:
-              replicaCount, falcosidekick.enabled, falcosidekick.webui: belongs to the Helm chart
+              replicaCount, falcosidekick.enabled, falcosidekick.webui: only applies to the Helm chart
               tlsserver: disabled in falcosidekick
-              alertmanager: of the output fields, only k8s_ns_name, k8s_pod_name, container_name and custom fields are labels; add others that routes use to `labels`
+              alertmanager: the only fields sent as labels are k8s_ns_name, k8s_pod_name, container_name and custom fields; if your routes use others, add them to `labels`
         "#]],
     );
 }
 
 #[test]
-fn alertmanager_receiver_with_several_integrations_becomes_several_receivers() {
-    // The snapshot has the converted configuration, then `---`, then the report for the user. The
-    // receiver `team` has three integrations. They become `team-slack-1`, `team-slack-2` and
-    // `team-pagerduty-3`, and the route to `team` gets a child for each of them.
+fn splits_alertmanager_receiver_by_integration() {
+    // Each of `team`'s three integrations gets its own receiver and child route. Receivers without
+    // a supported integration write to `/dev/null`. `group_wait: 30s` is Alertmanager's default.
     //
-    // Matchers on labels become matchers on our fields. Falcosidekick derives the label `severity`
-    // from the priority: `critical` stands for emergency to critical, `warning` for error and
-    // warning, and no alert has `page`. Every alert has `source="falco"`, so that matcher is
-    // dropped. `group_wait: 30s` is the default of Alertmanager. Receivers without a supported
-    // integration write to `/dev/null`.
+    // falcosidekick derives the `severity` label from the priority: `critical` covers emergency
+    // through critical, `warning` covers error and warning, and `page` never occurs. Every alert
+    // has `source="falco"`, so that matcher is dropped.
     check(
         Alertmanager,
         r#"
@@ -508,23 +493,23 @@ time_intervals: [{name: night, time_intervals: [{times: [{start_time: '20:00', e
             Create these files, readable only by the aggregator:
               /secrets/slack-api-url: value of global.slack_api_url
               /secrets/team-slack-1-api-url: value of receivers[team].slack_configs[1].api_url
-              /secrets/team-pagerduty-service-key: value of receivers[team].pagerduty_configs[0].service_key (it must belong to an integration with Events API v2)
+              /secrets/team-pagerduty-service-key: value of receivers[team].pagerduty_configs[0].service_key (must be an Events API v2 integration key)
               /secrets/team-pagerduty-http-config-bearer-token: value of receivers[team].pagerduty_configs[0].http_config.bearer_token
             Not imported:
-              receivers[default].webhook_configs[0]: of the output fields, only k8s_ns_name, k8s_pod_name and container_name are labels; add others to `labels`
-              receivers[team].slack_configs[1].title: the template has `.x`; write it again in the syntax of Jinja, in `title`
-              receivers[null], receivers[chat]: nothing to send to: it discards notifications
+              receivers[default].webhook_configs[0]: the only output fields sent as labels are k8s_ns_name, k8s_pod_name and container_name; add others to `labels`
+              receivers[team].slack_configs[1].title: cannot convert `.x`; rewrite the template in Jinja and set `title`
+              receivers[null], receivers[chat]: no supported integrations, so this receiver discards notifications
               receivers[chat].wechat_configs[0]: not supported; use `webhook` with `body`
-              route.repeat_interval: the longest interval is 1d
-              route.routes[1] (severity): no alert of Falco matches it, so it has become `priority < emergency`
-              global.victorops_api_url: no receiver uses it
-              templates: files are not read; write their templates again as `title`, `text` or `body` of receivers
+              route.repeat_interval: capped at the maximum interval of 1d
+              route.routes[1] (severity): matches no Falco alerts, so it was converted to `priority < emergency`
+              global.victorops_api_url: not used by any receiver
+              templates: template files are not imported; rewrite them in each receiver's `title`, `text` or `body`
         "##]],
     );
 }
 
 #[test]
-fn settings_that_a_server_can_depend_on_are_converted_or_named() {
+fn server_visible_settings_are_converted_or_reported() {
     let import = |source, text: &str| {
         let mut converter = Converter::new(Path::new("/secrets"));
         (
@@ -547,7 +532,7 @@ fn settings_that_a_server_can_depend_on_are_converted_or_named() {
 }
 
 #[test]
-fn text_that_is_not_a_configuration_is_an_error() {
+fn rejects_malformed_input() {
     for text in [
         "",
         "- a",
@@ -566,7 +551,7 @@ fn text_that_is_not_a_configuration_is_an_error() {
 }
 
 #[test]
-fn file_without_a_known_setting_is_an_error() {
+fn rejects_file_without_known_settings() {
     for source in [Falcosidekick, Alertmanager] {
         for text in [
             "rules: []",
@@ -579,7 +564,7 @@ fn file_without_a_known_setting_is_an_error() {
 }
 
 #[test]
-fn configuration_is_found_in_the_files_that_contain_it() {
+fn extracts_config_from_wrappers() {
     let import = |text: &str| {
         convert(
             Falcosidekick,
@@ -603,7 +588,7 @@ fn configuration_is_found_in_the_files_that_contain_it() {
 }
 
 #[test]
-fn each_part_of_the_url_of_a_broker_is_converted_or_named() {
+fn broker_url_parts_are_converted_or_reported() {
     check(
         Falcosidekick,
         "
@@ -630,15 +615,15 @@ mqtt: {broker: 'ws://broker:8083/mqtt', topic: falco}
                   path: /dev/null
             ---
             Not imported:
-              rabbitmq.url: the parameters of its URL have no effect
-              mqtt.broker: the path of its URL has no effect
-              mqtt.broker: WebSocket is not supported; use the plain port
+              rabbitmq.url: URL query parameters are ignored
+              mqtt.broker: the URL path is ignored
+              mqtt.broker: WebSocket is not supported; use the broker's native port
         "#]],
     );
 }
 
 #[test]
-fn label_that_resembles_a_field_of_falco_stays_a_custom_field() {
+fn ambiguous_label_is_treated_as_custom_field() {
     check(
         Alertmanager,
         r#"
@@ -672,18 +657,16 @@ receivers: [{name: default}, {name: europe}]
                   path: /dev/null
             ---
             Not imported:
-              receivers[default], receivers[europe]: nothing to send to: it discards notifications
-              route (user_team), route.routes[0] (k8s_cluster): the label is taken for a custom field; if it is a field of Falco, write it with its dots
+              receivers[default], receivers[europe]: no supported integrations, so this receiver discards notifications
+              route (user_team), route.routes[0] (k8s_cluster): treated as a custom field; if this is a Falco field, use its dotted name
         "#]],
     );
 }
 
 #[test]
-fn settings_keep_their_meaning_or_are_named() {
-    // `check` imports a configuration. Its snapshot has the converted configuration, then `---`,
-    // then the report for the user. Each setting of these outputs must be in one of the two, unless
-    // Tiercel behaves that way anyway. `summary` and `app_name` are options that the import always
-    // sets for these outputs.
+fn settings_are_preserved_or_reported() {
+    // Every setting must be converted or reported unless it already matches Tiercel's behavior. The
+    // importer always sets `summary` and `app_name` for these outputs.
     check(
         Falcosidekick,
         "
@@ -718,19 +701,18 @@ syslog: {host: siem, port: 514, protocol: tcp}
                   region: eu-west-1
             ---
             Not imported:
-              alertmanager.expiresafter: an alert ends an hour after its last notification; see `resolve_timeout`
-              alertmanager: of the output fields, only k8s_ns_name, k8s_pod_name, container_name and custom fields are labels; add others that routes use to `labels`
-              syslog: messages have the header of RFC 5424 with the host of the alert, and the facility local0 instead of kern
-              aws.useirsa: annotate the service account of the aggregators with eks.amazonaws.com/role-arn, and let the role trust it
-              aws.s3: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
+              alertmanager.expiresafter: alerts resolve an hour after their last notification; see `resolve_timeout`
+              alertmanager: the only fields sent as labels are k8s_ns_name, k8s_pod_name, container_name and custom fields; if your routes use others, add them to `labels`
+              syslog: messages use an RFC 5424 header with the alert's hostname, and the local0 facility instead of kern
+              aws.useirsa: annotate the aggregator service account with eks.amazonaws.com/role-arn and add the account to the role's trust policy
+              aws.s3: alerts are batched into compressed JSON Lines objects named PREFIX/YYYY/MM/DD/HH/ID.json.gz
         "#]],
     );
 
-    // Matchers on labels of Alertmanager become matchers on our fields. A matcher that no alert of
-    // Falco matches becomes `priority < emergency`, which is never true. The labels are those that
-    // falcosidekick sends. `source` is always `falco`, so a matcher that accepts this is dropped.
-    // `severity` is `critical` for emergency to critical, and never `error`. `priority` begins with
-    // a capital letter, so `priority=critical` matches no alert.
+    // Matchers that can't match a Falco alert become `priority < emergency`, which is always false.
+    // In falcosidekick's labels, `severity` is never `error`, and `priority` is capitalized, so
+    // `priority=critical` never matches. `source` is always `falco`, so a matcher that accepts this
+    // value is dropped.
     check(
         Alertmanager,
         r##"
@@ -772,15 +754,15 @@ receivers: [{name: a, slack_configs: [{api_url: 'http://a/', channel: '#{{ .Comm
             Create these files, readable only by the aggregator:
               /secrets/a-slack-api-url: value of receivers[a].slack_configs[0].api_url
             Not imported:
-              receivers[a].slack_configs[0].channel: it is a Go template; set `channel`, in a receiver for each value
-              route.routes[1] (source), route.routes[3] (priority): no alert of Falco matches it, so it has become `priority < emergency`
-              route.routes[2] (tags): the matcher is now tested with each tag, not with their list
+              receivers[a].slack_configs[0].channel: Go templates are not supported here; add a receiver for each value of `channel`
+              route.routes[1] (source), route.routes[3] (priority): matches no Falco alerts, so it was converted to `priority < emergency`
+              route.routes[2] (tags): the matcher now applies to each tag instead of the whole list
         "#]],
     );
 }
 
-/// Lists the plain values in `value`. Each has the name that a report would use, such as
-/// `receivers[team].url`, and its JSON pointer. `name` and `pointer` are those of `value` itself.
+/// Returns the report name (such as `receivers[team].url`) and JSON pointer of every scalar in
+/// `value`, prefixed with `name` and `pointer`.
 fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     match value {
@@ -793,7 +775,7 @@ fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
         }
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
-                // A report calls an item by its `name` if it has one.
+                // Reports identify list items by `name`, if present.
                 let label = item["name"]
                     .as_str()
                     .map_or(index.to_string(), str::to_owned);
@@ -809,23 +791,22 @@ fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
     found
 }
 
-/// No setting may be ignored silently. Each value of two large example files is changed in turn.
-/// The change must alter the result of the import, or the report must name the setting.
+/// Mutates each value in two large example files, and checks that either the output changes or the
+/// report mentions the setting.
 #[test]
-fn each_leaf_changes_the_result_or_is_named() {
+fn no_setting_is_silently_ignored() {
     let tables = [
         include_str!("falcosidekick.yaml"),
         include_str!("alertmanager.yaml"),
     ];
-    // The import tables say what becomes of each setting. A line `hint: TEXT` in them is a remark
-    // that the report makes about a whole output, so it does not count as naming a setting.
+    // Hints apply to an entire output, so they don't count as reporting a setting.
     let hints: Vec<_> = tables
         .iter()
         .flat_map(|table| table.lines())
         .filter_map(|line| line.split_once("hint: "))
         .collect();
 
-    let mut silent = Vec::new();
+    let mut silently_ignored = Vec::new();
     for (source, text) in [
         (
             Falcosidekick,
@@ -836,7 +817,6 @@ fn each_leaf_changes_the_result_or_is_named() {
             include_str!("../../../tests/operations/import/alertmanager.yml"),
         ),
     ] {
-        // Returns the result, which is the configuration with its secrets, and the report.
         let import = |file: &Value| {
             let mut converter = Converter::new(Path::new("/secrets"));
             let config = convert(source, &file.to_string(), &mut converter).unwrap();
@@ -847,43 +827,44 @@ fn each_leaf_changes_the_result_or_is_named() {
         };
         let file = super::parse(text).unwrap();
 
-        // A leaf is a plain value of the file. It comes with its name in reports, such as
-        // `receivers[team].url`, and with its JSON pointer.
-        let all = leaves(&file, "", "");
-        assert!(all.len() > 150, "found only {} leaves", all.len());
+        let all_leaves = leaves(&file, "", "");
+        assert!(
+            all_leaves.len() > 150,
+            "found only {} leaves",
+            all_leaves.len()
+        );
 
-        for (name, pointer) in all {
-            let mut changed = file.clone();
+        for (name, pointer) in all_leaves {
+            let mut mutated = file.clone();
             if matches!(source, Falcosidekick) {
-                // To save time, only the section with this leaf is imported. Rocket.Chat stays too,
-                // because it is the output that uses the settings of the client certificate.
+                // For speed, import only this leaf's section. Also keep Rocket.Chat, the output
+                // that uses the client certificate settings.
                 let is_needed =
                     |key: &String| key == "rocketchat" || pointer.split('/').nth(1) == Some(key);
-                changed
+                mutated
                     .as_object_mut()
                     .unwrap()
                     .retain(|key, _| is_needed(key));
             }
-            let (result_before, report_before) = import(&changed);
+            let (result_before, report_before) = import(&mutated);
 
-            // Change the value of the leaf.
-            let leaf = changed.pointer_mut(&pointer).unwrap();
+            let leaf = mutated.pointer_mut(&pointer).unwrap();
             *leaf = match &*leaf {
                 Value::Bool(value) => (!value).into(),
                 Value::Number(number) => (number.as_i64().unwrap() + 1).into(),
-                // A text is changed near its end, because several schemes of a URL mean the same.
+                // Mutate the end of the string, because some URL schemes are equivalent.
                 Value::String(text) => {
-                    let at = text
-                        .rfind(|next: char| next.is_ascii_alphanumeric())
+                    let index = text
+                        .rfind(|c: char| c.is_ascii_alphanumeric())
                         .unwrap_or_default();
-                    format!("{}z{}", &text[..at], &text[at..]).into()
+                    format!("{}z{}", &text[..index], &text[index..]).into()
                 }
                 Value::Null | Value::Array(_) | Value::Object(_) => panic!("{name} has no value"),
             };
 
-            // Use the reports from before and after the change. A value gets no note if Tiercel
-            // behaves that way anyway, so only one of them may name the setting.
-            let (result, report) = import(&changed);
+            // Values that match Tiercel's behavior aren't reported, so the setting may appear in
+            // only one of the two reports.
+            let (result, report) = import(&mutated);
             let report = report + &report_before;
             let notes = report.lines().filter(|line| {
                 !hints
@@ -891,30 +872,29 @@ fn each_leaf_changes_the_result_or_is_named() {
                     .any(|(_, hint)| line.ends_with(&hint.trim_matches('"').to_lowercase()))
             });
 
-            // A note is `NAME, NAME: REASON`. It may name the leaf or a section around the leaf.
+            // Notes have the form `NAME, NAME: REASON`, and may name the leaf or an enclosing
+            // section.
             let mut reported_names = notes
                 .filter_map(|note| note.trim().split_once(": "))
                 .flat_map(|(names, _)| names.split(", "));
             let name = name.to_lowercase();
-            let is_named = reported_names.any(|reported| {
+            let is_reported = reported_names.any(|reported| {
                 name.strip_prefix(reported)
                     .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
             });
-            if result == result_before && !is_named {
-                silent.push(name);
+            if result == result_before && !is_reported {
+                silently_ignored.push(name);
             }
         }
     }
-    assert_eq!(silent, Vec::<String>::new());
+    assert_eq!(silently_ignored, Vec::<String>::new());
 }
 
 #[test]
-fn consumers_get_the_labels_and_formats_of_falcosidekick() {
-    // The snapshot has the converted configuration, then `---`, then the report for the user.
-    // Labels and message formats are carried over, so that the receiving systems see what they saw
-    // before. Long names that only look like secrets (the cluster, the broker, the bucket) stay in
-    // the configuration. Only outputs that notify people get routes: Loki, S3, Lambda and Kafka are
-    // archives. `summary`, `format` and `batch_size` are options that the import always sets for
+fn preserves_falcosidekick_labels_and_formats() {
+    // Downstream systems must see the same labels and formats as before. The cluster, broker and
+    // bucket names are kept even though they look like secrets. Loki, S3, Lambda and Kafka are
+    // archives and get no routes. The importer always sets `summary`, `format` and `batch_size` for
     // these outputs.
     check(
         Falcosidekick,
@@ -987,16 +967,16 @@ aws:
               /secrets/slack-webhookurl: value of slack.webhookurl
               /secrets/mattermost-webhookurl: value of mattermost.webhookurl
             Not imported:
-              mattermost.messageformat: the template has `printf`; write it again in the syntax of Jinja, in `title`
-              alertmanager: of the output fields, only k8s_ns_name, k8s_pod_name, container_name and custom fields are labels; add others that routes use to `labels`
-              aws.s3: an object has many alerts, as compressed JSON lines; its key is PREFIX/YYYY/MM/DD/HH/ID.json.gz
-              aws.sns: the topic gets notifications, after deduplication and grouping; for programs, set `mode: archive` and remove its route
+              mattermost.messageformat: cannot convert `printf`; rewrite the template in Jinja and set `title`
+              alertmanager: the only fields sent as labels are k8s_ns_name, k8s_pod_name, container_name and custom fields; if your routes use others, add them to `labels`
+              aws.s3: alerts are batched into compressed JSON Lines objects named PREFIX/YYYY/MM/DD/HH/ID.json.gz
+              aws.sns: the topic receives deduplicated, grouped notifications; to feed an integration, set `mode: archive` and remove the receiver's route
         "#]],
     );
 }
 
 #[test]
-fn variable_can_have_several_lines() {
+fn accepts_multiline_variable() {
     let secret = r#"{kind: Secret, stringData: {GCP_STORAGE_BUCKET: b, GCP_CREDENTIALS: "{\n  \"a\": 1\n}\n"}}"#;
     let mut converter = Converter::new(Path::new("/secrets"));
     convert(Falcosidekick, secret, &mut converter).unwrap();
@@ -1004,7 +984,7 @@ fn variable_can_have_several_lines() {
 }
 
 #[test]
-fn empty_value_that_says_something_is_kept() {
+fn keeps_meaningful_empty_values() {
     let file = "route: {receiver: a, group_by: [rule], routes: [{match: {k8s_ns_name: ''}, group_by: []}]}";
     let config = convert(
         Alertmanager,
@@ -1019,7 +999,7 @@ fn empty_value_that_says_something_is_kept() {
 }
 
 #[test]
-fn setting_of_an_output_is_not_replaced_by_a_shared_one() {
+fn output_setting_overrides_shared_setting() {
     let file = "
 customfields: {source: prod, 1st: a}
 alertmanager: {hostport: 'http://am', extralabels: 'a:{{b,c-d:e'}

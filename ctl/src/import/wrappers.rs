@@ -1,4 +1,4 @@
-//! Files that contain a configuration: Secrets, ConfigMaps, HelmReleases and Compose files.
+//! Extracts configuration from Secrets, ConfigMaps, HelmReleases and Compose files.
 
 use anyhow::{Context as _, bail, ensure};
 
@@ -7,8 +7,8 @@ use super::input::{Input, Variables, parse};
 use super::secrets::decode_base64;
 use super::section::Section;
 
-/// Returns the configuration inside a Kubernetes object or a Compose file. Any other input is
-/// returned as it is.
+/// Returns the configuration inside a Kubernetes object or Compose file. Any other input is
+/// returned unchanged.
 pub(super) fn unwrap(input: Input, converter: &mut Converter) -> anyhow::Result<Input> {
     let Input::Text(text) = &input else {
         return Ok(input);
@@ -26,8 +26,8 @@ pub(super) fn unwrap(input: Input, converter: &mut Converter) -> anyhow::Result<
     }
 }
 
-/// Returns the YAML file in a Kubernetes Secret or ConfigMap. If no key is named like a YAML file,
-/// all entries are returned as environment variables.
+/// Returns the YAML file in a Secret or ConfigMap. If no key has a YAML extension, treats the
+/// entries as environment variables.
 fn from_data(object: &Section<'_>) -> anyhow::Result<Input> {
     let mut entries = object
         .get("data")
@@ -36,7 +36,7 @@ fn from_data(object: &Section<'_>) -> anyhow::Result<Input> {
     if object.value["kind"] == "Secret" {
         for (key, value) in &mut entries {
             *value = decode_base64(value)
-                .with_context(|| format!("data.{key} is not text in Base64"))?;
+                .with_context(|| format!("data.{key} is not Base64-encoded text"))?;
         }
     }
     if let Some(plain) = object.get("stringData") {
@@ -51,16 +51,19 @@ fn from_data(object: &Section<'_>) -> anyhow::Result<Input> {
         [] => Ok(Input::Variables(entries)),
         [(_, text)] => Ok(Input::Text(text.clone())),
         _ => bail!(
-            "the object contains {} YAML files; save the right one, and import it",
+            "object contains {} YAML files; extract the one you want and import it directly",
             files.len()
         ),
     }
 }
 
-/// Returns the values in a HelmRelease of Flux.
+/// Returns the values in a Flux HelmRelease.
 fn from_helm_release(release: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Input> {
-    if let Some(others) = release.get("spec.valuesFrom") {
-        converter.leave_out(&others.path, "import these objects too");
+    if let Some(values_from) = release.get("spec.valuesFrom") {
+        converter.skip(
+            &values_from.path,
+            "import the referenced objects separately",
+        );
     }
     let values = release
         .get("spec.values")
@@ -68,22 +71,22 @@ fn from_helm_release(release: &Section<'_>, converter: &mut Converter) -> anyhow
     Ok(Input::Text(values.value.to_string()))
 }
 
-/// Returns the variables of falcosidekick in a Compose file.
+/// Returns falcosidekick's environment variables from a Compose file.
 fn from_compose(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result<Input> {
     let mut services = file.items("services");
     services.retain(|service| image_name(service) == Some("falcosidekick"));
     let [service] = &services[..] else {
         bail!(
-            "expected one service with the image falcosidekick, found {}",
+            "expected one service using the falcosidekick image, found {}",
             services.len()
         )
     };
 
     for key in ["env_file", "volumes", "configs"] {
         if let Some(files) = service.get(key) {
-            converter.leave_out(
+            converter.skip(
                 &files.path,
-                "if one of these files has settings, import it too",
+                "if these files contain settings, import them separately",
             );
         }
     }
@@ -94,7 +97,7 @@ fn from_compose(file: &Section<'_>, converter: &mut Converter) -> anyhow::Result
     Ok(Input::Variables(compose_variables(&environment)?))
 }
 
-/// Returns the name of the image of a Compose service, without registry, tag and digest.
+/// Returns a Compose service's image name without the registry, tag or digest.
 fn image_name<'a>(service: &Section<'a>) -> Option<&'a str> {
     let image = service.value["image"].as_str()?;
     image.rsplit('/').next()?.split([':', '@']).next()
@@ -102,14 +105,14 @@ fn image_name<'a>(service: &Section<'a>) -> Option<&'a str> {
 
 /// Reads the `environment` of a Compose service, which is a mapping or a list of `NAME=value`.
 fn compose_variables(environment: &Section<'_>) -> anyhow::Result<Variables> {
-    const INCOMPLETE: &str =
-        "the file refers to variables; import the output of `docker compose config`";
+    const UNRESOLVED_VARIABLES: &str =
+        "file contains unresolved variables; import the output of `docker compose config` instead";
 
     let mut variables = Vec::new();
     if environment.value.is_array() {
         for item in environment.list() {
             // For a name without `=`, Compose takes the value from its own environment.
-            let (name, value) = item.split_once('=').context(INCOMPLETE)?;
+            let (name, value) = item.split_once('=').context(UNRESOLVED_VARIABLES)?;
             variables.push((name.to_owned(), value.to_owned()));
         }
     } else {
@@ -118,7 +121,7 @@ fn compose_variables(environment: &Section<'_>) -> anyhow::Result<Variables> {
 
     ensure!(
         variables.iter().all(|(_, value)| !value.contains("${")),
-        INCOMPLETE
+        UNRESOLVED_VARIABLES
     );
     Ok(variables)
 }

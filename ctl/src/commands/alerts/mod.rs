@@ -1,4 +1,4 @@
-//! `alerts ...`.
+//! The `alerts` commands.
 
 mod search;
 mod tail;
@@ -18,7 +18,7 @@ use search::{Filters, Position, cells};
 pub(crate) enum AlertsCommand {
     /// List alerts, newest first.
     List(ListArguments),
-    /// Show one alert with all fields, and which processes started its process.
+    /// Show an alert's fields and process tree.
     Show {
         /// Alert ID, as shown by `alerts list --ids`.
         id: String,
@@ -36,7 +36,7 @@ pub(crate) struct ListArguments {
     #[arg(long, short = 'n', default_value_t = 50, value_name = "N")]
     limit: usize,
 
-    /// Show alert IDs, for `alerts show`.
+    /// Show alert IDs for use with `alerts show`.
     #[arg(long)]
     ids: bool,
 }
@@ -53,22 +53,21 @@ pub(crate) async fn run(
     }
 }
 
-/// Columns of the list. The ID is shown only with `--ids` or `--output wide`.
-const HEADING: [&str; 7] = ["ID", "TIME", "PRIORITY", "HOST", "SEEN", "RULE", "OUTPUT"];
+/// The ID column is shown only with `--ids` or `--output wide`.
+const COLUMNS: [&str; 7] = ["ID", "TIME", "PRIORITY", "HOST", "SEEN", "RULE", "OUTPUT"];
 
-/// Lists alerts, newest first, page by page up to the limit.
+/// Lists alerts, newest first, fetching pages until the limit is reached.
 async fn list(
     client: &Client,
     arguments: &ListArguments,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    // Column 0 is the ID, which is shown only on request.
     let first_column = if arguments.ids || output.is_wide() {
         0
     } else {
         1
     };
-    let mut table = Table::new(&HEADING[first_column..]);
+    let mut table = Table::new(&COLUMNS[first_column..]);
     let mut listed = 0;
     let mut gaps = Vec::new();
 
@@ -83,12 +82,12 @@ async fn list(
             .fetch(client, arguments.limit - listed, position)
             .await?;
 
-        // Each page repeats the warnings about the filters.
+        // Every page repeats the same filter warnings.
         if cursor.is_none() {
             warn(&page.warnings);
         }
 
-        // `missing` describes alerts that the node lacks. Each such gap is reported once.
+        // Report each gap in the member's history only once.
         if let Some(gap) = page.missing
             && !gaps.contains(&gap)
         {
@@ -97,7 +96,7 @@ async fn list(
 
         listed += page.alerts.len();
         for alert in &page.alerts {
-            if output.is_data() {
+            if output.is_structured() {
                 output.data(alert)?;
             } else {
                 add_row(&mut table, alert, first_column);
@@ -110,7 +109,7 @@ async fn list(
         }
     }
 
-    if !output.is_data() {
+    if !output.is_structured() {
         if listed == 0 {
             output.line("no alerts")?;
         } else {
@@ -118,12 +117,12 @@ async fn list(
         }
     }
     for gap in gaps {
-        warn(&[format!("the list may be partial: {gap}")]);
+        warn(&[format!("the list may be incomplete: {gap}")]);
     }
     Ok(())
 }
 
-/// Adds the columns of [`HEADING`] from `first_column` on.
+/// Adds a row for `alert`, skipping the [`COLUMNS`] before `first_column`.
 fn add_row(table: &mut Table, alert: &Alert, first_column: usize) {
     let cells = cells(alert);
     let mut row = vec![alert.id.as_str()];
@@ -131,14 +130,14 @@ fn add_row(table: &mut Table, alert: &Alert, first_column: usize) {
     table.row(&row[first_column..]);
 }
 
-/// The output field that lists the time and the event of each step of a correlation.
-const STEPS: &str = "correlation.steps";
+/// The output field that holds the time and event for each correlation step.
+const STEPS_FIELD: &str = "correlation.steps";
 
 /// Shows one alert and its process tree.
 async fn show(client: &Client, id: &str, output: &mut Output) -> anyhow::Result<()> {
     let path = format!("/api/v1/alerts/{}", id.trim());
     let alert: Alert = client.get(&path, &[]).await?;
-    if output.is_data() {
+    if output.is_structured() {
         return Ok(output.data(&alert)?);
     }
 
@@ -147,9 +146,13 @@ async fn show(client: &Client, id: &str, output: &mut Output) -> anyhow::Result<
     Ok(output.lines(&lines)?)
 }
 
-/// Formats the steps of a correlation as a table.
+/// Formats a correlation's steps as a table.
 fn steps(alert: &Alert) -> Vec<String> {
-    let Some(steps) = alert.output_fields.get(STEPS).and_then(Value::as_array) else {
+    let Some(steps) = alert
+        .output_fields
+        .get(STEPS_FIELD)
+        .and_then(Value::as_array)
+    else {
         return Vec::new();
     };
 
@@ -161,7 +164,7 @@ fn steps(alert: &Alert) -> Vec<String> {
     [vec![String::new()], table.lines()].concat()
 }
 
-/// Formats the tree as a table. `>` marks the process of the alert.
+/// Formats the tree as a table. `>` marks the process that triggered the alert.
 fn process_tree(tree: &ProcessTree) -> Vec<String> {
     if tree.processes.is_empty() {
         return Vec::new();
@@ -175,15 +178,15 @@ fn process_tree(tree: &ProcessTree) -> Vec<String> {
         let depth = parent_depth.map_or(0, |depth| depth + 1);
         depths.push(depth);
 
-        let mark = if tree.alerted == Some(index) { ">" } else { "" };
+        let marker = if tree.alerted == Some(index) { ">" } else { "" };
         let command = "  ".repeat(depth) + &command_with_alerts(process);
-        table.row(&[mark, &process.pid.to_string(), &process.user, &command]);
+        table.row(&[marker, &process.pid.to_string(), &process.user, &command]);
     }
 
     let mut lines = vec![String::new()];
     lines.extend(table.lines());
     if !tree.complete {
-        lines.push("more alerts are related than shown here".to_owned());
+        lines.push("some related alerts are not shown".to_owned());
     }
     lines
 }
@@ -202,7 +205,7 @@ fn command_with_alerts(process: &Process) -> String {
     text
 }
 
-/// Formats the text of an alert, its properties, and its output fields sorted by name.
+/// Formats an alert's message, properties and sorted output fields.
 fn details(alert: &Alert) -> Vec<String> {
     let mut table = Table::new(&[]);
     table.row(&["id", &alert.id]);
@@ -221,12 +224,12 @@ fn details(alert: &Alert) -> Vec<String> {
     table.row(&["outcome", &outcome(&alert.outcome)]);
     table.row(&["tags", &alert.tags.join(", ")]);
 
-    // The steps of a correlation are left out here, because they get a table of their own.
+    // Correlation steps are omitted here because they get their own table.
     table.row(&[""]);
     let fields: BTreeMap<&String, &Value> = alert
         .output_fields
         .iter()
-        .filter(|(name, _)| *name != STEPS)
+        .filter(|(name, _)| *name != STEPS_FIELD)
         .collect();
     for (name, value) in fields {
         table.row(&[name, &text(value)]);
@@ -239,9 +242,9 @@ fn outcome(outcome: &Outcome) -> String {
         Outcome::Notified { receivers } => format!("notified {}", receivers.join(", ")),
         Outcome::Duplicate { duplicate_of } => format!("duplicate of {duplicate_of}"),
         Outcome::RateLimited => "rate limited, included in a summary".to_owned(),
-        Outcome::Acknowledged { by } => format!("suppressed: incident is acknowledged by {by}"),
+        Outcome::Acknowledged { by } => format!("suppressed: incident acknowledged by {by}"),
         Outcome::Inhibited { by } => format!("inhibited by {by}"),
-        Outcome::Silenced { by, author } => format!("silenced by {author}, silence {by}"),
+        Outcome::Silenced { by, author } => format!("silenced by {author} (silence {by})"),
         Outcome::Muted { by } => format!("muted by time interval {by}"),
         Outcome::NoRoute => "no matching route".to_owned(),
     }

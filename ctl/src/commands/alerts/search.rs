@@ -1,4 +1,4 @@
-//! What `alerts list` and `alerts tail` share: filters, pages, and the short form of an alert.
+//! Filtering, pagination and formatting shared by `alerts list` and `alerts tail`.
 
 use clap::Args;
 use tiercel_rest::{Alert, Alerts};
@@ -23,11 +23,11 @@ const PRIORITIES: [&str; 8] = [
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Filters")]
 pub(super) struct Filters {
-    /// Condition as in rules, such as 'proc.name = cat and priority <= warning'.
+    /// Condition in rule syntax, such as 'proc.name = cat and priority <= warning'.
     #[arg(long)]
     condition: Option<String>,
 
-    /// Rule name; * matches any text, case is ignored.
+    /// Rule name (case-insensitive); * is a wildcard.
     #[arg(long)]
     rule: Option<String>,
 
@@ -35,7 +35,7 @@ pub(super) struct Filters {
     #[arg(long, value_parser = PRIORITIES)]
     priority: Option<String>,
 
-    /// Host name; * matches any text.
+    /// Hostname; * is a wildcard.
     #[arg(long)]
     hostname: Option<String>,
 
@@ -43,33 +43,33 @@ pub(super) struct Filters {
     #[arg(long)]
     source: Option<String>,
 
-    /// Text anywhere in the alert.
+    /// Text to search for anywhere in the alert.
     #[arg(long)]
     text: Option<String>,
 
-    /// Matcher as in routes and silences, such as 'proc.name = cat'; can be repeated.
+    /// Matcher in route and silence syntax, such as 'proc.name = cat'; can be repeated.
     #[arg(long = "match", value_name = "MATCHER")]
     matchers: Vec<String>,
 
-    /// Fingerprint of a finding.
+    /// Finding fingerprint.
     #[arg(long)]
     fingerprint: Option<String>,
 
-    /// Only newer alerts: an RFC 3339 time, or an age such as 15m or 7days.
+    /// Start of the time range: an RFC 3339 timestamp, or an age such as 15m or 7days.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
 
-    /// Only older alerts: an RFC 3339 time, or an age.
+    /// End of the time range: an RFC 3339 timestamp or an age.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
 }
 
-/// Where a page of alerts begins.
+/// The starting point for a page of alerts.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Position<'a> {
-    /// `head` of an earlier response, to get only newer alerts.
+    /// An earlier response's `head`, to fetch only newer alerts.
     pub(super) after: Option<&'a str>,
-    /// `next_cursor` of the previous page.
+    /// The previous page's `next_cursor`.
     pub(super) cursor: Option<&'a str>,
 }
 
@@ -110,10 +110,10 @@ impl Filters {
     }
 }
 
-/// Returns the cells of an alert in the list, without its ID.
+/// Returns an alert's table cells, excluding the ID.
 pub(super) fn cells(alert: &Alert) -> [String; 6] {
     [
-        seconds(&alert.time),
+        truncate_to_seconds(&alert.time),
         alert.priority.to_string(),
         alert.hostname.clone(),
         format!("x{}", alert.duplicates + 1),
@@ -128,7 +128,7 @@ pub(super) fn line(alert: &Alert) -> String {
     format!("{time}  {priority:<13}  {host}  {rule}: {message}")
 }
 
-/// Returns the output of an alert without a prefix such as `10:33:53.419063181: Warning `. Time and
+/// Returns an alert's output, stripping any prefix like `10:33:53.419063181: Warning `. Time and
 /// priority have their own columns.
 fn message(alert: &Alert) -> String {
     let marker = format!(": {} ", alert.priority);
@@ -138,10 +138,10 @@ fn message(alert: &Alert) -> String {
     }
 }
 
-/// Truncates an RFC 3339 time to seconds.
-fn seconds(time: &str) -> String {
+/// Drops the fractional seconds from an RFC 3339 timestamp.
+fn truncate_to_seconds(time: &str) -> String {
     match time.split_once('.') {
-        Some((whole, _)) => format!("{whole}Z"),
+        Some((truncated, _)) => format!("{truncated}Z"),
         None => time.to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! `alerts tail`: polls for alerts that are newer than the last response.
+//! The `alerts tail` command, which polls for new alerts.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::search::{Filters, PAGE_ALERTS_MAX, Position, line};
 use crate::client::{Client, RequestError};
 use crate::output::{Output, message, warn};
 
-/// Shortest polling interval; faster polling only loads the node.
+/// Polling any faster would only add load on the server.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Args)]
@@ -26,8 +26,8 @@ pub(crate) struct TailArguments {
     interval: Duration,
 }
 
-/// Prints new alerts until interrupted. If the node is unreachable, polling continues and missed
-/// alerts are printed later.
+/// Prints new alerts until interrupted. If the server becomes unreachable, keeps polling and
+/// catches up later.
 pub(super) async fn tail(
     client: &Client,
     arguments: &TailArguments,
@@ -39,15 +39,14 @@ pub(super) async fn tail(
         .await?;
     warn(&first.warnings);
 
-    // The API returns the newest alert first, but it is printed last.
-    let shown = first.alerts.iter().take(arguments.lines);
-    print(shown.rev(), output)?;
+    // The API returns alerts newest first, so reverse them.
+    let recent = first.alerts.iter().take(arguments.lines);
+    print(recent.rev(), output)?;
 
-    // A gap in the history of the node is reported only if it differs from the previous one.
     let mut previous_gap = None;
-    warn_of_gap(first.missing, &mut previous_gap);
+    warn_about_gap(first.missing, &mut previous_gap);
 
-    // `head` marks how far the alerts have been read. Each poll asks for the alerts after it.
+    // Each poll requests the alerts after `head`.
     let mut head = first.head;
     let mut is_reachable = true;
     loop {
@@ -55,11 +54,11 @@ pub(super) async fn tail(
         match fetch_newer(client, filters, head.as_deref()).await {
             Ok(page) => {
                 if !is_reachable {
-                    message("node is reachable again");
+                    message("server is reachable again");
                 }
                 is_reachable = true;
                 print(page.alerts.iter().rev(), output)?;
-                warn_of_gap(page.missing, &mut previous_gap);
+                warn_about_gap(page.missing, &mut previous_gap);
                 head = page.head.or(head);
             }
             Err(error @ RequestError::Rejected(_)) => return Err(error.into()),
@@ -73,8 +72,8 @@ pub(super) async fn tail(
     }
 }
 
-/// Fetches all alerts newer than `head`, newest first. The result keeps the `head` of the first
-/// page, so that the next poll finds alerts that arrived while the other pages were read.
+/// Fetches all alerts newer than `head`, newest first. The result keeps the first page's `head`, so
+/// the next poll picks up alerts that arrived during pagination.
 async fn fetch_newer(
     client: &Client,
     filters: &Filters,
@@ -99,8 +98,8 @@ async fn fetch_newer(
     Ok(all)
 }
 
-/// Warns that the node lacks alerts, unless the previous response reported the same gap.
-fn warn_of_gap(missing: Option<String>, previous: &mut Option<String>) {
+/// Warns about a gap in the member's history, unless the previous response reported the same gap.
+fn warn_about_gap(missing: Option<String>, previous: &mut Option<String>) {
     if let Some(gap) = &missing
         && missing != *previous
     {
@@ -111,7 +110,7 @@ fn warn_of_gap(missing: Option<String>, previous: &mut Option<String>) {
 
 fn print<'a>(alerts: impl Iterator<Item = &'a Alert>, output: &mut Output) -> anyhow::Result<()> {
     for alert in alerts {
-        if output.is_data() {
+        if output.is_structured() {
             output.data(alert)?
         } else {
             output.line(&line(alert))?

@@ -1,4 +1,4 @@
-//! `cluster add`.
+//! The `cluster add` command.
 
 use clap::Args;
 use tiercel_rest::{NewMember, Response};
@@ -7,33 +7,33 @@ use super::MEMBERS;
 use crate::client::Client;
 use crate::output::{Output, message};
 
-/// The ports of a member that `tiercel-aggregator join --server` sets up.
+/// The ports that `tiercel-aggregator join --server` configures.
 const INGEST_PORT: u16 = 5050;
 const RAFT_PORT: u16 = 5051;
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArguments {
-    /// DNS name or IP address of the new host. With --raft, the name in its certificate.
+    /// DNS name or IP address of the new host. With --raft, use the name in its certificate.
     host: String,
-    /// Address for other members, of an aggregator that has its certificate and its configuration already.
-    /// Only the join token is printed then.
+    /// Address that other members connect to. Use this if the aggregator already has a certificate
+    /// and configuration; only the join token is printed.
     #[arg(long, value_name = "HOST:PORT", requires = "ingest")]
     raft: Option<String>,
-    /// Address of that aggregator for agents.
+    /// Address that agents connect to; requires --raft.
     #[arg(long, value_name = "HOST:PORT", requires = "raft")]
     ingest: Option<String>,
 }
 
-/// Registers the member. Standard output gets only the join command or the join token for the new
-/// host, so that it can be redirected to a file or to a shell.
+/// Registers the member. Only the join command or token goes to stdout, so it can be redirected to
+/// a file or piped to a shell.
 pub(super) async fn add(
     client: &Client,
     arguments: &AddArguments,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let member = member_of(arguments);
+    let member = new_member(arguments);
     let response: Response = client.post(MEMBERS, &member).await?;
-    if output.is_data() {
+    if output.is_structured() {
         return Ok(output.data(&response)?);
     }
 
@@ -44,17 +44,18 @@ pub(super) async fn add(
     }
 
     message(&format!(
-        "run this as root on {} within a day, and keep it secret: it gives access to the keys of the cluster",
+        "run this as root on {} within 24 hours (keep it secret; it grants access to the \
+         cluster's keys):",
         arguments.host
     ));
-    // `echo` is built into the shell, so the token is in the arguments of no process.
-    let server = client.server_for_others();
+    // `echo` is a shell builtin, so the token never appears in a process's arguments.
+    let server = client.join_address();
     Ok(output.line(&format!(
         "echo {token} | tiercel-aggregator join --server {server}"
     ))?)
 }
 
-fn member_of(arguments: &AddArguments) -> NewMember {
+fn new_member(arguments: &AddArguments) -> NewMember {
     let AddArguments { host, raft, ingest } = arguments;
     if let (Some(raft), Some(ingest)) = (raft, ingest) {
         return NewMember {
@@ -65,7 +66,7 @@ fn member_of(arguments: &AddArguments) -> NewMember {
         };
     }
 
-    // A name cannot have the colons of an IPv6 address, and an address with a port needs brackets.
+    // Member names can't contain colons, and an IPv6 address needs brackets before a port.
     let is_ipv6 = host.parse::<std::net::Ipv6Addr>().is_ok();
     let (name, host) = if is_ipv6 {
         (host.replace(':', "-"), format!("[{host}]"))

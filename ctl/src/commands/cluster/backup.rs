@@ -1,5 +1,5 @@
-//! `cluster backup` and `cluster verify-backup`. The first line of a backup is a JSON manifest with
-//! size and checksum.
+//! The `cluster backup` and `cluster verify-backup` commands. A backup's first line is a JSON
+//! manifest that records its size and checksum.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -13,11 +13,11 @@ use tiercel_disk::{AtomicFile, Durability};
 use crate::client::Client;
 use crate::output::{Output, text};
 
-/// Limit for the manifest, which has about 300 bytes.
+/// A typical manifest is about 300 bytes.
 const MANIFEST_BYTES_MAX: usize = 64 << 10;
 
-/// Downloads a backup to a temporary file and renames it after verification, so that `file` is
-/// always complete. With `is_stale`, it needs no quorum, but recent changes may be missing.
+/// Downloads a backup to a temporary file and renames it after verification, so `file` is never
+/// partial. A stale backup doesn't require a quorum, but may be missing recent changes.
 pub(super) async fn fetch(
     client: &Client,
     file: &Path,
@@ -26,7 +26,7 @@ pub(super) async fn fetch(
 ) -> anyhow::Result<()> {
     ensure!(
         !file.exists(),
-        "{} exists already; choose another name",
+        "{} already exists; choose another name",
         file.display()
     );
 
@@ -35,19 +35,19 @@ pub(super) async fn fetch(
         .download("/api/v1/cluster/backup", consistency.as_slice())
         .await?;
 
-    let writing = || format!("failed to write {}", file.display());
-    let mut written = AtomicFile::create(file, Durability::Synced).with_context(writing)?;
+    let write_context = || format!("failed to write {}", file.display());
+    let mut temp_file = AtomicFile::create(file, Durability::Synced).with_context(write_context)?;
     while let Some(chunk) = response
         .chunk()
         .await
         .context("failed to download the backup")?
     {
-        written.write_all(&chunk).with_context(writing)?;
+        temp_file.write_all(&chunk).with_context(write_context)?;
     }
 
-    // `verify` repeats the check under the final name, and prints the manifest.
-    check(written.temporary_path())?;
-    written.commit().with_context(writing)?;
+    // Check before committing. `verify` then checks the final file and prints the manifest.
+    check(temp_file.temporary_path())?;
+    temp_file.commit().with_context(write_context)?;
     verify(file, output)
 }
 
@@ -66,32 +66,32 @@ pub(super) fn verify(file: &Path, output: &mut Output) -> anyhow::Result<()> {
     })
 }
 
-/// Compares the size and the checksum of a backup with its manifest, and returns the manifest.
+/// Validates a backup's size and checksum against its manifest, and returns the manifest.
 fn check(path: &Path) -> anyhow::Result<Value> {
     let name = path.display();
-    let reading = || format!("failed to read {name}");
-    let mut file = BufReader::new(File::open(path).with_context(reading)?);
+    let read_context = || format!("failed to read {name}");
+    let mut file = BufReader::new(File::open(path).with_context(read_context)?);
 
-    // The first line of the file is the manifest as JSON. Its size and checksum cover the rest.
+    // The size and checksum cover everything after the manifest line.
     let mut line = Vec::new();
     io::Read::take(&mut file, MANIFEST_BYTES_MAX as u64)
         .read_until(b'\n', &mut line)
-        .with_context(reading)?;
+        .with_context(read_context)?;
     let manifest: Value = serde_json::from_slice(&line).unwrap_or_default();
     if manifest["kind"] != "tiercel-backup" {
         bail!("{name} is not a backup: expected a file created by `tiercelctl cluster backup`");
     }
 
-    let mut content = Hasher {
+    let mut hasher = Hasher {
         sha256: Context::new(&SHA256),
         bytes: 0,
     };
-    io::copy(&mut file, &mut content).with_context(reading)?;
-    let digest = hex::encode(content.sha256.finish());
+    io::copy(&mut file, &mut hasher).with_context(read_context)?;
+    let digest = hex::encode(hasher.sha256.finish());
     ensure!(
-        manifest["bytes"] == content.bytes,
+        manifest["bytes"] == hasher.bytes,
         "{name} is truncated: {} of {} bytes",
-        content.bytes,
+        hasher.bytes,
         manifest["bytes"]
     );
     ensure!(
@@ -101,7 +101,7 @@ fn check(path: &Path) -> anyhow::Result<Value> {
     Ok(manifest)
 }
 
-/// Computes length and SHA-256 of the written data.
+/// Computes the length and SHA-256 hash of the data written to it.
 struct Hasher {
     sha256: Context,
     bytes: u64,

@@ -1,4 +1,4 @@
-//! `cluster doctor`.
+//! The `cluster doctor` command.
 
 use tiercel_rest::{HealthReport, MemberHealth};
 
@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::output::{Output, optional};
 use crate::table::Table;
 
-/// The error with which `cluster doctor` fails after it has printed a report with warnings.
+/// Returned by `cluster doctor` after it prints a report that contains warnings.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster has warnings")]
 pub(crate) struct Warnings;
@@ -83,7 +83,7 @@ fn table(members: &[MemberHealth]) -> Table {
     table
 }
 
-/// Formats microseconds as milliseconds with one decimal.
+/// Formats microseconds as milliseconds with one decimal place.
 fn milliseconds(microseconds: u64) -> String {
     format!("{}.{} ms", microseconds / 1_000, microseconds / 100 % 10)
 }
@@ -94,8 +94,6 @@ mod tests {
 
     use super::*;
 
-    /// The report has a healthy member, and an unreachable one of which little is known. Times in
-    /// microseconds are shown in milliseconds, and unknown values as `-`.
     #[test]
     fn report_shows_members_and_warnings() {
         let report = serde_json::from_value(json!({
@@ -105,12 +103,11 @@ mod tests {
                  "version": "0.1.0"},
                 {"id": 2, "voter": true, "reachable": false, "round_trip_us": 1_000_000, "clock_skew_ms": 0},
             ],
-            "voters": 2, "quorum": 2, "warnings": ["node 2 is unreachable: connection refused"],
+            "voters": 2, "quorum": 2, "warnings": ["member 2 is unreachable: connection refused"],
         }))
         .unwrap();
 
-        // Line 0 is the heading. The columns are ID, name, voter, round trip, clock skew, fsync
-        // times, end of the certificate, and version.
+        // Line 0 is the header.
         let lines = details(&report);
         assert_eq!(
             lines[1],
@@ -124,7 +121,7 @@ mod tests {
             lines[4..],
             [
                 "quorum: any 2 of the 2 voters",
-                "warning: node 2 is unreachable: connection refused"
+                "warning: member 2 is unreachable: connection refused"
             ]
         );
     }

@@ -1,4 +1,4 @@
-//! `cluster ...`.
+//! The `cluster` commands.
 
 mod add;
 mod backup;
@@ -24,23 +24,24 @@ pub(crate) use doctor::Warnings;
 
 const MEMBERS: &str = "/api/v1/cluster/members";
 
-/// Interval between two attempts with `--wait`.
+/// The delay between attempts with `--wait`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Show members, log positions and counters.
     Status,
-    /// Wait until there is a leader and all members are reachable and up to date, so that the next
-    /// one can be stopped.
+    /// Wait until it is safe to stop a member: the cluster has a leader, and all members are
+    /// reachable and up to date.
     Wait {
-        /// Fail after this time.
+        /// Maximum time to wait.
         #[arg(long, default_value = "2m", value_parser = humantime::parse_duration, value_name = "DURATION")]
         timeout: Duration,
     },
-    /// Register a new member, and print the command that sets up its host. It is valid for one day.
+    /// Register a new member and print the command to run on its host. The command is valid for one
+    /// day.
     Add(add::AddArguments),
-    /// Make a learner a voter.
+    /// Promote a learner to voter.
     Promote {
         /// Name or ID.
         member: String,
@@ -65,14 +66,14 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         change: ChangeArguments,
     },
-    /// Change the addresses of a member. It keeps its ID, data and vote.
+    /// Change a member's addresses. The member keeps its ID, data and vote.
     Update {
         /// Name or ID.
         member: String,
-        /// New address for other members.
+        /// New address that other members connect to.
         #[arg(long, value_name = "HOST:PORT")]
         raft: String,
-        /// New address for agents.
+        /// New address that agents connect to.
         #[arg(long, value_name = "HOST:PORT")]
         ingest: String,
         /// Change the addresses even if too few members are reachable. The cluster may lose its
@@ -82,39 +83,40 @@ pub(crate) enum ClusterCommand {
     },
     /// Transfer leadership to another voter.
     TransferLeadership {
-        /// Name or ID [default: the voter with the most recent log].
+        /// Name or ID [default: the most up-to-date voter].
         member: Option<String>,
     },
-    /// Enable the features of the new version after all members have been upgraded. Prevents a
-    /// downgrade.
+    /// Enable the new version's features after upgrading all members. You can't downgrade
+    /// afterward.
     FinalizeUpgrade,
-    /// Confirm that the clocks of the members are right after a jump or an outage. The cluster then
-    /// follows them at once, and deletes what is older than its retention.
+    /// Confirm that the members' clocks are correct after a clock jump or outage. The cluster
+    /// adopts the new time immediately and deletes data that is past its retention period.
     ConfirmTime,
     /// Write a snapshot on the connected member, so that it can truncate its log.
     Snapshot,
     /// Back up the replicated state to a file and verify it.
     Backup {
-        /// New file; existing files are not overwritten.
+        /// Output file; must not already exist.
         file: PathBuf,
-        /// Back up the state of the connected member without a quorum. Recent changes may be missing.
+        /// Back up the connected member's state without requiring a quorum. Recent changes may be
+        /// missing.
         #[arg(long)]
         stale: bool,
     },
-    /// Verify a backup file. Needs no connection.
+    /// Verify a backup file offline.
     VerifyBackup {
         /// Backup file.
         file: PathBuf,
     },
-    /// Check latency, clocks, disks, certificates, versions and quorum of all members. Exits with 1
-    /// if there are warnings.
+    /// Check the quorum and each member's latency, clock, disk, certificate and version. Exits with
+    /// status 1 if there are warnings.
     Doctor,
     /// Show the audit log, newest entry first.
     Audit {
-        /// Only changes by this user, certificate or token.
+        /// Filter by the user, certificate or token that made the change.
         #[arg(long, value_name = "NAME")]
         author: Option<String>,
-        /// Only changes since an RFC 3339 time, or an age such as 15m or 7days.
+        /// Start of the time range: an RFC 3339 timestamp, or an age such as 15m or 7days.
         #[arg(long, value_name = "TIME")]
         since: Option<String>,
     },
@@ -126,7 +128,7 @@ pub(crate) struct ChangeArguments {
     #[arg(long)]
     wait: bool,
 
-    /// Stop waiting after this time.
+    /// Maximum time to wait.
     #[arg(long, requires = "wait", default_value = "10m", value_parser = humantime::parse_duration, value_name = "DURATION")]
     timeout: Duration,
 
@@ -135,15 +137,13 @@ pub(crate) struct ChangeArguments {
     force: bool,
 }
 
-/// Runs `cluster ...`. `member_path` returns the API path of the member that the user named.
-/// `retry` posts a request, and with `--wait` repeats it until it succeeds.
 pub(crate) async fn run(
     connection: &Connection,
     command: &ClusterCommand,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    // This command must work without credentials, so it runs before the client is created. Its arm
-    // in the `match` below is never reached.
+    // This command must work without credentials, so handle it before creating the client. Its
+    // `match` arm below is unreachable.
     if let ClusterCommand::VerifyBackup { file } = command {
         return backup::verify(file, output);
     }
@@ -168,7 +168,7 @@ pub(crate) async fn run(
                 .post("/api/v1/cluster/confirm-time", &TimeConfirmation { time })
                 .await?;
             return output.document(&confirmed, |confirmed| {
-                vec![format!("the time of the cluster is {}", confirmed.time)]
+                vec![format!("cluster time is {}", confirmed.time)]
             });
         }
         ClusterCommand::Snapshot => {
@@ -176,7 +176,7 @@ pub(crate) async fn run(
             return output.document(&snapshot, |snapshot| vec![snapshot.message.clone()]);
         }
 
-        // These commands change the cluster, and all get the same kind of response.
+        // These commands modify the cluster and share a response type.
         ClusterCommand::FinalizeUpgrade => {
             let path = "/api/v1/cluster/finalize-upgrade";
             client.post(path, &Empty {}).await?
@@ -186,7 +186,7 @@ pub(crate) async fn run(
             let body = Force {
                 force: change.force,
             };
-            retry(client, change, &path, &body).await?
+            post_with_retry(client, change, &path, &body).await?
         }
         ClusterCommand::Replace {
             member,
@@ -198,7 +198,7 @@ pub(crate) async fn run(
                 with: member_id(client, with).await?,
                 force: change.force,
             };
-            retry(client, change, &path, &body).await?
+            post_with_retry(client, change, &path, &body).await?
         }
         ClusterCommand::Remove { member, force } => {
             let path = member_path(client, member).await?;
@@ -232,21 +232,21 @@ pub(crate) async fn run(
     output.document(&response, |response| vec![response.message.clone()])
 }
 
-/// Returns the path in the API of a member given by ID or name.
+/// Resolves a member name or ID to its API path.
 async fn member_path(client: &Client, member: &str) -> anyhow::Result<String> {
     Ok(format!("{MEMBERS}/{}", member_id(client, member).await?))
 }
 
-/// Returns the ID of a member given by ID or name.
+/// Resolves a member name or ID to its ID.
 async fn member_id(client: &Client, member: &str) -> anyhow::Result<u64> {
     match member.parse() {
         Ok(id) => Ok(id),
-        Err(_) => find(&client.get("/api/v1/status", &[]).await?, member),
+        Err(_) => find_member(&client.get("/api/v1/status", &[]).await?, member),
     }
 }
 
-/// Returns the ID of the member with this name, which may not have joined yet.
-fn find(status: &Status, name: &str) -> anyhow::Result<u64> {
+/// Looks up a member ID by name, including members that haven't joined yet.
+fn find_member(status: &Status, name: &str) -> anyhow::Result<u64> {
     let members = status
         .members
         .iter()
@@ -256,19 +256,19 @@ fn find(status: &Status, name: &str) -> anyhow::Result<u64> {
         .iter()
         .map(|member| (member.id, &member.name));
     let all: Vec<_> = members.chain(joining).collect();
-    if let Some((id, _)) = all.iter().find(|(_, known)| *known == name) {
+    if let Some((id, _)) = all.iter().find(|(_, candidate)| *candidate == name) {
         return Ok(*id);
     }
 
     let names: Vec<&str> = all.iter().map(|(_, name)| name.as_str()).collect();
     bail!(
-        "unknown node `{name}`: expected an ID or one of {}",
+        "unknown member `{name}`: expected an ID or one of {}",
         names.join(", ")
     )
 }
 
-/// Sends a request. With `--wait`, repeats it until it succeeds or the timeout has passed.
-async fn retry(
+/// Sends a request. With `--wait`, retries until it succeeds or times out.
+async fn post_with_retry(
     client: &Client,
     change: &ChangeArguments,
     path: &str,
@@ -285,7 +285,7 @@ async fn retry(
             Err(error) => error.to_string(),
         };
 
-        // The second line of the error is left out: it is a hint that suggests `--wait`.
+        // Drop the error's second line, which is a hint to use `--wait`.
         let reason = error.lines().next().unwrap_or_default();
         if reason != last_reason {
             message(&format!("waiting: {reason}"));
@@ -333,15 +333,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn joining_nodes_are_found_by_name() {
+    fn finds_joining_members_by_name() {
         let status =
             json!({"members": [{"id": 2, "name": "two"}], "joining": [{"id": 4, "name": "four"}]});
         let status = from_value(status).unwrap();
-        assert_eq!(find(&status, "two").unwrap(), 2);
-        assert_eq!(find(&status, "four").unwrap(), 4);
+        assert_eq!(find_member(&status, "two").unwrap(), 2);
+        assert_eq!(find_member(&status, "four").unwrap(), 4);
         assert_eq!(
-            find(&status, "three").unwrap_err().to_string(),
-            "unknown node `three`: expected an ID or one of two, four"
+            find_member(&status, "three").unwrap_err().to_string(),
+            "unknown member `three`: expected an ID or one of two, four"
         );
     }
 }

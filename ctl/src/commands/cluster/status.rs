@@ -1,4 +1,4 @@
-//! `cluster status`.
+//! The `cluster status` command.
 
 use tiercel_rest::{Counters, Status};
 
@@ -25,8 +25,7 @@ fn details(status: &Status) -> Vec<String> {
     lines
 }
 
-/// Describes the connected member. The first pair of label and value takes the place of the table's
-/// heading.
+/// Describes the connected member. The first label-value pair serves as the table header.
 fn local_member(status: &Status) -> Table {
     let applied = optional(status.applied_index);
     let last_index = optional(status.last_log_index);
@@ -36,9 +35,9 @@ fn local_member(status: &Status) -> Table {
     };
 
     let history = &status.history;
-    let mut stored = format!("{} alerts, {} bytes", history.alerts, history.bytes);
+    let mut history_summary = format!("{} alerts, {} bytes", history.alerts, history.bytes);
     if history.missing > 0 {
-        stored.push_str(&format!("; {} alerts are missing", history.missing));
+        history_summary.push_str(&format!("; {} alerts are missing", history.missing));
     }
 
     let member = &status.member;
@@ -51,7 +50,7 @@ fn local_member(status: &Status) -> Table {
     table.row(&["APPLIED", &format!("{applied} of {last_index}")]);
     table.row(&["SNAPSHOT", &optional(status.snapshot_index)]);
     table.row(&["READY", &ready]);
-    table.row(&["HISTORY", &stored]);
+    table.row(&["HISTORY", &history_summary]);
     table
 }
 
@@ -86,29 +85,32 @@ fn members(status: &Status) -> Table {
     table
 }
 
-fn counters(sums: &Counters) -> Table {
+fn counters(totals: &Counters) -> Table {
     let mut table = Table::new(&["COUNTER", "ALERTS"]);
     let mut row = |name: &str, value: u64| table.row(&[name, &value.to_string()]);
-    row("accepted", sums.accepted);
-    row("  notified", sums.notified);
-    for (reason, count) in &sums.suppressed {
+    row("accepted", totals.accepted);
+    row("  notified", totals.notified);
+    for (reason, count) in &totals.suppressed {
         row(&format!("  suppressed: {reason}"), *count);
     }
 
-    row("retransmitted", sums.retransmitted);
-    row("invalid", sums.invalid);
-    if sums.acked_by_previous_cluster > 0 {
-        row("acked by previous cluster", sums.acked_by_previous_cluster);
+    row("retransmitted", totals.retransmitted);
+    row("invalid", totals.invalid);
+    if totals.acked_by_previous_cluster > 0 {
+        row(
+            "acked by previous cluster",
+            totals.acked_by_previous_cluster,
+        );
     }
-    for (reason, count) in &sums.dropped {
+    for (reason, count) in &totals.dropped {
         row(&format!("dropped by agents: {reason}"), *count);
     }
 
-    row("notifications: total", sums.notifications.total);
-    row("notifications: delivered", sums.notifications.delivered);
-    row("notifications: pending", sums.notifications.pending);
-    row("notifications: retries", sums.notifications.retries);
-    row("imbalance", sums.imbalance);
+    row("notifications: total", totals.notifications.total);
+    row("notifications: delivered", totals.notifications.delivered);
+    row("notifications: pending", totals.notifications.pending);
+    row("notifications: retries", totals.notifications.retries);
+    row("imbalance", totals.imbalance);
     table
 }
 
@@ -133,8 +135,6 @@ mod tests {
 
     use super::*;
 
-    /// The status is a response of the API with something for each part of the output. Its values
-    /// are arbitrary, and only have to reappear in the right places.
     #[test]
     fn status_shows_members_and_counters() {
         let status = from_value(json!({
@@ -152,8 +152,7 @@ mod tests {
         }))
         .unwrap();
 
-        // These are samples from each table: three lines about the connected member, a member and a joining
-        // member (ID, name, role, match index, addresses), four counters, and the rejected alert.
+        // Spot-check each table.
         let details = details(&status).join("\n");
         for line in [
             "MEMBER    aggregator-1 (ID 1)",
@@ -168,7 +167,7 @@ mod tests {
             "2026-01-05T08:00:00Z  10.0.0.7  web-1  r     1       m",
         ] {
             assert!(
-                details.lines().any(|found| found == line),
+                details.lines().any(|actual| actual == line),
                 "{line}\nis not in\n{details}"
             );
         }

@@ -1,4 +1,4 @@
-//! `cluster wait`.
+//! The `cluster wait` command.
 
 use std::time::{Duration, Instant};
 
@@ -8,15 +8,14 @@ use tiercel_rest::{HealthReport, Status};
 use crate::client::{Client, RequestError};
 use crate::output::{Output, message};
 
-/// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A member that is at most this many log entries behind counts as up to date. In a busy cluster,
-/// some entries are always on their way.
+/// The maximum lag for a member to be considered up to date. A busy cluster always has some entries
+/// in flight.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// Waits until the next member can be stopped. The connected node may be unreachable in the
-/// meantime.
+/// Waits until it is safe to stop a member. Tolerates the connected member being temporarily
+/// unreachable.
 pub(super) async fn wait(
     client: &Client,
     timeout: Duration,
@@ -26,7 +25,7 @@ pub(super) async fn wait(
     let mut last_reason = String::new();
     loop {
         let reason = match fetch(client).await {
-            Ok((status, report)) => match not_ready(&status, &report) {
+            Ok((status, report)) => match not_ready_reason(&status, &report) {
                 None => return output.document(&report, |_| vec![summary(&status)]),
                 Some(reason) => reason,
             },
@@ -55,24 +54,24 @@ async fn fetch(client: &Client) -> Result<(Status, HealthReport), RequestError> 
     ))
 }
 
-/// Returns why no member can be stopped yet, or `None` if the cluster is ready.
-fn not_ready(status: &Status, report: &HealthReport) -> Option<String> {
+/// Returns why it isn't safe to stop a member yet, or `None` if the cluster is ready.
+fn not_ready_reason(status: &Status, report: &HealthReport) -> Option<String> {
     if status.leader.is_none() {
         return Some("no leader".to_owned());
     }
 
-    let newest = report
+    let highest_index = report
         .members
         .iter()
-        .filter_map(|node| node.applied_index)
+        .filter_map(|member| member.applied_index)
         .max()
         .unwrap_or_default();
-    report.members.iter().find_map(|node| {
-        let lag = newest - node.applied_index.unwrap_or_default();
-        if !node.reachable {
-            Some(format!("node {} is unreachable", node.id))
+    report.members.iter().find_map(|member| {
+        let lag = highest_index - member.applied_index.unwrap_or_default();
+        if !member.reachable {
+            Some(format!("member {} is unreachable", member.id))
         } else if lag > LAG_ENTRIES_MAX {
-            Some(format!("node {} is {lag} log entries behind", node.id))
+            Some(format!("member {} is {lag} log entries behind", member.id))
         } else {
             None
         }
@@ -98,27 +97,25 @@ mod tests {
 
     use super::*;
 
-    /// `not_ready` returns why `cluster wait` must keep waiting, or `None` if the cluster is ready.
-    /// A member may lag by at most `LAG_ENTRIES_MAX` log entries, which is 1,000.
     #[test]
     fn every_member_must_be_reachable_and_up_to_date() {
-        let node = |id, applied| MemberHealth {
+        let member = |id, applied| MemberHealth {
             id,
             reachable: true,
             applied_index: Some(applied),
             ..Default::default()
         };
 
-        // Node 1 has applied 5,000 log entries. The cases differ in the state of node 3.
+        // The cases differ only in member 3's state.
         let report = |third| HealthReport {
-            members: vec![node(1, 5_000), third],
+            members: vec![member(1, 5_000), third],
             ..Default::default()
         };
-        let up_to_date = report(node(3, 5_000));
-        let lagging = report(node(3, 5_000 - LAG_ENTRIES_MAX - 1));
+        let up_to_date = report(member(3, 5_000));
+        let lagging = report(member(3, 5_000 - LAG_ENTRIES_MAX - 1));
         let unreachable = report(MemberHealth {
             reachable: false,
-            ..node(3, 0)
+            ..member(3, 0)
         });
         let leader = Status {
             leader: Some(1),
@@ -127,17 +124,17 @@ mod tests {
 
         // The default status has no leader.
         assert_eq!(
-            not_ready(&Status::default(), &up_to_date).unwrap(),
+            not_ready_reason(&Status::default(), &up_to_date).unwrap(),
             "no leader"
         );
         assert_eq!(
-            not_ready(&leader, &unreachable).unwrap(),
-            "node 3 is unreachable"
+            not_ready_reason(&leader, &unreachable).unwrap(),
+            "member 3 is unreachable"
         );
         assert_eq!(
-            not_ready(&leader, &lagging).unwrap(),
-            "node 3 is 1001 log entries behind"
+            not_ready_reason(&leader, &lagging).unwrap(),
+            "member 3 is 1001 log entries behind"
         );
-        assert_eq!(not_ready(&leader, &up_to_date), None);
+        assert_eq!(not_ready_reason(&leader, &up_to_date), None);
     }
 }

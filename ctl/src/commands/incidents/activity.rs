@@ -1,4 +1,4 @@
-//! The parts of `incidents show` that come from the journals, and the running processes.
+//! The sections of `incidents show` that cover journal activity and running processes.
 
 use tiercel_rest::{Activity, IncidentDetails, RunningProcess, RunningProcesses};
 
@@ -6,16 +6,16 @@ use super::INCIDENTS;
 use crate::client::Client;
 use crate::table::Table;
 
-/// Length of an RFC 3339 time without the fraction of a second and the zone.
+/// The length of an RFC 3339 timestamp without fractional seconds or a time zone.
 const TIME_CHARS: usize = "2026-01-01T00:00:00".len();
 
-/// Asks which processes of an incident run now.
-pub(super) async fn running(client: &Client, id: &str) -> anyhow::Result<RunningProcesses> {
+/// Fetches an incident's running processes.
+pub(super) async fn fetch_running(client: &Client, id: &str) -> anyhow::Result<RunningProcesses> {
     let path = format!("{INCIDENTS}/{id}/processes");
     Ok(client.get(&path, &[]).await?)
 }
 
-/// Returns a row for each command. What the command did and its alerts follow in rows of their own.
+/// Returns one row per command, each followed by rows for the command's activity and alerts.
 pub(super) fn timeline(details: &IncidentDetails) -> Table {
     let has_several_hosts = details.incident.hostnames.len() > 1;
     let mut table = Table::new(&["TIME", "USER", "COMMAND"]);
@@ -27,12 +27,12 @@ pub(super) fn timeline(details: &IncidentDetails) -> Table {
             command.user.clone()
         };
         let time = command.time.get(..TIME_CHARS).unwrap_or_default();
-        let remark = if command.started_earlier {
+        let suffix = if command.started_earlier {
             " (started earlier)"
         } else {
             ""
         };
-        table.row(&[time, &user, &format!("{}{remark}", command.command)]);
+        table.row(&[time, &user, &format!("{}{suffix}", command.command)]);
 
         for detail in command.details() {
             table.row(&["", "", &format!("  {detail}")]);
@@ -40,14 +40,19 @@ pub(super) fn timeline(details: &IncidentDetails) -> Table {
         for entry in command
             .findings
             .iter()
-            .filter_map(|it| details.timeline.get(*it))
+            .filter_map(|index| details.timeline.get(*index))
         {
             let count = match entry.alerts {
                 1 => String::new(),
                 alerts => format!(" ({alerts} alerts)"),
             };
-            let object = entry.object.as_deref().filter(|it| !command.names(it));
-            let object = object.map(|it| format!(" → {it}")).unwrap_or_default();
+            let object = entry
+                .object
+                .as_deref()
+                .filter(|object| !command.mentions(object));
+            let object = object
+                .map(|object| format!(" → {object}"))
+                .unwrap_or_default();
             let silenced = if entry.silenced { " (silenced)" } else { "" };
             let alert = format!(
                 "  ! {}: {}{object}{count}{silenced}",
@@ -67,35 +72,42 @@ pub(super) fn running_lines(running: &RunningProcesses) -> Vec<String> {
     }
 
     if running.hosts_checked > 0 {
-        let result = if lines.is_empty() { "nothing, " } else { "" };
+        let result = if lines.is_empty() { "none, " } else { "" };
         lines.push(format!("{result}checked at {}", running.checked_at));
     }
     let missing = running.missing.iter();
-    lines.extend(missing.map(|it| format!("not known for {}: {}", it.hostname, it.reason)));
+    lines.extend(missing.map(|host| format!("couldn't check {}: {}", host.hostname, host.reason)));
     lines
 }
 
 pub(super) fn describe(process: &RunningProcess) -> String {
-    let mut facts = vec![
+    let mut details = vec![
         format!("PID {} on {}", process.pid, process.hostname),
         process.user.clone(),
     ];
-    facts.extend(process.sockets.iter().cloned());
-    facts.extend(process.alerted.then(|| "has alerted".to_owned()));
-    format!("{} ({})", process.command, facts.join(", "))
+    details.extend(process.sockets.iter().cloned());
+    details.extend(process.alerted.then(|| "alerted".to_owned()));
+    format!("{} ({})", process.command, details.join(", "))
 }
 
-/// Returns a line for each indicator that is not routine, and a last line with the number of
-/// routine indicators if there are any.
+/// Returns one line per notable indicator, followed by a count of any routine indicators.
 pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
-    let notable = activity.indicators.iter().filter(|it| !it.routine);
-    let mut lines =
-        Vec::from_iter(notable.map(|it| format!("{:7}  {}  ({})", it.kind, it.value, it.source)));
+    let notable = activity
+        .indicators
+        .iter()
+        .filter(|indicator| !indicator.routine);
+    let mut lines = Vec::from_iter(notable.map(|indicator| {
+        format!(
+            "{:7}  {}  ({})",
+            indicator.kind, indicator.value, indicator.source
+        )
+    }));
 
     let routine = activity.indicators.len() - lines.len();
     if routine > 0 {
         lines.push(format!(
-            "and {routine} routine ones, such as programs of the system; `--output json` lists them"
+            "and {routine} more (routine, such as system binaries); use `--output json` to list \
+             them"
         ));
     }
     lines
@@ -104,6 +116,6 @@ pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
 pub(super) fn cleanup_lines(activity: &Activity) -> Vec<String> {
     let files = activity.cleanup.iter();
     files
-        .map(|it| format!("{:7}  {} on {}", it.kind, it.path, it.hostname))
+        .map(|file| format!("{:7}  {} on {}", file.kind, file.path, file.hostname))
         .collect()
 }

@@ -1,4 +1,4 @@
-//! `incidents acknowledge`, `resolve`, `reopen`, `assign` and `comment`.
+//! The triage commands: `incidents acknowledge`, `resolve`, `reopen`, `assign` and `comment`.
 
 use std::time::SystemTime;
 
@@ -16,24 +16,24 @@ use crate::client::Client;
 use crate::commands::silences::{SILENCES, format_end};
 use crate::output::{Output, message, warn};
 
-/// Limit for the incidents of one decision, as on the server.
-const DECIDED_MAX: usize = 1_000;
+/// The maximum number of incidents per decision. Matches the server's limit.
+const INCIDENTS_PER_DECISION_MAX: usize = 1_000;
 
-/// Limit for the incidents of a decision whose running processes are checked.
-const CHECKED_MAX: usize = 10;
+/// The maximum number of incidents to check for running processes.
+const PROCESS_CHECKS_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct DecisionArguments {
-    /// IDs, as shown by `incidents list`. With ID@REVISION, as shown by `incidents show`, the
-    /// decision does not cover findings that have arrived since.
-    #[arg(value_name = "ID", value_parser = parse_seen, required_unless_present = "group", conflicts_with = "group")]
+    /// IDs, as shown by `incidents list`. Use ID@REVISION from `incidents show` to exclude findings
+    /// that arrived after that revision.
+    #[arg(value_name = "ID", value_parser = parse_incident_ref, required_unless_present = "group", conflicts_with = "group")]
     incidents: Vec<SeenIncident>,
 
-    /// Decide about the incidents of this group, as shown by `incidents queue`.
+    /// Select the incidents in this group, as shown by `incidents queue`.
     #[arg(long, value_name = "KEY")]
     group: Option<String>,
 
-    /// Note for the log of each incident.
+    /// Note to add to each incident's log.
     #[arg(long, short, default_value = "")]
     note: String,
 }
@@ -43,7 +43,7 @@ pub(crate) struct ResolveArguments {
     #[command(flatten)]
     decision: DecisionArguments,
 
-    /// An attack, a permitted activity, or a wrong rule.
+    /// Whether this was an attack, authorized activity or a false alarm.
     #[arg(long, value_parser = ["true_positive", "benign", "false_positive"])]
     classification: String,
 
@@ -72,16 +72,16 @@ fn parse_silence_end(text: &str) -> anyhow::Result<String> {
 
     let duration = humantime::parse_duration(text)
         .ok()
-        .filter(|it| !it.is_zero());
+        .filter(|duration| !duration.is_zero());
     duration
         .and_then(|duration| format_end(SystemTime::now().checked_add(duration)))
         .context("expected a duration such as 30days, or `forever`")
 }
 
-fn parse_seen(text: &str) -> Result<SeenIncident, String> {
+fn parse_incident_ref(text: &str) -> Result<SeenIncident, String> {
     let (id, revision) = match text.trim().split_once('@') {
         Some((id, revision)) => {
-            let invalid = |_| format!("`{revision}` is not a revision; expected ID or ID@NUMBER");
+            let invalid = |_| format!("invalid revision `{revision}`: expected ID or ID@NUMBER");
             (id, Some(revision.parse().map_err(invalid)?))
         }
         None => (text.trim(), None),
@@ -93,14 +93,14 @@ fn parse_seen(text: &str) -> Result<SeenIncident, String> {
 }
 
 impl DecisionArguments {
-    /// Returns the decision with this action about the selected incidents.
+    /// Builds a decision that applies `action` to the selected incidents.
     pub(super) async fn prepare(
         &self,
         client: &Client,
         action: DecisionAction,
     ) -> anyhow::Result<NewDecision> {
         let incidents = match &self.group {
-            Some(group) => incidents_of_group(client, group, &action).await?,
+            Some(group) => fetch_group_incidents(client, group, &action).await?,
             None => self.incidents.clone(),
         };
         Ok(NewDecision {
@@ -112,8 +112,8 @@ impl DecisionArguments {
     }
 }
 
-/// Returns the incidents that an incident group has now, and that the action applies to.
-async fn incidents_of_group(
+/// Fetches the incidents in `group` that `action` currently applies to.
+async fn fetch_group_incidents(
     client: &Client,
     group: &str,
     action: &DecisionAction,
@@ -127,26 +127,27 @@ async fn incidents_of_group(
     };
     ensure!(
         !group.trim().is_empty(),
-        "--group is empty; `tiercelctl incidents queue` shows the keys"
+        "--group is empty; run `tiercelctl incidents queue` to list group keys"
     );
 
     let query = [
         ("group", group.trim().to_owned()),
         ("status", status.to_owned()),
         ("sort", "priority".to_owned()),
-        ("limit", DECIDED_MAX.to_string()),
+        ("limit", INCIDENTS_PER_DECISION_MAX.to_string()),
     ];
     let page: Incidents = client.get(INCIDENTS, &query).await?;
     if page.incidents.is_empty() {
         let status = status.replace(',', " or ");
         bail!(
-            "group {group} has no {status} incident; `tiercelctl incidents queue` shows the groups"
+            "group {group} has no {status} incidents; run `tiercelctl incidents queue` to list \
+             groups"
         );
     }
     if page.total > page.incidents.len() {
-        let rest = page.total - page.incidents.len();
+        let remaining = page.total - page.incidents.len();
         warn(&[format!(
-            "the group has {rest} more incidents; repeat the command for them"
+            "the group has {remaining} more incidents; run the command again to include them"
         )]);
     }
 
@@ -157,45 +158,47 @@ async fn incidents_of_group(
     Ok(seen.collect())
 }
 
-/// Sends a decision, and prints what each of its incidents contains.
+/// Submits a decision and prints a summary of each affected incident.
 pub(super) async fn send(
     client: &Client,
     decision: &NewDecision,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let decided: DecisionResult = client
+    let result: DecisionResult = client
         .post(&format!("{INCIDENTS}/decisions"), decision)
         .await?;
-    output.document(&decided, |decided| {
-        decided.incidents.iter().flat_map(describe).collect()
+    output.document(&result, |result| {
+        result.incidents.iter().flat_map(describe).collect()
     })?;
 
     let is_open = |incident: &Incident| incident.status == IncidentStatus::Open;
-    if decision.action == DecisionAction::Acknowledge && decided.incidents.iter().any(is_open) {
+    if decision.action == DecisionAction::Acknowledge && result.incidents.iter().any(is_open) {
         warn(&["an incident has newer findings, so it is still open".to_owned()]);
     }
     Ok(())
 }
 
-/// Warns of each process that has alerted and still runs, and of each host that cannot be asked. A check
-/// that fails prevents no decision.
-async fn warn_of_running_processes(client: &Client, decision: &NewDecision) {
-    for seen in decision.incidents.iter().take(CHECKED_MAX) {
-        let Ok(running) = activity::running(client, &seen.id).await else {
+/// Warns about processes that triggered alerts and are still running, and about hosts that couldn't
+/// be queried. A failed check doesn't block the decision.
+async fn warn_about_running_processes(client: &Client, decision: &NewDecision) {
+    for incident in decision.incidents.iter().take(PROCESS_CHECKS_MAX) {
+        let Ok(running) = activity::fetch_running(client, &incident.id).await else {
             continue;
         };
-        // If not all alerts are known, any process may have alerted.
+        // If the alert list is incomplete, any process may have triggered an alert.
         let processes = running.processes.iter();
-        for process in processes.filter(|it| it.alerted || !running.alerts_complete) {
+        for process in processes.filter(|process| process.alerted || !running.alerts_complete) {
             warn(&[format!("still running: {}", activity::describe(process))]);
         }
         for MissingHost { hostname, reason } in &running.missing {
-            warn(&[format!("processes may still run on {hostname}: {reason}")]);
+            warn(&[format!(
+                "processes may still be running on {hostname}: {reason}"
+            )]);
         }
     }
 }
 
-/// Resolves incidents, and silences their rules if that was requested.
+/// Resolves incidents and optionally silences their rules.
 pub(super) async fn resolve(
     client: &Client,
     arguments: &ResolveArguments,
@@ -209,7 +212,7 @@ pub(super) async fn resolve(
         .prepare(client, DecisionAction::Resolve)
         .await?;
     decision.classification = Some(classification);
-    warn_of_running_processes(client, &decision).await;
+    warn_about_running_processes(client, &decision).await;
 
     let Some(ends_at) = &arguments.silence else {
         return send(client, &decision, output).await;
@@ -217,14 +220,14 @@ pub(super) async fn resolve(
 
     ensure!(
         !is_attack,
-        "--silence would hide the return of an attack; use it with benign or false_positive"
+        "--silence would hide a repeat of this attack; use it only with benign or false_positive"
     );
 
     let request = NewSilenceProposal {
         incidents: decision
             .incidents
             .iter()
-            .map(|seen| seen.id.clone())
+            .map(|incident| incident.id.clone())
             .collect(),
         administration: Some(arguments.administration),
         hosts: arguments.hosts.clone(),
@@ -235,9 +238,9 @@ pub(super) async fn resolve(
         .await?;
     warn(&proposal.warnings);
 
-    // The incidents are resolved first. If that fails because of new findings, nothing is silenced.
-    for (seen, proposed) in decision.incidents.iter_mut().zip(&proposal.incidents) {
-        seen.revision = seen.revision.or(proposed.revision);
+    // Resolve first, so that nothing is silenced if new findings cause the decision to fail.
+    for (incident, proposed) in decision.incidents.iter_mut().zip(&proposal.incidents) {
+        incident.revision = incident.revision.or(proposed.revision);
     }
     send(client, &decision, output).await?;
 
@@ -262,7 +265,7 @@ pub(super) async fn resolve(
     output.document(&added, |added| {
         let matchers = silence.matchers.join(", ");
         vec![format!(
-            "silence {} until {end}: {matchers}",
+            "added silence {} (active until {end}): {matchers}",
             added.silence_id
         )]
     })
@@ -277,7 +280,7 @@ fn silence_comment(note: &str) -> String {
     .to_owned()
 }
 
-/// Describes an incident after a decision: one line with its status, and one for each rule.
+/// Formats an incident after a decision: a status line, then one line per rule.
 fn describe(incident: &Incident) -> Vec<String> {
     let mut lines = vec![format!(
         "{}: {} ({})",
@@ -301,8 +304,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revision_follows_the_id_and_is_optional() {
-        let parsed = |text| parse_seen(text).map(|seen| (seen.id, seen.revision));
+    fn revision_suffix_is_optional() {
+        let parsed = |text| parse_incident_ref(text).map(|seen| (seen.id, seen.revision));
 
         assert_eq!(parsed("a-1-1-7"), Ok(("a-1-1-7".to_owned(), None)));
         assert_eq!(parsed("a-1-1-7@3"), Ok(("a-1-1-7".to_owned(), Some(3))));
@@ -310,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn result_names_every_rule_that_the_decision_has_covered() {
+    fn result_lists_every_affected_rule() {
         let incident = from_value(json!({
             "id": "a-1-1-7", "name": "db-1, service cron", "status": "resolved", "classification": "benign", "assignee": "ada",
             "rules": [

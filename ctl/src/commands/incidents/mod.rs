@@ -1,4 +1,4 @@
-//! `incidents ...`.
+//! The `incidents` commands.
 
 mod activity;
 mod decide;
@@ -14,44 +14,44 @@ use crate::table::Table;
 
 const INCIDENTS: &str = "/api/v1/incidents";
 
-const INCOMPLETE: &str = "a part of the history was not searched; narrow --condition";
+const INCOMPLETE: &str = "part of the history was not searched; use a narrower --condition";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum IncidentsCommand {
-    /// Show what needs a decision, the most urgent first. The same activity on several hosts is one
-    /// group.
+    /// Show incidents that need triage, most urgent first. Incidents with the same activity on
+    /// different hosts are grouped.
     Queue(QueueArguments),
-    /// List present and past incidents, the latest first.
+    /// List current and past incidents, newest first.
     List(ListArguments),
-    /// Show an incident: its commands and alerts, what still runs, and what to look for and clean up.
+    /// Show an incident's commands, alerts, running processes, indicators and files to clean up.
     Show(Selection),
-    /// Acknowledge incidents: their known findings trigger no more notifications, but a new finding
-    /// opens an incident again.
+    /// Acknowledge incidents. This stops notifications for known findings, but a new finding
+    /// reopens the incident.
     Acknowledge(DecisionArguments),
-    /// Resolve incidents. The next alert of an origin begins a new incident, unless you also use
+    /// Resolve incidents. The next alert from the same origin opens a new incident, unless you use
     /// --silence.
     Resolve(ResolveArguments),
     /// Reopen acknowledged, resolved or expired incidents.
     Reopen(DecisionArguments),
-    /// Say who is responsible for incidents. Their status stays as it is.
+    /// Assign incidents without changing their status.
     Assign {
         #[command(flatten)]
         decision: DecisionArguments,
-        /// Name of the assignee. An empty name removes the assignee.
+        /// Assignee. Use an empty string to unassign.
         #[arg(long, value_name = "NAME")]
         to: String,
     },
-    /// Add the text of --note to the log of incidents.
+    /// Add the --note text to each incident's log.
     Comment(DecisionArguments),
-    /// Kill, pause or isolate a running process of an incident, or collect evidence about it.
+    /// Kill, pause, isolate or collect evidence from one of an incident's running processes.
     Respond(respond::RespondArguments),
-    /// End a pause or an isolation.
+    /// Undo a pause or isolation.
     Undo(respond::UndoArguments),
     /// Print an incident as Markdown, or its alerts as NDJSON.
     Export {
         #[command(flatten)]
         selection: Selection,
-        /// Format of the file.
+        /// Export format.
         #[arg(long, default_value = "markdown", value_parser = ["markdown", "ndjson"])]
         format: String,
     },
@@ -59,40 +59,40 @@ pub(crate) enum IncidentsCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct QueueArguments {
-    /// Only incidents with an alert that matches this condition, such as 'hostname = web-3'.
+    /// Show only incidents with an alert that matches this condition, such as 'hostname = web-3'.
     #[arg(long)]
     condition: Option<String>,
-    /// Maximum number of open groups, and of acknowledged groups, up to 1,000.
+    /// Maximum number of groups per status (open and acknowledged), up to 1,000.
     #[arg(long, default_value_t = 50)]
     limit: u32,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArguments {
-    /// Only incidents with this status. Separate several by commas.
+    /// Filter by status (comma-separated).
     #[arg(long, value_delimiter = ',', value_parser = ["open", "acknowledged", "resolved", "expired"])]
     status: Vec<String>,
-    /// Only incidents that were resolved with this verdict.
+    /// Filter resolved incidents by classification.
     #[arg(long, value_parser = ["true_positive", "benign", "false_positive"])]
     classification: Option<String>,
-    /// Only incidents with this assignee.
+    /// Filter by assignee.
     #[arg(long, value_name = "NAME")]
     assignee: Option<String>,
-    /// Only incidents of this group, as shown by `incidents queue`.
+    /// Filter by incident group, as shown by `incidents queue`.
     #[arg(long, value_name = "KEY")]
     group: Option<String>,
-    /// Only incidents with an alert that matches this condition, such as 'origin.address =
+    /// Show only incidents with an alert that matches this condition, such as 'origin.address =
     /// 192.0.2.7'.
     #[arg(long)]
     condition: Option<String>,
-    /// Only incidents that lasted until this time or longer: an age such as 24h, or an RFC 3339
-    /// time.
+    /// Show only incidents active at or after this time: an RFC 3339 timestamp, or an age such as
+    /// 24h.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only incidents that began before this time.
+    /// Show only incidents that started before this time.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Order: the latest alert first, or as in the queue.
+    /// Sort order: most recent alert first, or queue order.
     #[arg(long, default_value = "last_seen", value_parser = ["last_seen", "priority"])]
     sort: String,
     /// Maximum number of incidents, up to 1,000.
@@ -146,7 +146,7 @@ pub(crate) async fn run(
 }
 
 impl Selection {
-    /// Returns the path of the incident. A revision after the ID is ignored.
+    /// Returns the incident's API path, ignoring any `@REVISION` suffix.
     fn path(&self) -> String {
         let id = self.id.trim().split('@').next().unwrap_or_default();
         format!("{INCIDENTS}/{id}")
@@ -167,9 +167,9 @@ async fn queue(
         warn(&[INCOMPLETE.to_owned()]);
     }
 
-    output.list(&queue.groups, queue_table, "nothing needs a decision")?;
+    output.list(&queue.groups, queue_table, "no incidents need triage")?;
     let total = queue.open.groups + queue.acknowledged.groups;
-    if !output.is_data() && total > queue.groups.len() {
+    if !output.is_structured() && total > queue.groups.len() {
         output.line(&format!("{} of {total} groups", queue.groups.len()))?;
     }
     Ok(())
@@ -195,7 +195,7 @@ fn queue_table(groups: &[IncidentGroup]) -> Table {
             &group.last_seen,
             &group.total.to_string(),
             &group.name,
-            &rules_of_group(group),
+            &format_group_rules(group),
             &group.assignees.join(", "),
             &optional(group.incidents.first().map(|incident| &incident.id)),
             &group.activity,
@@ -204,27 +204,27 @@ fn queue_table(groups: &[IncidentGroup]) -> Table {
     table
 }
 
-/// Lists the rules of a group, and says so if only some of its incidents have a rule.
-fn rules_of_group(group: &IncidentGroup) -> String {
-    let mut texts = Vec::new();
+/// Lists a group's rules, with a count for any rule that fired in only some of its incidents.
+fn format_group_rules(group: &IncidentGroup) -> String {
+    let mut parts = Vec::new();
     for rule in &group.rules {
         if rule.incidents < group.total {
-            texts.push(format!(
+            parts.push(format!(
                 "{} (only {} of {})",
                 rule.name, rule.incidents, group.total
             ));
         } else {
-            texts.push(rule.name.clone());
+            parts.push(rule.name.clone());
         }
     }
 
     if group.rules_total > group.rules.len() {
-        texts.push(format!(
+        parts.push(format!(
             "and {} more",
             group.rules_total - group.rules.len()
         ));
     }
-    texts.join(", ")
+    parts.join(", ")
 }
 
 async fn list(
@@ -249,7 +249,7 @@ async fn list(
     }
 
     output.list(&page.incidents, table, "no incidents")?;
-    if !output.is_data() && page.total > page.incidents.len() {
+    if !output.is_structured() && page.total > page.incidents.len() {
         output.line(&format!(
             "{} of {} incidents",
             page.incidents.len(),
@@ -292,7 +292,7 @@ fn table(incidents: &[Incident]) -> Table {
     table
 }
 
-/// Describes the status of an incident with its verdict and its assignee.
+/// Formats an incident's status, classification and assignee.
 fn status(incident: &Incident) -> String {
     let mut text = incident.status.to_string();
     if let Some(classification) = &incident.classification {
@@ -308,27 +308,27 @@ async fn show(client: &Client, selection: &Selection, output: &mut Output) -> an
     let details: IncidentDetails = client.get(&selection.path(), &[]).await?;
     warn(details.missing.as_slice());
 
-    // If the request for the running processes fails, the incident is shown nevertheless.
+    // Show the incident even if its running processes can't be fetched.
     let mut running = Vec::new();
-    if !output.is_data() {
-        running = match activity::running(client, &details.incident.id).await {
+    if !output.is_structured() {
+        running = match activity::fetch_running(client, &details.incident.id).await {
             Ok(running) => [
                 activity::running_lines(&running),
                 respond::active_lines(&running),
             ]
             .concat(),
-            Err(error) => vec![format!("not known: {error:#}")],
+            Err(error) => vec![format!("unknown: {error:#}")],
         };
     }
-    output.document(&details, |details| report(details, running))
+    output.document(&details, |details| format_report(details, running))
 }
 
-/// Formats an incident. `running` are the lines about its running processes.
-fn report(details: &IncidentDetails, running: Vec<String>) -> Vec<String> {
+fn format_report(details: &IncidentDetails, running_lines: Vec<String>) -> Vec<String> {
     let incident = &details.incident;
     let mut lines = vec![
-        format!("{}: {}", incident.priority, incident.name),
-        format!("Incident: {}@{}", incident.id, incident.revision),
+        format!("Incident: {}", incident.name),
+        format!("ID: {}@{}", incident.id, incident.revision),
+        format!("Priority: {}", incident.priority),
         format!("Status: {}", status(incident)),
     ];
     if !details.entry_point.is_empty() {
@@ -339,18 +339,14 @@ fn report(details: &IncidentDetails, running: Vec<String>) -> Vec<String> {
     lines.extend(activity::timeline(details).lines());
 
     let activity = &details.activity;
-    add_section(&mut lines, "Not known", activity.gaps.clone());
-    add_section(&mut lines, "Still running", running);
+    add_section(&mut lines, "Data gaps", activity.gaps.clone());
+    add_section(&mut lines, "Still running", running_lines);
     add_section(
         &mut lines,
-        "What to look for",
+        "Indicators",
         activity::indicator_lines(activity),
     );
-    add_section(
-        &mut lines,
-        "What to clean up",
-        activity::cleanup_lines(activity),
-    );
+    add_section(&mut lines, "Cleanup", activity::cleanup_lines(activity));
 
     let advice = details
         .advice
@@ -390,7 +386,7 @@ fn add_section(lines: &mut Vec<String>, title: &str, items: Vec<String>) {
     }
 }
 
-/// Writes the report about an incident as Markdown, or its alerts as NDJSON, to standard output.
+/// Writes an incident report as Markdown, or the incident's alerts as NDJSON, to stdout.
 async fn export(
     client: &Client,
     selection: &Selection,
@@ -402,7 +398,8 @@ async fn export(
             .download(&format!("{}/export", selection.path()), &[])
             .await?
     } else {
-        // The incident is read first, so that an unknown ID is an error and not an empty file.
+        // Fetch the incident first, so that an unknown ID produces an error instead of an empty
+        // file.
         let IncidentDetails {
             incident, missing, ..
         } = client.get(&selection.path(), &[]).await?;
@@ -415,16 +412,16 @@ async fn export(
         client.download("/api/v1/alerts/export", &query).await?
     };
 
-    // Whole lines are printed, so that their control characters can be escaped.
-    let mut unprinted = Vec::new();
+    // Print only complete lines so that control characters can be escaped.
+    let mut buffer = Vec::new();
     while let Some(chunk) = response.chunk().await? {
-        unprinted.extend_from_slice(&chunk);
-        if let Some(end) = unprinted.iter().rposition(|byte| *byte == b'\n') {
-            output.lines(&lines(str::from_utf8(&unprinted[..=end])?))?;
-            unprinted.drain(..=end);
+        buffer.extend_from_slice(&chunk);
+        if let Some(end) = buffer.iter().rposition(|byte| *byte == b'\n') {
+            output.lines(&lines(str::from_utf8(&buffer[..=end])?))?;
+            buffer.drain(..=end);
         }
     }
-    output.lines(&lines(str::from_utf8(&unprinted)?))?;
+    output.lines(&lines(str::from_utf8(&buffer)?))?;
     Ok(())
 }
 
@@ -435,14 +432,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn report_of_a_resolved_incident_has_verdict_time_and_note() {
+    fn resolved_report_shows_classification_time_and_note() {
         let details = from_value(json!({
             "incident": {
                 "id": "a-1-1-7", "revision": 3, "name": "web-1, service apache2", "priority": "Critical",
                 "status": "resolved", "classification": "true_positive", "assignee": "ada",
             },
             "entry_point": "apache2, CGI program lookup, as www-data",
-            "related": [{"incident": {"id": "b-1-1-2", "name": "db-1", "status": "open"}, "reason": "a login that came from web-1"}],
+            "related": [{"incident": {"id": "b-1-1-2", "name": "db-1", "status": "open"}, "reason": "login from web-1"}],
             "related_total": 2,
             "log": [
                 {"at": "2026-11-23T10:00:00.000Z", "text": "pager was notified"},
@@ -451,32 +448,33 @@ mod tests {
         }));
 
         let expected = [
-            "Critical: web-1, service apache2",
-            "Incident: a-1-1-7@3",
+            "Incident: web-1, service apache2",
+            "ID: a-1-1-7@3",
+            "Priority: Critical",
             "Status: resolved as true_positive, assigned to ada",
             "Entry point: apache2, CGI program lookup, as www-data",
             "",
             "TIME  USER  COMMAND",
             "",
             "Related incidents:",
-            "  b-1-1-2  db-1 (open): a login that came from web-1",
+            "  b-1-1-2  db-1 (open): login from web-1",
             "  and 1 more",
             "",
             "Log:",
             "  2026-11-23T10:00:00.000Z  pager was notified",
             "  2026-11-23T10:30:00.000Z  ada resolved it as an attack: reinstalled",
         ];
-        assert_eq!(report(&details.unwrap(), Vec::new()), expected);
+        assert_eq!(format_report(&details.unwrap(), Vec::new()), expected);
     }
 
     #[test]
-    fn group_says_which_rules_only_some_incidents_have() {
+    fn group_shows_counts_for_partially_shared_rules() {
         let group = from_value(json!({
             "total": 12, "rules_total": 3,
             "rules": [{"name": "Read", "incidents": 12}, {"name": "Miner", "incidents": 1}],
         }));
         assert_eq!(
-            rules_of_group(&group.unwrap()),
+            format_group_rules(&group.unwrap()),
             "Read, Miner (only 1 of 12), and 1 more"
         );
     }

@@ -1,4 +1,4 @@
-//! `incidents respond` and `incidents undo`.
+//! The `incidents respond` and `incidents undo` commands.
 
 use anyhow::{Context as _, bail};
 use clap::Args;
@@ -16,22 +16,22 @@ use crate::output::Output;
 pub(crate) struct RespondArguments {
     #[command(flatten)]
     selection: Selection,
-    /// What to do. The node must permit it in `response.manual`.
+    /// Action to take. The node must allow it in `response.manual`.
     #[arg(value_parser = PossibleValuesParser::new(ResponseAction::NAMES))]
     action: String,
-    /// A running process, as shown by `incidents show`.
+    /// PID of a running process, as shown by `incidents show`.
     #[arg(long)]
     pid: u32,
-    /// The host of the process, if several have this PID.
+    /// Host that the process runs on, if the PID is ambiguous.
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
-    /// What to hit: the process with its descendants, its login, or its container.
+    /// Scope of the action: the process and its descendants, its login, or its container.
     #[arg(long, default_value = "process", value_parser = PossibleValuesParser::new(ResponseTarget::NAMES))]
     target: String,
-    /// Why, for the audit log and the log of the incident.
+    /// Reason to record in the audit log and incident log.
     #[arg(long, required_unless_present = "preview")]
     reason: Option<String>,
-    /// Only show what would be hit.
+    /// Show the affected processes without taking action.
     #[arg(long)]
     preview: bool,
 }
@@ -40,9 +40,9 @@ pub(crate) struct RespondArguments {
 pub(crate) struct UndoArguments {
     #[command(flatten)]
     selection: Selection,
-    /// The ID of the pause or isolation, as shown by `incidents show`.
+    /// ID of the pause or isolation, as shown by `incidents show`.
     action: String,
-    /// Why, for the audit log and the log of the incident.
+    /// Reason to record in the audit log and incident log.
     #[arg(long, default_value = "")]
     reason: String,
 }
@@ -57,18 +57,19 @@ pub(super) async fn respond(
 
     let is_on_host =
         |hostname: &String| arguments.host.as_ref().is_none_or(|host| host == hostname);
-    let found = running
+    let candidates = running
         .processes
         .iter()
-        .filter(|it| it.pid == arguments.pid && is_on_host(&it.hostname));
-    let process = match Vec::from_iter(found)[..] {
+        .filter(|process| process.pid == arguments.pid && is_on_host(&process.hostname));
+    let process = match Vec::from_iter(candidates)[..] {
         [process] => process,
         [] => bail!(
-            "PID {} is not among the running processes that `incidents show` lists",
+            "the incident has no running process with PID {}; run `incidents show` to list its \
+             processes",
             arguments.pid
         ),
         _ => bail!(
-            "several hosts have a process with the PID {}; add --host",
+            "PID {} exists on multiple hosts; specify --host",
             arguments.pid
         ),
     };
@@ -82,13 +83,13 @@ pub(super) async fn respond(
         request_id: None,
         preview: arguments.preview,
     };
-    let decided = client.post(&format!("{path}/responses"), &request).await?;
+    let response = client.post(&format!("{path}/responses"), &request).await?;
     let expected = if arguments.preview {
         ResponseOutcome::WouldApply
     } else {
         ResponseOutcome::Applied
     };
-    print(&decided, &expected, output)
+    print(&response, &expected, output)
 }
 
 pub(super) async fn undo(
@@ -106,58 +107,66 @@ pub(super) async fn undo(
                 .iter()
                 .any(|active| active.id == arguments.action)
         })
-        .context("no active action of the incident has this ID; `incidents show` lists them")?;
+        .context(
+            "the incident has no active action with this ID; run `incidents show` to list active \
+             actions",
+        )?;
 
     let request = UndoRequest {
         hostname: host.hostname,
         id: arguments.action.clone(),
         reason: arguments.reason.clone(),
     };
-    let decided = client
+    let response = client
         .post(&format!("{path}/responses/undo"), &request)
         .await?;
-    print(&decided, &ResponseOutcome::Undone, output)
+    print(&response, &ResponseOutcome::Undone, output)
 }
 
-/// Prints what the node has decided about a response. Then fails if the result is not `expected`,
-/// so that a script notices.
+/// Prints the result of a response action. Fails if it isn't `expected`, so that scripts get a
+/// nonzero exit status.
 fn print(
-    decided: &ResponseResult,
+    response: &ResponseResult,
     expected: &ResponseOutcome,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    output.document(decided, describe)?;
-    if decided.result != *expected {
-        bail!("nothing was done: the result is {}", decided.result);
+    output.document(response, describe)?;
+    if response.result != *expected {
+        bail!("no action taken (result: {})", response.result);
     }
     Ok(())
 }
 
-fn describe(decided: &ResponseResult) -> Vec<String> {
-    let mut lines = vec![decided.text.clone()];
+fn describe(response: &ResponseResult) -> Vec<String> {
+    let mut lines = vec![response.text.clone()];
     lines.extend(
-        decided
+        response
             .commands
             .iter()
             .map(|command| format!("  {command}")),
     );
 
-    let unlisted = (decided.processes as usize).saturating_sub(decided.commands.len());
+    let unlisted = (response.processes as usize).saturating_sub(response.commands.len());
     if unlisted > 0 {
         lines.push(format!("  and {unlisted} more"));
     }
-    lines.extend(decided.warning.clone());
+    lines.extend(response.warning.clone());
     lines
 }
 
-/// Returns a line for each pause and isolation.
+/// Returns one line per active pause or isolation.
 pub(super) fn active_lines(running: &RunningProcesses) -> Vec<String> {
     let mut lines = Vec::new();
     for host in &running.response {
-        lines.extend(host.active.iter().map(|it| {
+        lines.extend(host.active.iter().map(|active| {
             format!(
-                "{}: {} on {}, by {} until {} (ID {})",
-                it.action, it.target, host.hostname, it.requester, it.expires_at, it.id
+                "{}: {} on {}, requested by {}, active until {} (ID {})",
+                active.action,
+                active.target,
+                host.hostname,
+                active.requester,
+                active.expires_at,
+                active.id
             )
         }));
     }

@@ -1,4 +1,5 @@
-//! `receiver add`: adds a receiver with its secret and its route to the shared configuration.
+//! The `receiver add` command, which adds a receiver, its secret and a route to the shared
+//! configuration.
 
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
@@ -18,22 +19,24 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArguments {
-    /// A name of your choice, such as chat.
+    /// Receiver name, such as chat.
     name: String,
 
-    /// The kind of the receiver, such as slack, pagerduty or webhook.
+    /// Receiver type, such as slack, pagerduty or webhook.
+    #[arg(value_name = "TYPE")]
     kind: String,
 
-    /// Settings of this kind, such as channel=alerts, basic_auth.username=ada or 'to=[a@example.org]'.
+    /// Type-specific settings, such as channel=alerts, basic_auth.username=ada or
+    /// 'to=[a@example.org]'.
     #[arg(value_name = "KEY=VALUE")]
     settings: Vec<String>,
 
-    /// Ask for a secret, or read it from standard input. The cluster stores it in a file on each
-    /// member, and sets KEY_file to that file.
+    /// Prompt for a secret, or read it from standard input. The cluster stores it in a file on each
+    /// member and sets KEY_file to that path.
     #[arg(long, value_name = "KEY")]
     secret: Option<String>,
 
-    /// The receiver gets the alerts with this priority or a more severe one.
+    /// Minimum priority of alerts to route to the receiver.
     #[arg(long, default_value = "warning", conflicts_with_all = ["archive", "replace"])]
     priority: String,
 
@@ -41,11 +44,11 @@ pub(crate) struct AddArguments {
     #[arg(long)]
     archive: bool,
 
-    /// Replace the settings and the secret of an existing receiver, and keep its mode and its routes.
+    /// Replace an existing receiver's settings and secret, keeping its mode and routes.
     #[arg(long)]
     replace: bool,
 
-    /// Send no test. A test alert also reaches the other receivers whose routes match it.
+    /// Skip the test alert, which also goes to any other receiver with a matching route.
     #[arg(long)]
     no_test: bool,
 }
@@ -56,16 +59,16 @@ pub(super) async fn add(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let name = &arguments.name;
-    let mut receiver = receiver_of(arguments)?;
-    // Ask for the secret before reading the configuration, which could become outdated while the
-    // user types.
+    let mut receiver = build_receiver(arguments)?;
+    // Prompt for the secret first, because the configuration could go stale while the user is
+    // typing.
     let secret = arguments.secret.as_deref().map(read_secret).transpose()?;
 
     let mut draft = Draft::read(client).await?;
 
     if let Some((key, secret)) = arguments.secret.as_ref().zip(secret) {
-        let new = NewSecret { secret };
-        let StoredSecret { file } = client.post("/api/v1/config/secrets", &new).await?;
+        let request = NewSecret { secret };
+        let StoredSecret { file } = client.post("/api/v1/config/secrets", &request).await?;
         let key = format!("{}_file", key.trim_end_matches("_file"));
         set(&mut receiver[&arguments.kind], &key, file.into())?;
     }
@@ -77,30 +80,32 @@ pub(super) async fn add(
 
     let version = draft.apply(client).await?;
     output.line(&format!(
-        "applied version {version} with the receiver {name}"
+        "saved receiver `{name}` (configuration version {version})"
     ))?;
 
     if arguments.no_test {
         return Ok(());
     }
-    let before = state_of(client, name).await?;
+    let before = fetch_receiver(client, name).await?;
     if before.mode != ReceiverMode::Notify {
         return Ok(());
     }
     if needs_route {
         send_test_alert(client, arguments, version, &before).await?;
-        return Ok(output.line(&format!("{name} has accepted the test alert; resolve its incident when you have seen the message"))?);
+        return Ok(output.line(&format!(
+            "test alert delivered to `{name}`; resolve the test incident once you see the message"
+        ))?);
     }
     super::test(client, name, output).await
 }
 
-fn receiver_of(arguments: &AddArguments) -> anyhow::Result<Value> {
+fn build_receiver(arguments: &AddArguments) -> anyhow::Result<Value> {
     let mut settings = json!({});
     for setting in &arguments.settings {
         let (key, value) = setting
             .split_once('=')
-            .context("a setting has no `=`; expected KEY=VALUE, and --secret KEY for a secret")?;
-        set(&mut settings, key, value_of(value)?)?;
+            .context("invalid setting: expected KEY=VALUE; for a secret, use --secret KEY")?;
+        set(&mut settings, key, parse_value(value)?)?;
     }
 
     let mode = if arguments.archive {
@@ -111,9 +116,9 @@ fn receiver_of(arguments: &AddArguments) -> anyhow::Result<Value> {
     Ok(json!({ "name": arguments.name, "mode": mode, &arguments.kind: settings }))
 }
 
-/// Parses the value of a `KEY=VALUE` setting as a list, a number or a boolean. Any other value
-/// stays a text, even if YAML would read it as something else.
-fn value_of(text: &str) -> anyhow::Result<Value> {
+/// Parses a setting's value as a list, number or boolean. Anything else remains a string, even if
+/// YAML would interpret it differently.
+fn parse_value(text: &str) -> anyhow::Result<Value> {
     if text.starts_with('[') && text.ends_with(']') {
         return parse(text);
     }
@@ -125,19 +130,19 @@ fn value_of(text: &str) -> anyhow::Result<Value> {
 
 /// Sets a key such as `basic_auth.username`.
 fn set(settings: &mut Value, key: &str, value: Value) -> anyhow::Result<()> {
-    let mut place = settings;
+    let mut slot = settings;
     for part in key.split('.') {
-        ensure!(place.is_null() || place.is_object(), "`{key}` is set twice");
-        place = &mut place[part];
+        ensure!(slot.is_null() || slot.is_object(), "`{key}` is set twice");
+        slot = &mut slot[part];
     }
-    ensure!(place.is_null(), "`{key}` is set twice");
-    *place = value;
+    ensure!(slot.is_null(), "`{key}` is set twice");
+    *slot = value;
     Ok(())
 }
 
 fn read_secret(key: &str) -> anyhow::Result<Secret> {
     let text = if io::stdin().is_terminal() {
-        rpassword::prompt_password(format!("{key} (is not shown): "))
+        rpassword::prompt_password(format!("{key} (input hidden): "))
     } else {
         io::read_to_string(io::stdin())
     };
@@ -145,27 +150,29 @@ fn read_secret(key: &str) -> anyhow::Result<Secret> {
     Ok(Secret(text.trim().to_owned()))
 }
 
-fn put_receiver(config: &mut Value, receiver: Value, replaces: bool) -> anyhow::Result<()> {
+fn put_receiver(config: &mut Value, receiver: Value, replace: bool) -> anyhow::Result<()> {
     let name = receiver["name"].as_str().unwrap_or_default().to_owned();
     let mut receivers = items(config["receivers"].take());
 
-    match receivers.iter_mut().find(|known| known["name"] == name) {
-        Some(known) if replaces => *known = with_options_of(known, receiver),
-        Some(_) => bail!("the receiver {name} exists; choose another name, or set --replace"),
-        None if replaces => bail!("there is no receiver {name} to replace"),
+    match receivers
+        .iter_mut()
+        .find(|existing| existing["name"] == name)
+    {
+        Some(existing) if replace => *existing = inherit_options(existing, receiver),
+        Some(_) => bail!("receiver `{name}` already exists; choose another name or use --replace"),
+        None if replace => bail!("cannot replace receiver `{name}`: it does not exist"),
         None => receivers.push(receiver),
     }
     config["receivers"] = receivers.into();
     Ok(())
 }
 
-/// Returns `receiver` with the options of the existing receiver `known` that do not depend on the
-/// kind, such as `mode`. Otherwise replacing the secret of an archive would turn the archive into a
-/// notifying receiver without a route.
-fn with_options_of(known: &Value, mut receiver: Value) -> Value {
+/// Copies type-independent options, such as `mode`, from `existing` to `receiver`. Otherwise
+/// replacing an archive's secret would turn it into a regular receiver with no route.
+fn inherit_options(existing: &Value, mut receiver: Value) -> Value {
     if let Some(receiver) = receiver.as_object_mut() {
         for key in ["mode", "delivery", "action_links", "matchers"] {
-            match known.get(key) {
+            match existing.get(key) {
                 Some(value) => receiver.insert(key.to_owned(), value.clone()),
                 None => receiver.shift_remove(key),
             };
@@ -174,15 +181,15 @@ fn with_options_of(known: &Value, mut receiver: Value) -> Value {
     receiver
 }
 
-/// Adds a route without taking an alert from any other receiver.
+/// Adds a route without diverting alerts from any other receiver.
 ///
-/// A route keeps only the alerts that none of its children matches. So the new route can join the
-/// children of the top route only if the last of them matches all alerts. Otherwise the top route
-/// becomes such a last child of a new top route.
-fn add_route(top: &mut Value, receiver: &str, priority: &str) {
-    let last_child = top["routes"].as_array().and_then(|routes| routes.last());
+/// A route handles only the alerts that none of its children match, so the new route can be added
+/// under the root only if the root's last child is a catch-all. Otherwise the old root becomes the
+/// catch-all child of a new root.
+fn add_route(root: &mut Value, receiver: &str, priority: &str) {
+    let last_child = root["routes"].as_array().and_then(|routes| routes.last());
     if !last_child.is_some_and(matches_all) {
-        *top = json!({ "receiver": top["receiver"], "routes": [top] });
+        *root = json!({ "receiver": root["receiver"], "routes": [root] });
     }
 
     let route = json!({
@@ -190,24 +197,28 @@ fn add_route(top: &mut Value, receiver: &str, priority: &str) {
         "matchers": [format!("priority <= {priority}")],
         "continue": true,
     });
-    top["routes"] = [vec![route], items(top["routes"].take())].concat().into();
+    root["routes"] = [vec![route], items(root["routes"].take())].concat().into();
 }
 
 fn matches_all(route: &Value) -> bool {
-    let has_no_test = |route: &Map<String, Value>| {
+    let is_unconditional = |route: &Map<String, Value>| {
         !route.contains_key("matchers") && !route.contains_key("condition")
     };
-    route.as_object().is_some_and(has_no_test)
+    route.as_object().is_some_and(is_unconditional)
 }
 
-async fn state_of(client: &Client, name: &str) -> anyhow::Result<Receiver> {
+async fn fetch_receiver(client: &Client, name: &str) -> anyhow::Result<Receiver> {
     let Receivers { receivers } = client.get(RECEIVERS, &[]).await?;
-    let found = receivers.into_iter().find(|known| known.name == name);
-    found.with_context(|| format!("the member cannot use {name}; see `tiercelctl cluster doctor`"))
+    let found = receivers.into_iter().find(|receiver| receiver.name == name);
+    found.with_context(|| {
+        format!(
+            "receiver `{name}` is not available on the connected member; run `tiercelctl cluster \
+         doctor`"
+        )
+    })
 }
 
-/// Sends a test alert through the normal routing, and waits until the receiver has got a
-/// notification.
+/// Sends a test alert through the normal routes and waits for a notification to be delivered.
 async fn send_test_alert(
     client: &Client,
     arguments: &AddArguments,
@@ -215,37 +226,39 @@ async fn send_test_alert(
     before: &Receiver,
 ) -> anyhow::Result<()> {
     let name = &arguments.name;
-    // With a rule and a host of its own, the alert is no duplicate and joins no earlier thread.
+    // A unique rule and hostname keep the alert from being deduplicated or added to an existing
+    // thread.
     let event = json!({
-        "rule": format!("Test of the receiver {name}"),
+        "rule": format!("Test alert for receiver {name}"),
         "priority": arguments.priority,
         "hostname": format!("test-{version}"),
         "source": "tiercelctl",
-        "output": "This alert tests the routing. Resolve its incident when you have seen it.",
+        "output": "This is a routing test. You can resolve this incident.",
     });
     let _: Value = client
         .post("/api/v1/events/add", &json!({ "event": event }))
         .await?;
-    message(&format!("waiting until {name} has accepted a test alert"));
+    message(&format!("waiting for a test alert to reach `{name}`"));
 
     let deadline = Instant::now() + DELIVERY_TIMEOUT;
     while Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let now = state_of(client, name).await?;
-        if now.delivered > before.delivered {
+        let current = fetch_receiver(client, name).await?;
+        if current.delivered > before.delivered {
             return Ok(());
         }
-        if let Some(error) = now
+        if let Some(error) = current
             .last_error
-            .filter(|_| now.last_error_at != before.last_error_at)
+            .filter(|_| current.last_error_at != before.last_error_at)
         {
             bail!(
-                "{error}\nhint: the receiver was added; to correct it, repeat the command with --replace, and without --priority"
+                "{error}\nhint: the receiver was added; to fix its settings, rerun the command \
+                 with --replace and without --priority"
             );
         }
     }
     bail!(
-        "the test alert was not delivered within {} s\nhint: see `tiercelctl silence list`, \
+        "the test alert was not delivered within {} seconds\nhint: see `tiercelctl silence list`, \
          `tiercelctl receiver list` and `tiercelctl cluster doctor`",
         DELIVERY_TIMEOUT.as_secs()
     )
@@ -260,25 +273,25 @@ mod tests {
     }
 
     #[test]
-    fn new_routes_take_no_alert_from_the_existing_ones() {
+    fn new_routes_do_not_divert_alerts() {
         let existing = json!({
             "receiver": "log",
             "routes": [{"receiver": "pager", "matchers": ["priority <= critical"]}],
         });
-        let mut top = existing.clone();
+        let mut root = existing.clone();
 
-        add_route(&mut top, "chat", "warning");
-        add_route(&mut top, "mail", "warning");
+        add_route(&mut root, "chat", "warning");
+        add_route(&mut root, "mail", "warning");
 
         let routes = [route_to("mail"), route_to("chat"), existing];
-        assert_eq!(top, json!({"receiver": "log", "routes": routes}));
+        assert_eq!(root, json!({"receiver": "log", "routes": routes}));
     }
 
     #[test]
     fn replaced_archive_stays_an_archive() {
-        let known =
+        let existing =
             json!({"name": "logs", "matchers": ["priority <= error"], "loki": {"url": "a"}});
-        let mut config = json!({ "receivers": [known] });
+        let mut config = json!({ "receivers": [existing] });
         let new = json!({"name": "logs", "mode": "notify", "loki": {"url": "b"}});
 
         put_receiver(&mut config, new, true).unwrap();
@@ -289,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_texts_unless_they_are_lists_numbers_or_booleans() {
+    fn setting_values_default_to_strings() {
         let mut settings = json!({});
         for (key, text) in [
             ("channel", "#alerts"),
@@ -297,7 +310,7 @@ mod tests {
             ("to", "[a@example.org]"),
             ("tls.port", "465"),
         ] {
-            set(&mut settings, key, value_of(text).unwrap()).unwrap();
+            set(&mut settings, key, parse_value(text).unwrap()).unwrap();
         }
 
         let expected = json!({

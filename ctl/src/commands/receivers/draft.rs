@@ -1,31 +1,32 @@
-//! An edit of the shared configuration, for `receiver add` and `receiver remove`.
+//! Edits the shared configuration for `receiver add` and `receiver remove`.
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use tiercel_rest::{Config, ConfigChange, NewConfig};
 
 use crate::client::Client;
-use crate::commands::config::{CONFIG, wait_until_in_use};
+use crate::commands::config::{CONFIG, wait_until_active};
 use crate::output::{warn, yaml};
 
-/// The next version of the shared configuration, while a command changes it.
+/// A working copy of the shared configuration.
 pub(super) struct Draft {
     pub(super) config: Value,
     previous: Config,
 }
 
 impl Draft {
-    /// Begins with the current version.
+    /// Creates a draft from the current version.
     ///
     /// # Errors
-    /// If the members have the shared configuration in their files, which an edit would outdate.
+    /// Fails if the shared configuration comes from the members' files, which an edit would leave
+    /// out of date.
     pub(super) async fn read(client: &Client) -> anyhow::Result<Self> {
         let previous: Config = client.get(CONFIG, &[]).await?;
         ensure!(
             !previous.from_files,
-            "the routes and receivers of this cluster are in the aggregator.yaml of its members, or in \
-             the values of the chart\nhint: change the receiver and its route there, or remove the shared \
-             sections from these files to manage them with tiercelctl"
+            "this cluster's routes and receivers are defined in each member's aggregator.yaml or \
+             in the Helm values\nhint: edit them there, or remove the shared sections from those \
+             files to manage them with tiercelctl"
         );
 
         Ok(Self {
@@ -34,40 +35,41 @@ impl Draft {
         })
     }
 
-    /// Applies the draft, and waits until the connected member uses it. Returns the number of the
-    /// new version.
+    /// Applies the draft and waits until it is active on the connected member. Returns the new
+    /// version number.
     ///
     /// # Errors
-    /// If the draft is invalid, or if somebody else has applied a version since it was read.
+    /// Fails if the draft is invalid or the configuration was modified concurrently.
     pub(super) async fn apply(self, client: &Client) -> anyhow::Result<u64> {
         let Config { version, text, .. } = self.previous;
-        let new = NewConfig {
+        let request = NewConfig {
             text: yaml(&self.config)?,
             file: "the new configuration".to_owned(),
             dry_run: false,
             base_version: Some(version),
         };
-        let change: ConfigChange = client.post(CONFIG, &new).await?;
+        let change: ConfigChange = client.post(CONFIG, &request).await?;
         warn(&change.warnings);
 
         if text.starts_with('#') || text.contains("\n#") || text.contains(" # ") {
             warn(&[format!(
-                "the comments of the configuration are lost; `tiercelctl config show {version}` has them"
+                "comments in the configuration were not preserved; run `tiercelctl config show \
+                 {version}` to see them"
             )]);
         }
-        wait_until_in_use(client, change.version).await?;
+        wait_until_active(client, change.version).await?;
         Ok(change.version)
     }
 }
 
-/// Reads YAML as the aggregator does, so that no value changes its meaning.
+/// Parses YAML the same way as the aggregator, so that values keep their meaning.
 pub(super) fn parse(text: &str) -> anyhow::Result<Value> {
     let documents = tiercel_config::yaml::parse(text).ok().unwrap_or_default();
     let document = documents.first().context("expected valid YAML")?;
     Ok(document.to_json())
 }
 
-/// Returns the items of a list, or none if the key is missing.
+/// Returns a list's items, or an empty vector if the value isn't a list.
 pub(super) fn items(list: Value) -> Vec<Value> {
     serde_json::from_value(list).unwrap_or_default()
 }

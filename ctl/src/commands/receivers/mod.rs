@@ -1,4 +1,4 @@
-//! `receiver add`, `remove`, `list` and `test`.
+//! The `receiver` commands.
 
 mod add;
 mod draft;
@@ -16,18 +16,18 @@ const RECEIVERS: &str = "/api/v1/receivers";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ReceiverCommand {
-    /// Add a receiver with its secret and its route, and send a test alert through the routing.
+    /// Add a receiver, its secret and a route, and then send a test alert.
     Add(add::AddArguments),
-    /// Remove a receiver with its routes.
+    /// Remove a receiver and its routes.
     Remove {
-        /// Name of the receiver.
+        /// Receiver name.
         name: String,
     },
-    /// List receivers with their pending and delivered notifications.
+    /// List receivers with their pending and delivered notification counts.
     List,
     /// Send a test notification from the connected member, and show the response.
     Test {
-        /// Name of the receiver.
+        /// Receiver name.
         name: String,
     },
 }
@@ -45,18 +45,17 @@ pub(crate) async fn run(
     }
 }
 
-/// Lists receivers.
 async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
-    let found: Receivers = client.get(RECEIVERS, &[]).await?;
-    output.list(&found.receivers, table, "no receivers")
+    let response: Receivers = client.get(RECEIVERS, &[]).await?;
+    output.list(&response.receivers, table, "no receivers")
 }
 
-/// Sends a test notification and shows the response of the receiver.
+/// Sends a test notification and prints the receiver's response.
 async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
     let result: ReceiverTest = client
         .post(&format!("{RECEIVERS}/{}/test", segment(name)), &Empty {})
         .await?;
-    if output.is_data() {
+    if output.is_structured() {
         output.data(&result)?;
     }
 
@@ -70,11 +69,11 @@ async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
     if let Some(error) = error {
         bail!("{member} failed to deliver the test notification after {duration_ms} ms: {error}");
     }
-    if !output.is_data() {
-        // The reference is the receiver's own ID for the message, if it has returned one.
+    if !output.is_structured() {
+        // The reference is the message ID that the receiver returned, if any.
         let reference = reference
             .as_ref()
-            .map(|reference| format!(", as {reference}"))
+            .map(|reference| format!(" (message ID {reference})"))
             .unwrap_or_default();
         output.line(&format!(
             "{member} delivered a test notification in {duration_ms} ms{reference}"
@@ -86,7 +85,7 @@ async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
 fn table(receivers: &[Receiver]) -> Table {
     let mut table = Table::new(&[
         "NAME",
-        "KIND",
+        "TYPE",
         "STATE",
         "PENDING",
         "NEXT ATTEMPT",

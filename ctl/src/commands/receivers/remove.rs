@@ -1,4 +1,5 @@
-//! `receiver remove`: removes a receiver with its routes from the shared configuration.
+//! The `receiver remove` command, which removes a receiver and its routes from the shared
+//! configuration.
 
 use anyhow::ensure;
 use serde_json::Value;
@@ -11,24 +12,25 @@ pub(super) async fn remove(client: &Client, name: &str, output: &mut Output) -> 
     let mut draft = Draft::read(client).await?;
 
     let mut receivers = items(draft.config["receivers"].take());
-    let is_named = |receiver: &Value| receiver["name"] == name;
+    let matches_name = |receiver: &Value| receiver["name"] == name;
     ensure!(
-        receivers.iter().any(is_named),
-        "there is no receiver {name}; see `tiercelctl receiver list`"
+        receivers.iter().any(matches_name),
+        "unknown receiver `{name}`; see `tiercelctl receiver list`"
     );
-    receivers.retain(|receiver| !is_named(receiver));
+    receivers.retain(|receiver| !matches_name(receiver));
     draft.config["receivers"] = receivers.into();
     remove_routes(&mut draft.config["route"], name);
 
-    // The cluster refuses the draft if another place still names the receiver, and shows that place.
+    // If anything still refers to the receiver, the cluster rejects the draft and reports the
+    // location.
     let version = draft.apply(client).await?;
     Ok(output.line(&format!(
-        "applied version {version} without the receiver {name}"
+        "removed receiver `{name}` (configuration version {version})"
     ))?)
 }
 
-/// Removes the routes to the receiver below `parent`. A route with children stays, because its
-/// removal would take alerts from other receivers.
+/// Removes the receiver's routes under `parent`. Routes with children are kept, because removing
+/// them would affect other receivers.
 fn remove_routes(parent: &mut Value, receiver: &str) {
     let Some(routes) = parent.get_mut("routes").and_then(Value::as_array_mut) else {
         return;
@@ -48,19 +50,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn routes_to_other_receivers_stay() {
-        let mut top = json!({"receiver": "log", "routes": [
+    fn keeps_routes_to_other_receivers() {
+        let mut root = json!({"receiver": "log", "routes": [
             {"receiver": "chat"},
             {"receiver": "pager", "routes": [{"receiver": "chat"}]},
             {"receiver": "chat", "routes": [{"receiver": "mail"}]},
         ]});
 
-        remove_routes(&mut top, "chat");
+        remove_routes(&mut root, "chat");
 
         let expected = json!([
             {"receiver": "pager", "routes": []},
             {"receiver": "chat", "routes": [{"receiver": "mail"}]},
         ]);
-        assert_eq!(top["routes"], expected);
+        assert_eq!(root["routes"], expected);
     }
 }

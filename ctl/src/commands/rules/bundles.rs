@@ -1,4 +1,4 @@
-//! `rules keygen`, `push`, `status`, `diff`, `promote` and `rollback`.
+//! The rule bundle commands: `rules keygen`, `push`, `status`, `diff`, `promote` and `rollback`.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -25,20 +25,20 @@ use crate::table::Table;
 
 const BUNDLES: &str = "/api/v1/rule-bundles";
 
-/// Pause between the requests of `--wait`.
+/// The polling interval for `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long `--wait` waits in addition to the canary periods on the canary nodes and on the others.
+/// The extra time that `--wait` allows on top of the two canary periods.
 const WAIT_MARGIN: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Args)]
 pub(crate) struct PushArguments {
-    /// Directories, rule files, manifests of ConfigMaps (`-` for standard input), and artifacts
-    /// such as `falco-rules:5` or `oci://HOST/NAME:TAG`, in the order of loading.
+    /// Rule sources, in load order: directories, rule files, ConfigMap manifests (`-` for standard
+    /// input), or artifacts such as `falco-rules:5` and `oci://HOST/NAME:TAG`.
     #[arg(required_unless_present = "builtin", value_name = "SOURCE")]
     sources: Vec<String>,
 
-    /// Load the built-in rules of the agent before the sources.
+    /// Load the agent's built-in rules before the sources.
     #[arg(long)]
     builtin: bool,
 
@@ -51,24 +51,26 @@ pub(crate) struct PushArguments {
     )]
     signing_key: Option<PathBuf>,
 
-    /// Labels of the nodes in the pool, such as `pool=gpu,zone=~eu-.*`. Default: all nodes that are
-    /// in no other pool.
+    /// Node label selector for the pool, such as `pool=gpu,zone=~eu-.*` [default: all nodes that
+    /// aren't in another pool].
     #[arg(long, value_delimiter = ',', value_name = "MATCHERS")]
     selector: Vec<String>,
 
-    /// Labels of the nodes that must pass the canary period before the others get the bundle.
+    /// Label selector for the canary nodes, which must pass the canary period before other nodes
+    /// get the bundle.
     #[arg(long, value_delimiter = ',', value_name = "MATCHERS")]
     canary: Vec<String>,
 
-    /// How long each agent checks the limits; `0s` disables the canary period.
+    /// How long each agent monitors the new bundle against the limits; `0s` disables the canary
+    /// period.
     #[arg(long, default_value = "5m", value_parser = humantime::parse_duration, value_name = "DURATION")]
     canary_period: Duration,
 
-    /// Limit for additional alerts of one rule on one node in a minute.
+    /// Maximum increase in alerts per minute for any one rule on a node.
     #[arg(long, default_value_t = 100, value_name = "NUMBER")]
     max_alerts: u32,
 
-    /// Limit for additional CPU usage of an agent in a minute, in percent of one core.
+    /// Maximum increase in an agent's CPU usage over a minute, as a percentage of one core.
     #[arg(long, default_value_t = 25, value_name = "PERCENT")]
     max_cpu: u32,
 
@@ -76,15 +78,15 @@ pub(crate) struct PushArguments {
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
 
-    /// Push the bundle even if it lacks rules that nodes run now.
+    /// Push the bundle even if it removes rules that are currently in use.
     #[arg(long)]
     remove_rules: bool,
 
-    /// Only validate the rules and show the changes.
+    /// Validate the rules and show the changes without pushing.
     #[arg(long)]
     dry_run: bool,
 
-    /// Wait until the rollout ends, and fail if the bundle is rolled back.
+    /// Wait for the rollout to finish, and fail if the bundle is rolled back.
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
 
@@ -100,10 +102,10 @@ pub(super) fn keygen(file: &Path, output: &mut Output) -> anyhow::Result<()> {
             .create_new(true)
             .mode(0o600)
             .open(file)
-            .and_then(|mut created| created.write_all(SigningKey::generate_pem().as_bytes()))
+            .and_then(|mut key_file| key_file.write_all(SigningKey::generate_pem().as_bytes()))
             .with_context(|| format!("failed to write {}", file.display()))?;
         message(&format!(
-            "created {}; add its public key to `rules.public_keys` of the agents",
+            "created {}; add its public key to `rules.public_keys` on each agent",
             file.display()
         ));
     }
@@ -112,7 +114,7 @@ pub(super) fn keygen(file: &Path, output: &mut Output) -> anyhow::Result<()> {
     output.document(&public_key, |key| lines(key))
 }
 
-/// Signs the rules of the sources and sends them to the cluster, which validates them.
+/// Signs the rules and submits them to the cluster, which validates them.
 pub(super) async fn push(
     client: &Client,
     arguments: &PushArguments,
@@ -120,7 +122,7 @@ pub(super) async fn push(
 ) -> anyhow::Result<()> {
     let key = match &arguments.signing_key {
         Some(file) => read_key(file)?,
-        // Only a dry run may have no key. A temporary key is enough to validate the rules.
+        // Only a dry run can omit the key. A temporary key is enough for validation.
         None => SigningKey::from_pem(&SigningKey::generate_pem())?,
     };
     let files = sources::read(&arguments.sources, &arguments.registry).await?;
@@ -140,7 +142,7 @@ pub(super) async fn push(
         max_cpu_percent: arguments.max_cpu,
         ..Bundle::default()
     })?;
-    let new = NewRuleBundle {
+    let request = NewRuleBundle {
         content: BASE64_STANDARD.encode(signed.content),
         signature: BASE64_STANDARD.encode(signed.signature),
         comment: arguments.comment.clone().unwrap_or_default(),
@@ -148,7 +150,7 @@ pub(super) async fn push(
         remove_rules: arguments.remove_rules,
     };
 
-    let added: RuleBundleAdded = client.post(BUNDLES, &new).await?;
+    let added: RuleBundleAdded = client.post(BUNDLES, &request).await?;
     warn(&added.warnings);
     output.document(&added, |added| lines(&describe(added, arguments.dry_run)))?;
 
@@ -165,7 +167,7 @@ pub(super) async fn push(
     Ok(())
 }
 
-/// Lists the bundles, and warns about agents on which a bundle has failed.
+/// Lists the bundles and warns about any agents where a bundle failed.
 pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let bundles = list(client).await?;
     output.list(&bundles, table, "no rule bundles")?;
@@ -182,7 +184,6 @@ pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Resu
     Ok(())
 }
 
-/// Shows what a bundle has changed.
 pub(super) async fn diff(client: &Client, version: u64, output: &mut Output) -> anyhow::Result<()> {
     let found: RuleBundleDiff = client
         .get(&format!("{BUNDLES}/{version}/diff"), &[])
@@ -190,34 +191,34 @@ pub(super) async fn diff(client: &Client, version: u64, output: &mut Output) -> 
     output.document(&found, |found| lines(&found.diff))
 }
 
-/// Promotes a bundle to all nodes of its pool.
+/// Promotes a bundle to all nodes in its pool.
 pub(super) async fn promote(
     client: &Client,
     version: u64,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let done: Empty = client
+    let response: Empty = client
         .post(&format!("{BUNDLES}/{version}/promote"), &Empty {})
         .await?;
-    output.document(&done, |_| vec![format!("promoted version {version}")])
+    output.document(&response, |_| vec![format!("promoted version {version}")])
 }
 
-/// Rolls back a bundle, or all bundles of its pool.
+/// Rolls back a bundle, or every bundle in its pool.
 pub(super) async fn rollback(
     client: &Client,
     version: u64,
     pool: bool,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let done: Empty = client
+    let response: Empty = client
         .post(&format!("{BUNDLES}/{version}/rollback"), &Rollback { pool })
         .await?;
     let others = if pool {
-        " and all others of its pool"
+        " and all other bundles in its pool"
     } else {
         ""
     };
-    output.document(&done, |_| {
+    output.document(&response, |_| {
         vec![format!("rolled back version {version}{others}")]
     })
 }
@@ -242,27 +243,27 @@ fn describe(added: &RuleBundleAdded, dry_run: bool) -> String {
         diff,
         ..
     } = added;
-    let checked = format!("enabled rules: {rules}, passed examples: {examples}");
+    let stats = format!("rules enabled: {rules}, examples passed: {examples}");
     if added.unchanged {
         format!("no changes since version {version}")
     } else if dry_run {
-        format!("{diff}the bundle is valid ({checked})")
+        format!("{diff}the bundle is valid ({stats})")
     } else {
-        format!("pushed version {version} ({checked})")
+        format!("pushed version {version} ({stats})")
     }
 }
 
-/// Shows the progress of a rollout until it ends. Failed requests are repeated, because a rollout
-/// continues while the cluster elects a new leader.
+/// Reports rollout progress until the rollout finishes. Failed requests are retried, because a
+/// rollout continues through a leader election.
 async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Result<()> {
     message(&format!(
-        "waiting up to {} until the agents have loaded version {version} and passed its canary period; \
-         only agents with the key in `rules.public_keys` load it",
+        "waiting up to {} for version {version} to roll out (agents must have the public key in \
+         `rules.public_keys`)",
         humantime::format_duration(timeout)
     ));
 
     let started = Instant::now();
-    let mut shown = String::new();
+    let mut last_progress = String::new();
     while started.elapsed() < timeout {
         tokio::time::sleep(POLL_INTERVAL).await;
         let bundles = list(client)
@@ -288,17 +289,18 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
             "version {version} was superseded by a later one"
         );
 
-        let progress = format!("{state} (agents: {agents}) {details}");
-        if progress != shown {
+        let progress = format!("state: {state}, agents updated: {agents}\n  {details}");
+        if progress != last_progress {
             message(progress.trim_end());
-            shown = progress;
+            last_progress = progress;
         }
 
-        // The rollout has ended once the bundle is active and an agent has loaded it or failed to.
+        // The rollout is finished once the bundle is active and at least one agent has reported
+        // success or failure.
         if *state == RolloutState::Active && (*agents > 0 || !bundle.failures.is_empty()) {
             ensure!(
                 bundle.failures.is_empty(),
-                "version {version} {details}; `tiercelctl rules status` shows why"
+                "version {version} {details}; run `tiercelctl rules status` for details"
             );
             return Ok(());
         }
@@ -306,7 +308,8 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
 
     let timeout = humantime::format_duration(timeout);
     bail!(
-        "the rollout has not ended after {timeout}; check the labels and `rules.public_keys` of the agents"
+        "the rollout did not finish within {timeout}; check the agents' labels and \
+         `rules.public_keys`"
     )
 }
 

@@ -1,4 +1,4 @@
-//! `rules ...`.
+//! The `rules` commands.
 
 mod bundles;
 mod sources;
@@ -16,41 +16,41 @@ const RULES: &str = "/api/v1/rules";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RulesCommand {
-    /// List rules: their agents and alerts, and whether agents have different definitions.
+    /// List rules with their agent and alert counts, and flag rules that differ between agents.
     List,
     /// Show a rule with its condition and macros.
     Show {
-        /// Name of the rule.
+        /// Rule name.
         name: String,
     },
-    /// Create a key that signs rule bundles, and print its public key.
+    /// Create a signing key for rule bundles and print its public key.
     Keygen {
-        /// File for the private key. If it exists, only its public key is printed.
+        /// Private key file. If it already exists, the command only prints the public key.
         file: PathBuf,
     },
-    /// Validate and sign rule files, and distribute them as a bundle that replaces the rules of the
-    /// agents.
+    /// Validate and sign rule files, and distribute them as a bundle that replaces the agents'
+    /// rules.
     Push(bundles::PushArguments),
-    /// List the rule bundles and the progress of their rollouts.
+    /// List rule bundles and their rollout progress.
     Status,
-    /// Show what a rule bundle has changed for its pool.
+    /// Show what a rule bundle changed in its pool.
     Diff {
-        /// Version of the bundle.
+        /// Bundle version.
         #[arg(value_name = "VERSION")]
         number: u64,
     },
     /// Promote a rule bundle to its pool without waiting for the canary nodes.
     Promote {
-        /// Version of the bundle.
+        /// Bundle version.
         #[arg(value_name = "VERSION")]
         number: u64,
     },
-    /// Roll back a rule bundle, so that its agents use the previous one.
+    /// Roll back a rule bundle, reverting its agents to the previous bundle.
     Rollback {
-        /// Version of the bundle to roll back.
+        /// Bundle version to roll back.
         #[arg(value_name = "VERSION")]
         number: u64,
-        /// Roll back all bundles of its pool.
+        /// Roll back every bundle in the same pool.
         #[arg(long)]
         pool: bool,
     },
@@ -76,13 +76,12 @@ pub(crate) async fn run(
     }
 }
 
-/// Lists the rules of all agents.
 async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
-    let found: Rules = client.get(RULES, &[]).await?;
-    if !found.complete {
-        warn(&["the rules of some agents are not known yet".to_owned()]);
+    let response: Rules = client.get(RULES, &[]).await?;
+    if !response.complete {
+        warn(&["rules from some agents are not available yet".to_owned()]);
     }
-    output.list(&found.rules, table, "no rules")
+    output.list(&response.rules, table, "no rules")
 }
 
 /// Shows a rule with all of its definitions.
@@ -91,7 +90,10 @@ async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
         .get(&format!("{RULES}/{}", segment(name.trim())), &[])
         .await?;
     output.document(&rule, |rule| {
-        rule.definitions.iter().flat_map(definition).collect()
+        rule.definitions
+            .iter()
+            .flat_map(format_definition)
+            .collect()
     })
 }
 
@@ -125,8 +127,8 @@ fn table(rules: &[Rule]) -> Table {
     table
 }
 
-/// Formats one definition of a rule, followed by an empty line.
-fn definition(definition: &RuleDefinition) -> Vec<String> {
+/// Formats one rule definition, followed by a blank line.
+fn format_definition(definition: &RuleDefinition) -> Vec<String> {
     let mut agents = definition.agents.join(", ");
     let more = definition.agents_total - definition.agents.len();
     if more > 0 {
@@ -174,7 +176,7 @@ mod tests {
     fn definition_has_one_line_for_each_value() {
         let rule = json!({"agents": ["web-1"], "agents_total": 12, "file": "r.yaml", "line": 7,
             "condition": "a\n  and outer", "macros": [{"name": "outer", "condition": "b"}]});
-        let lines = definition(&from_value(rule).unwrap());
+        let lines = format_definition(&from_value(rule).unwrap());
         assert!(
             lines.contains(&"agents       web-1 and 11 more".to_owned()),
             "{lines:#?}"

@@ -1,4 +1,4 @@
-//! Reads the files of a bundle from directories, ConfigMaps and OCI artifacts.
+//! Reads a bundle's files from directories, ConfigMaps and OCI artifacts.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,25 +15,25 @@ use crate::import;
 use crate::output::message;
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Registry of all oci:// sources")]
+#[command(next_help_heading = "Registry options for oci:// sources")]
 pub(super) struct RegistryArguments {
-    /// User name.
+    /// Username.
     #[arg(long, requires = "registry_password_file", value_name = "NAME")]
     registry_user: Option<String>,
 
-    /// File with the password or access token.
+    /// File containing the password or access token.
     #[arg(long, requires = "registry_user", value_name = "FILE")]
     registry_password_file: Option<PathBuf>,
 
-    /// CA certificates to trust instead of those of the system (PEM).
+    /// CA certificates to trust instead of the system roots (PEM).
     #[arg(long, value_name = "FILE")]
     registry_ca: Option<PathBuf>,
 }
 
-/// The texts of one source by file name, which is the order of loading.
+/// One source's file contents, keyed by filename. Files load in key order.
 type Files = BTreeMap<String, String>;
 
-/// Returns the rule files of the sources, in their order.
+/// Reads the rule files from each source, in order.
 pub(super) async fn read(
     sources: &[String],
     registry: &RegistryArguments,
@@ -52,7 +52,8 @@ pub(super) async fn read(
     Ok(all)
 }
 
-/// Reads an artifact, a directory or a file. An existing path wins over an artifact of that name.
+/// Reads an artifact, directory or file. An existing path takes precedence over an artifact with
+/// the same name.
 async fn read_source(source: &str, registry: &RegistryArguments) -> anyhow::Result<Files> {
     let path = Path::new(source);
     let is_official = is_official(source);
@@ -89,8 +90,8 @@ async fn pull(
     Ok(artifact.files)
 }
 
-/// Returns whether a text is a short name of the Falco project, such as `falco-rules:5`, and not a
-/// path.
+/// Returns whether `source` is the short name of an official Falco artifact, such as
+/// `falco-rules:5`, rather than a path.
 fn is_official(source: &str) -> bool {
     !source.contains('/') && source.contains([':', '@'])
 }
@@ -113,7 +114,7 @@ fn read_directory(directory: &Path) -> anyhow::Result<Files> {
     Ok(files)
 }
 
-/// Reads a rule file, or the manifest of a ConfigMap.
+/// Reads a rule file or a ConfigMap manifest.
 fn read_file(path: &Path) -> anyhow::Result<Files> {
     let text = import::read(path)?;
 
@@ -125,7 +126,7 @@ fn read_file(path: &Path) -> anyhow::Result<Files> {
         return Ok(config_map_files(manifest));
     }
 
-    // Empty input often means that the command before a pipe has failed.
+    // Empty input often means that an earlier command in the pipeline failed.
     ensure!(!text.trim().is_empty(), "{} is empty", path.display());
     let name = path
         .file_name()
@@ -134,7 +135,7 @@ fn read_file(path: &Path) -> anyhow::Result<Files> {
     Ok([(name.to_string_lossy().into_owned(), text)].into())
 }
 
-/// Returns the rule files in the `data` of a ConfigMap.
+/// Returns the rule files in a ConfigMap's `data`.
 fn config_map_files(manifest: &Node) -> Files {
     let mut files = Files::new();
     for (name, text) in manifest.get("data").map(Node::entries).unwrap_or_default() {
