@@ -1,17 +1,18 @@
-//! Overhead of the agent: slowdown of other programs, CPU time, latency, memory and start-up time.
-//! Only reports.
+//! Measures agent overhead: workload slowdown, CPU time, latency, memory and startup time. Results
+//! are reported but not checked against thresholds.
 //!
-//! Run with `make bench-sensor`; needs root, a kernel with BTF, and an agent built in the same
-//! profile. The variants run alternately. `TIERCEL_BENCH_BASELINE` names another build of the agent
-//! to compare with. The time of a load is the CPU time of its programs. The scope of the agent is
-//! limited to the loads. The last rows are the kernel's own statistics of the BPF programs, which
-//! vary less; the empty program shows what the statistics themselves cost.
+//! Run with `make bench-sensor`. Requires root, a kernel with BTF, and an agent built with the same
+//! profile. Set `TIERCEL_BENCH_BASELINE` to another agent build to compare against it.
+//!
+//! Variants are interleaved, workloads are measured in CPU time, and the agent monitors only the
+//! workloads. The last rows come from the kernel's BPF program statistics, which are less noisy.
+//! The empty program shows the cost of collecting those statistics.
 
 #![cfg_attr(
     not(target_arch = "x86_64"),
     allow(unused, reason = "the loops are x86-64 programs")
 )]
-#![expect(clippy::print_stdout, reason = "output of the benchmark")]
+#![expect(clippy::print_stdout, reason = "benchmark output")]
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -29,29 +30,29 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use tiercel_tests::harness::{
     Agent, AgentSetup, EventCounts, Scope, Scratch, StaticProgram, binary, connect_loop,
-    default_rules, exec_loop, idle_processes, missing_kernel_support, official_rules, open_loop,
-    peak_resident_mib, processor_ns, resident_mib, skip, watch_for,
+    cpu_time_ns, default_rules, exec_loop, idle_processes, missing_kernel_support, official_rules,
+    open_loop, peak_resident_mib, resident_mib, skip, watch_for,
 };
 
 /// Default number of rounds; `TIERCEL_BENCH_ROUNDS` overrides it.
 const ROUNDS: usize = 6;
-/// Runs of a load in each round. The fastest counts, because other guests of a virtual machine's
-/// host only add time.
+/// Runs per workload per round. The fastest is used, because noisy neighbors on a VM host can only
+/// add time.
 const RUNS: u32 = 5;
-/// Time limit of a load on a busy machine.
-const LOOP_LIMIT: Duration = Duration::from_secs(120);
+/// Generous enough for a busy machine.
+const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of idle processes in the last memory measurement.
 const IDLE_PROCESSES: u64 = 10_000;
-/// Alerts for the latency in each round, and the pause before each, in which the agent becomes
+/// The number of latency samples per round, and the delay before each one, which lets the agent go
 /// idle.
 const ALERTS: usize = 100;
-const ALERT_PAUSE: Duration = Duration::from_millis(23);
+const ALERT_DELAY: Duration = Duration::from_millis(23);
 
-/// A rule that every variant loads. The variant with only this rule shows what the hooks cost when
-/// no rule is about files or sockets.
+/// A rule that every variant loads. On its own, it shows what the hooks cost when there are no file
+/// or socket rules.
 const MARKER_RULE: &str = "- {rule: marker, desc: x, priority: CRITICAL, output: x, condition: evt.type = execve and proc.name = marker}";
 
-const EVERYDAY: &str = r#"#!/bin/sh -e
+const MIXED_WORKLOAD_SCRIPT: &str = r#"#!/bin/sh -e
 cd "$(dirname "$0")"
 printf '#include <%s.h>\n' stdio stdlib netdb pthread >hello.c
 echo 'int main(void) { return !puts("hello"); }' >>hello.c
@@ -60,23 +61,23 @@ grep -r -c ioctl /usr/include/linux | sort >counts
 tar -C /usr/include -c linux | gzip -1 >headers.tar.gz
 "#;
 
-/// Falco 0.44.1 with its official rules, measured earlier on another machine with two CPUs and with
-/// similar loads.
+/// Reference results for Falco 0.44.1 with its official rules, recorded with similar workloads on a
+/// different two-CPU machine.
 const FALCO: [(&str, &str); 10] = [
     ("open /dev/null, ratio", "1.58"),
     ("fork and exec, ratio", "1.08"),
     ("connect, ratio", "1.17"),
     ("compile, search, pack, ratio", "1.15"),
-    ("start, s", "1.38"),
+    ("startup, s", "1.38"),
     ("exec to alert p50, ms", "2.9"),
     ("exec to alert p99, ms", "4.4"),
     ("memory idle, MiB", "65"),
-    ("memory after the loads, MiB", "53"),
+    ("memory after workloads, MiB", "53"),
     ("memory peak, MiB", "65"),
 ];
 
 /// A program that repeats an operation.
-struct Load {
+struct Workload {
     name: &'static str,
     count: u64,
     path: PathBuf,
@@ -85,28 +86,29 @@ struct Load {
 /// An agent and its rules.
 struct Variant {
     name: &'static str,
-    program: PathBuf,
+    executable: PathBuf,
     rules: Vec<PathBuf>,
 }
 
-/// The named results of one variant in one round. The part of a name up to a tab is not printed.
+/// One variant's named results for one round. In a name, any prefix up to a tab is only there for
+/// uniqueness and isn't printed.
 type Round = Vec<(String, f64)>;
 
 struct Bench {
     scratch: Scratch,
     scope: Scope,
-    loads: Vec<Load>,
+    workloads: Vec<Workload>,
 }
 
 fn main() -> anyhow::Result<()> {
-    if let Some(why) = missing_kernel_support() {
-        skip("sensor", &why);
+    if let Some(reason) = missing_kernel_support() {
+        skip("sensor", &reason);
         return Ok(());
     }
     let scratch = Scratch::new("bench")?;
     let variants = variants(&scratch)?;
     let bench = Bench {
-        loads: loads(&scratch)?,
+        workloads: workloads(&scratch)?,
         scope: Scope::create("bench")?,
         scratch,
     };
@@ -122,14 +124,16 @@ fn main() -> anyhow::Result<()> {
 }
 
 /// Writes the programs whose slowdown is measured. The first four repeat one operation in a loop.
-fn loads(scratch: &Scratch) -> anyhow::Result<Vec<Load>> {
+fn workloads(scratch: &Scratch) -> anyhow::Result<Vec<Workload>> {
     let write = |name: &'static str, count, program: StaticProgram| {
         let path = scratch.join(&name.replace([' ', '/'], "-"));
-        program.write(&path).map(|()| Load { name, count, path })
+        program
+            .write(&path)
+            .map(|()| Workload { name, count, path })
     };
-    let everyday = scratch.join("everyday");
-    fs::write(&everyday, EVERYDAY)?;
-    fs::set_permissions(&everyday, fs::Permissions::from_mode(0o755))?;
+    let script = scratch.join("everyday");
+    fs::write(&script, MIXED_WORKLOAD_SCRIPT)?;
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
     let [opens, execs, connections] = [30_000, 400, 2_500];
     Ok(vec![
         write("open /dev/null", opens, open_loop(opens, "/dev/null"))?,
@@ -144,10 +148,10 @@ fn loads(scratch: &Scratch) -> anyhow::Result<Vec<Load>> {
             exec_loop(execs, &scratch.join("nothing"))?,
         )?,
         write("connect", connections, connect_loop(connections)?)?,
-        Load {
+        Workload {
             name: "compile, search, pack",
             count: 1,
-            path: everyday,
+            path: script,
         },
     ])
 }
@@ -155,9 +159,9 @@ fn loads(scratch: &Scratch) -> anyhow::Result<Vec<Load>> {
 fn variants(scratch: &Scratch) -> anyhow::Result<Vec<Variant>> {
     let marker = scratch.join("marker.yaml");
     fs::write(&marker, MARKER_RULE)?;
-    let variant = |name, program: &Path, rules: &[PathBuf]| Variant {
+    let variant = |name, executable: &Path, rules: &[PathBuf]| Variant {
         name,
-        program: program.to_owned(),
+        executable: executable.to_owned(),
         rules: std::iter::once(&marker).chain(rules).cloned().collect(),
     };
     let agent = binary("tiercel-agent")?;
@@ -171,19 +175,18 @@ fn variants(scratch: &Scratch) -> anyhow::Result<Vec<Variant>> {
     }
     if let Some(baseline) = std::env::var_os("TIERCEL_BENCH_BASELINE") {
         let rules = official_rules().unwrap_or_else(|| vec![default_rules()]);
-        variants.push(variant("the same, baseline", baseline.as_ref(), &rules));
+        variants.push(variant("baseline, same rules", baseline.as_ref(), &rules));
     }
     Ok(variants)
 }
 
 impl Bench {
-    /// Runs the loads without an agent ("bare"), and then all measurements with one. Returns the
-    /// rows of the result, each with a name and a value.
+    /// Runs the workloads without an agent, then takes all measurements with the agent running.
     fn measure(&self, variant: &Variant, directory: &Path) -> anyhow::Result<Round> {
         let bare_times_ns = self
-            .loads
+            .workloads
             .iter()
-            .map(|load| self.fastest_ns(load))
+            .map(|workload| self.fastest_ns(workload))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let setup = AgentSetup {
             rules: variant.rules.clone(),
@@ -191,28 +194,27 @@ impl Bench {
             uplink: None,
         };
         let started = Instant::now();
-        let mut agent = Agent::start_program(&variant.program, directory, &setup, |_| ())?;
-        let start = started.elapsed();
+        let mut agent = Agent::start_binary(&variant.executable, directory, &setup, |_| ())?;
+        let startup_time = started.elapsed();
         let pid = agent.daemon().pid();
         let idle_mib = resident_mib(pid)?;
 
-        // Each load adds three rows: its slowdown by the agent, its bare CPU time per operation,
-        // and the agent's own CPU time. `fastest_ns` runs the load `RUNS` times. In a row's name,
-        // the text before a tab only makes the name unique, and is not printed.
+        // Each workload adds three rows: its slowdown, its CPU time per operation without the
+        // agent, and the agent's own CPU time.
         let mut round = Round::new();
-        for (load, bare_ns) in self.loads.iter().zip(bare_times_ns) {
-            let before = processor_ns(pid)?;
+        for (workload, bare_ns) in self.workloads.iter().zip(bare_times_ns) {
+            let before = cpu_time_ns(pid)?;
             round.push((
-                format!("{}, ratio", load.name),
-                self.fastest_ns(load)? / bare_ns,
+                format!("{}, ratio", workload.name),
+                self.fastest_ns(workload)? / bare_ns,
             ));
-            let agent_ns = (processor_ns(pid)? - before) / f64::from(RUNS);
+            let agent_ns = (cpu_time_ns(pid)? - before) / f64::from(RUNS);
             round.push((
-                format!("{}\t  without agent, µs", load.name),
-                bare_ns / load.count as f64 / 1e3,
+                format!("{}\t  without agent, µs", workload.name),
+                bare_ns / workload.count as f64 / 1e3,
             ));
             round.push((
-                format!("{}\t  CPU of the agent, % of that", load.name),
+                format!("{}\t  agent CPU, % of the above", workload.name),
                 100.0 * agent_ns / bare_ns,
             ));
         }
@@ -220,16 +222,16 @@ impl Bench {
         let idle_percent = cpu_percent(pid)?;
         let latencies = self.latencies_ms(&agent)?;
         let others = [
-            ("start, s", start.as_secs_f64()),
+            ("startup, s", startup_time.as_secs_f64()),
             ("idle CPU, %", idle_percent),
             ("exec to alert p50, ms", latencies[ALERTS / 2]),
             ("exec to alert p99, ms", latencies[ALERTS * 99 / 100 - 1]),
             ("memory idle, MiB", idle_mib),
-            ("memory after the loads, MiB", resident_mib(pid)?),
+            ("memory after workloads, MiB", resident_mib(pid)?),
             ("memory peak, MiB", peak_resident_mib(pid)?),
             (
                 "with 10,000 processes, MiB",
-                self.with_idle_processes(&agent)?,
+                self.rss_with_idle_processes(&agent)?,
             ),
             (
                 "dropped events",
@@ -238,59 +240,60 @@ impl Bench {
         ];
         round.extend(others.map(|(name, value)| (name.to_owned(), value)));
 
-        // The kernel measures the run time of BPF programs while `_counting` exists. The empty
-        // program shows what that measuring itself costs. Only the first four loads, which repeat
-        // one operation, are measured in this way.
-        let _counting = (
+        // The kernel tracks BPF run times while the guard is alive. Only the four single-operation
+        // workloads are measured this way.
+        let _stats_guard = (
             aya::sys::enable_stats(aya::sys::Stats::RunTime)?,
             attach_empty_program()?,
         );
-        for load in &self.loads[..4] {
+        for workload in &self.workloads[..4] {
             round.extend(
-                self.program_ns(load)?
+                self.program_ns(workload)?
                     .into_iter()
-                    .map(|(name, ns)| (format!("{}: {name}, ns", load.name), ns)),
+                    .map(|(name, ns)| (format!("{}: {name}, ns", workload.name), ns)),
             );
         }
         agent.terminate().map(|()| round)
     }
 
-    /// Returns the time that each BPF program takes for one operation of a load, in the fastest
-    /// run. An open includes its close.
-    fn program_ns(&self, load: &Load) -> anyhow::Result<BTreeMap<String, f64>> {
+    /// Returns each BPF program's time per workload operation in the fastest run. The time for an
+    /// open includes the matching close.
+    fn program_ns(&self, workload: &Workload) -> anyhow::Result<BTreeMap<String, f64>> {
         let mut fastest = BTreeMap::new();
         for _ in 0..RUNS * 2 {
             let before = program_statistics();
-            self.run(load)?;
+            self.run(workload)?;
             for (name, (runs, time)) in program_statistics() {
                 let (runs_before, time_before) = before.get(&name).copied().unwrap_or_default();
-                if runs - runs_before >= load.count {
+                if runs - runs_before >= workload.count {
                     let ns = fastest.entry(name).or_insert(f64::INFINITY);
-                    *ns = ns.min((time - time_before) as f64 / load.count as f64);
+                    *ns = ns.min((time - time_before) as f64 / workload.count as f64);
                 }
             }
         }
         Ok(fastest)
     }
 
-    /// Returns the CPU time of the fastest run of a load.
-    fn fastest_ns(&self, load: &Load) -> anyhow::Result<f64> {
+    /// Returns the CPU time of a workload's fastest run.
+    fn fastest_ns(&self, workload: &Workload) -> anyhow::Result<f64> {
         (0..RUNS).try_fold(f64::INFINITY, |fastest, _| {
             let before = children_ns()?;
-            self.run(load)?;
+            self.run(workload)?;
             Ok(fastest.min(children_ns()? - before))
         })
     }
 
-    fn run(&self, load: &Load) -> anyhow::Result<()> {
-        let mut program = self.start(&load.path)?;
+    fn run(&self, workload: &Workload) -> anyhow::Result<()> {
+        let mut program = self.start(&workload.path)?;
         program
             .stdin
             .take()
-            .context("the load has no input")?
+            .context("workload has no stdin")?
             .write_all(b"!")?;
-        let status = watch_for(load.name, LOOP_LIMIT, || program.try_wait().transpose())??;
-        anyhow::ensure!(status.success(), "{}: {status}", load.name);
+        let status = watch_for(workload.name, WORKLOAD_TIMEOUT, || {
+            program.try_wait().transpose()
+        })??;
+        anyhow::ensure!(status.success(), "{}: {status}", workload.name);
         Ok(())
     }
 
@@ -302,64 +305,64 @@ impl Bench {
             .spawn()
     }
 
-    /// Returns the sorted times from the timestamp of an event until its alert is in the file.
+    /// Returns the sorted latencies from an event's timestamp until its alert appears in the file.
     fn latencies_ms(&self, agent: &Agent) -> anyhow::Result<Vec<f64>> {
         let marker = self.scratch.join("marker");
         StaticProgram::default().write(&marker)?;
 
-        // Earlier alerts are skipped. Then each start of the marker program causes one alert.
+        // Skip earlier alerts. From here on, each run of the marker program triggers one alert.
         let mut alerts = BufReader::new(File::open(agent.alerts_file())?);
         std::io::copy(&mut alerts, &mut std::io::sink())?;
         let mut latencies = Vec::new();
         for _ in 0..ALERTS {
-            sleep(ALERT_PAUSE);
+            sleep(ALERT_DELAY);
             let mut program = self.start(&marker)?;
-            let deadline = Instant::now() + LOOP_LIMIT;
+            let deadline = Instant::now() + WORKLOAD_TIMEOUT;
             let mut line = String::new();
 
             // Poll the file until the agent has written a whole line.
             while alerts.read_line(&mut line)? == 0 || !line.ends_with('\n') {
-                anyhow::ensure!(Instant::now() < deadline, "the alert is missing");
+                anyhow::ensure!(Instant::now() < deadline, "timed out waiting for the alert");
                 sleep(Duration::from_micros(20));
             }
-            let seen = Timestamp::now();
+            let seen_at = Timestamp::now();
             let alert: serde_json::Value = serde_json::from_str(&line)?;
             anyhow::ensure!(alert["rule"] == "marker", "unexpected alert: {line}");
             let time = alert["time"]
                 .as_str()
-                .context("the alert has no time")?
+                .context("alert has no timestamp")?
                 .parse()?;
-            latencies.push(seen.duration_since(time).as_millis_f64());
+            latencies.push(seen_at.duration_since(time).as_millis_f64());
             program.wait()?;
         }
         latencies.sort_by(f64::total_cmp);
         Ok(latencies)
     }
 
-    /// Returns the resident memory of the agent in MiB while many idle processes are running.
-    fn with_idle_processes(&self, agent: &Agent) -> anyhow::Result<f64> {
+    /// Returns the agent's RSS in MiB while many idle processes are running.
+    fn rss_with_idle_processes(&self, agent: &Agent) -> anyhow::Result<f64> {
         let path = self.scratch.join("idle_processes");
         idle_processes(IDLE_PROCESSES).write(&path)?;
         let mut program = self.start(&path)?;
         program
             .stdout
             .as_mut()
-            .context("the program has no output")?
+            .context("child process has no stdout")?
             .read_exact(&mut [0])?;
         let result = EventCounts::settled(agent).and_then(|_| resident_mib(agent.daemon().pid()));
         drop(program.stdin.take());
-        watch_for("the idle processes to exit", LOOP_LIMIT, || {
+        watch_for("the idle processes to exit", WORKLOAD_TIMEOUT, || {
             program.try_wait().transpose()
         })??;
         result
     }
 }
 
-/// Returns the number of runs and their nanoseconds, by the name of the BPF program.
+/// Returns the run count and total run time in nanoseconds, keyed by BPF program name.
 fn program_statistics() -> BTreeMap<String, (u64, u128)> {
-    let mut all = BTreeMap::<_, (u64, u128)>::new();
+    let mut totals = BTreeMap::<_, (u64, u128)>::new();
     for program in aya::programs::loaded_programs().flatten() {
-        let sum = all
+        let sum = totals
             .entry(program.name_as_str().unwrap_or_default().to_owned())
             .or_default();
         *sum = (
@@ -367,10 +370,10 @@ fn program_statistics() -> BTreeMap<String, (u64, u128)> {
             sum.1 + program.run_time().as_nanos(),
         );
     }
-    all
+    totals
 }
 
-/// Attaches `return 0` to the end of each system call, until the result is dropped.
+/// Attaches a no-op BPF program to `sys_exit`. Dropping the file descriptor detaches it.
 #[expect(unsafe_code, reason = "aya loads programs only from object files")]
 fn attach_empty_program() -> anyhow::Result<OwnedFd> {
     const PROG_LOAD: i32 = 5;
@@ -388,7 +391,7 @@ fn attach_empty_program() -> anyhow::Result<OwnedFd> {
             )
         };
         let descriptor = nix::Error::result(result)?.try_into()?;
-        // SAFETY: the descriptor is new.
+        // SAFETY: the file descriptor was just created, so nothing else owns it.
         anyhow::Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
     };
 
@@ -397,8 +400,8 @@ fn attach_empty_program() -> anyhow::Result<OwnedFd> {
     let type_and_instruction_count = TYPE_RAW_TRACEPOINT | 2 << 32;
     let name = u64::from_le_bytes(*b"empty\0\0\0");
 
-    // Each array is a `bpf_attr` as 64-bit words. The first has the type and the number of
-    // instructions in one word, and then the code, the license, unused fields and the name.
+    // Each array is a `bpf_attr` laid out as 64-bit words. For `PROG_LOAD`: the type and
+    // instruction count, the code, the license, unused fields and the name.
     let program = bpf(
         PROG_LOAD,
         &[
@@ -417,11 +420,11 @@ fn attach_empty_program() -> anyhow::Result<OwnedFd> {
     )
 }
 
-/// Returns the share of one core that a process uses in the next second.
+/// Samples a process's CPU usage for one second, as a percentage of one core.
 fn cpu_percent(pid: u32) -> anyhow::Result<f64> {
-    let before = processor_ns(pid)?;
+    let before = cpu_time_ns(pid)?;
     sleep(Duration::from_secs(1));
-    Ok((processor_ns(pid)? - before) / 1e7)
+    Ok((cpu_time_ns(pid)? - before) / 1e7)
 }
 
 /// Returns the CPU time of all exited child processes.
@@ -445,8 +448,7 @@ fn summary(mut values: Vec<f64>) -> String {
     )
 }
 
-/// Prints a table with a row per measurement and a column per variant. `results` has the rounds of
-/// each variant.
+/// Prints a table with one row per measurement and one column per variant.
 fn print(variants: &[Variant], results: &[Vec<Round>]) {
     print!("{:<40}", "median (range)");
     variants
@@ -454,8 +456,7 @@ fn print(variants: &[Variant], results: &[Vec<Round>]) {
         .for_each(|variant| print!("{:>24}", variant.name));
     println!("   Falco 0.44.1, recorded");
 
-    // The first round of the last variant provides the names of the rows. The text before a tab
-    // only makes a name unique, and is not printed.
+    // Take the row names from the last variant's first round.
     let template = results.last().and_then(|rounds| rounds.first());
     for (name, _) in template.into_iter().flatten() {
         print!("{:<40}", name.rsplit('\t').next().unwrap_or_default());
@@ -463,7 +464,7 @@ fn print(variants: &[Variant], results: &[Vec<Round>]) {
             let values: Vec<_> = rounds
                 .iter()
                 .flatten()
-                .filter(|(measured, _)| measured == name)
+                .filter(|(label, _)| label == name)
                 .map(|(_, value)| *value)
                 .collect();
             print!(
@@ -479,7 +480,7 @@ fn print(variants: &[Variant], results: &[Vec<Round>]) {
             "   {}",
             FALCO
                 .iter()
-                .find(|(known, _)| known == name)
+                .find(|(label, _)| label == name)
                 .map_or("", |(_, value)| value)
         );
     }

@@ -1,16 +1,17 @@
-//! Load tests, benchmarks and fault injection with the real programs. This crate is not deployed.
+//! Load tests, benchmarks and fault injection against the real binaries. This crate is not
+//! deployed.
 //!
-//! Each of these modules is one command of `tiercel-loadtest`, with a type for its arguments and a function
-//! `run`:
+//! Each of these modules implements a `tiercel-loadtest` subcommand, with an arguments type and a
+//! `run` function:
 //!
 //! - [`storm`] is a synthetic agent that sends numbered alerts and counts their acks.
-//! - [`mod@bench`] measures the throughput, failover and memory of a cluster.
-//! - [`chaos`] injects faults into a cluster, and then checks that no alert was lost.
-//! - [`day`] sends the alerts of a realistic day, in which four attacks are hidden.
+//! - [`mod@bench`] measures a cluster's throughput, failover and memory usage.
+//! - [`chaos`] injects faults into a cluster, then checks that no alerts were lost.
+//! - [`day`] sends a realistic day's worth of alerts, with four attacks hidden among them.
 //!
-//! [`recorded`] has the real alerts that `bench` and `day` send.
+//! [`recorded`] holds the real alerts that `bench` and `day` send.
 //!
-//! Start reading at [`storm::Storm`], which also produces the load of `bench` and `chaos`. The code
+//! Start with [`storm::Storm`], which also generates the load for `bench` and `chaos`. The code
 //! that starts clusters, agents and virtual networks is in `tiercel_tests::harness`.
 
 pub mod bench;

@@ -1,4 +1,4 @@
-//! `tiercel-loadtest`: load and fault tests.
+//! `tiercel-loadtest`: load and fault injection tests.
 
 use std::process::ExitCode;
 
@@ -6,7 +6,7 @@ use clap::{Parser, Subcommand};
 use tiercel_loadtest::{bench, chaos, day, storm};
 use tiercel_tests::attacks;
 
-/// Run load and fault tests against real Tiercel programs.
+/// Run load and fault injection tests against real Tiercel binaries.
 #[derive(Debug, Parser)]
 #[command(version, after_help = EXAMPLES)]
 struct Arguments {
@@ -16,18 +16,19 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Try attacks under the default rules, and print for each the alert, its delay and the process
-    /// that it names. Briefly creates harmless files in /etc and /usr/bin: do not use on production
-    /// machines.
+    /// Simulate attacks against the default rules, and print each alert with its latency and
+    /// process. Briefly creates harmless files in /etc and /usr/bin, so don't run this in
+    /// production.
     Attacks(attacks::AttacksArguments),
-    /// Measure throughput, failover and memory of three aggregators on this machine, and compare
-    /// with Alertmanager. Takes about five minutes; `make bench-cluster` runs an optimized build.
+    /// Measure the throughput, failover and memory usage of a local three-member cluster, and
+    /// compare it with Alertmanager. Takes about five minutes; `make bench-cluster` runs an
+    /// optimized build.
     Bench(bench::BenchArguments),
-    /// Inject faults into a cluster of three aggregators, then check that no alert was lost,
-    /// invented or notified twice.
+    /// Inject faults into a three-member cluster, then check for lost alerts, phantom alerts and
+    /// duplicate notifications.
     Chaos(chaos::ChaosArguments),
-    /// Send the alerts of a realistic day at once: 50 hosts with backups, deployments and
-    /// administrators, and four attacks.
+    /// Send a realistic day's worth of alerts in one burst: backups, deployments and admin activity
+    /// on 50 hosts, plus four attacks.
     Day(day::DayArguments),
     /// Send alerts as a synthetic agent and print the counters.
     Storm(storm::StormArguments),
@@ -51,7 +52,7 @@ fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            #[expect(clippy::print_stderr, reason = "error message of a command")]
+            #[expect(clippy::print_stderr, reason = "CLI error output")]
             {
                 eprintln!("tiercel-loadtest: {error:#}");
             }

@@ -1,6 +1,7 @@
-//! How many recorded alerts a cluster accepts per second, and how long their acks take.
+//! Measures a cluster's ingest throughput and ack latency, using recorded alerts.
 //!
-//! Each full load gets a new cluster, so that no load finds the state filled by an earlier one.
+//! Each flood gets a fresh cluster, so that it isn't affected by state left over from an earlier
+//! one.
 
 use std::path::Path;
 
@@ -8,126 +9,135 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use super::arguments::BenchArguments;
-use super::cluster::Stage;
-use super::report::{Goal, Report};
+use super::cluster::Testbed;
+use super::report::{Report, Target};
 use crate::recorded::Mix;
 
 /// A load that is sent as fast as possible.
-pub(super) struct FullLoad {
+pub(super) struct FloodProfile {
     pub(super) mix: Mix,
     pub(super) description: &'static str,
-    /// The load ends early after this many alerts. Their findings still fit into the state, so the
-    /// cluster has to do the whole work for each alert.
+    /// Stop early after this many alerts. Up to this point their findings fit in the state, so the
+    /// cluster has to fully process every alert.
     pub(super) alerts_max: u64,
 }
 
-const NEW_FINDINGS: FullLoad = FullLoad {
+const NEW_FINDINGS: FloodProfile = FloodProfile {
     mix: Mix::NewFindings,
     description: "all-new findings",
     alerts_max: 600_000,
 };
 
-const DAY: FullLoad = FullLoad {
+const DAY: FloodProfile = FloodProfile {
     mix: Mix::Day,
-    description: "the mix of a day",
+    description: "typical daily mix",
     alerts_max: 3_000_000,
 };
 
-pub(super) const LOADS: [FullLoad; 2] = [NEW_FINDINGS, DAY];
+pub(super) const FLOOD_PROFILES: [FloodProfile; 2] = [NEW_FINDINGS, DAY];
 
-/// The number of silences whose cost is measured, and the limit for that cost in percent.
+/// The number of silences to benchmark, and their maximum acceptable overhead in percent.
 const SILENCES: usize = 100;
-const SILENCES_COST_MAX: f64 = 10.0;
+const SILENCE_OVERHEAD_MAX: f64 = 10.0;
 
-/// Alerts per second that leave the CPUs mostly idle.
+/// A rate, in alerts per second, that leaves the CPUs mostly idle.
 const LOW_RATE: u64 = 1_200;
 
-/// Measures the highest rates of accepted alerts, and then the latency of acks at lower rates.
+/// Measures peak ingest throughput, then ack latency at lower rates.
 pub(super) fn measure(
     directory: &Path,
     arguments: &BenchArguments,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    let bench = Accept {
+    let bench = AcceptBench {
         directory,
         arguments,
         report,
     };
-    let new_findings_rate = bench.rate_and_cost_of_silences(&NEW_FINDINGS)?;
-    bench.rate_and_cost_of_silences(&DAY)?;
+    let new_findings_rate = bench.throughput(&NEW_FINDINGS)?;
+    bench.throughput(&DAY)?;
     bench.latency(new_findings_rate)
 }
 
-struct Accept<'a> {
+struct AcceptBench<'a> {
     directory: &'a Path,
     arguments: &'a BenchArguments,
     report: &'a Report<'a>,
 }
 
-impl Accept<'_> {
-    /// Measures a load without and with silences. Returns its rate without silences.
-    fn rate_and_cost_of_silences(&self, load: &FullLoad) -> anyhow::Result<f64> {
-        let description = load.description;
-        let rate = self.flood(load, 0)?;
-        self.report
-            .result(&format!("accepted: {description}"), rate, "/s", Goal::None);
+impl AcceptBench<'_> {
+    /// Measures throughput with and without silences, and returns the rate without them.
+    fn throughput(&self, profile: &FloodProfile) -> anyhow::Result<f64> {
+        let description = profile.description;
+        let rate = self.flood(profile, 0)?;
+        self.report.result(
+            &format!("accepted: {description}"),
+            rate,
+            "/s",
+            Target::None,
+        );
 
-        let slower_rate = self.flood(load, SILENCES)?;
-        let what = format!("accepted: {description}, {SILENCES} silences on fields");
-        self.report.result(&what, slower_rate, "/s", Goal::None);
-
-        let cost = 100.0 * (1.0 - slower_rate / rate);
-        let goal = Goal::AtMost(SILENCES_COST_MAX);
+        let rate_with_silences = self.flood(profile, SILENCES)?;
+        let label = format!("accepted: {description}, with {SILENCES} silences");
         self.report
-            .result("cost of these silences", cost, "%", goal);
+            .result(&label, rate_with_silences, "/s", Target::None);
+
+        let overhead = 100.0 * (1.0 - rate_with_silences / rate);
+        let target = Target::AtMost(SILENCE_OVERHEAD_MAX);
+        self.report
+            .result("silence overhead", overhead, "%", target);
         Ok(rate)
     }
 
-    /// Sends a load to a new cluster with this many silences, and returns the alerts per second.
-    fn flood(&self, load: &FullLoad, silences: usize) -> anyhow::Result<f64> {
-        let directory = self.directory.join(format!("{:?}-{silences}", load.mix));
-        let stage = Stage::start(&directory, self.arguments, self.report)?;
-        stage.wait_ready()?;
+    /// Floods a fresh cluster that has the given number of silences. Returns alerts per second.
+    fn flood(&self, profile: &FloodProfile, silences: usize) -> anyhow::Result<f64> {
+        let directory = self.directory.join(format!("{:?}-{silences}", profile.mix));
+        let testbed = Testbed::start(&directory, self.arguments, self.report)?;
+        testbed.wait_ready()?;
         for number in 0..silences {
-            stage
+            testbed
                 .cluster
                 .post(0, "/api/v2/silences", &silence(number))?;
         }
 
-        let taken = stage.flood(load.mix, load.alerts_max, self.arguments.flood())?;
-        anyhow::ensure!(taken.acked > 0, "the cluster has acked no alert");
+        let stats = testbed.flood(
+            profile.mix,
+            profile.alerts_max,
+            self.arguments.flood_duration(),
+        )?;
+        anyhow::ensure!(stats.acked > 0, "the cluster did not ack any alerts");
 
-        stage.wait_ready()?;
-        let counters = stage.cluster.get(0, "/api/v1/counters")?;
+        testbed.wait_ready()?;
+        let counters = testbed.cluster.get(0, "/api/v1/counters")?;
         self.report.note(&describe_outcomes(&counters));
 
-        // The log and the history of one load take gigabytes.
-        drop(stage);
+        // The log and history from a single flood take up gigabytes.
+        drop(testbed);
         std::fs::remove_dir_all(&directory)?;
-        Ok(taken.per_second())
+        Ok(stats.per_second())
     }
 
-    /// Measures the latency of acks for all-new findings: at a low rate, and at half of the highest.
-    fn latency(&self, highest_rate: f64) -> anyhow::Result<()> {
+    /// Measures ack latency for all-new findings, at a low rate and at half the peak rate.
+    fn latency(&self, peak_rate: f64) -> anyhow::Result<()> {
         let directory = self.directory.join("latency");
-        let stage = Stage::start(&directory, self.arguments, self.report)?;
-        stage.steady("low", &format!("{LOW_RATE} alerts/s"), LOW_RATE)?;
+        let testbed = Testbed::start(&directory, self.arguments, self.report)?;
+        testbed.steady_latency("low", &format!("{LOW_RATE} alerts/s"), LOW_RATE)?;
 
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
-            reason = "a rate that was measured"
+            reason = "a measured rate is non-negative and fits in a u64"
         )]
-        let half = (highest_rate / 2.0) as u64;
-        stage.steady(
+        let half = (peak_rate / 2.0) as u64;
+        testbed.steady_latency(
             "half",
-            &format!("{half} alerts/s, half of the highest rate"),
+            &format!("{half} alerts/s, half the peak rate"),
             half,
         )
     }
 }
 
-/// Says what has become of the alerts, so that a reader sees which work the cluster has done.
+/// Summarizes the alert outcomes, to show what work the cluster did.
 fn describe_outcomes(counters: &Value) -> String {
     let mut text = format!(
         "{} alerts: {} notified",
@@ -141,8 +151,8 @@ fn describe_outcomes(counters: &Value) -> String {
     text
 }
 
-/// Returns a silence in the format of Alertmanager. It tests fields that the alerts have, but it
-/// matches no alert: a silenced alert would be less work for the cluster.
+/// Returns a silence in Alertmanager's format. It checks fields that the alerts have but never
+/// matches, because silenced alerts are cheaper to process.
 fn silence(number: usize) -> Value {
     let equal = |name, value: &str| json!({ "name": name, "value": value, "isRegex": false });
     let pattern = |name, value: &str| json!({ "name": name, "value": value, "isRegex": true });

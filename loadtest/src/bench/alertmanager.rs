@@ -10,80 +10,80 @@ use futures::future::join_all;
 use prost::bytes::Bytes;
 use serde_json::{Map, Value, json};
 use tiercel_alert::{Alert, FieldValue};
-use tiercel_tests::harness::{Daemon, Host, Pki, free_address, get, run_bounded, watch_for};
+use tiercel_tests::harness::{Daemon, Host, Pki, free_address, get, run_with_timeout, watch_for};
 use tiercel_tls::{ClientTls, Credentials, Role};
 
-use super::accept::LOADS;
+use super::accept::FLOOD_PROFILES;
 use super::load::FLOOD_AGENTS;
-use super::report::{Goal, Report};
+use super::report::{Report, Target};
 use crate::recorded::{AlertStream, Mix};
 
-/// Name of the program and package in Debian.
+/// The binary and package name on Debian.
 const PROGRAM: &str = "prometheus-alertmanager";
 
-/// Time limit until the nodes have found each other, which takes at least ten seconds.
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+/// The timeout for peer discovery, which takes at least ten seconds.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Alerts per request, as many as Prometheus sends.
-const BATCH: u64 = 64;
+/// Alerts per request, matching Prometheus's batch size.
+const BATCH_SIZE: u64 = 64;
 
 /// Size of a numbered alert.
 const ALERT_BYTES: usize = 512;
 
-/// The fields of recorded alerts that differ between the alerts of one finding.
-const CHANGING_FIELDS: [&str; 2] = ["evt.time", "proc.pid"];
+/// The fields that vary between recorded alerts with the same finding.
+const VOLATILE_FIELDS: [&str; 2] = ["evt.time", "proc.pid"];
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Grouping {
-    /// One group for each alert name, as in the examples of Alertmanager's documentation.
+    /// One group per alert name, as in the Alertmanager documentation's examples.
     ByName,
     /// One notification per alert, as Tiercel does by default.
-    Alone,
+    PerAlert,
 }
 
-/// A running cluster of Alertmanagers.
+/// A running Alertmanager cluster.
 #[derive(Debug)]
 pub(super) struct Alertmanagers {
-    /// The process of each node, and the address of its API.
+    /// Each node's process and API address.
     nodes: Vec<(Daemon, SocketAddr)>,
     client: reqwest::Client,
 }
 
 /// Returns a message if Alertmanager is not installed.
 pub(super) fn missing_requirement() -> Option<String> {
-    let output = run_bounded(
+    let output = run_with_timeout(
         std::process::Command::new(PROGRAM).arg("--version"),
-        SETTLE_LIMIT,
+        SETTLE_TIMEOUT,
     );
     output
         .is_err()
-        .then(|| format!("{PROGRAM} is missing: run `make bench-cluster`, which installs it"))
+        .then(|| format!("{PROGRAM} is not installed; run `make bench-cluster` to install it"))
 }
 
-/// Measures the rate of accepted alerts, with the loads of the benchmark `accept`.
+/// Measures ingest throughput under the same loads as the `accept` benchmark.
 pub(super) fn measure(
     directory: &Path,
     duration: Duration,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    if let Some(why) = missing_requirement() {
-        report.skip("Alertmanager", &why);
+    if let Some(reason) = missing_requirement() {
+        report.skip("Alertmanager", &reason);
         return Ok(());
     }
 
-    for load in LOADS {
-        let directory = directory.join(format!("{:?}", load.mix));
-        let rate = flood(&directory, load.mix, load.alerts_max, duration)?;
-        let what = format!(
-            "Alertmanager, in memory of three nodes: {}",
-            load.description
+    for profile in FLOOD_PROFILES {
+        let directory = directory.join(format!("{:?}", profile.mix));
+        let rate = flood(&directory, profile.mix, profile.alerts_max, duration)?;
+        let label = format!(
+            "Alertmanager (three nodes, in memory): {}",
+            profile.description
         );
-        report.result(&what, rate, "/s", Goal::None);
+        report.result(&label, rate, "/s", Target::None);
     }
     Ok(())
 }
 
-/// Sends recorded alerts to new nodes as fast as possible, and returns the alerts per second.
+/// Floods a fresh cluster with recorded alerts. Returns alerts per second.
 fn flood(directory: &Path, mix: Mix, alerts_max: u64, duration: Duration) -> anyhow::Result<f64> {
     let hosts: Vec<Host> = (0..3).map(|_| Host::loopback()).collect();
     // Nothing listens here; no notification is due during the measurement.
@@ -96,33 +96,32 @@ fn flood(directory: &Path, mix: Mix, alerts_max: u64, duration: Duration) -> any
         .map(|number| AlertStream::new(mix, &format!("flood-{number}"), encode))
         .collect();
 
-    // The producers post batches to all three nodes, until the time or their share of alerts is
-    // used up.
+    // Each producer posts batches to all three nodes until it runs out of time or alerts.
     let started_at = Instant::now();
     let producers = streams.iter().map(async |stream| {
-        let mut taken = 0;
-        while started_at.elapsed() < duration && taken < alerts_max / FLOOD_AGENTS as u64 {
-            let accepting_nodes = alertmanagers.post_json(batch(stream, taken)).await;
+        let mut sent = 0;
+        while started_at.elapsed() < duration && sent < alerts_max / FLOOD_AGENTS as u64 {
+            let accepting_nodes = alertmanagers.post_json(batch(stream, sent)).await;
             anyhow::ensure!(
                 accepting_nodes == hosts.len(),
                 "an Alertmanager rejected alerts"
             );
-            taken += BATCH;
+            sent += BATCH_SIZE;
         }
-        anyhow::Ok(taken)
+        anyhow::Ok(sent)
     });
-    let taken = runtime
+    let total = runtime
         .block_on(join_all(producers))
         .into_iter()
         .sum::<anyhow::Result<u64>>()?;
 
-    Ok(taken as f64 / started_at.elapsed().as_secs_f64())
+    Ok(total as f64 / started_at.elapsed().as_secs_f64())
 }
 
-/// Returns the JSON array with the alerts of one request, beginning with the alert number `first`.
+/// Returns the JSON body for one batch, starting at alert number `first`.
 fn batch(stream: &AlertStream, first: u64) -> Bytes {
     let mut json = Vec::new();
-    for number in first..first + BATCH {
+    for number in first..first + BATCH_SIZE {
         json.push(if number == first { b'[' } else { b',' });
         stream.write(number, &mut json);
     }
@@ -130,8 +129,8 @@ fn batch(stream: &AlertStream, first: u64) -> Bytes {
     json.into()
 }
 
-/// Encodes an alert for Alertmanager. Its labels are what identifies a finding, so that both systems
-/// find the same duplicates. Everything else is an annotation.
+/// Encodes an alert for Alertmanager. The fields that identify a finding become labels, so that
+/// both systems deduplicate the same way. Everything else becomes an annotation.
 fn encode(alert: &Alert) -> Vec<u8> {
     let mut labels = Map::new();
     labels.insert("alertname".into(), json!(alert.rule));
@@ -148,14 +147,14 @@ fn encode(alert: &Alert) -> Vec<u8> {
     );
 
     for (name, value) in &alert.fields {
-        // Alertmanager has no label without a value, and allows few characters in names.
+        // Alertmanager doesn't support empty label values, and restricts the characters in names.
         let text = value.to_string();
         if *value == FieldValue::Missing || text.is_empty() {
             continue;
         }
         let key = name.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
 
-        if CHANGING_FIELDS.contains(&&**name) {
+        if VOLATILE_FIELDS.contains(&&**name) {
             annotations.insert(key, text.into());
         } else {
             labels.insert(key, text.into());
@@ -167,7 +166,7 @@ fn encode(alert: &Alert) -> Vec<u8> {
 }
 
 impl Alertmanagers {
-    /// Starts one node per host and waits until they have found each other.
+    /// Starts one node per host and waits for the cluster to form.
     pub(super) fn start(
         hosts: &[Host],
         directory: &Path,
@@ -182,7 +181,7 @@ impl Alertmanagers {
         let mut peers: Vec<String> = Vec::new();
         let mut nodes = Vec::new();
         for (number, host) in hosts.iter().enumerate() {
-            // A host with its own network can use the default ports of Alertmanager.
+            // A host with its own network can use Alertmanager's default ports.
             let [web, gossip] = match &host.network {
                 Some(_) => [9093, 9094].map(|port| SocketAddr::new(host.address, port)),
                 None => [free_address()?, free_address()?],
@@ -208,7 +207,7 @@ impl Alertmanagers {
             )?;
             // Wait for each node before starting the next, so that node 0 joins first. The first
             // node is the one that sends the notifications.
-            watch_for("an Alertmanager", SETTLE_LIMIT, || {
+            watch_for("an Alertmanager", SETTLE_TIMEOUT, || {
                 get(web, "/-/ready").ok()
             })
             .with_context(|| daemon.log_tail())?;
@@ -219,7 +218,7 @@ impl Alertmanagers {
             nodes,
             client: client(directory)?,
         };
-        let have_settled = || {
+        let all_settled = || {
             let mut nodes = alertmanagers.nodes.iter();
             nodes
                 .all(|(_, web)| has_settled(*web, hosts.len()))
@@ -227,13 +226,13 @@ impl Alertmanagers {
         };
         watch_for(
             "all Alertmanagers to find each other",
-            SETTLE_LIMIT,
-            have_settled,
+            SETTLE_TIMEOUT,
+            all_settled,
         )?;
         Ok(alertmanagers)
     }
 
-    /// Sends alerts to all nodes; returns how many accepted them.
+    /// Sends alerts to all nodes and returns the number of nodes that accepted them.
     pub(super) async fn post(&self, alerts: &[Value]) -> usize {
         self.post_json(json!(alerts).to_string().into()).await
     }
@@ -255,7 +254,7 @@ impl Alertmanagers {
         join_all(posts)
             .await
             .into_iter()
-            .filter(|is_taken| *is_taken)
+            .filter(|accepted| *accepted)
             .count()
     }
 
@@ -265,7 +264,7 @@ impl Alertmanagers {
     }
 }
 
-/// Returns a numbered alert, padded to the size of those that Tiercel gets.
+/// Returns a numbered alert, padded to the same size as the alerts sent to Tiercel.
 pub(super) fn alert(producer: usize, number: u64) -> Value {
     let mut alert = json!({
         "labels": {
@@ -279,15 +278,15 @@ pub(super) fn alert(producer: usize, number: u64) -> Value {
         },
         "annotations": { "output": "" },
     });
-    let missing = ALERT_BYTES.saturating_sub(alert.to_string().len());
-    alert["annotations"]["output"] = "-".repeat(missing).into();
+    let padding = ALERT_BYTES.saturating_sub(alert.to_string().len());
+    alert["annotations"]["output"] = "-".repeat(padding).into();
     alert
 }
 
 fn configuration(webhook: &str, grouping: Grouping) -> Value {
     let (group_by, group_wait) = match grouping {
         Grouping::ByName => ("alertname", "30s"),
-        Grouping::Alone => ("...", "5s"),
+        Grouping::PerAlert => ("...", "5s"),
     };
     json!({
         "route": {
@@ -301,17 +300,17 @@ fn configuration(webhook: &str, grouping: Grouping) -> Value {
     })
 }
 
-fn has_settled(web: SocketAddr, members: usize) -> bool {
+fn has_settled(web: SocketAddr, node_count: usize) -> bool {
     let Ok((200, status)) = get(web, "/api/v2/status") else {
         return false;
     };
     let status: Value = serde_json::from_str(&status).unwrap_or_default();
     status["cluster"]["status"] == "ready"
-        && status["cluster"]["peers"].as_array().map(Vec::len) == Some(members)
+        && status["cluster"]["peers"].as_array().map(Vec::len) == Some(node_count)
 }
 
-/// Creates the HTTP client of the producers. reqwest is built without a default TLS provider, so
-/// the client needs a TLS configuration even for plain HTTP.
+/// Creates the producers' HTTP client. reqwest is built without a default TLS provider, so the
+/// client needs a TLS configuration even for plain HTTP.
 fn client(directory: &Path) -> anyhow::Result<reqwest::Client> {
     let files = Pki::create(&directory.join("pki"))?.issue(Role::Client, "producer")?;
     let tls = ClientTls::new(&Credentials::load(files, Role::Client)?);

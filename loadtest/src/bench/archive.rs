@@ -1,8 +1,8 @@
-//! Benchmarks of archives in real servers.
+//! Archive benchmarks against real servers.
 //!
-//! First the servers are down while alerts arrive and the leader is killed, and no alert may be
-//! lost or stored twice. Then the throughput of PostgreSQL and Kafka is compared with sending one
-//! request per alert, as falcosidekick does.
+//! The first benchmark takes the servers down under load, kills the leader, and checks that no
+//! alerts are lost or duplicated. The second compares batched PostgreSQL and Kafka throughput with
+//! falcosidekick's approach of one request per alert.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -16,22 +16,22 @@ use tiercel_tests::harness::{
 };
 
 use super::archive_servers::ArchiveServers;
-use super::load::{self, Amount, Load};
-use super::report::{Goal, Report};
+use super::load::{self, Load, LoadLimits};
+use super::report::{Report, Target};
 
 /// How long the load runs before and after the outage.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// Number of alerts that are sent one by one, for the comparison with falcosidekick.
-const SINGLE: u64 = 4_000;
-/// Number of connections over which falcosidekick would send these alerts.
+/// The number of alerts sent individually for the falcosidekick comparison.
+const UNBATCHED_ALERTS: u64 = 4_000;
+/// The number of connections that falcosidekick would use for those alerts.
 const CONNECTIONS: u64 = 4;
 
-/// Time limit of each step on a busy machine.
-const TIME_LIMIT: Duration = Duration::from_secs(120);
+/// Generous enough for a busy machine.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Checks that the archives get each alert exactly once after they were down for the time `outage`,
-/// and then measures their throughput. `rate` is in alerts per second.
+/// Checks that the archives receive each alert exactly once after an outage, then measures their
+/// throughput. `rate` is in alerts per second.
 pub(super) fn measure(
     directory: &Path,
     outage: Duration,
@@ -41,7 +41,7 @@ pub(super) fn measure(
     let Some(mut servers) = ArchiveServers::start(directory)? else {
         report.skip(
             "archive",
-            "a server is not installed; `dev/setup.sh bench` installs it",
+            "an archive server is not installed; run `dev/setup.sh bench`",
         );
         return Ok(());
     };
@@ -59,117 +59,113 @@ pub(super) fn measure(
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let mut cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
 
-    // The load begins before the outage and ends after it. The number of alerts is rounded up, so
-    // that each agent sends the same number.
+    // The load spans the entire outage. Round up so that every agent sends the same number of
+    // alerts.
     let duration = outage + MARGIN * 2;
     let sent = (rate * duration.as_secs()).next_multiple_of(load::AGENTS);
-    let amount = Amount {
+    let limits = LoadLimits {
         alerts: sent,
         rate,
-        duration: duration + TIME_LIMIT,
+        duration: duration + STEP_TIMEOUT,
     };
-    let load = load::start("outage", &cluster, &pki, amount)?;
-    let observed = run_outage(&mut cluster, &mut servers, &load, outage)?;
+    let load = load::start("outage", &cluster, &pki, limits)?;
+    let outcome = run_outage(&mut cluster, &mut servers, &load, outage)?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == sent, "{acked} of {sent} alerts were acked");
 
-    // `restarted` is the former leader, which was killed during the outage. A timeout is ignored,
-    // because the results show how many alerts are missing.
-    watch_for("all alerts in the archives", 3 * TIME_LIMIT, || {
-        let metrics = cluster.metrics(observed.restarted).ok()?;
+    // Ignore a timeout, because the results will show how many alerts are missing.
+    watch_for("all alerts in the archives", 3 * STEP_TIMEOUT, || {
+        let metrics = cluster.metrics(outcome.former_leader).ok()?;
         let lag = metric_sum(&metrics, "tiercel_aggregator_archive_lag_alerts");
         (lag == 0).then_some(())
     })
     .ok();
 
-    let what = format!(
-        "archive down for {} s at {rate} alerts/s, leader killed",
+    let scenario = format!(
+        "archive down for {}s at {rate} alerts/s, leader killed",
         outage.as_secs()
     );
     report.result(
-        &format!("{what}: accepted"),
+        &format!("{scenario}: accepted"),
         acked as f64,
         "alerts",
-        Goal::None,
+        Target::None,
     );
     report_stored(&servers, acked, report)?;
-    let what = "growth of the largest node in the last 3/4 of the outage";
-    report.result(what, observed.growth_mib, "MiB", Goal::AtMost(64.0));
+    let label = "max member RSS growth in the last 3/4 of the outage";
+    report.result(label, outcome.growth_mib, "MiB", Target::AtMost(64.0));
 
     throughput(&cluster, receivers, &servers.postgresql, directory, report)
 }
 
-/// What was observed during the outage of the servers.
-struct Outage {
-    /// The position of the leader that was killed and restarted.
-    restarted: usize,
-    /// How much the memory of the largest node grew in the last three quarters of the outage.
+struct OutageResult {
+    /// The index of the member that was killed and restarted.
+    former_leader: usize,
+    /// The growth of the largest member RSS over the last three quarters of the outage.
     growth_mib: f64,
 }
 
-/// Takes the servers down for the time `outage`, and kills the leader in the middle of it. Returns
-/// which member was killed, and how much memory the largest member has gained.
+/// Takes the servers down for `outage`, and kills and restarts the leader halfway through.
 fn run_outage(
     cluster: &mut Cluster,
     servers: &mut ArchiveServers<'_>,
     load: &Load,
     outage: Duration,
-) -> anyhow::Result<Outage> {
-    watch_for("the first archived alert", TIME_LIMIT, || {
+) -> anyhow::Result<OutageResult> {
+    watch_for("the first archived alert", STEP_TIMEOUT, || {
         servers.kafka.messages().ok().filter(|count| *count > 0)
     })?;
 
-    // The outage begins when the load has run for the time `MARGIN`.
+    // Let the load run for `MARGIN` before starting the outage.
     sleep(MARGIN.saturating_sub(load.started_at().elapsed()));
 
     servers.begin_outage()?;
     let down_at = Instant::now();
 
-    // The growth of memory is measured over the last three quarters of the outage.
+    // Measure memory growth over the last three quarters of the outage.
     sleep(outage / 4);
-    let mib_before = memory(cluster)?;
+    let mib_before = max_resident_mib(cluster)?;
 
     sleep((outage / 2).saturating_sub(down_at.elapsed()));
-    let leader = cluster.wait_for_leader(TIME_LIMIT)?;
-    cluster.node_mut(leader).kill()?;
-    cluster.node_mut(leader).restart()?;
+    let leader = cluster.wait_for_leader(STEP_TIMEOUT)?;
+    cluster.member_mut(leader).kill()?;
+    cluster.member_mut(leader).restart()?;
 
     sleep(outage.saturating_sub(down_at.elapsed()));
-    let mib_after = memory(cluster)?;
+    let mib_after = max_resident_mib(cluster)?;
     servers.end_outage()?;
-    Ok(Outage {
-        restarted: leader,
+    Ok(OutageResult {
+        former_leader: leader,
         growth_mib: mib_after - mib_before,
     })
 }
 
-/// Reports for each server how many of the acked alerts it lacks, and how many it has twice.
+/// Reports how many acked alerts are missing or duplicated on each server.
 fn report_stored(
     servers: &ArchiveServers<'_>,
     acked: u64,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    for (server, stored) in servers.stored()? {
+    for (server, stored) in servers.alert_counts()? {
         let lost = acked as f64 - stored.distinct_ids as f64;
-        let twice = (stored.alerts - stored.distinct_ids) as f64;
+        let duplicates = (stored.alerts - stored.distinct_ids) as f64;
         report.result(
             &format!("{server}: lost"),
             lost,
             "alerts",
-            Goal::Exactly(0.0),
+            Target::Exactly(0.0),
         );
         report.result(
-            &format!("{server}: twice"),
-            twice,
+            &format!("{server}: duplicated"),
+            duplicates,
             "alerts",
-            Goal::Exactly(0.0),
+            Target::Exactly(0.0),
         );
     }
     Ok(())
 }
 
-/// Measures how fast a new archive receives all stored alerts, and compares that with one request
-/// per alert.
+/// Measures how fast a new archive is backfilled, compared with one request per alert.
 fn throughput(
     cluster: &Cluster,
     mut receivers: Vec<Value>,
@@ -177,8 +173,8 @@ fn throughput(
     directory: &Path,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    // An earlier archive has put all alerts of the cluster into `falco_alerts`. A new archive gets
-    // the same alerts from the history, and `fill_rate` measures how fast its count rises.
+    // The earlier archive already wrote every alert to `falco_alerts`. A new archive is backfilled
+    // with the same alerts from the history.
     let alerts = count_rows(database, "falco_alerts").context("the database has no alerts")?;
     let mut add_archive = |kind: &str, options: Value| {
         receivers.push(json!({ "name": kind, (kind): options }));
@@ -190,32 +186,32 @@ fn throughput(
     });
     add_archive("postgresql", options)?;
     let rate = fill_rate(alerts, || count_rows(database, "batches"))?;
-    report.result("postgresql in batches", rate, "alerts/s", Goal::None);
+    report.result("postgresql in batches", rate, "alerts/s", Target::None);
 
-    // For the comparison, `SINGLE` alerts are sent one by one, as falcosidekick would do.
-    let what = format!("with one request per alert, {CONNECTIONS} connections");
+    // For comparison, send alerts one at a time, as falcosidekick does.
+    let label = format!("with one request per alert, {CONNECTIONS} connections");
     report.result(
-        &format!("postgresql {what}"),
-        insert_singly(database, directory)?,
+        &format!("postgresql {label}"),
+        insert_unbatched(database, directory)?,
         "alerts/s",
-        Goal::None,
+        Target::None,
     );
 
     let Some(kafka) = Kafka::start(directory)? else {
         report.skip(
-            "throughput of Kafka",
-            "confluent-kafka is not installed; `dev/setup.sh bench` installs it",
+            "Kafka throughput",
+            "confluent-kafka is not installed; run `dev/setup.sh bench`",
         );
         return Ok(());
     };
     add_archive("kafka", json!({ "brokers": [kafka.address()] }))?;
     let rate = fill_rate(alerts, || Some(kafka.messages().ok()? as f64))?;
-    report.result("kafka in batches", rate, "alerts/s", Goal::None);
+    report.result("kafka in batches", rate, "alerts/s", Target::None);
     report.result(
-        &format!("kafka {what}"),
-        kafka.produce(SINGLE, CONNECTIONS)?,
+        &format!("kafka {label}"),
+        kafka.produce(UNBATCHED_ALERTS, CONNECTIONS)?,
         "alerts/s",
-        Goal::None,
+        Target::None,
     );
     Ok(())
 }
@@ -227,31 +223,28 @@ fn count_rows(database: &Postgresql, table: &str) -> Option<f64> {
     count.parse().ok()
 }
 
-/// Waits until `stored` has reached `alerts`, and returns the alerts per second since the first
-/// alerts arrived.
+/// Waits for `stored` to reach `alerts`. Returns alerts per second, timed from the first arrival.
 fn fill_rate(alerts: f64, stored: impl Fn() -> Option<f64>) -> anyhow::Result<f64> {
-    let first = watch_for("the first alerts", TIME_LIMIT, || {
+    let first = watch_for("the first alerts", STEP_TIMEOUT, || {
         stored().filter(|stored| *stored > 0.0)
     })?;
     let started_at = Instant::now();
-    watch_for("all alerts", TIME_LIMIT, || {
+    watch_for("all alerts", STEP_TIMEOUT, || {
         stored().filter(|stored| *stored >= alerts)
     })?;
     Ok((alerts - first) / started_at.elapsed().as_secs_f64())
 }
 
-/// Inserts archived alerts into another table, each in a transaction of its own, and returns how
-/// many per second.
-fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64> {
+/// Copies archived alerts to another table with one transaction each. Returns alerts per second.
+fn insert_unbatched(database: &Postgresql, directory: &Path) -> anyhow::Result<f64> {
     database.query("CREATE TABLE single (LIKE falco_alerts INCLUDING ALL)")?;
 
-    // Each connection gets a file with one INSERT statement for each of its alerts. The database
-    // writes these itself: it quotes each row as a text, which the statement casts back to a row
-    // and expands to its columns with `.*`.
+    // Have the database generate a file of INSERT statements for each connection. Each row is
+    // quoted as a string, which the statement casts back to a row and expands with `.*`.
     let mut files = Vec::new();
     for connection in 0..CONNECTIONS {
-        let count = SINGLE / CONNECTIONS;
-        let offset = connection * SINGLE / CONNECTIONS;
+        let count = UNBATCHED_ALERTS / CONNECTIONS;
+        let offset = connection * UNBATCHED_ALERTS / CONNECTIONS;
         let file = directory.join(format!("single-{connection}.sql"));
         let statements = format!(
             "SELECT 'INSERT INTO single SELECT (' || quote_literal(archived::text) || '::falco_alerts).*;'
@@ -263,11 +256,11 @@ fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64>
 
     let started_at = Instant::now();
     std::thread::scope(|scope| {
-        let running: Vec<_> = files
+        let clients: Vec<_> = files
             .iter()
             .map(|file| scope.spawn(|| database.execute(file)))
             .collect();
-        running.into_iter().try_for_each(|client| {
+        clients.into_iter().try_for_each(|client| {
             client
                 .join()
                 .map_err(|_| anyhow::anyhow!("a client panicked"))?
@@ -279,11 +272,11 @@ fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64>
     Ok(inserted / elapsed)
 }
 
-/// Returns the resident memory of the largest node, in MiB.
-fn memory(cluster: &Cluster) -> anyhow::Result<f64> {
+/// Returns the largest RSS of any member, in MiB.
+fn max_resident_mib(cluster: &Cluster) -> anyhow::Result<f64> {
     let mut largest: f64 = 0.0;
-    for position in 0..cluster.len() {
-        largest = largest.max(resident_mib(cluster.node(position).daemon().pid())?);
+    for index in 0..cluster.len() {
+        largest = largest.max(resident_mib(cluster.member(index).daemon().pid())?);
     }
     Ok(largest)
 }

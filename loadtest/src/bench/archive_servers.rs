@@ -1,4 +1,4 @@
-//! The real servers of the archive benchmark: PostgreSQL, Kafka, MinIO for S3, and OpenSearch.
+//! Real servers for the archive benchmark: PostgreSQL, Kafka, MinIO (S3) and OpenSearch.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -9,13 +9,13 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Daemon, Kafka, Postgresql, free_address, get, run_bounded, tool, watch_for,
+    Daemon, Kafka, Postgresql, free_address, get, run_with_timeout, tool, watch_for,
 };
 
-/// Time limit of the start of a server, and of reading all its alerts.
-const TIME_LIMIT: Duration = Duration::from_secs(120);
+/// Timeout for starting a server or reading back its alerts.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Creates the bucket if it is missing, and writes the content of all its objects to a file.
+/// Creates the bucket if needed and concatenates its objects into a file.
 const READ_BUCKET: &str = "
 import boto3, gzip, sys
 s3 = boto3.resource('s3', 'us-east-1', endpoint_url=sys.argv[1], aws_access_key_id='minioadmin', aws_secret_access_key='minioadmin')
@@ -26,7 +26,7 @@ with open(sys.argv[2], 'wb') as file:
     for entry in bucket.objects.all():
         file.write(gzip.decompress(entry.get()['Body'].read()))";
 
-/// The account of a new MinIO server.
+/// MinIO's default credentials.
 const CREDENTIALS: &str =
     "[default]\naws_access_key_id=minioadmin\naws_secret_access_key=minioadmin\n";
 
@@ -44,15 +44,14 @@ struct HttpServer {
     daemon: Daemon,
 }
 
-/// How many alerts of the load an archive has. The cluster's own alerts are archived too, but are
-/// not counted here.
-pub(super) struct Stored {
+/// The number of generated alerts in an archive, excluding the cluster's internal alerts.
+pub(super) struct AlertCounts {
     pub(super) alerts: u64,
     pub(super) distinct_ids: u64,
 }
 
 impl<'a> ArchiveServers<'a> {
-    /// Starts the servers; `None` if one is not installed.
+    /// Starts the servers. Returns `None` if any of them is not installed.
     pub(super) fn start(directory: &'a Path) -> anyhow::Result<Option<Self>> {
         std::fs::create_dir_all(directory)?;
         let Some(opensearch) = HttpServer::start_opensearch(directory)? else {
@@ -93,19 +92,23 @@ impl<'a> ArchiveServers<'a> {
         ]
     }
 
-    /// Kills PostgreSQL and pauses the other servers. When a paused server continues, it still
-    /// processes the requests that have timed out meanwhile.
+    /// Kills PostgreSQL and pauses the other servers. Once resumed, a server still processes the
+    /// requests that timed out while it was paused.
     pub(super) fn begin_outage(&mut self) -> anyhow::Result<()> {
         self.postgresql.kill()?;
-        self.paused().into_iter().try_for_each(Daemon::pause)
+        self.pausable_daemons()
+            .into_iter()
+            .try_for_each(Daemon::pause)
     }
 
     pub(super) fn end_outage(&mut self) -> anyhow::Result<()> {
         self.postgresql.restart()?;
-        self.paused().into_iter().try_for_each(Daemon::resume)
+        self.pausable_daemons()
+            .into_iter()
+            .try_for_each(Daemon::resume)
     }
 
-    fn paused(&self) -> [&Daemon; 3] {
+    fn pausable_daemons(&self) -> [&Daemon; 3] {
         [
             self.kafka.daemon(),
             &self.s3.daemon,
@@ -113,36 +116,40 @@ impl<'a> ArchiveServers<'a> {
         ]
     }
 
-    /// Counts the alerts of the load in each server. The names of their rules begin with `Storm`.
-    pub(super) fn stored(&self) -> anyhow::Result<[(&'static str, Stored); 4]> {
-        let count = |what| {
-            let sql = format!("SELECT count({what}) FROM falco_alerts WHERE rule LIKE 'Storm%'");
+    /// Counts the generated alerts on each server. Their rule names start with `Storm`.
+    pub(super) fn alert_counts(&self) -> anyhow::Result<[(&'static str, AlertCounts); 4]> {
+        let count = |expression| {
+            let sql =
+                format!("SELECT count({expression}) FROM falco_alerts WHERE rule LIKE 'Storm%'");
             anyhow::Ok(self.postgresql.query(&sql)?.parse()?)
         };
 
         // OpenSearch counts new documents only after a refresh.
-        watch_for("a refresh", TIME_LIMIT, || {
+        watch_for("a refresh", TIMEOUT, || {
             get(self.opensearch.address, "/_refresh").ok()
         })?;
-        let found: Value =
+        let response: Value =
             serde_json::from_str(&get(self.opensearch.address, "/_count?q=rule:Storm*")?.1)?;
-        // The ID of a document is the ID of its alert, so all documents are distinct.
-        let documents = found["count"]
+        // Documents are keyed by alert ID, so there are no duplicates.
+        let documents = response["count"]
             .as_u64()
-            .with_context(|| format!("OpenSearch responded with {found}"))?;
+            .with_context(|| format!("OpenSearch responded with {response}"))?;
 
-        let postgresql = Stored {
+        let postgresql = AlertCounts {
             alerts: count("*")?,
             distinct_ids: count("DISTINCT alert_id")?,
         };
-        let opensearch = Stored {
+        let opensearch = AlertCounts {
             alerts: documents,
             distinct_ids: documents,
         };
         Ok([
             ("PostgreSQL", postgresql),
-            ("Kafka", Stored::count(&self.kafka.values()?.concat())?),
-            ("S3", Stored::count(&self.read_bucket()?)?),
+            (
+                "Kafka",
+                AlertCounts::from_documents(&self.kafka.values()?.concat())?,
+            ),
+            ("S3", AlertCounts::from_documents(&self.read_bucket()?)?),
             ("OpenSearch", opensearch),
         ])
     }
@@ -150,9 +157,9 @@ impl<'a> ArchiveServers<'a> {
     fn read_bucket(&self) -> anyhow::Result<Vec<u8>> {
         let file = self.directory.join("objects");
         let mut python = Command::new(tool("python3").context("Python is not installed")?);
-        let output = run_bounded(
+        let output = run_with_timeout(
             python.args(["-c", READ_BUCKET, &self.s3.url()]).arg(&file),
-            TIME_LIMIT,
+            TIMEOUT,
         )?;
         anyhow::ensure!(
             output.status.success(),
@@ -193,13 +200,13 @@ impl HttpServer {
         )
     }
 
-    /// Starts a program, and waits until it serves the path `ready`. Returns `None` if the program
-    /// is not installed.
+    /// Starts a server and waits for `ready_path` to return 200. Returns `None` if the server is
+    /// not installed.
     fn start(
         name: &str,
         arguments: &[&str],
         address: SocketAddr,
-        ready: &str,
+        ready_path: &str,
         directory: &Path,
     ) -> anyhow::Result<Option<Self>> {
         let Some(program) = tool(name) else {
@@ -207,11 +214,11 @@ impl HttpServer {
         };
         let daemon = Daemon::start(name, &program, arguments, directory)?;
         let is_ready = || {
-            get(address, ready)
+            get(address, ready_path)
                 .ok()
                 .filter(|(status, _)| *status == 200)
         };
-        watch_for(name, TIME_LIMIT, is_ready).with_context(|| daemon.log_tail())?;
+        watch_for(name, TIMEOUT, is_ready).with_context(|| daemon.log_tail())?;
         Ok(Some(Self { address, daemon }))
     }
 
@@ -220,8 +227,8 @@ impl HttpServer {
     }
 }
 
-impl Stored {
-    fn count(documents: &[u8]) -> anyhow::Result<Self> {
+impl AlertCounts {
+    fn from_documents(documents: &[u8]) -> anyhow::Result<Self> {
         let mut ids = Vec::new();
         for document in serde_json::Deserializer::from_slice(documents).into_iter::<Value>() {
             let document = document?;

@@ -1,73 +1,73 @@
-//! The arguments of `tiercel-loadtest bench`.
+//! Command-line arguments for `tiercel-loadtest bench`.
 
 use std::time::Duration;
 
 use clap::ValueEnum;
 
-/// Arguments of `tiercel-loadtest bench`.
+/// Arguments for `tiercel-loadtest bench`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct BenchArguments {
     /// Run only this benchmark; can be repeated.
     #[arg(long = "only", value_enum)]
-    pub only: Vec<Part>,
-    /// The receiver of the cluster gets one thread for each incident, like a chat or a pager.
+    pub only: Vec<Benchmark>,
+    /// Send one thread per incident to the receiver, as for a chat or paging service.
     #[arg(long)]
     pub incidents: bool,
-    /// Duration of each full load in the benchmarks accept and alertmanager, in seconds.
+    /// Duration of each full-load run in the `accept` and `alertmanager` benchmarks, in seconds.
     #[arg(long, default_value_t = 15)]
     pub seconds: u64,
-    /// Number of connected agents in the memory benchmark.
+    /// Number of connected agents in the `agents` benchmark.
     #[arg(long, default_value_t = 10_000)]
     pub agents: u64,
-    /// Number of findings in the snapshot and restart benchmarks. The shares of all agents together
-    /// hold about 700,000.
+    /// Number of findings in the `findings` benchmark. The agents' quotas add up to about 700,000.
     #[arg(long, default_value_t = 600_000)]
     pub findings: u64,
-    /// Duration of the outage in the archive benchmark, in seconds.
+    /// Duration of the outage in the `archive` benchmark, in seconds.
     #[arg(long, default_value_t = 120)]
     pub outage: u64,
-    /// Alerts per second in the archive benchmark, and twice as many as in that of routes. A debug
-    /// build accepts about 100.
+    /// Alerts per second in the `archive` benchmark. The `routes` benchmark uses half this rate. A
+    /// debug build accepts about 100 per second.
     #[arg(long, default_value_t = 1_000)]
     pub rate: u64,
-    /// Number of alerts in the storm benchmark.
+    /// Number of alerts in the `storm` benchmark.
     #[arg(long, default_value_t = 100_000)]
     pub alerts: u64,
 }
 
 impl BenchArguments {
-    /// Returns the duration of a full load.
-    pub(super) fn flood(&self) -> Duration {
+    /// Returns the duration of a full-load run.
+    pub(super) fn flood_duration(&self) -> Duration {
         Duration::from_secs(self.seconds)
     }
 }
 
 /// A benchmark that `--only` can select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Part {
-    /// CPU time and log writes of idle nodes.
+pub enum Benchmark {
+    /// CPU time and log writes on idle members.
     Idle,
-    /// Recorded alerts accepted per second, without and with silences, and the latency of acks.
+    /// Ingest throughput for recorded alerts, with and without silences, and ack latency.
     Accept,
     /// Time until the next ack after the leader is killed or frozen.
     Failover,
-    /// Longest wait for an ack while all members are restarted, one after the other.
+    /// Longest wait for an ack during a rolling restart.
     Restart,
-    /// Memory of a node with many connected agents.
+    /// Memory usage of a member with many connected agents.
     Agents,
-    /// Memory, snapshot and restart times with many findings.
+    /// Memory usage, snapshot time and restart time with many findings.
     Findings,
-    /// Delivery rate after an outage of a receiver.
+    /// Delivery rate after a receiver outage.
     Outage,
-    /// The same recorded alerts accepted per second by Alertmanager.
+    /// Alertmanager's ingest throughput for the same recorded alerts.
     Alertmanager,
-    /// Lost and repeated notifications of both systems after a node failure and a network
-    /// partition.
+    /// Lost and duplicate notifications in Tiercel and Alertmanager after a member failure and a
+    /// network partition.
     Faults,
-    /// Alerts in four archives after an outage in which the leader was killed, and throughput of
-    /// PostgreSQL and Kafka beside one request per alert.
+    /// Completeness of four archives after an outage during which the leader is killed, and
+    /// PostgreSQL and Kafka throughput compared with one request per alert.
     Archive,
-    /// Notifications about a storm of alerts, and the latency of a critical one in its middle.
+    /// Notification count for an alert storm, and latency of a critical alert sent during the
+    /// storm.
     Storm,
     /// Notifications while a route is changed under load.
     Routes,

@@ -1,4 +1,4 @@
-//! Measures fsync, which determines the latency of each ack.
+//! Measures fsync latency, which determines ack latency.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -7,10 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-/// Number of writes.
 const WRITES: usize = 300;
 
-/// Size of each write.
 const WRITE_BYTES: usize = 4096;
 
 /// Appends to a file and syncs after each write; returns the durations.
@@ -26,6 +24,6 @@ pub(super) fn sync_times(directory: &Path) -> anyhow::Result<Vec<Duration>> {
             .context("failed to write to the disk")?;
         times.push(started_at.elapsed());
     }
-    std::fs::remove_file(&path).context("failed to remove the file")?;
+    std::fs::remove_file(&path).context("failed to remove the test file")?;
     Ok(times)
 }

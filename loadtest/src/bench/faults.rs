@@ -1,8 +1,8 @@
-//! Injects the same faults into Tiercel and Alertmanager during a constant load, and counts lost
-//! and duplicate notifications.
+//! Injects the same faults into Tiercel and Alertmanager under constant load, and counts lost and
+//! duplicate notifications.
 //!
-//! Each run has its own network, so that all run in parallel. Producers and the receiver can always
-//! reach all nodes.
+//! Each run has its own network, so the runs can execute in parallel. Producers and the receiver
+//! can always reach every member.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,8 +17,8 @@ use tiercel_tests::harness::{
 };
 
 use super::alertmanager::{self, Alertmanagers, Grouping, alert};
-use super::load::{self, Amount};
-use super::report::{Goal, Report};
+use super::load::{self, LoadLimits};
+use super::report::{Report, Target};
 
 /// Number of alerts; one notification is expected for each.
 const ALERTS: u64 = 240;
@@ -29,17 +29,16 @@ const RATE: u64 = 24;
 /// Time from the first alert to the fault.
 const FAULT_AFTER: Duration = Duration::from_secs(6);
 
-/// Duration of the network partition.
-const CUT: Duration = Duration::from_secs(25);
+const PARTITION_DURATION: Duration = Duration::from_secs(25);
 
-/// Time until Alertmanager has sent all notifications. Its third node waits for 30 s after the
-/// group wait of 5 s.
-const OVER_AFTER: Duration = Duration::from_secs(55);
+/// How long Alertmanager needs to send all notifications. Its third instance waits 30s on top of
+/// the 5s group wait.
+const ALERTMANAGER_RUN_TIME: Duration = Duration::from_secs(55);
 
-/// Time limit for Tiercel to deliver all notifications.
-const TIME_LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for Tiercel to deliver all notifications.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What happens to the node that sends the notifications.
+/// The fault to inject into the member that sends notifications.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     Killed,
@@ -51,7 +50,7 @@ enum Fault {
 struct Notifications {
     lost: u64,
     duplicates: u64,
-    /// Duplicates marked as possible duplicates.
+    /// Notifications that were flagged as possible duplicates.
     marked: u64,
 }
 
@@ -60,15 +59,15 @@ type System = fn(&Path, Fault) -> anyhow::Result<Notifications>;
 
 /// Runs each system with each fault in parallel, and reports lost and duplicate notifications.
 pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<()> {
-    if let Some(why) = Network::missing_requirement() {
-        report.skip("faults", &why);
+    if let Some(reason) = Network::missing_requirement() {
+        report.skip("faults", &reason);
         return Ok(());
     }
 
     let mut systems: Vec<(&str, System)> = vec![("Tiercel", run_tiercel)];
     match alertmanager::missing_requirement() {
         None => systems.push(("Alertmanager", run_alertmanager)),
-        Some(why) => report.skip("faults of Alertmanager", &why),
+        Some(reason) => report.skip("Alertmanager faults", &reason),
     }
 
     std::thread::scope(|scope| {
@@ -89,19 +88,19 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     })
 }
 
-/// Prints the result of one system with one fault. Only Tiercel fails if it loses a notification.
+/// Prints the results of one run. Lost notifications are a failure only for Tiercel.
 fn report_run(report: &Report<'_>, name: &str, fault: Fault, counts: Notifications) {
-    let goal = if name == "Tiercel" {
-        Goal::Exactly(0.0)
+    let target = if name == "Tiercel" {
+        Target::Exactly(0.0)
     } else {
-        Goal::None
+        Target::None
     };
-    for (what, count, goal) in [
-        ("lost", counts.lost, goal),
-        ("duplicate", counts.duplicates, Goal::None),
+    for (kind, count, target) in [
+        ("lost", counts.lost, target),
+        ("duplicate", counts.duplicates, Target::None),
     ] {
-        let what = format!("{fault}: {what} of {ALERTS} notifications, {name}");
-        report.result(&what, count as f64, "", goal);
+        let label = format!("{name}, {fault}: {kind} (out of {ALERTS})");
+        report.result(&label, count as f64, "", target);
     }
     if counts.marked > 0 {
         report.note(&format!(
@@ -111,7 +110,7 @@ fn report_run(report: &Report<'_>, name: &str, fault: Fault, counts: Notificatio
     }
 }
 
-/// Sends the load to a Tiercel cluster whose leader suffers the fault.
+/// Sends the load to a Tiercel cluster and injects the fault into the leader.
 fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     std::fs::create_dir_all(directory)?;
     let network = Network::create(3, directory)?;
@@ -127,49 +126,52 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> 
     let settings = json!({ "agents": { "offline_after": "1h" } });
     let mut cluster = Cluster::start_on(network.hosts(), directory, &pki, &setup, &settings)?;
 
-    let amount = Amount {
+    let limits = LoadLimits {
         alerts: ALERTS,
         rate: RATE,
-        duration: TIME_LIMIT,
+        duration: TIMEOUT,
     };
-    let load = load::start("faults", &cluster, &pki, amount)?;
+    let load = load::start("faults", &cluster, &pki, limits)?;
     sleep(FAULT_AFTER.saturating_sub(load.started_at().elapsed()));
-    let leader = cluster.wait_for_leader(TIME_LIMIT)?;
+    let leader = cluster.wait_for_leader(TIMEOUT)?;
     let follower = (leader + 1) % cluster.len();
     match fault {
-        Fault::Killed => cluster.node_mut(leader).kill()?,
+        Fault::Killed => cluster.member_mut(leader).kill()?,
         Fault::Isolated => isolate(&network, leader)?,
     }
 
-    let taken = load.finish()?;
+    let stats = load.finish()?;
     anyhow::ensure!(
-        taken.acked == ALERTS,
+        stats.acked == ALERTS,
         "{} of {ALERTS} alerts were acked",
-        taken.acked
+        stats.acked
     );
 
-    // The counters come from a member that has not suffered the fault.
+    // Read the counters from an unaffected member.
     let all_delivered = || {
         let counters = cluster.get(follower, "/api/v1/counters").ok()?;
-        let is_over = counters["accepted"].as_u64() >= Some(ALERTS)
+        let is_done = counters["accepted"].as_u64() >= Some(ALERTS)
             && counters["notifications"]["pending"] == 0;
-        is_over.then_some(())
+        is_done.then_some(())
     };
-    watch_for("all notifications", TIME_LIMIT, all_delivered)?;
+    watch_for("all notifications", TIMEOUT, all_delivered)?;
 
-    // Lost and duplicate notifications are counted by the alert ID in each body.
     Ok(Notifications::new(&receiver.deliveries(), |body| {
         vec![body["tiercel"]["alert_id"].clone()]
     }))
 }
 
-/// Sends the load to three Alertmanagers, of which the first suffers the fault.
+/// Sends the load to three Alertmanagers and injects the fault into the first.
 fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     std::fs::create_dir_all(directory)?;
     let network = Network::create(3, directory)?;
     let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
-    let mut alertmanagers =
-        Alertmanagers::start(network.hosts(), directory, &receiver.url(), Grouping::Alone)?;
+    let mut alertmanagers = Alertmanagers::start(
+        network.hosts(),
+        directory,
+        &receiver.url(),
+        Grouping::PerAlert,
+    )?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -187,18 +189,20 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
             }
         }
 
-        // Each alert is posted to all three nodes, and only the faulty one may fail to accept it.
+        // Each alert is posted to all three instances. Only the faulty one may fail to accept it.
         let producer = 0;
-        let taken = runtime.block_on(alertmanagers.post(&[alert(producer, number)]));
-        anyhow::ensure!(taken >= 2, "only {taken} Alertmanagers accepted an alert");
+        let accepted = runtime.block_on(alertmanagers.post(&[alert(producer, number)]));
+        anyhow::ensure!(
+            accepted >= 2,
+            "only {accepted} Alertmanagers accepted an alert"
+        );
     }
 
-    // End the network partition after `CUT`, and then wait for late notifications.
-    sleep((FAULT_AFTER + CUT).saturating_sub(started_at.elapsed()));
+    // Heal the partition, then wait for late notifications.
+    sleep((FAULT_AFTER + PARTITION_DURATION).saturating_sub(started_at.elapsed()));
     network.restore()?;
-    sleep(OVER_AFTER.saturating_sub(started_at.elapsed()));
+    sleep(ALERTMANAGER_RUN_TIME.saturating_sub(started_at.elapsed()));
 
-    // Lost and duplicate notifications are counted by the label `number` of each alert.
     Ok(Notifications::new(&receiver.deliveries(), |body| {
         let alerts = body["alerts"].as_array().into_iter().flatten();
         alerts
@@ -218,11 +222,11 @@ fn isolate(network: &Network, host: usize) -> anyhow::Result<()> {
 }
 
 impl Notifications {
-    /// Counts lost and duplicate notifications. `alerts` returns the IDs of the alerts in a body.
-    fn new(deliveries: &[Delivery], alerts: impl Fn(&Value) -> Vec<Value>) -> Self {
+    /// Counts lost and duplicate notifications. `alert_ids` extracts the IDs from a request body.
+    fn new(deliveries: &[Delivery], alert_ids: impl Fn(&Value) -> Vec<Value>) -> Self {
         let alerts: Vec<String> = deliveries
             .iter()
-            .flat_map(|delivery| alerts(&delivery.body))
+            .flat_map(|delivery| alert_ids(&delivery.body))
             .map(|alert| alert.to_string())
             .collect();
         let distinct = alerts.iter().collect::<BTreeSet<_>>().len() as u64;
@@ -240,8 +244,8 @@ impl Notifications {
 impl fmt::Display for Fault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Self::Killed => "notifying node killed",
-            Self::Isolated => "notifying node isolated",
+            Self::Killed => "notifying member killed",
+            Self::Isolated => "notifying member isolated",
         })
     }
 }

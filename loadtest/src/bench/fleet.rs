@@ -16,8 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// Number of TLS handshakes that run at the same time.
-const HANDSHAKES: usize = 32;
+const CONCURRENT_HANDSHAKES: usize = 32;
 
 /// Connected agents; disconnected when dropped.
 #[derive(Debug)]
@@ -27,14 +26,14 @@ pub(super) struct Fleet {
     _runtime: Runtime,
 }
 
-/// The open stream of one agent. It is only kept so that the connection stays open.
+/// An agent's stream, held only to keep the connection open.
 #[derive(Debug)]
 struct Agent {
     _requests: mpsc::Sender<v1::ForwardRequest>,
     _responses: Streaming<v1::ForwardResponse>,
 }
 
-/// Connects agents to one node.
+/// Connects `agents` agents to one member.
 pub(super) fn connect(directory: &Path, agents: u64, address: &str) -> anyhow::Result<Fleet> {
     let ca = Ca::load(&directory.join("pki"))?;
     let agents_directory = directory.join("fleet");
@@ -48,7 +47,7 @@ pub(super) fn connect(directory: &Path, agents: u64, address: &str) -> anyhow::R
     let started_at = Instant::now();
     let connecting = stream::iter(certificates)
         .map(|tls| open_stream(tls, address))
-        .buffer_unordered(HANDSHAKES);
+        .buffer_unordered(CONCURRENT_HANDSHAKES);
     let agents: Vec<anyhow::Result<Agent>> = runtime.block_on(connecting.collect());
     let agents = agents.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
     Ok(Fleet {
@@ -64,7 +63,7 @@ impl Fleet {
     }
 }
 
-/// Issues a certificate for the agent with this number, and returns its TLS client.
+/// Issues a certificate for agent `number` and returns its TLS client.
 fn issue(
     ca: &Ca,
     directory: &Path,
@@ -92,7 +91,7 @@ fn issue(
     Ok(ClientTls::new(&Credentials::load(files, Role::Agent)?))
 }
 
-/// Connects and sends Hello and a heartbeat, as an agent does.
+/// Connects and sends `Hello` and a heartbeat, as an agent does.
 async fn open_stream(tls: ClientTls, address: &str) -> anyhow::Result<Agent> {
     let channel = tls.connect(address, Some("localhost")).await?;
     let (requests, receiver) = mpsc::channel(2);

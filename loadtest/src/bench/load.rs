@@ -1,4 +1,4 @@
-//! Load from several agents on all nodes, each with findings of its own.
+//! Generates load from several agents spread across all members. Each agent has distinct findings.
 
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -10,9 +10,9 @@ use tiercel_tls::Role;
 use tokio::sync::watch;
 
 use crate::recorded::Mix;
-use crate::storm::{Counters, Storm, Traffic, Wait};
+use crate::storm::{AckWait, Counters, Storm, Traffic};
 
-/// How many agents send a load, and which alerts.
+/// The number of agents in a load and the kind of alerts they send.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Senders {
     /// Number of agents.
@@ -22,10 +22,10 @@ pub(super) struct Senders {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Content {
-    /// Small alerts of this many rules, each of which is a new finding. Benchmarks that count
-    /// notifications need them.
+    /// Small alerts spread over `rules` rules. Every alert is a new finding, as required by
+    /// benchmarks that count notifications.
     Numbered { rules: u64 },
-    /// The alerts that were recorded in the lab.
+    /// Alerts recorded in the lab.
     Recorded(Mix),
 }
 
@@ -37,54 +37,54 @@ const SENDERS: Senders = Senders {
     content: Content::Numbered { rules: 100 },
 };
 
-/// The senders of a load at a limited rate, whose latency is measured.
+/// Senders for fixed-rate latency measurements.
 pub(super) const STEADY_SENDERS: Senders = Senders {
     agents: 6,
     content: Content::Recorded(Mix::NewFindings),
 };
 
-/// Number of agents in a load without a rate limit. With 600,000 findings, each of these agents stays
-/// within its share of the state.
+/// Number of agents in an unthrottled load. This is enough to keep each agent within its state
+/// quota at 600,000 findings.
 pub(super) const FLOOD_AGENTS: usize = 12;
 
 /// Alerts per batch, as sent by real agents.
-const BATCH: u64 = 100;
+const BATCH_SIZE: u64 = 100;
 
-/// How many batches per second an agent sends if its rate is limited.
+/// Batches per second from each rate-limited agent.
 const BATCHES_PER_SECOND: u64 = 50;
 
-/// Limit for alerts in flight per agent.
+/// Maximum number of in-flight alerts per agent.
 const WINDOW: u64 = 1_000;
 
-/// The [`Amount::rate`] of a load that is sent as fast as the cluster accepts it.
+/// A [`LoadLimits::rate`] that sends alerts as fast as the cluster accepts them.
 pub(super) const UNLIMITED_RATE: u64 = 0;
 
-/// The size of a load. It ends when its alerts are acked or its time is over.
+/// Limits for a load, which finishes when all alerts are acked or the duration elapses.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Amount {
-    /// Limit for alerts, all agents together.
+pub(super) struct LoadLimits {
+    /// Total number of alerts across all agents.
     pub(super) alerts: u64,
-    /// Alerts per second, all agents together; 0 for no limit.
+    /// Alerts per second across all agents, or [`UNLIMITED_RATE`].
     pub(super) rate: u64,
-    /// Time limit.
+    /// Maximum run time.
     pub(super) duration: Duration,
 }
 
-/// A load that is being sent, with one thread for each agent.
+/// A running load, with one thread per agent.
 #[derive(Debug)]
 pub(super) struct Load {
-    agents: Vec<JoinHandle<(Counters, Vec<Wait>)>>,
+    agents: Vec<JoinHandle<(Counters, Vec<AckWait>)>>,
     started_at: Instant,
     stop: watch::Sender<()>,
 }
 
-/// What the cluster has accepted of a load, and how long the acks took.
+/// Ack counts and latencies for a finished load.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct LoadStats {
     pub(super) acked: u64,
     /// Time until the last ack.
     pub(super) duration: Duration,
-    pub(super) waits: Vec<Wait>,
+    pub(super) waits: Vec<AckWait>,
     /// Longest time without an ack.
     pub(super) longest_gap: Duration,
 }
@@ -94,19 +94,18 @@ pub(super) fn start(
     name: &str,
     cluster: &Cluster,
     pki: &Pki,
-    amount: Amount,
+    limits: LoadLimits,
 ) -> anyhow::Result<Load> {
-    start_from(SENDERS, name, cluster, pki, amount)
+    start_with_senders(SENDERS, name, cluster, pki, limits)
 }
 
-/// Starts a load like [`start`], with the agents and the alerts in `senders`. Each simulated
-/// agent (a `Storm`) runs on its own thread.
-pub(super) fn start_from(
+/// Like [`start`], but with custom senders. Each simulated agent runs on its own thread.
+pub(super) fn start_with_senders(
     senders: Senders,
     name: &str,
     cluster: &Cluster,
     pki: &Pki,
-    amount: Amount,
+    limits: LoadLimits,
 ) -> anyhow::Result<Load> {
     let names: Vec<String> = (1..=senders.agents)
         .map(|number| format!("{name}-{number}"))
@@ -123,27 +122,28 @@ pub(super) fn start_from(
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let traffic = traffic_of_agent(senders, amount);
+        let traffic = per_agent_traffic(senders, limits);
 
-        // Findings ignore the digits in a path. If the same finding came from several hosts, the
-        // cluster would combine their notifications, and a benchmark would count them as lost.
-        let own_name = match senders.content {
+        // Fingerprints ignore digits in paths. If several hosts reported the same finding, the
+        // cluster would combine their notifications and the benchmark would count them as lost.
+        let directory = match senders.content {
             Content::Numbered { .. } => format!("{name}/{}", "x".repeat(number + 1)),
             Content::Recorded(_) => name.clone(),
         };
 
-        // `number` selects the member to which the agent connects first.
-        let mut storm =
-            Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&own_name);
-        if amount.rate == UNLIMITED_RATE {
-            storm = storm.patient();
+        // Spread the initial connections across the members.
+        let mut storm = Storm::for_cluster(cluster, number, tls, SpoolId::random(), traffic)?
+            .with_name(&directory);
+        if limits.rate == UNLIMITED_RATE {
+            storm = storm.with_long_timeout();
         }
 
         let mut stopped = stop.subscribe();
-        let end = async move { tokio::time::timeout(amount.duration, stopped.changed()).await };
+        let shutdown =
+            async move { tokio::time::timeout(limits.duration, stopped.changed()).await };
         let thread = std::thread::Builder::new()
             .name(name)
-            .spawn(move || runtime.block_on(storm.run_until(end, |_| {})))
+            .spawn(move || runtime.block_on(storm.run_until(shutdown, |_| {})))
             .context("failed to start an agent")?;
         agents.push(thread);
     }
@@ -154,14 +154,14 @@ pub(super) fn start_from(
     })
 }
 
-/// Returns the share of one agent in a load.
-fn traffic_of_agent(senders: Senders, amount: Amount) -> Traffic {
-    let alerts = amount.alerts / senders.agents as u64;
-    let rate = amount.rate / senders.agents as u64;
+/// Returns one agent's portion of the load.
+fn per_agent_traffic(senders: Senders, limits: LoadLimits) -> Traffic {
+    let alerts = limits.alerts / senders.agents as u64;
+    let rate = limits.rate / senders.agents as u64;
     let batch = if rate == 0 {
-        BATCH
+        BATCH_SIZE
     } else {
-        (rate / BATCHES_PER_SECOND).clamp(1, BATCH)
+        (rate / BATCHES_PER_SECOND).clamp(1, BATCH_SIZE)
     };
     let (recorded, rules) = match senders.content {
         Content::Numbered { rules } => (None, rules),
@@ -180,49 +180,48 @@ fn traffic_of_agent(senders: Senders, amount: Amount) -> Traffic {
 }
 
 impl Load {
-    /// Returns the start time.
     pub(super) fn started_at(&self) -> Instant {
         self.started_at
     }
 
-    /// Ends the load. The time since the last ack of each agent counts as a gap.
-    pub(super) fn stop(self) -> anyhow::Result<Taken> {
+    /// Stops the load. The time since each agent's last ack counts as a gap.
+    pub(super) fn stop(self) -> anyhow::Result<LoadStats> {
         let stopped_at = self.started_at.elapsed();
         self.stop.send_replace(());
         self.collect(stopped_at)
     }
 
     /// Waits until all agents have finished.
-    pub(super) fn finish(self) -> anyhow::Result<Taken> {
+    pub(super) fn finish(self) -> anyhow::Result<LoadStats> {
         self.collect(Duration::ZERO)
     }
 
-    /// Waits for the agents and adds up their results. The time from the last ack of an agent to
+    /// Joins the agents and aggregates their results. The time between an agent's last ack and
     /// `acks_expected_until` counts as a gap.
-    fn collect(self, acks_expected_until: Duration) -> anyhow::Result<Taken> {
-        let mut taken = Taken {
+    fn collect(self, acks_expected_until: Duration) -> anyhow::Result<LoadStats> {
+        let mut stats = LoadStats {
             acked: 0,
             duration: Duration::ZERO,
             waits: Vec::new(),
             longest_gap: Duration::ZERO,
         };
         for agent in self.agents {
-            let (sums, waits) = agent
+            let (counters, waits) = agent
                 .join()
                 .map_err(|_| anyhow::anyhow!("an agent panicked"))?;
-            taken.acked += sums.acked;
-            let last_ack = Duration::from_millis(sums.elapsed_ms);
-            let gap = Duration::from_millis(sums.longest_gap_ms)
+            stats.acked += counters.acked;
+            let last_ack = Duration::from_millis(counters.elapsed_ms);
+            let gap = Duration::from_millis(counters.longest_gap_ms)
                 .max(acks_expected_until.saturating_sub(last_ack));
-            taken.duration = taken.duration.max(last_ack);
-            taken.longest_gap = taken.longest_gap.max(gap);
-            taken.waits.extend(waits);
+            stats.duration = stats.duration.max(last_ack);
+            stats.longest_gap = stats.longest_gap.max(gap);
+            stats.waits.extend(waits);
         }
-        Ok(taken)
+        Ok(stats)
     }
 }
 
-impl Taken {
+impl LoadStats {
     /// Returns the longest time that an agent waited for an ack.
     pub(super) fn longest_wait(&self) -> Duration {
         self.waits

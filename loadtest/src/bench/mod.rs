@@ -1,7 +1,7 @@
-//! Benchmarks of a cluster with three members, and of Alertmanager under the same load.
+//! Benchmarks for a three-member cluster, and for Alertmanager under the same load.
 //!
-//! The report marks missed targets, and includes the fsync times of the disk. A missed target does
-//! not fail the command; a lost or repeated alert does.
+//! The report flags missed targets and includes the disk's fsync latency. A missed target doesn't
+//! fail the command, but a lost or duplicated alert does.
 
 mod accept;
 mod alertmanager;
@@ -23,46 +23,53 @@ use std::time::Duration;
 
 use tiercel_tests::harness::Scratch;
 
-pub use arguments::{BenchArguments, Part};
+pub use arguments::{BenchArguments, Benchmark};
 use report::Report;
 
 /// A benchmark that starts its own cluster in the given directory.
-type Measure<'a> = dyn Fn(&Path, &Report<'_>) -> anyhow::Result<()> + 'a;
+type BenchmarkFn<'a> = dyn Fn(&Path, &Report<'_>) -> anyhow::Result<()> + 'a;
 
-/// Runs benchmarks and prints the results.
+/// Runs the selected benchmarks and prints the results.
 ///
 /// # Errors
-/// Fails if a benchmark could not be completed; the results of the others are printed anyway.
+///
+/// Fails if any benchmark couldn't complete. The remaining results are still printed.
 pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
     let scratch = Scratch::new("bench")?;
     let report = Report::begin(scratch.path())?;
-    let wants = |part| arguments.only.is_empty() || arguments.only.contains(&part);
+    let is_selected = |benchmark| arguments.only.is_empty() || arguments.only.contains(&benchmark);
 
     // These benchmarks share one cluster. Each of the `others` starts its own servers.
-    cluster::measure(&scratch.join("cluster"), arguments, &wants, &report)?;
+    cluster::measure(&scratch.join("cluster"), arguments, &is_selected, &report)?;
 
     let outage = Duration::from_secs(arguments.outage);
-    let others: [(Part, &Measure<'_>); 7] = [
-        (Part::Accept, &|directory, report| {
+    let others: [(Benchmark, &BenchmarkFn<'_>); 7] = [
+        (Benchmark::Accept, &|directory, report| {
             accept::measure(directory, arguments, report)
         }),
-        (Part::Outage, &outage::measure),
-        (Part::Alertmanager, &|directory, report| {
-            alertmanager::measure(directory, arguments.flood(), report)
+        (Benchmark::Outage, &outage::measure),
+        (Benchmark::Alertmanager, &|directory, report| {
+            alertmanager::measure(directory, arguments.flood_duration(), report)
         }),
-        (Part::Faults, &faults::measure),
-        (Part::Archive, &|directory, report| {
+        (Benchmark::Faults, &faults::measure),
+        (Benchmark::Archive, &|directory, report| {
             archive::measure(directory, outage, arguments.rate, report)
         }),
-        (Part::Storm, &|directory, report| {
+        (Benchmark::Storm, &|directory, report| {
             storm::measure(directory, arguments.alerts, report)
         }),
-        (Part::Routes, &|directory, report| {
+        (Benchmark::Routes, &|directory, report| {
             routes::measure(directory, arguments.rate / 2, report)
         }),
     ];
-    for (part, measure) in others.into_iter().filter(|(part, _)| wants(*part)) {
-        report.outcome(part, measure(&scratch.join(&format!("{part:?}")), &report));
+    for (benchmark, measure) in others
+        .into_iter()
+        .filter(|(benchmark, _)| is_selected(*benchmark))
+    {
+        report.outcome(
+            benchmark,
+            measure(&scratch.join(&format!("{benchmark:?}")), &report),
+        );
     }
     report.end()
 }

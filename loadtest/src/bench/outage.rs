@@ -1,4 +1,4 @@
-//! Delivery rate of thousands of pending notifications after an outage of the receiver.
+//! Measures how fast a backlog of thousands of notifications drains after a receiver outage.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,16 +7,16 @@ use tiercel_tests::harness::{
     Cluster, ClusterSetup, Pki, WebhookReceiver, free_address, watch_for,
 };
 
-use super::load::{self, Amount};
-use super::report::{Goal, Report};
+use super::load::{self, LoadLimits};
+use super::report::{Report, Target};
 
 /// Notifications pending at the end of the outage.
 const PENDING: u64 = 3_000;
 
-/// Time limit of each step.
-const TIME_LIMIT: Duration = Duration::from_secs(30);
+/// Per-step timeout.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Measures how soon and how fast pending notifications are delivered when their receiver is back.
+/// Measures the time to first delivery and the delivery rate after the receiver recovers.
 pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<()> {
     let pki = Pki::create(&directory.join("pki"))?;
     let address = free_address()?;
@@ -29,39 +29,39 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     let cluster = Cluster::start(directory, &pki, &setup)?;
 
     // The receiver is not listening yet, so all notifications stay pending.
-    let amount = Amount {
+    let limits = LoadLimits {
         alerts: PENDING,
         rate: load::UNLIMITED_RATE,
-        duration: TIME_LIMIT,
+        duration: TIMEOUT,
     };
-    load::start("pending", &cluster, &pki, amount)?.finish()?;
+    load::start("pending", &cluster, &pki, limits)?.finish()?;
 
     let receiver = WebhookReceiver::start_at(address)?;
-    let back_at = Instant::now();
-    watch_for("the first notification", TIME_LIMIT, || {
+    let recovered_at = Instant::now();
+    watch_for("the first notification", TIMEOUT, || {
         (receiver.deliveries_len() > 0).then_some(())
     })?;
     let first_at = Instant::now();
     let pending = usize::try_from(PENDING)?;
     // On a slow machine, not all notifications arrive in time. The rate counts those that do.
-    watch_for("all notifications", TIME_LIMIT, || {
+    watch_for("all notifications", TIMEOUT, || {
         (receiver.deliveries_len() >= pending).then_some(())
     })
     .ok();
 
     let rate = receiver.deliveries_len() as f64 / first_at.elapsed().as_secs_f64();
     report.result(
-        &format!("receiver back: delivery of {PENDING} pending notifications"),
+        &format!("receiver recovery: delivery of {PENDING} pending notifications"),
         rate,
         "/s",
-        Goal::None,
+        Target::None,
     );
-    let pause = first_at.duration_since(back_at).as_secs_f64();
+    let delay = first_at.duration_since(recovered_at).as_secs_f64();
     report.result(
-        "receiver back: time until the next attempt",
-        pause,
+        "receiver recovery: time until the next attempt",
+        delay,
         "s",
-        Goal::None,
+        Target::None,
     );
     Ok(())
 }

@@ -1,14 +1,14 @@
-//! Table of results.
+//! The benchmark results table.
 
 use std::cell::Cell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::arguments::Part;
+use super::arguments::Benchmark;
 use super::disk::sync_times;
 
-/// Prints each result as soon as it is measured, and the fsync times of the disk at the start and
-/// at the end.
+/// Prints results as they are measured, along with the disk's fsync latency before and after the
+/// run.
 #[derive(Debug)]
 pub(super) struct Report<'a> {
     directory: &'a Path,
@@ -16,11 +16,11 @@ pub(super) struct Report<'a> {
     failed: Cell<usize>,
 }
 
-/// Target of a value.
+/// The target for a measurement.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Goal {
+pub(super) enum Target {
     AtMost(f64),
-    /// A count that only a bug changes, such as lost alerts. Any other value fails the command.
+    /// A correctness requirement, such as zero lost alerts. Any other value fails the command.
     Exactly(f64),
     /// No target.
     None,
@@ -29,11 +29,11 @@ pub(super) enum Goal {
 impl<'a> Report<'a> {
     pub(super) fn begin(directory: &'a Path) -> anyhow::Result<Self> {
         let cores = std::thread::available_parallelism()?;
-        say(&format!(
+        print_line(&format!(
             "{cores} CPUs, {} build, all processes on this machine",
             profile()
         ));
-        say(&format!(
+        print_line(&format!(
             "{:<66} {:>12} {:<9} {:>10}",
             "benchmark", "result", "", "target"
         ));
@@ -42,93 +42,95 @@ impl<'a> Report<'a> {
             started_at: Instant::now(),
             failed: Cell::new(0),
         };
-        report.disk("before")?;
+        report.measure_fsync("before")?;
         Ok(report)
     }
 
-    /// Prints one line of the table.
-    pub(super) fn result(&self, what: &str, value: f64, unit: &str, goal: Goal) {
-        let (wanted, is_met) = match goal {
-            Goal::AtMost(most) => (format!("<= {}", number(most)), value <= most),
-            Goal::Exactly(wanted) => (number(wanted), value == wanted),
-            Goal::None => (String::new(), true),
+    /// Prints one table row.
+    pub(super) fn result(&self, label: &str, value: f64, unit: &str, target: Target) {
+        let (target_text, is_met) = match target {
+            Target::AtMost(limit) => (format!("<= {}", format_number(limit)), value <= limit),
+            Target::Exactly(expected) => (format_number(expected), value == expected),
+            Target::None => (String::new(), true),
         };
 
-        if !is_met && matches!(goal, Goal::Exactly(_)) {
+        if !is_met && matches!(target, Target::Exactly(_)) {
             self.failed.set(self.failed.get() + 1);
         }
 
         let mark = if is_met { "" } else { "  missed" };
-        say(format!(
-            "{what:<66} {:>12} {unit:<9} {wanted:>10}{mark}",
-            number(value)
-        )
-        .trim_end());
+        print_line(
+            format!(
+                "{label:<66} {:>12} {unit:<9} {target_text:>10}{mark}",
+                format_number(value)
+            )
+            .trim_end(),
+        );
     }
 
-    /// Prints an explanation.
+    /// Prints an indented note between table rows.
     pub(super) fn note(&self, text: &str) {
-        say(&format!("  {text}"));
+        print_line(&format!("  {text}"));
     }
 
     /// Reports a skipped benchmark.
-    pub(super) fn skip(&self, what: &str, why: &str) {
-        tiercel_skip::skip(format!("{what}: {why}"));
+    pub(super) fn skip(&self, name: &str, reason: &str) {
+        tiercel_skip::skip(format!("{name}: {reason}"));
     }
 
-    /// Prints and counts the error of a benchmark instead of returning it, so that the other
-    /// benchmarks can still run.
-    pub(super) fn outcome(&self, part: Part, outcome: anyhow::Result<()>) {
+    /// Prints and counts a benchmark's error instead of returning it, so that the remaining
+    /// benchmarks still run.
+    pub(super) fn outcome(&self, benchmark: Benchmark, outcome: anyhow::Result<()>) {
         if let Err(error) = outcome {
             self.failed.set(self.failed.get() + 1);
-            say(&format!("FAILED {part:?}: {error:#}"));
+            print_line(&format!("FAILED {benchmark:?}: {error:#}"));
         }
     }
 
     pub(super) fn end(self) -> anyhow::Result<()> {
-        self.disk("after")?;
-        say(&format!(
-            "took {:.0} s",
+        self.measure_fsync("after")?;
+        print_line(&format!(
+            "took {:.0}s",
             self.started_at.elapsed().as_secs_f64()
         ));
         anyhow::ensure!(self.failed.get() == 0, "{} failures", self.failed.get());
         Ok(())
     }
 
-    fn disk(&self, when: &str) -> anyhow::Result<()> {
+    fn measure_fsync(&self, when: &str) -> anyhow::Result<()> {
         let mut times = sync_times(self.directory)?;
-        for (name, part) in [("p50", 0.5), ("p99", 0.99)] {
-            let what = format!("fsync of 4 KiB {when} the benchmarks, {name}");
+        for (name, fraction) in [("p50", 0.5), ("p99", 0.99)] {
+            let label = format!("fsync of 4 KiB {when} the benchmarks, {name}");
             self.result(
-                &what,
-                milliseconds(quantile(&mut times, part)),
+                &label,
+                milliseconds(quantile(&mut times, fraction)),
                 "ms",
-                Goal::None,
+                Target::None,
             );
         }
         Ok(())
     }
 }
 
-/// Sorts the times and returns the quantile `part`, from 0 to 1, without interpolation.
-pub(super) fn quantile(times: &mut [Duration], part: f64) -> Duration {
+/// Sorts `times` and returns the quantile at `fraction` (0 to 1), without interpolation.
+pub(super) fn quantile(times: &mut [Duration], fraction: f64) -> Duration {
     times.sort_unstable();
     let last = times.len().saturating_sub(1);
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "a part of a length"
+        reason = "the result is within the slice bounds"
     )]
-    let place = (last as f64 * part).round() as usize;
-    times.get(place).copied().unwrap_or_default()
+    let index = (last as f64 * fraction).round() as usize;
+    times.get(index).copied().unwrap_or_default()
 }
 
 pub(super) fn milliseconds(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-/// Formats a number with three significant digits.
-fn number(value: f64) -> String {
+/// Formats a number with up to two decimal places, using fewer for larger values.
+fn format_number(value: f64) -> String {
     match value.abs() {
         0.0 => "0".to_owned(),
         100.0.. => format!("{value:.0}"),
@@ -137,10 +139,10 @@ fn number(value: f64) -> String {
     }
 }
 
-/// Returns the build profile, which is the name of the program's folder in `target`.
+/// Infers the build profile from the name of the binary's directory under `target`.
 fn profile() -> String {
-    let program = std::env::current_exe().unwrap_or_default();
-    program
+    let executable = std::env::current_exe().unwrap_or_default();
+    executable
         .parent()
         .and_then(Path::file_name)
         .unwrap_or_default()
@@ -148,8 +150,8 @@ fn profile() -> String {
         .to_string()
 }
 
-#[expect(clippy::print_stdout, reason = "output of the command")]
-fn say(line: &str) {
+#[expect(clippy::print_stdout, reason = "command output")]
+fn print_line(line: &str) {
     println!("{line}");
 }
 
@@ -158,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantile_is_one_of_the_values() {
+    fn quantile_does_not_interpolate() {
         let mut times: Vec<Duration> = (1..=101).rev().map(Duration::from_millis).collect();
         assert_eq!(milliseconds(quantile(&mut times, 0.5)), 51.0);
         assert_eq!(milliseconds(quantile(&mut times, 0.99)), 100.0);

@@ -1,5 +1,4 @@
-//! Changes a route while alerts arrive. Exactly one version of the route must notify about each
-//! alert.
+//! Changes a route under load. Each alert must be delivered by exactly one version of the route.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,27 +9,26 @@ use anyhow::Context;
 use serde_json::json;
 use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, WebhookReceiver, watch_for};
 
-use super::load::{self, Amount, Content, Senders};
-use super::report::{Goal, Report};
+use super::load::{self, Content, LoadLimits, Senders};
+use super::report::{Report, Target};
 
-/// Only one agent sends, because the same finding on further agents would be collected in a group.
+/// A single agent, because identical findings from additional agents would be grouped.
 const SENDERS: Senders = Senders {
     agents: 1,
     content: Content::Numbered { rules: 100 },
 };
 
-/// Number of changes, and the time between them.
-const CHANGES: usize = 10;
-const PAUSE: Duration = Duration::from_secs(2);
+const ROUTE_CHANGES: usize = 10;
+const CHANGE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Names of the two receivers between which the route alternates.
+/// The route alternates between these two receivers.
 const RECEIVERS: [&str; 2] = ["hook", "other"];
 
-/// Time limit of each step on a busy machine.
-const TIME_LIMIT: Duration = Duration::from_secs(120);
+/// Per-step timeout, long enough for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Switches a route between two receivers during a load, and counts the alerts that both or neither
-/// of them were notified about.
+/// Switches a route between two receivers under load, and counts the alerts delivered to both or to
+/// neither.
 pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyhow::Result<()> {
     let webhooks = [WebhookReceiver::start()?, WebhookReceiver::start()?];
     let pki = Pki::create(&directory.join("pki"))?;
@@ -49,71 +47,71 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
 
-    // The load lasts for one pause before each change, and for one after the last change.
-    let alerts = rate * PAUSE.as_secs() * (CHANGES as u64 + 1);
-    let amount = Amount {
+    // Run for one interval before each change, plus one after the last.
+    let alerts = rate * CHANGE_INTERVAL.as_secs() * (ROUTE_CHANGES as u64 + 1);
+    let limits = LoadLimits {
         alerts,
         rate,
-        duration: TIME_LIMIT,
+        duration: TIMEOUT,
     };
-    let load = load::start_from(SENDERS, "routes", &cluster, &pki, amount)?;
+    let load = load::start_with_senders(SENDERS, "routes", &cluster, &pki, limits)?;
     // The route starts with the first receiver, so the first change is to the second one.
-    for receiver in RECEIVERS.iter().cycle().skip(1).take(CHANGES) {
-        sleep(PAUSE);
+    for receiver in RECEIVERS.iter().cycle().skip(1).take(ROUTE_CHANGES) {
+        sleep(CHANGE_INTERVAL);
         cluster.apply_config(&json!({ "route": { "receiver": receiver } }))?;
     }
 
-    // While the load still runs, an invalid change is tried too.
+    // Also try an invalid change while the load is running.
     check_invalid_route(&cluster, report)?;
 
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
-    // A timeout is ignored, because the results show how many notifications are missing.
-    watch_for("all notifications", TIME_LIMIT, || {
+    // Ignore a timeout, since the results report any missing notifications.
+    watch_for("all notifications", TIMEOUT, || {
         let arrived: usize = webhooks.iter().map(WebhookReceiver::deliveries_len).sum();
         (arrived as u64 >= alerts).then_some(())
     })
     .ok();
-    // If an alert were notified twice, its second notification would arrive within this pause.
-    sleep(PAUSE);
+    // Give duplicates time to arrive.
+    sleep(CHANGE_INTERVAL);
 
-    // These are the sets of alerts that each receiver was notified about.
-    let [first, second] = webhooks.map(|webhook| notified(&webhook));
+    let [first, second] = webhooks.map(|webhook| delivered_alert_ids(&webhook));
     let lost = alerts as f64 - first.union(&second).count() as f64;
     let both = first.intersection(&second).count() as f64;
-    for (what, alerts, goal) in [
+    for (label, alerts, target) in [
         (
-            "notified by the first version",
+            "sent by the first version",
             first.len() as f64,
-            Goal::None,
+            Target::None,
         ),
         (
-            "notified by the second version",
+            "sent by the second version",
             second.len() as f64,
-            Goal::None,
+            Target::None,
         ),
-        ("notified by both", both, Goal::Exactly(0.0)),
-        ("lost", lost, Goal::Exactly(0.0)),
+        ("sent by both", both, Target::Exactly(0.0)),
+        ("lost", lost, Target::Exactly(0.0)),
     ] {
         report.result(
-            &format!("route changed {CHANGES} times at {rate}/s: {what}"),
+            &format!("route changed {ROUTE_CHANGES} times at {rate}/s: {label}"),
             alerts,
             "alerts",
-            goal,
+            target,
         );
     }
     Ok(())
 }
 
-/// Verifies that a route to an unknown receiver is rejected, and that the current version stays.
+/// Verifies that a route to an unknown receiver is rejected and leaves the active version
+/// unchanged.
 fn check_invalid_route(cluster: &Cluster, report: &Report<'_>) -> anyhow::Result<()> {
     let current =
         || anyhow::Ok(cluster.get(0, "/api/v1/config/versions")?["versions"][0]["version"].clone());
     let version = current()?;
 
-    let rejected = cluster.apply_config(&json!({ "route": { "receiver": "missing" } }));
-    let reason = rejected
+    let result = cluster.apply_config(&json!({ "route": { "receiver": "missing" } }));
+    let reason = result
         .err()
         .context("an invalid configuration was applied")?
         .to_string();
@@ -130,9 +128,8 @@ fn check_invalid_route(cluster: &Cluster, report: &Report<'_>) -> anyhow::Result
     Ok(())
 }
 
-/// Returns the IDs of the alerts that a receiver was notified about, without the cluster's own
-/// alerts.
-fn notified(webhook: &WebhookReceiver) -> BTreeSet<String> {
+/// Returns the IDs of the alerts delivered to a receiver, excluding internal alerts.
+fn delivered_alert_ids(webhook: &WebhookReceiver) -> BTreeSet<String> {
     let bodies = webhook
         .deliveries()
         .into_iter()

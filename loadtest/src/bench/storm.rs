@@ -1,5 +1,5 @@
-//! A storm of alerts of few rules from many nodes, with a critical alert in the middle, and a
-//! receiver that hangs.
+//! An alert storm in which a few rules fire on many nodes while one receiver hangs. A critical
+//! alert is sent halfway through.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -10,23 +10,23 @@ use tiercel_tests::harness::{
     Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, watch_for,
 };
 
-use super::load::{self, Amount, Content, Senders};
-use super::report::{Goal, Report, milliseconds};
+use super::load::{self, Content, LoadLimits, Senders};
+use super::report::{Report, Target, milliseconds};
 
-/// Rules and nodes of the storm.
+/// Number of rules that fire during the storm.
 const RULES: u64 = 3;
 const SENDERS: Senders = Senders {
     agents: 50,
     content: Content::Numbered { rules: RULES },
 };
 
-const CRITICAL: &str = "Critical alert in the storm";
+const CRITICAL_RULE: &str = "Critical alert in the storm";
 
-/// Time limit of each step on a busy machine.
-const TIME_LIMIT: Duration = Duration::from_secs(120);
+/// Per-step timeout, long enough for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Measures whether a storm of `alerts` alerts is grouped into few notifications that count every
-/// alert, and how long a critical alert takes in the middle of the storm.
+/// Checks that a storm is grouped into a few notifications that account for every alert, and
+/// measures the latency of a critical alert during the storm.
 pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> anyhow::Result<()> {
     let pager = WebhookReceiver::start()?;
     // A receiver that hangs: the kernel accepts its connections, but nothing reads the requests.
@@ -40,7 +40,7 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         rate_per_minute: 60,
     };
 
-    // Each alert is routed to the hanging receiver and also to the pager, whose name is `hook`.
+    // Route every alert to both the hanging receiver and the pager (`hook`).
     let settings = json!({
         "agents": { "offline_after": "1h" },
         "route": {
@@ -58,14 +58,14 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
 
     // Each agent sends the same number of alerts.
     let alerts = alerts.next_multiple_of(SENDERS.agents as u64);
-    let amount = Amount {
+    let limits = LoadLimits {
         alerts,
         rate: load::UNLIMITED_RATE,
-        duration: TIME_LIMIT,
+        duration: TIMEOUT,
     };
-    let load = load::start_from(SENDERS, "storm", &cluster, &pki, amount)?;
+    let load = load::start_with_senders(SENDERS, "storm", &cluster, &pki, limits)?;
 
-    // The critical alert is sent when the cluster has accepted half of the storm.
+    // Send the critical alert halfway through the storm.
     let is_half_accepted = || {
         let accepted = metric_sum(
             &cluster.metrics(0).ok()?,
@@ -73,48 +73,47 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         );
         (accepted >= alerts / 2).then_some(())
     };
-    watch_for("half of the storm", TIME_LIMIT, is_half_accepted)?;
+    watch_for("half of the storm", TIMEOUT, is_half_accepted)?;
     let latency = time_critical_alert(&cluster, &pager)?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
-    // `storm_counts` has the number of alerts in each notification about the storm. A timeout is
-    // ignored, because the results show how many alerts are missing.
-    watch_for("notifications about all alerts", TIME_LIMIT, || {
-        (storm_counts(&pager).iter().sum::<u64>() >= alerts).then_some(())
+    // Ignore a timeout, since the results report any missing alerts.
+    watch_for("notifications about all alerts", TIMEOUT, || {
+        (alerts_per_notification(&pager).iter().sum::<u64>() >= alerts).then_some(())
     })
     .ok();
 
-    let what = format!(
-        "storm of {alerts} alerts of {} rules from {} nodes",
+    let label = format!(
+        "storm of {alerts} alerts ({} rules, {} nodes)",
         RULES, SENDERS.agents
     );
-    let counted = storm_counts(&pager);
+    let counts = alerts_per_notification(&pager);
     report.result(
-        &format!("{what}: messages"),
-        counted.len() as f64,
+        &format!("{label}: notifications"),
+        counts.len() as f64,
         "",
-        Goal::AtMost(50.0),
+        Target::AtMost(50.0),
     );
     report.result(
-        &format!("{what}: sum of their counts"),
-        counted.iter().sum::<u64>() as f64,
+        &format!("{label}: alerts reported"),
+        counts.iter().sum::<u64>() as f64,
         "alerts",
-        Goal::Exactly(alerts as f64),
+        Target::Exactly(alerts as f64),
     );
     report.result(
-        "critical alert in the middle, beside a hanging receiver",
+        "critical alert latency during the storm, with a hung receiver",
         latency,
         "ms",
-        Goal::AtMost(1_000.0),
+        Target::AtMost(1_000.0),
     );
     Ok(())
 }
 
-/// Posts a critical alert, and returns the milliseconds until the pager is notified about it.
+/// Posts a critical alert and returns how long it takes to reach the pager, in milliseconds.
 fn time_critical_alert(cluster: &Cluster, pager: &WebhookReceiver) -> anyhow::Result<f64> {
     let critical = json!({
-        "rule": CRITICAL, "priority": "Critical", "hostname": "db-1", "output": CRITICAL,
+        "rule": CRITICAL_RULE, "priority": "Critical", "hostname": "db-1", "output": CRITICAL_RULE,
         "output_fields": { "proc.name": "sh" },
     });
     let sent_at = Instant::now();
@@ -123,18 +122,18 @@ fn time_critical_alert(cluster: &Cluster, pager: &WebhookReceiver) -> anyhow::Re
         "the critical alert was rejected"
     );
 
-    watch_for("the critical alert", TIME_LIMIT, || {
+    watch_for("the critical alert", TIMEOUT, || {
         let deliveries = pager.deliveries();
         let has_arrived = deliveries
             .iter()
-            .any(|delivery| delivery.body.to_string().contains(CRITICAL));
+            .any(|delivery| delivery.body.to_string().contains(CRITICAL_RULE));
         has_arrived.then_some(())
     })?;
     Ok(milliseconds(sent_at.elapsed()))
 }
 
-/// Returns the number of alerts in each notification about the storm.
-fn storm_counts(pager: &WebhookReceiver) -> Vec<u64> {
+/// Returns the alert count in each storm notification.
+fn alerts_per_notification(pager: &WebhookReceiver) -> Vec<u64> {
     pager
         .deliveries()
         .into_iter()

@@ -1,5 +1,5 @@
-//! Synthetic agents of a run: two that send continuously, one that lost its disk and starts with a
-//! new spool, and one with a copied spool.
+//! Simulated agents for a chaos run: two that send continuously, one that lost its disk and starts
+//! with a new spool, and a clone with a copied spool.
 
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -16,20 +16,18 @@ use crate::storm::{Counters, Storm, Traffic};
 /// Alerts per second from each continuous agent.
 pub(super) const RATE: u64 = 150;
 
-/// Alerts per second from the other agents.
-const RATE_OF_OTHERS: u64 = 20;
+/// Alerts per second from the wiped agent and the clone.
+const LOW_RATE: u64 = 20;
 
 /// Number of rule names.
 const RULES: u64 = 10;
 
-/// The settings of one synthetic agent.
+/// Settings for one simulated agent.
 struct Sender {
     tls: TlsFiles,
     spool: SpoolId,
     rate: u64,
-    /// Delay before the first alert.
-    after: Duration,
-    /// Time limit.
+    start_delay: Duration,
     timeout: Duration,
 }
 
@@ -37,22 +35,22 @@ struct Sender {
 pub(super) struct Agents {
     senders: Vec<JoinHandle<Counters>>,
     /// The agent with the copied spool, whose alerts the cluster must reject.
-    copy: JoinHandle<Counters>,
+    cloned_agent: JoinHandle<Counters>,
 }
 
-/// Configuration of all agents.
+/// Settings shared by all agents.
 pub(super) struct Fleet<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) pki: &'a Pki,
-    /// Duration of the fault injection.
+    /// How long faults are injected.
     pub(super) duration: Duration,
     /// Additional time to deliver all alerts.
     pub(super) grace_period: Duration,
 }
 
 impl Fleet<'_> {
-    /// Starts all agents. The agent with the copied spool starts last, after `wait_for_original`
-    /// has confirmed that the cluster knows the original spool.
+    /// Starts all agents. The clone starts last, once `wait_for_original` confirms that the cluster
+    /// has seen the original spool.
     pub(super) fn start(
         &self,
         seed: u64,
@@ -62,54 +60,56 @@ impl Fleet<'_> {
         let mut new_spool = || SpoolId(random.random());
         let timeout = self.duration + self.grace_period;
 
-        // `original` is the spool ID of the first agent, which the last agent copies. A `steady`
-        // agent sends at the full rate from the start.
-        let original = new_spool();
+        let original_spool = new_spool();
         let steady = |tls, spool| Sender {
             tls,
             spool,
             rate: RATE,
-            after: Duration::ZERO,
+            start_delay: Duration::ZERO,
             timeout,
         };
 
         let [first, second, third] =
             ["storm-0", "storm-1", "storm-copy"].map(|name| self.pki.issue(Role::Agent, name));
         let second = second?;
-        // This agent starts in the middle of the run, with the name of the second agent and a new
-        // spool, as after the loss of its disk.
+        // Simulate disk loss: halfway through the run, an agent starts with the second agent's name
+        // and a new spool.
         let wiped = Sender {
-            rate: RATE_OF_OTHERS,
-            after: self.duration / 2,
+            rate: LOW_RATE,
+            start_delay: self.duration / 2,
             ..steady(second.clone(), new_spool())
         };
-        let senders = [steady(first?, original), steady(second, new_spool()), wiped];
+        let senders = [
+            steady(first?, original_spool),
+            steady(second, new_spool()),
+            wiped,
+        ];
         let senders = senders
             .into_iter()
-            .map(|sender| self.send(sender))
+            .map(|sender| self.spawn_agent(sender))
             .collect::<anyhow::Result<_>>()?;
 
-        wait_for_original(original)?;
-        // This agent has the spool ID of the first agent, so it reuses that agent's alert IDs for
+        wait_for_original(original_spool)?;
+        // The clone shares the first agent's spool ID, so it reuses that agent's alert IDs for
         // different alerts. The cluster must reject them.
-        let copy = Sender {
-            rate: RATE_OF_OTHERS,
+        let cloned_agent = Sender {
+            rate: LOW_RATE,
             timeout: self.duration,
-            ..steady(third?, original)
+            ..steady(third?, original_spool)
         };
         Ok(Agents {
             senders,
-            copy: self.send(copy)?,
+            cloned_agent: self.spawn_agent(cloned_agent)?,
         })
     }
 
-    /// Starts a thread that sends the alerts of one agent, and returns its counters at the end.
-    fn send(&self, sender: Sender) -> anyhow::Result<JoinHandle<Counters>> {
+    /// Spawns a thread that sends one agent's alerts and returns its final counters.
+    fn spawn_agent(&self, sender: Sender) -> anyhow::Result<JoinHandle<Counters>> {
         let Sender {
             tls,
             spool,
             rate,
-            after,
+            start_delay,
             timeout,
         } = sender;
         let traffic = Traffic {
@@ -119,23 +119,22 @@ impl Fleet<'_> {
             window: 200,
             recorded: None,
             rules: RULES,
-            // With this many files, each alert of an agent is a finding of its own.
+            // Enough files to make every alert a distinct finding.
             files: RATE * self.duration.as_secs().max(1) / RULES,
             rate,
         };
 
-        // Each agent reports files in its own directory, whose name is the start of the spool ID
-        // written in letters. If agents had the same findings, only the first would cause a
-        // notification, and the others would be collected in a group.
+        // Give each agent's alerts their own directory, named by encoding a prefix of the spool ID
+        // as letters. If agents shared findings, only the first would trigger a notification and
+        // the rest would be grouped.
         let directory: String = spool.0[..8]
             .iter()
             .map(|byte| char::from(b'a' + byte % 26))
             .collect();
 
-        // The first byte of the random spool ID chooses the member that the agent connects to
-        // first.
-        let storm = Storm::against(self.cluster, usize::from(spool.0[0]), tls, spool, traffic)?
-            .below(&directory);
+        // Use a byte of the random spool ID to pick the initial member.
+        let storm = Storm::for_cluster(self.cluster, usize::from(spool.0[0]), tls, spool, traffic)?
+            .with_name(&directory);
 
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -143,7 +142,7 @@ impl Fleet<'_> {
         let runtime = runtime.context("failed to create a runtime")?;
         let run = move || {
             runtime.block_on(async {
-                tokio::time::sleep(after).await;
+                tokio::time::sleep(start_delay).await;
                 storm.run(timeout, |_| {}).await
             })
         };
@@ -155,19 +154,19 @@ impl Fleet<'_> {
 }
 
 impl Agents {
-    /// Waits until all agents have finished. Returns the counters of the regular agents, and the
-    /// counters of the agent with the copied spool.
+    /// Waits for all agents to finish. Returns the regular agents' counters and the clone's
+    /// counters.
     pub(super) fn finish(self) -> anyhow::Result<(Vec<Counters>, Counters)> {
-        let end = |storm: JoinHandle<Counters>| {
-            storm
+        let join_agent = |handle: JoinHandle<Counters>| {
+            handle
                 .join()
                 .map_err(|_| anyhow::anyhow!("an agent panicked"))
         };
         let senders = self
             .senders
             .into_iter()
-            .map(end)
+            .map(join_agent)
             .collect::<anyhow::Result<_>>()?;
-        Ok((senders, end(self.copy)?))
+        Ok((senders, join_agent(self.cloned_agent)?))
     }
 }

@@ -1,5 +1,5 @@
-//! Checks at the end of a run. Each check calls `note` with a number of errors and their
-//! description, and the run passes if all numbers are zero.
+//! End-of-run checks. Each check reports an error count and a description, and the run passes if
+//! every count is zero.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,42 +14,40 @@ use crate::storm::Counters;
 /// Data collected at the end of a run.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Evidence {
-    /// Counters of the regular agents.
+    /// The regular agents' counters.
     pub(super) agents: Vec<Counters>,
-    /// Counters of the agent with a copied spool.
+    /// Counters for the clone, which uses a copy of another agent's spool.
     pub(super) copy: Counters,
-    /// Results of the observer.
     pub(super) observations: Observations,
-    /// State of each member.
     pub(super) members: Vec<Member>,
     /// Requests to the receiver, in order.
     pub(super) arrivals: Vec<Arrival>,
     /// IDs of the alerts in the archive.
     pub(super) archived: BTreeSet<String>,
-    /// Whether the run has corrupted the state of a member. Until it is quarantined, that member
-    /// stores different alerts than the others.
-    pub(super) had_wrong_state: bool,
+    /// Whether the run corrupted a member's state. Until that member is quarantined, it stores
+    /// different alerts than the others.
+    pub(super) had_corrupt_state: bool,
 }
 
-/// State of a member.
+/// A member's final state.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Member {
     pub(super) name: String,
     /// Whether the member is running. No fault may stop it permanently.
     pub(super) is_running: bool,
     pub(super) counters: Value,
-    /// All alerts in the history of the member.
+    /// All alerts in the member's history.
     pub(super) alerts: Vec<Value>,
-    /// The log index and the checksum of the member's state.
+    /// The member's log index and state checksum.
     pub(super) replica: Value,
 }
 
-/// A check that has failed.
+/// A failed check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Finding {
+pub(super) struct Violation {
     /// Number of errors.
     pub(super) count: u64,
-    pub(super) what: String,
+    pub(super) description: String,
 }
 
 /// Counts for the report.
@@ -59,88 +57,91 @@ pub(super) struct Counts {
     pub(super) produced: u64,
     /// Alerts acked by the cluster.
     pub(super) acked: u64,
-    /// Lowest number of accepted alerts of any member.
+    /// Lowest accepted alert count across the members.
     pub(super) counted: u64,
     /// Notifications received.
     pub(super) notified: u64,
-    /// Repeated deliveries of these notifications.
+    /// Duplicate deliveries.
     pub(super) duplicates: u64,
     /// Acked alerts missing on any member.
     pub(super) lost: u64,
 }
 
 impl Evidence {
-    /// Returns all failed checks. Each check calls `note` with its number of errors, and zero means
-    /// that it has passed.
-    pub(super) fn findings(&self) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        let mut note = |count: u64, what: String| {
+    /// Runs all checks and returns the failures.
+    pub(super) fn violations(&self) -> Vec<Violation> {
+        let mut violations = Vec::new();
+        let mut report = |count: u64, description: String| {
             if count > 0 {
-                findings.push(Finding { count, what });
+                violations.push(Violation { count, description });
             }
         };
 
         for agent in &self.agents {
             let unacked = agent.alerts - agent.acked;
-            note(unacked, format!("alerts of {} never acked", agent.spool_id));
+            report(
+                unacked,
+                format!("alerts from {} never acked", agent.spool_id),
+            );
         }
         for member in &self.members {
-            self.check_member(member, &mut note);
+            self.check_member(member, &mut report);
         }
 
-        // `ids` returns the IDs of the first alerts of each agent, here as many as were acked.
         let unarchived = self
-            .ids(|agent| agent.acked)
+            .alert_ids_through(|agent| agent.acked)
             .difference(&self.archived)
             .count() as u64;
-        note(unarchived, "acked alerts missing in the archive".to_owned());
+        report(
+            unarchived,
+            "acked alerts missing from the archive".to_owned(),
+        );
 
-        self.check_replicas(&mut note);
-        self.check_notifications(&mut note);
-        self.check_summaries(&mut note);
-        self.check_duplicates_are_marked(&mut note);
-        self.check_claims(&mut note);
-        self.check_silence(&mut note);
+        self.check_replicas(&mut report);
+        self.check_notifications(&mut report);
+        self.check_summaries(&mut report);
+        self.check_duplicates_are_marked(&mut report);
+        self.check_claims(&mut report);
+        self.check_silence(&mut report);
 
-        // The observer has read and written through the API during the faults.
+        // The observer read and wrote through the API while the faults were active.
         let Observations {
             reads,
             writes,
             contradictions,
         } = &self.observations;
-        note(
+        report(
             u64::from(*reads == 0 || *writes == 0),
             "observer without successful reads or writes".to_owned(),
         );
         for contradiction in contradictions {
-            note(1, format!("contradiction: {contradiction}"));
+            report(1, format!("contradiction: {contradiction}"));
         }
 
-        // `copy` is the agent that reuses the alert IDs of another one, so it must get no ack.
-        note(
+        // The clone reuses another agent's alert IDs, so it must never get an ack.
+        report(
             self.copy.acked,
             "alerts with copied IDs accepted".to_owned(),
         );
-        findings
+        violations
     }
 
     /// Returns the counts for the report.
     pub(super) fn counts(&self) -> Counts {
-        // `accepted` returns the requests that the receiver accepted. Several requests with one ID
-        // are deliveries of the same notification.
+        // Requests that share an ID are deliveries of the same notification.
         let notified = self
-            .accepted()
+            .accepted_requests()
             .map(|arrival| &arrival.id)
             .collect::<BTreeSet<_>>()
             .len() as u64;
 
-        // `lost` has, for each member, the number of acked alerts that its history lacks.
-        let acked = self.ids(|agent| agent.acked);
+        // For each member, count the acked alerts that are missing from its history.
+        let acked = self.alert_ids_through(|agent| agent.acked);
         let lost = self.members.iter().map(|member| {
-            let known = member.ids();
+            let in_history = member.alerts_by_id();
             acked
                 .iter()
-                .filter(|id| !known.contains_key(id.as_str()))
+                .filter(|id| !in_history.contains_key(id.as_str()))
                 .count() as u64
         });
 
@@ -154,33 +155,32 @@ impl Evidence {
                 .min()
                 .unwrap_or_default(),
             notified,
-            duplicates: self.accepted().count() as u64 - notified,
+            duplicates: self.accepted_requests().count() as u64 - notified,
             lost: lost.max().unwrap_or_default(),
         }
     }
 
-    /// Checks that a member has each acked alert exactly once and unchanged, that it has no alert
-    /// that was never sent, and that its counters are consistent. `note` takes a number of errors
-    /// with their description, and ignores zero.
-    fn check_member(&self, member: &Member, note: &mut impl FnMut(u64, String)) {
+    /// Checks that a member stored every acked alert exactly once and unchanged, that it has no
+    /// alerts that were never sent, and that its counters are consistent.
+    fn check_member(&self, member: &Member, report: &mut impl FnMut(u64, String)) {
         let name = &member.name;
-        let sent = self.ids(|agent| agent.alerts);
-        let acked = self.ids(|agent| agent.acked);
-        let in_history = member.ids();
+        let sent = self.alert_ids_through(|agent| agent.alerts);
+        let acked = self.alert_ids_through(|agent| agent.acked);
+        let in_history = member.alerts_by_id();
         let counters = &member.counters;
         let counted = number(&counters["accepted"]);
 
-        note(u64::from(!member.is_running), format!("{name} exited"));
-        note(
+        report(u64::from(!member.is_running), format!("{name} exited"));
+        report(
             counted.abs_diff(in_history.len() as u64),
-            format!("difference between counters and history of {name}"),
+            format!("difference between counters and history on {name}"),
         );
-        note(
-            // A member reports as `imbalance` the difference between sums that must be equal.
+        report(
+            // Members report any mismatch between totals that must be equal.
             number(&counters["imbalance"]),
-            format!("imbalance of the counters of {name}"),
+            format!("counter imbalance on {name}"),
         );
-        note(
+        report(
             sum(&counters["dropped"]),
             format!("alerts dropped by agents according to {name}"),
         );
@@ -189,163 +189,168 @@ impl Evidence {
             .iter()
             .filter(|id| !in_history.contains_key(id.as_str()))
             .count() as u64;
-        note(
+        report(
             missing,
-            format!("acked alerts missing in the history of {name}"),
+            format!("acked alerts missing from the history on {name}"),
         );
 
-        // The cluster raises alerts of its own about the injected faults. All other alerts must
-        // come from the agents.
+        // The cluster raises internal alerts about the injected faults. All other alerts must come
+        // from the agents.
         let agent_alerts = || {
             in_history
                 .iter()
-                .filter(|(_, alert)| !self.is_about_fault(alert))
+                .filter(|(_, alert)| !self.is_expected_internal_alert(alert))
         };
-        let invented = agent_alerts()
+        let never_sent = agent_alerts()
             .filter(|(id, _)| !sent.contains(**id))
             .count() as u64;
-        note(
-            invented,
-            format!("alerts in the history of {name} never sent"),
+        report(
+            never_sent,
+            format!("alerts stored on {name} but never sent"),
         );
 
         let duplicates = member.alerts.len() as u64 - in_history.len() as u64;
-        note(
-            duplicates,
-            format!("duplicate alerts in the history of {name}"),
-        );
+        report(duplicates, format!("duplicate alerts stored on {name}"));
         let changed = agent_alerts()
             .filter(|(id, alert)| !is_unchanged(id, alert))
             .count() as u64;
-        note(
+        report(
             changed,
-            format!("alerts in the history of {name} with changed content"),
+            format!("alerts stored on {name} with changed content"),
         );
     }
 
     /// Returns whether this is an internal alert about a component that the injected faults are
     /// expected to break.
-    fn is_about_fault(&self, alert: &Value) -> bool {
-        let reports_difference = alert["output"]
+    fn is_expected_internal_alert(&self, alert: &Value) -> bool {
+        let reports_divergence = alert["output"]
             .as_str()
             .is_some_and(|output| output.contains("member that differs"));
         alert["source"] == "internal"
             && match alert["output_fields"]["component.name"].as_str() {
                 Some("receiver/hook" | "history") => true,
-                Some("history_replica") => self.had_wrong_state || !reports_difference,
+                Some("history_replica") => self.had_corrupt_state || !reports_divergence,
                 Some(_) | None => false,
             }
     }
 
-    fn check_replicas(&self, note: &mut impl FnMut(u64, String)) {
+    fn check_replicas(&self, report: &mut impl FnMut(u64, String)) {
         let states: BTreeSet<String> = self
             .members
             .iter()
             .map(|member| member.replica.to_string())
             .collect();
-        note(
+        report(
             (states.len() as u64).saturating_sub(1),
             format!("different states: {states:?}"),
         );
     }
 
-    /// Checks that each expected notification was delivered or is counted as failed, and that no
-    /// other notification arrived. `note` takes a number of errors with their description, and
-    /// ignores zero.
-    fn check_notifications(&self, note: &mut impl FnMut(u64, String)) {
+    /// Checks that every expected notification was either delivered or counted as failed, and that
+    /// no others arrived.
+    fn check_notifications(&self, report: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;
         };
         let notifications = &member.counters["notifications"];
         let failed = sum(&notifications["failed"]);
-        note(
+        report(
             number(&notifications["pending"]),
             "notifications still pending".to_owned(),
         );
 
-        // The receiver confirms a request only in the mode `Good`. In most other modes it accepts
-        // the request, but the cluster sees a failure.
+        // The receiver confirms requests only in `Healthy` mode. In most other modes it accepts the
+        // request, but the cluster sees a failure.
         let confirmed: BTreeSet<_> = self
             .arrivals
             .iter()
-            .filter(|arrival| arrival.mode == ResponseMode::Good)
+            .filter(|arrival| arrival.mode == ResponseMode::Healthy)
             .map(|arrival| &arrival.id)
             .collect();
         let unconfirmed =
             number(&notifications["delivered"]).saturating_sub(confirmed.len() as u64);
-        note(
+        report(
             unconfirmed,
             "notifications counted as delivered but never confirmed".to_owned(),
         );
 
         let expected: BTreeSet<&str> = member.with_outcome("notified").collect();
         let received: BTreeSet<&str> = self
-            .accepted()
+            .accepted_requests()
             .filter(|arrival| !self.is_minimal_summary(arrival))
             .filter_map(|arrival| arrival.alert_id.as_deref())
             .collect();
-        // An alert legitimately has no notification only if its delivery is counted as failed.
+        // A notification may be missing only if its delivery was counted as failed.
         let missing = (expected.difference(&received).count() as u64).saturating_sub(failed);
-        note(missing, "missing notifications".to_owned());
-        note(
+        report(missing, "missing notifications".to_owned());
+        report(
             received.difference(&expected).count() as u64,
             "unexpected notifications".to_owned(),
         );
     }
 
-    /// Returns whether an arrival is the minimal form of a summary, which the cluster tries when the
-    /// receiver fails. Its alert has a placeholder as ID, and its own ID is that of the summary
-    /// with all bits inverted.
+    /// Returns whether `arrival` is a summary's minimal notification, which the cluster falls back
+    /// to when the receiver fails. It has a placeholder alert ID, and its notification ID is the
+    /// bitwise complement of the summary's.
     fn is_minimal_summary(&self, arrival: &Arrival) -> bool {
-        let invert = |letter: char| {
-            let digit = letter.to_digit(16);
+        let invert = |character: char| {
+            let digit = character.to_digit(16);
             let inverted = digit.and_then(|digit| char::from_digit(15 - digit, 16));
-            inverted.unwrap_or(letter)
+            inverted.unwrap_or(character)
         };
-        let whole_id: String = arrival.id.chars().map(invert).collect();
+        let summary_id: String = arrival.id.chars().map(invert).collect();
 
-        let mut summaries = self.arrivals.iter().filter(|it| it.alert_id.is_none());
-        summaries.any(|summary| summary.id == whole_id)
+        let mut summaries = self
+            .arrivals
+            .iter()
+            .filter(|other| other.alert_id.is_none());
+        summaries.any(|summary| summary.id == summary_id)
     }
 
     /// Checks that the summaries add up to the number of rate-limited alerts.
-    fn check_summaries(&self, note: &mut impl FnMut(u64, String)) {
+    fn check_summaries(&self, report: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;
         };
 
-        // A summary can grow until it is delivered, so only its last attempt counts.
+        // A summary can grow until it is delivered, so use only its last attempt.
         let mut last_attempts: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-        for summary in self.accepted().filter(|arrival| arrival.alert_id.is_none()) {
+        for summary in self
+            .accepted_requests()
+            .filter(|arrival| arrival.alert_id.is_none())
+        {
             let last = last_attempts.entry(&summary.id).or_default();
             *last = (summary.attempt, summary.alerts).max(*last);
         }
-        let summarised: u64 = last_attempts.values().map(|(_, alerts)| alerts).sum();
+        let summarized: u64 = last_attempts.values().map(|(_, alerts)| alerts).sum();
 
         let failed = sum(&member.counters["notifications"]["failed"]);
         let routed = &member.counters["routed"];
         let rate_limited = number(&routed["rate_limited"]) + number(&routed["outbox_full"]);
         if failed == 0 {
-            note(
-                rate_limited.abs_diff(summarised),
-                "difference between rate-limited and summarised alerts".to_owned(),
+            report(
+                rate_limited.abs_diff(summarized),
+                "difference between rate-limited and summarized alerts".to_owned(),
             );
         }
     }
 
-    /// Checks that repeated deliveries are marked as possible duplicates: each notification may
-    /// arrive unmarked at most once. The order is ignored, because a delayed first delivery can
-    /// arrive after its repetition.
-    fn check_duplicates_are_marked(&self, note: &mut impl FnMut(u64, String)) {
+    /// Checks that redeliveries are marked as possible duplicates: each notification may arrive
+    /// unmarked at most once. Order is ignored because a delayed first attempt can arrive after the
+    /// retry.
+    fn check_duplicates_are_marked(&self, report: &mut impl FnMut(u64, String)) {
         if self.members.is_empty() {
             return;
         }
         let mut unmarked: BTreeMap<&str, u64> = BTreeMap::new();
-        for arrival in self.accepted().filter(|arrival| !arrival.is_marked) {
+        for arrival in self
+            .accepted_requests()
+            .filter(|arrival| !arrival.is_marked)
+        {
             *unmarked.entry(&arrival.id).or_default() += 1;
         }
-        let unmarked = unmarked.values().map(|times| times - 1).sum();
-        note(
+        let unmarked = unmarked.values().map(|count| count - 1).sum();
+        report(
             unmarked,
             "repeated deliveries not marked as possible duplicates".to_owned(),
         );
@@ -353,7 +358,7 @@ impl Evidence {
 
     /// Checks that each delivery attempt that reached the receiver was recorded (claimed) in the
     /// Raft log.
-    fn check_claims(&self, note: &mut impl FnMut(u64, String)) {
+    fn check_claims(&self, report: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;
         };
@@ -363,44 +368,47 @@ impl Evidence {
             .map(|arrival| (&arrival.id, arrival.attempt))
             .collect();
         let repeated = self.arrivals.len() - claims.len();
-        note(repeated as u64, "requests with a reused claim".to_owned());
+        report(repeated as u64, "requests with a reused claim".to_owned());
         let claimed = number(&member.counters["notifications"]["attempts"]);
-        note(
+        report(
             (claims.len() as u64).saturating_sub(claimed),
             "requests without a claim".to_owned(),
         );
     }
 
-    /// Checks that no alert of the silenced rule was notified. The silence was added before the
+    /// Checks that the silenced rule triggered no notifications. The silence was added before the
     /// first alert.
-    fn check_silence(&self, note: &mut impl FnMut(u64, String)) {
+    fn check_silence(&self, report: &mut impl FnMut(u64, String)) {
         for member in &self.members {
             let name = &member.name;
-            let notified = member.count_of_silenced_rule("notified")
-                + member.count_of_silenced_rule("rate_limited");
-            note(
+            let notified = member.count_silenced_rule_alerts("notified")
+                + member.count_silenced_rule_alerts("rate_limited");
+            report(
                 notified,
                 format!("notifications for silenced alerts according to {name}"),
             );
-            note(
-                u64::from(member.count_of_silenced_rule("silenced") == 0),
-                format!("silence without effect according to {name}"),
+            report(
+                u64::from(member.count_silenced_rule_alerts("silenced") == 0),
+                format!("ineffective silence according to {name}"),
             );
         }
     }
 
-    /// Returns the requests that the receiver accepted, whatever its response was.
-    fn accepted(&self) -> impl Iterator<Item = &Arrival> {
+    /// Returns the requests that the receiver accepted, regardless of how it responded.
+    fn accepted_requests(&self) -> impl Iterator<Item = &Arrival> {
         self.arrivals
             .iter()
             .filter(|arrival| arrival.mode != ResponseMode::Busy)
     }
 
-    /// Returns the alert IDs of all agents. For each agent, they run from sequence 1 to `last`.
-    fn ids(&self, last: impl Fn(&Counters) -> u64) -> BTreeSet<String> {
+    /// Returns every agent's alert IDs, from sequence 1 through `last`.
+    fn alert_ids_through(&self, last: impl Fn(&Counters) -> u64) -> BTreeSet<String> {
         let mut ids = BTreeSet::new();
         for agent in &self.agents {
-            let spool = agent.spool_id.parse().expect("the agent wrote this ID");
+            let spool = agent
+                .spool_id
+                .parse()
+                .expect("agents report valid spool IDs");
             ids.extend((1..=last(agent)).map(|sequence| alert_id(spool, sequence)));
         }
         ids
@@ -408,15 +416,15 @@ impl Evidence {
 }
 
 impl Member {
-    fn ids(&self) -> BTreeMap<&str, &Value> {
+    fn alerts_by_id(&self) -> BTreeMap<&str, &Value> {
         self.alerts
             .iter()
             .filter_map(|alert| Some((alert["id"].as_str()?, alert)))
             .collect()
     }
 
-    /// Counts the alerts of the silenced rule that have this outcome.
-    fn count_of_silenced_rule(&self, outcome: &str) -> u64 {
+    /// Counts the silenced rule's alerts with the given outcome.
+    fn count_silenced_rule_alerts(&self, outcome: &str) -> u64 {
         self.alerts
             .iter()
             .filter(|alert| alert["rule"] == SILENCED_RULE && alert["outcome"]["kind"] == outcome)
@@ -431,7 +439,7 @@ impl Member {
     }
 }
 
-/// Returns the ID of an alert of a simulated agent, which uses one generation and one lane.
+/// Builds an alert ID for a simulated agent, which uses a single generation and lane.
 fn alert_id(spool: SpoolId, sequence: u64) -> String {
     let id = AlertId {
         spool,
@@ -442,12 +450,12 @@ fn alert_id(spool: SpoolId, sequence: u64) -> String {
     id.to_string()
 }
 
-/// Returns whether the output contains the sequence of the alert, as written by the agent.
+/// Returns whether the alert's output still ends with the sequence number that the agent put there.
 fn is_unchanged(id: &str, alert: &Value) -> bool {
-    let written = alert["output"]
+    let parts = alert["output"]
         .as_str()
         .and_then(|output| output.rsplit_once("number="));
-    written.is_some_and(|(_, number)| {
+    parts.is_some_and(|(_, number)| {
         id.rsplit_once('-')
             .is_some_and(|(_, sequence)| sequence == number)
     })
@@ -472,8 +480,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the evidence of a run without failures. Two members have the same three alerts: one
-    /// notified, one rate limited and reported in a summary, and one silenced.
+    /// Returns evidence from a passing run. Two members have the same three alerts: one notified,
+    /// one rate limited and reported in a summary, and one silenced.
     fn evidence() -> Evidence {
         let spool = SpoolId([0xab; 16]);
         let alert = |sequence: u64, outcome: &str| {
@@ -497,14 +505,14 @@ mod tests {
                 alert(2, "rate_limited"),
                 alert(1, "notified"),
             ],
-            // The log index and the checksum of the state.
+            // Log index and state checksum.
             replica: json!([7, "sum"]),
         };
         let arrival = |id: &str, alert_id: Option<String>| Arrival {
             id: id.to_owned(),
             attempt: 1,
             is_marked: false,
-            mode: ResponseMode::Good,
+            mode: ResponseMode::Healthy,
             alert_id,
             alerts: 1,
         };
@@ -527,7 +535,7 @@ mod tests {
             elapsed_ms: 0,
         };
 
-        // The agent with the copied spool must get no ack.
+        // The clone must never get an ack.
         let copy = Counters {
             acked: 0,
             ..agent.clone()
@@ -538,7 +546,11 @@ mod tests {
             contradictions: Vec::new(),
         };
         let members = vec![member("one"), member("two")];
-        let archived = members[0].ids().into_keys().map(str::to_owned).collect();
+        let archived = members[0]
+            .alerts_by_id()
+            .into_keys()
+            .map(str::to_owned)
+            .collect();
         Evidence {
             agents: vec![agent],
             copy,
@@ -546,34 +558,34 @@ mod tests {
             members,
             arrivals,
             archived,
-            had_wrong_state: false,
+            had_corrupt_state: false,
         }
     }
 
     #[test]
-    fn alert_that_is_not_archived_is_found() {
-        check("missing in the archive", |evidence| {
+    fn unarchived_alert_is_detected() {
+        assert_violation("missing from the archive", |evidence| {
             drop(evidence.archived.pop_first())
         });
     }
 
-    /// Changes consistent evidence and expects a failed check.
+    /// Mutates passing evidence and asserts that the expected check fails.
     #[track_caller]
-    fn check(expected: &str, damage: impl FnOnce(&mut Evidence)) {
+    fn assert_violation(expected: &str, mutate: impl FnOnce(&mut Evidence)) {
         let mut evidence = evidence();
-        damage(&mut evidence);
-        let findings = evidence.findings();
+        mutate(&mut evidence);
+        let violations = evidence.violations();
         assert!(
-            findings
+            violations
                 .iter()
-                .any(|finding| finding.what.contains(expected)),
-            "{expected}: {findings:?}"
+                .any(|violation| violation.description.contains(expected)),
+            "{expected}: {violations:?}"
         );
     }
 
     #[test]
-    fn consistent_evidence_has_no_findings() {
-        assert_eq!(evidence().findings(), []);
+    fn consistent_evidence_has_no_violations() {
+        assert_eq!(evidence().violations(), []);
         let counts = Counts {
             produced: 3,
             acked: 3,
@@ -587,34 +599,31 @@ mod tests {
 
     #[test]
     fn lost_or_changed_alerts_are_detected() {
-        // `check` starts from the evidence of a run without failures, in which one agent has sent
-        // three alerts, and the members `one` and `two` have stored them. Each case damages that
-        // evidence in one way, and names a part of the expected finding.
-        check("never acked", |evidence| evidence.agents[0].acked = 1);
-        check("two exited", |evidence| {
+        assert_violation("never acked", |evidence| evidence.agents[0].acked = 1);
+        assert_violation("two exited", |evidence| {
             evidence.members[1].is_running = false
         });
-        check("missing in the history of two", |evidence| {
+        assert_violation("missing from the history on two", |evidence| {
             drop(evidence.members[1].alerts.pop())
         });
-        check("difference between counters and history", |evidence| {
+        assert_violation("difference between counters and history", |evidence| {
             evidence.members[0].counters["accepted"] = json!(4)
         });
-        check("never sent", |evidence| {
+        assert_violation("never sent", |evidence| {
             evidence.members[0].alerts[0]["id"] = json!("cd-1-1-2")
         });
 
         // An internal alert that no injected fault explains also counts as never sent.
-        check("never sent", |evidence| {
+        assert_violation("never sent", |evidence| {
             let fields = json!({"component.name": "dispatcher"});
             evidence.members[0]
                 .alerts
                 .push(json!({"id": "0-0-1-1", "source": "internal", "output_fields": fields}));
         });
 
-        // An internal alert that reports a differing history counts as never sent too, because this
-        // run has not corrupted the state of any member.
-        check("never sent", |evidence| {
+        // So does an internal alert about a diverged history, because this run didn't corrupt any
+        // member's state.
+        assert_violation("never sent", |evidence| {
             let (fields, output) = (
                 json!({"component.name": "history_replica"}),
                 "stop the member that differs",
@@ -622,83 +631,83 @@ mod tests {
             let alert = json!({"id": "0-0-1-1", "source": "internal", "output": output, "output_fields": fields});
             evidence.members[0].alerts.push(alert);
         });
-        check("duplicate alerts", |evidence| {
+        assert_violation("duplicate alerts", |evidence| {
             let alert = evidence.members[0].alerts[0].clone();
             evidence.members[0].alerts.push(alert);
         });
 
-        // The output must end with the sequence number of its alert, which is 3 for this one.
-        check("changed content", |evidence| {
+        // The output must end with the alert's sequence number, 3.
+        assert_violation("changed content", |evidence| {
             evidence.members[0].alerts[0]["output"] = json!("number=1")
         });
-        check("imbalance", |evidence| {
+        assert_violation("imbalance", |evidence| {
             evidence.members[0].counters["imbalance"] = json!(1)
         });
-        check("dropped by agents", |evidence| {
+        assert_violation("dropped by agents", |evidence| {
             evidence.members[0].counters["dropped"] = json!({ "over_quota": 1 })
         });
 
-        // `replica` is the log index and the checksum of the state. The other member has `"sum"`.
-        check("different states", |evidence| {
+        // Same log index, different checksum.
+        assert_violation("different states", |evidence| {
             evidence.members[1].replica = json!([7, "other"])
         });
-        check("still pending", |evidence| {
+        assert_violation("still pending", |evidence| {
             evidence.members[0].counters["notifications"]["pending"] = json!(1)
         });
     }
 
     #[test]
     fn wrong_notifications_are_detected() {
-        check("missing notifications", |evidence| {
+        assert_violation("missing notifications", |evidence| {
             drop(evidence.arrivals.remove(0))
         });
-        check("never confirmed", |evidence| {
+        assert_violation("never confirmed", |evidence| {
             evidence.arrivals[0].mode = ResponseMode::Slow
         });
-        check("unexpected notifications", |evidence| {
+        assert_violation("unexpected notifications", |evidence| {
             evidence.arrivals[0].alert_id = Some("another".to_owned())
         });
-        check("summarised alerts", |evidence| {
+        assert_violation("summarized alerts", |evidence| {
             evidence.arrivals[1].alerts = 5
         });
-        check("not marked", |evidence| {
-            let again = Arrival {
+        assert_violation("not marked", |evidence| {
+            let retry = Arrival {
                 attempt: 2,
                 ..evidence.arrivals[0].clone()
             };
-            evidence.arrivals.push(again);
+            evidence.arrivals.push(retry);
         });
     }
 
     #[test]
     fn violated_invariants_are_detected() {
-        check("reused claim", |evidence| {
+        assert_violation("reused claim", |evidence| {
             evidence.arrivals.push(evidence.arrivals[0].clone())
         });
-        check("without a claim", |evidence| {
+        assert_violation("without a claim", |evidence| {
             evidence.members[0].counters["notifications"]["attempts"] = json!(1)
         });
-        check("for silenced alerts", |evidence| {
+        assert_violation("for silenced alerts", |evidence| {
             evidence.members[1].alerts[0]["outcome"]["kind"] = json!("notified");
         });
-        check("without effect", |evidence| {
+        assert_violation("ineffective silence", |evidence| {
             evidence.members[1].alerts[0]["outcome"]["kind"] = json!("duplicate")
         });
-        check("contradiction: 3 decreased", |evidence| {
+        assert_violation("contradiction: 3 decreased", |evidence| {
             evidence
                 .observations
                 .contradictions
                 .push("3 decreased".to_owned());
         });
-        check("observer without", |evidence| {
+        assert_violation("observer without", |evidence| {
             evidence.observations.reads = 0
         });
-        check("copied IDs", |evidence| evidence.copy.acked = 1);
+        assert_violation("copied IDs", |evidence| evidence.copy.acked = 1);
     }
 
     #[test]
-    fn minimal_form_is_permitted_only_for_a_summary_that_was_sent() {
-        let add_minimal_form = |evidence: &mut Evidence| {
+    fn minimal_notification_requires_matching_summary() {
+        let add_minimal_notification = |evidence: &mut Evidence| {
             let minimal = Arrival {
                 id: "3ba8-2746".to_owned(),
                 alert_id: Some("0-0-1-0".to_owned()),
@@ -707,27 +716,27 @@ mod tests {
             };
             evidence.arrivals.push(minimal);
         };
-        check("unexpected notifications", add_minimal_form);
+        assert_violation("unexpected notifications", add_minimal_notification);
 
         let mut evidence = evidence();
         let summary = &mut evidence.arrivals[1];
         summary.id = "c457-d8b9".to_owned();
-        add_minimal_form(&mut evidence);
-        assert_eq!(evidence.findings(), []);
+        add_minimal_notification(&mut evidence);
+        assert_eq!(evidence.violations(), []);
     }
 
     #[test]
-    fn marked_duplicate_is_permitted() {
+    fn marked_duplicate_is_allowed() {
         let mut evidence = evidence();
         evidence.arrivals[0].mode = ResponseMode::Silent;
-        let again = Arrival {
+        let retry = Arrival {
             attempt: 2,
             is_marked: true,
-            mode: ResponseMode::Good,
+            mode: ResponseMode::Healthy,
             ..evidence.arrivals[0].clone()
         };
-        evidence.arrivals.push(again);
-        assert_eq!(evidence.findings(), []);
+        evidence.arrivals.push(retry);
+        assert_eq!(evidence.violations(), []);
         assert_eq!(evidence.counts().duplicates, 1);
     }
 }

@@ -1,5 +1,5 @@
-//! `tiercel-loadtest chaos`: injects faults derived from a seed into a real cluster, and checks all
-//! counters afterwards.
+//! `tiercel-loadtest chaos`: injects seeded random faults into a real cluster, then checks all
+//! counters.
 
 mod agents;
 mod checks;
@@ -14,19 +14,19 @@ use std::time::Duration;
 
 use tiercel_tests::harness::{Network, Scratch, SkewedClock};
 
-/// Arguments of `tiercel-loadtest chaos`.
+/// Arguments for `tiercel-loadtest chaos`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ChaosArguments {
-    /// First seed. A seed determines the faults and their times.
+    /// First seed. The seed determines the faults and their timing.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Number of seeds.
     #[arg(long, default_value_t = 1)]
     pub seeds: u64,
-    /// Duration of the fault injection per seed, in seconds.
+    /// How long to inject faults for each seed, in seconds.
     #[arg(long, default_value_t = 20)]
     pub seconds: u64,
-    /// Number of clusters tested in parallel.
+    /// Number of clusters to test in parallel.
     #[arg(long, default_value_t = 1)]
     pub jobs: u64,
 }
@@ -34,10 +34,10 @@ pub struct ChaosArguments {
 /// Runs all seeds and prints one line for each.
 ///
 /// # Errors
-/// Fails if a check failed; the directory of the seed with all logs is kept.
+/// Fails if any check fails. The failing seed's directory and logs are kept.
 pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
-    if let Some(why) = Network::missing_requirement() {
-        tiercel_skip::skip(format!("network and disk faults: {why}"));
+    if let Some(reason) = Network::missing_requirement() {
+        tiercel_skip::skip(format!("network and disk faults: {reason}"));
     }
     if SkewedClock::new(0).is_none() {
         tiercel_skip::skip("clock faults: libfaketime is not installed");
@@ -46,8 +46,8 @@ pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
     let next = AtomicU64::new(0);
     let failed = AtomicU64::new(0);
     std::thread::scope(|scope| {
-        let workers =
-            (0..arguments.jobs.max(1)).map(|_| scope.spawn(|| work(arguments, &next, &failed)));
+        let workers = (0..arguments.jobs.max(1))
+            .map(|_| scope.spawn(|| run_worker(arguments, &next, &failed)));
         let workers: Vec<_> = workers.collect();
         workers.into_iter().try_for_each(|worker| {
             worker
@@ -61,65 +61,69 @@ pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes seeds from `next` and runs them one after the other, in a virtual network of its own.
-fn work(arguments: &ChaosArguments, next: &AtomicU64, failed: &AtomicU64) -> anyhow::Result<()> {
-    let scratch = Scratch::new("chaos-network")?;
+/// Takes seeds from `next` and runs them sequentially on a dedicated virtual network.
+fn run_worker(
+    arguments: &ChaosArguments,
+    next: &AtomicU64,
+    failed: &AtomicU64,
+) -> anyhow::Result<()> {
+    let temp_dir = Scratch::new("chaos-network")?;
     let network = match Network::missing_requirement() {
-        None => Some(Network::create(trial::MEMBERS, scratch.path())?),
+        None => Some(Network::create(trial::MEMBERS, temp_dir.path())?),
         Some(_) => None,
     };
     loop {
-        let turn = next.fetch_add(1, Ordering::Relaxed);
-        if turn >= arguments.seeds {
+        let offset = next.fetch_add(1, Ordering::Relaxed);
+        if offset >= arguments.seeds {
             return Ok(());
         }
-        let seed = arguments.seed.saturating_add(turn);
+        let seed = arguments.seed.saturating_add(offset);
         if !run_seed(seed, arguments.seconds, network.as_ref()) {
             failed.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
-/// Runs one seed, prints its report, and returns whether it has passed.
+/// Runs one seed, prints its report and returns whether it passed.
 fn run_seed(seed: u64, seconds: u64, network: Option<&Network>) -> bool {
-    let mut scratch = match Scratch::new(&format!("chaos-{seed}")) {
-        Ok(scratch) => scratch,
+    let mut temp_dir = match Scratch::new(&format!("chaos-{seed}")) {
+        Ok(temp_dir) => temp_dir,
         Err(error) => {
-            say(&format!("seed {seed}: {error:#}"));
+            print_line(&format!("seed {seed}: {error:#}"));
             return false;
         }
     };
-    let setting = trial::Setting {
-        directory: scratch.path(),
+    let config = trial::TrialConfig {
+        directory: temp_dir.path(),
         network,
         duration: Duration::from_secs(seconds),
     };
-    let outcome = trial::run(seed, &setting);
+    let outcome = trial::run(seed, &config);
 
-    // The report is printed in one piece, so that it does not mix with those of other threads.
+    // Print the report in one call so that it doesn't interleave with output from other threads.
     let mut report = match &outcome {
         Ok(outcome) => {
             let mut text = outcome.to_string();
-            for finding in &outcome.findings {
-                text += &format!("\n  {} {}", finding.count, finding.what);
+            for violation in &outcome.violations {
+                text += &format!("\n  {} {}", violation.count, violation.description);
             }
             text
         }
         Err(error) => format!("seed {seed}: aborted: {error:#}"),
     };
 
-    let has_passed = outcome.is_ok_and(|outcome| outcome.findings.is_empty());
-    if !has_passed {
-        scratch.keep();
-        report += &format!("\n  logs: {}", scratch.path().display());
+    let passed = outcome.is_ok_and(|outcome| outcome.violations.is_empty());
+    if !passed {
+        temp_dir.keep();
+        report += &format!("\n  logs: {}", temp_dir.path().display());
         report +=
             &format!("\n  reproduce: tiercel-loadtest chaos --seed {seed} --seconds {seconds}");
     }
-    say(&report);
-    has_passed
+    print_line(&report);
+    passed
 }
 
-#[expect(clippy::print_stdout, reason = "output of the command")]
-fn say(line: &str) {
+#[expect(clippy::print_stdout, reason = "command output")]
+fn print_line(line: &str) {
     println!("{line}");
 }

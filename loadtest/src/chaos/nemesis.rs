@@ -11,22 +11,22 @@ use serde_json::{Value, json};
 use tiercel_tests::harness::{Cluster, Network, Pki, SkewedClock, SmallDisk, wait_for};
 
 use super::observer::Observer;
-use super::plan::{DamagedFile, DiskFault, Fault, Target};
+use super::plan::{DiskFault, Fault, Target, TargetFile};
 
-/// Position of the member with the small disk.
-pub(super) const SMALL_DISK: usize = 2;
+/// Index of the member with the small disk.
+pub(super) const SMALL_DISK_MEMBER: usize = 2;
 
-/// Time limit for a member to respond or exit after its start, and for a new member to receive the
-/// whole log.
-const START_LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for a member to respond or exit after starting, and for a new member to catch up on the
+/// log.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The smallest clock skew that cannot be an error of measurement, even on a busy machine.
+/// The smallest clock skew that can't be measurement error, even on a busy machine.
 const CLOCK_SKEW_MIN_MS: i64 = 3_000;
 
 /// Size of the magic bytes and the checksum at the start of a snapshot.
 const SNAPSHOT_HEADER_BYTES: usize = 12;
 
-/// The name of an agent that exists in every run, and the name that replaces it in a corrupt state.
+/// The name of an agent that exists in every run, and its replacement in the corrupted state.
 const AGENT_NAME: &[u8] = b"storm-0";
 const CORRUPT_NAME: &[u8] = b"storm-9";
 
@@ -42,106 +42,106 @@ pub(super) struct Nemesis<'a> {
     pub(super) permanent_fault: PermanentFault,
 }
 
-/// A fault that does not end by restarting a process or restoring the network.
+/// A fault that can't be undone by restarting a process or restoring the network.
 #[derive(Debug)]
 pub(super) enum PermanentFault {
-    /// No such fault.
     None,
     /// The small disk is full.
     FullDisk,
-    Damaged {
+    CorruptFile {
         member: usize,
         file: PathBuf,
     },
-    /// The state of a member differs from that of the others.
-    WrongState {
+    /// A member's state has diverged.
+    CorruptState {
         member: usize,
     },
-    /// The clock of a member is skewed.
-    WrongClock {
+    ClockSkew {
         member: usize,
     },
-    /// A membership change, which is already complete.
+    /// A completed membership change.
     MembershipChange,
 }
 
 impl Nemesis<'_> {
-    /// Injects a fault; `leader` is the position of the current leader. A fault that does not end
-    /// with a restart or a restored network is noted in `permanent_fault`, for [`Self::recover`].
+    /// Injects a fault. `leader` is the current leader's index. Faults that need an explicit repair
+    /// are recorded in `permanent_fault` for [`Self::recover`].
     pub(super) fn inject(&mut self, fault: Fault, leader: usize) -> anyhow::Result<()> {
         let members = self.cluster.len();
         let follower = (leader + 1) % members;
-        let position = |target| match target {
+        let index_of = |target| match target {
             Target::Leader => leader,
             Target::Follower => follower,
         };
 
         match fault {
-            Fault::Kill(target) => self.cluster.node_mut(position(target)).kill(),
-            Fault::Pause(target) => self.cluster.node(position(target)).daemon().pause(),
+            Fault::Kill(target) => self.cluster.member_mut(index_of(target)).kill(),
+            Fault::Pause(target) => self.cluster.member(index_of(target)).daemon().pause(),
             Fault::RestartAll => {
-                (0..members).try_for_each(|node| self.cluster.node_mut(node).kill())
+                (0..members).try_for_each(|member| self.cluster.member_mut(member).kill())
             }
             Fault::Isolate(target) => self
-                .cut_outgoing(position(target))
-                .and_then(|()| self.cut_incoming(position(target))),
-            Fault::CutOutgoing(target) => self.cut_outgoing(position(target)),
-            Fault::CutIncoming(target) => self.cut_incoming(position(target)),
-            // Only the third member still reaches both others.
+                .cut_outgoing(index_of(target))
+                .and_then(|()| self.cut_incoming(index_of(target))),
+            Fault::CutOutgoing(target) => self.cut_outgoing(index_of(target)),
+            Fault::CutIncoming(target) => self.cut_incoming(index_of(target)),
+            // Only the third member can still reach both of the others.
             Fault::Bridge => {
                 self.network()?.cut(leader, follower)?;
                 self.network()?.cut(follower, leader)
             }
-            Fault::SlowLink(target) => self.network()?.slow_down(position(target)),
+            Fault::SlowLink(target) => self.network()?.slow_down(index_of(target)),
             Fault::FullDisk => {
                 self.permanent_fault = PermanentFault::FullDisk;
-                self.disk.context("there is no small disk")?.fill()
+                self.disk.context("no small disk is mounted")?.fill()
             }
-            Fault::Damage(disk_fault, file) => self.damage(follower, disk_fault, file),
-            Fault::WrongState => self.corrupt_state(follower),
-            Fault::DamagedHistory => self.damage_history(leader),
-            Fault::WrongClock(seconds) => self.change_clock(follower, seconds),
+            Fault::CorruptFile(disk_fault, file) => self.corrupt_file(follower, disk_fault, file),
+            Fault::CorruptState => self.corrupt_state(follower),
+            Fault::CorruptHistory => self.corrupt_history(leader),
+            Fault::ClockSkew(seconds) => self.skew_clock(follower, seconds),
             Fault::Replace(target) => {
                 self.permanent_fault = PermanentFault::MembershipChange;
-                self.replace(position(target))
+                self.replace(index_of(target))
             }
             Fault::Transfer => {
                 self.permanent_fault = PermanentFault::MembershipChange;
-                // The request is retried, because the election can time out on a busy machine.
+                // Retry, because the election can time out on a busy machine.
                 let transfer = || {
                     self.cluster
                         .post(leader, "/api/v1/cluster/transfer-leadership", &json!({}))
                         .ok()
                 };
-                wait_for("leadership transfer", START_LIMIT, transfer).map(drop)
+                wait_for("leadership transfer", START_TIMEOUT, transfer).map(drop)
             }
         }
     }
 
-    /// Ends the fault, and returns whether it had an effect.
+    /// Undoes the fault and returns whether it had any effect.
     pub(super) fn recover(&mut self) -> anyhow::Result<bool> {
         let fault = std::mem::replace(&mut self.permanent_fault, PermanentFault::None);
 
-        // First, the faults that need a repair of their own. All others end below, when processes
-        // are restarted or resumed and the network is restored.
+        // Handle faults that need an explicit repair first. The rest are undone by restarting or
+        // resuming processes and restoring the network.
         let mut had_effect = match fault {
             PermanentFault::None => false,
             PermanentFault::MembershipChange => true,
             PermanentFault::FullDisk => self.free_disk()?,
-            PermanentFault::Damaged { member, file } => self.repair_damage(member, &file)?,
-            PermanentFault::WrongState { member } => self.repair_state(member)?,
-            PermanentFault::WrongClock { member } => self.restore_clock(member)?,
+            PermanentFault::CorruptFile { member, file } => {
+                self.repair_corrupt_file(member, &file)?
+            }
+            PermanentFault::CorruptState { member } => self.repair_state(member)?,
+            PermanentFault::ClockSkew { member } => self.restore_clock(member)?,
         };
 
-        for position in 0..self.cluster.len() {
-            let node = self.cluster.node_mut(position);
-            // The PID is 0 only if this test has killed the member. A member that exited by itself
-            // is not restarted, so that the checks report it.
-            if node.daemon().pid() == 0 {
-                node.restart()?;
+        for index in 0..self.cluster.len() {
+            let aggregator = self.cluster.member_mut(index);
+            // The PID is 0 only if this test killed the member. Don't restart a member that exited
+            // on its own, so that the checks report it.
+            if aggregator.daemon().pid() == 0 {
+                aggregator.restart()?;
                 had_effect = true;
-            } else if node.daemon().is_paused() {
-                node.daemon().resume()?;
+            } else if aggregator.daemon().is_paused() {
+                aggregator.daemon().resume()?;
                 had_effect = true;
             }
         }
@@ -150,92 +150,93 @@ impl Nemesis<'_> {
         Ok(had_effect || affected_packets > 0)
     }
 
-    /// Frees the small disk, and returns whether its member had reported that the disk is full. The
-    /// member may exit; it is then restarted, as a service manager would do.
+    /// Frees space on the small disk and returns whether its member reported the full disk. A
+    /// member that exits is restarted, as it would be by a service manager.
     fn free_disk(&mut self) -> anyhow::Result<bool> {
         let report = || {
-            let has_exited = !self.cluster.node_mut(SMALL_DISK).is_running();
+            let has_exited = !self.cluster.member_mut(SMALL_DISK_MEMBER).is_running();
             if has_exited {
-                return Some(self.cluster.node(SMALL_DISK).daemon().log_tail());
+                return Some(self.cluster.member(SMALL_DISK_MEMBER).daemon().log_tail());
             }
-            let status = self.cluster.get(SMALL_DISK, "/api/v1/status").ok()?;
+            let status = self.cluster.get(SMALL_DISK_MEMBER, "/api/v1/status").ok()?;
             Some(status["not_ready"].to_string())
         };
-        let report = wait_for("a member to report a full disk", START_LIMIT, report)?;
+        let report = wait_for("a member to report a full disk", START_TIMEOUT, report)?;
 
-        self.disk.context("there is no small disk")?.free()?;
+        self.disk.context("no small disk is mounted")?.free()?;
         // A write that failed before space was freed still makes the member exit.
-        if self.has_exited(SMALL_DISK)? {
-            self.cluster.node_mut(SMALL_DISK).kill()?;
+        if self.has_exited(SMALL_DISK_MEMBER)? {
+            self.cluster.member_mut(SMALL_DISK_MEMBER).kill()?;
         }
         Ok(report.contains("disk is full") || report.contains("of the disk is free"))
     }
 
-    /// Waits until a member responds or has exited; returns whether it has exited.
+    /// Waits for a member to respond or exit, and returns whether it exited.
     fn has_exited(&mut self, member: usize) -> anyhow::Result<bool> {
-        wait_for("a member to respond or to exit", START_LIMIT, || {
-            let has_exited = !self.cluster.node_mut(member).is_running();
+        wait_for("a member to respond or to exit", START_TIMEOUT, || {
+            let has_exited = !self.cluster.member_mut(member).is_running();
             (has_exited || self.cluster.get(member, "/api/v1/counters").is_ok())
                 .then_some(has_exited)
         })
     }
 
-    /// Stops a member, damages one of its files and restarts it.
-    fn damage(
+    /// Stops a member, corrupts one of its files and restarts it.
+    fn corrupt_file(
         &mut self,
         member: usize,
         disk_fault: DiskFault,
-        file: DamagedFile,
+        file: TargetFile,
     ) -> anyhow::Result<()> {
         let file = match file {
-            DamagedFile::Log => {
-                self.cluster.node_mut(member).kill()?;
-                self.cluster.node(member).data().join("log.redb")
+            TargetFile::Log => {
+                self.cluster.member_mut(member).kill()?;
+                self.cluster.member(member).data_dir().join("log.redb")
             }
-            DamagedFile::Snapshot => self.stop_with_snapshot(member)?,
+            TargetFile::Snapshot => self.stop_with_snapshot(member)?,
         };
 
-        let mut bytes = fs::read(&file).context("failed to read the file to damage")?;
+        let mut bytes = fs::read(&file).context("failed to read the file to corrupt")?;
         match disk_fault {
             DiskFault::Truncated => bytes.truncate(bytes.len() / 2),
             DiskFault::FlippedBit => {
                 // Flip a bit in a nonzero byte, because most of the log file is unused zeros.
-                let written: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+                let nonzero_offsets: Vec<usize> =
+                    (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
                 let bit: u8 = 1 << self.random.random_range(0..8);
-                let at = written[self.random.random_range(0..written.len())];
-                bytes[at] ^= bit;
+                let offset = nonzero_offsets[self.random.random_range(0..nonzero_offsets.len())];
+                bytes[offset] ^= bit;
             }
         }
 
-        fs::write(&file, bytes).context("failed to damage the file")?;
-        self.cluster.node_mut(member).restart()?;
-        self.permanent_fault = PermanentFault::Damaged { member, file };
+        fs::write(&file, bytes).context("failed to corrupt the file")?;
+        self.cluster.member_mut(member).restart()?;
+        self.permanent_fault = PermanentFault::CorruptFile { member, file };
         Ok(())
     }
 
-    /// Replaces a member that has exited because of a damaged file, and verifies that its log names
-    /// the file. The member may also keep running, if the damage is in an unused part.
-    fn repair_damage(&mut self, member: usize, file: &Path) -> anyhow::Result<bool> {
+    /// If the corrupt file made the member exit, verifies that its log names the file and replaces
+    /// the member. The member may keep running if the corruption is in an unused region.
+    fn repair_corrupt_file(&mut self, member: usize, file: &Path) -> anyhow::Result<bool> {
         if self.has_exited(member)? {
-            let log = self.cluster.node(member).daemon().log_tail();
+            let log = self.cluster.member(member).daemon().log_tail();
             anyhow::ensure!(
                 log.contains(&*file.to_string_lossy()),
-                "the log does not name the damaged file: {log}"
+                "the log does not name the corrupt file: {log}"
             );
             self.replace(member)?;
         }
         Ok(true)
     }
 
-    /// Stops a member and changes a random byte in each file of its history. A snapshot is written
-    /// first, so that the member cannot restore the alerts from its log.
-    fn damage_history(&mut self, member: usize) -> anyhow::Result<()> {
+    /// Stops a member and changes a random byte in each history file. Takes a snapshot first so
+    /// that the member can't restore the alerts from its log.
+    fn corrupt_history(&mut self, member: usize) -> anyhow::Result<()> {
         self.stop_with_snapshot(member)?;
-        for file in std::fs::read_dir(self.cluster.node(member).data().join("history"))? {
+        for file in std::fs::read_dir(self.cluster.member(member).data_dir().join("history"))? {
             let path = file?.path();
             let mut bytes = std::fs::read(&path)?;
-            let at = self.random.random_range(0..=bytes.len());
-            if let Some(byte) = bytes.get_mut(at) {
+            let offset = self.random.random_range(0..=bytes.len());
+            if let Some(byte) = bytes.get_mut(offset) {
                 *byte ^= 0x55;
             }
             std::fs::write(&path, bytes)?;
@@ -243,24 +244,24 @@ impl Nemesis<'_> {
         Ok(())
     }
 
-    /// Makes a member write a snapshot, then kills it; returns the file.
+    /// Makes a member take a snapshot, then kills it. Returns the snapshot's path.
     fn stop_with_snapshot(&mut self, member: usize) -> anyhow::Result<PathBuf> {
         self.cluster
             .post(member, "/api/v1/cluster/snapshot", &json!({}))?;
-        let node = self.cluster.node_mut(member);
-        node.kill()?;
-        only_snapshot(&node.data().join("snapshots"))
+        let aggregator = self.cluster.member_mut(member);
+        aggregator.kill()?;
+        find_snapshot(&aggregator.data_dir().join("snapshots"))
     }
 
-    /// Changes the name of an agent in the snapshot of a member and updates the checksum, as if the
-    /// memory had been corrupt when the snapshot was written.
+    /// Changes an agent name in a member's snapshot and updates the checksum, simulating memory
+    /// corruption while the snapshot was written.
     fn corrupt_state(&mut self, member: usize) -> anyhow::Result<()> {
         let file = self.stop_with_snapshot(member)?;
 
         let mut bytes = fs::read(&file).context("failed to read the snapshot")?;
         let position = bytes
             .windows(AGENT_NAME.len())
-            .position(|text| text == AGENT_NAME);
+            .position(|window| window == AGENT_NAME);
         let position = position.context("the snapshot contains no agent")?;
         bytes[position..position + AGENT_NAME.len()].copy_from_slice(CORRUPT_NAME);
         let checksum = crc32fast::hash(&bytes[SNAPSHOT_HEADER_BYTES..]);
@@ -268,18 +269,18 @@ impl Nemesis<'_> {
             .copy_from_slice(&checksum.to_be_bytes());
         fs::write(&file, bytes).context("failed to write the snapshot")?;
 
-        // Keep the observer away from this member, which serves wrong data until it notices that
-        // its state is corrupt.
+        // Keep the observer away from this member, which serves bad data until it detects the
+        // corruption.
         let mut endpoints = self.cluster.api_addresses();
         endpoints.remove(member);
         self.observer.set_endpoints(endpoints);
-        self.cluster.node_mut(member).restart()?;
-        self.permanent_fault = PermanentFault::WrongState { member };
+        self.cluster.member_mut(member).restart()?;
+        self.permanent_fault = PermanentFault::CorruptState { member };
         Ok(())
     }
 
-    /// Verifies that a member with a corrupt state quarantines itself and stops serving reads, and
-    /// then replaces it.
+    /// Verifies that a member with corrupt state quarantines itself and stops serving reads, then
+    /// replaces it.
     fn repair_state(&mut self, member: usize) -> anyhow::Result<bool> {
         let is_quarantined = || {
             let status = self.cluster.get(member, "/api/v1/status").ok()?;
@@ -288,56 +289,56 @@ impl Nemesis<'_> {
                 .contains("quarantined")
                 .then_some(())
         };
-        wait_for("a member to be quarantined", START_LIMIT, is_quarantined)?;
+        wait_for("a member to be quarantined", START_TIMEOUT, is_quarantined)?;
         let responds = self
             .cluster
             .get(member, "/api/v1/counters?consistency=stale")
             .is_ok();
-        anyhow::ensure!(!responds, "a quarantined member serves reads");
+        anyhow::ensure!(!responds, "a quarantined member is still serving reads");
         self.replace(member)?;
         Ok(true)
     }
 
     /// Restarts a member with a skewed clock, and tries to make it the leader.
-    fn change_clock(&mut self, member: usize, seconds: i64) -> anyhow::Result<()> {
+    fn skew_clock(&mut self, member: usize, seconds: i64) -> anyhow::Result<()> {
         let clock = SkewedClock::new(seconds).context("libfaketime is not installed")?;
-        let node = self.cluster.node_mut(member);
-        node.kill()?;
-        node.restart_at(Some(&clock))?;
-        self.permanent_fault = PermanentFault::WrongClock { member };
+        let aggregator = self.cluster.member_mut(member);
+        aggregator.kill()?;
+        aggregator.restart_with_clock(Some(&clock))?;
+        self.permanent_fault = PermanentFault::ClockSkew { member };
 
         let responds = || self.cluster.get(member, "/api/v1/counters").ok();
-        wait_for("a member with a skewed clock", START_LIMIT, responds)?;
-        // The transfer may fail or elect another member. The skew must still be reported then.
-        let target = json!({ "to": self.cluster.node(member).id() });
+        wait_for("a member with a skewed clock", START_TIMEOUT, responds)?;
+        // The transfer may fail or elect another member. The skew must be reported either way.
+        let target = json!({ "to": self.cluster.member(member).id() });
         self.cluster
             .post(member, "/api/v1/cluster/transfer-leadership", &target)
             .ok();
         Ok(())
     }
 
-    /// Kills the member with the skewed clock, so that it restarts with the right one. Returns
-    /// whether another member had detected the skew.
+    /// Kills the member with the skewed clock so that it restarts with the correct time. Returns
+    /// whether another member detected the skew.
     fn restore_clock(&mut self, member: usize) -> anyhow::Result<bool> {
         let report = self
             .cluster
             .get((member + 1) % self.cluster.len(), "/api/v1/cluster/doctor")?;
-        let id = self.cluster.node(member).id();
-        let is_member = |node: &&Value| node["id"] == id;
-        let node = report["members"]
+        let id = self.cluster.member(member).id();
+        let is_member = |health: &&Value| health["id"] == id;
+        let health = report["members"]
             .as_array()
             .into_iter()
             .flatten()
             .find(is_member);
-        let skew = node.and_then(|node| node["clock_skew_ms"].as_i64());
+        let skew = health.and_then(|health| health["clock_skew_ms"].as_i64());
 
-        self.cluster.node_mut(member).kill()?;
+        self.cluster.member_mut(member).kill()?;
         Ok(skew.is_some_and(|skew| skew.abs() >= CLOCK_SKEW_MIN_MS))
     }
 
     fn replace(&mut self, member: usize) -> anyhow::Result<()> {
-        let through = (member + 1) % self.cluster.len();
-        self.cluster.replace(member, through, self.pki, START_LIMIT)
+        let via = (member + 1) % self.cluster.len();
+        self.cluster.replace(member, via, self.pki, START_TIMEOUT)
     }
 
     /// Drops all packets from a member to the others.
@@ -357,11 +358,11 @@ impl Nemesis<'_> {
     }
 
     fn network(&self) -> anyhow::Result<&Network> {
-        self.network.context("there is no virtual network")
+        self.network.context("no virtual network is available")
     }
 }
 
-fn only_snapshot(directory: &Path) -> anyhow::Result<PathBuf> {
+fn find_snapshot(directory: &Path) -> anyhow::Result<PathBuf> {
     let files = fs::read_dir(directory)
         .context("failed to list snapshots")?
         .flatten()
@@ -370,5 +371,5 @@ fn only_snapshot(directory: &Path) -> anyhow::Result<PathBuf> {
         path.extension()
             .is_some_and(|extension| extension == "snapshot")
     });
-    snapshots.next().context("there is no snapshot to damage")
+    snapshots.next().context("no snapshot to corrupt")
 }

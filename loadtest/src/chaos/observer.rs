@@ -1,5 +1,5 @@
-//! Client that continuously reads and writes through alternating members, and checks that counters
-//! never decrease and confirmed writes stay visible.
+//! A client that continuously reads and writes through each member in turn, checking that counters
+//! never decrease and confirmed writes remain visible.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,22 +13,21 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{Api, wait_for};
 
-/// Rule that is silenced during the whole run.
+/// The rule that is silenced for the entire run.
 pub(super) const SILENCED_RULE: &str = "Storm rule 3";
 
-/// When the silence of [`SILENCED_RULE`] ends: after any run, even with a skewed clock.
+/// Far enough in the future to outlast any run, even with a skewed clock.
 const SILENCE_ENDS_AT: &str = "2999-01-01T00:00:00Z";
 
-/// Time limit for silencing [`SILENCED_RULE`] in a new cluster.
-const START_LIMIT: Duration = Duration::from_secs(30);
+/// Timeout for silencing [`SILENCED_RULE`] in a new cluster.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pause between two reads, to limit the load.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Delay between reads, to limit the load.
+const READ_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Number of reads per write.
 const READS_PER_WRITE: u64 = 4;
 
-/// What the observer has seen during a run.
+/// The observer's results for one run.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Observations {
     /// Successful reads.
@@ -39,10 +38,10 @@ pub(super) struct Observations {
     pub(super) contradictions: Vec<String>,
 }
 
-/// API addresses of the members, which change when a node is replaced.
+/// The members' API addresses, which change when a member is replaced.
 type Endpoints = Arc<Mutex<Vec<SocketAddr>>>;
 
-/// The handle of the thread that reads and writes during a run.
+/// A handle to the observer thread.
 #[derive(Debug)]
 pub(super) struct Observer {
     endpoints: Endpoints,
@@ -51,14 +50,14 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    /// Silences [`SILENCED_RULE`] and starts the observer thread. The observer tests writes by
-    /// storing a number in the comment of that silence: see [`Register`].
+    /// Silences [`SILENCED_RULE`] and starts the observer thread. The silence's comment doubles as
+    /// the [`Register`] used to test writes.
     ///
     /// # Errors
     /// Fails if the silence cannot be added.
     pub(super) fn start(api: Api, endpoints: Vec<SocketAddr>) -> anyhow::Result<Self> {
-        let first = *endpoints.first().context("a cluster has members")?;
-        let register = wait_for("a silence", START_LIMIT, || {
+        let first = *endpoints.first().context("the cluster has no members")?;
+        let register = wait_for("a silence", START_TIMEOUT, || {
             Register::create(&api, first).ok()
         })?;
 
@@ -66,13 +65,13 @@ impl Observer {
         let stop = Arc::new(AtomicBool::new(false));
         let thread_endpoints = endpoints.clone();
         let thread_stop = stop.clone();
-        let watch = Watch {
+        let worker = Worker {
             api,
-            seen: Observations::default(),
+            observations: Observations::default(),
             counters: Value::Null,
             register: Some(register),
         };
-        let run = move || watch.run(&thread_endpoints, &thread_stop);
+        let run = move || worker.run(&thread_endpoints, &thread_stop);
         let thread = std::thread::Builder::new()
             .name("observer".to_owned())
             .spawn(run);
@@ -83,7 +82,7 @@ impl Observer {
         })
     }
 
-    /// Updates the addresses of the members.
+    /// Updates the member addresses.
     pub(super) fn set_endpoints(&self, endpoints: Vec<SocketAddr>) {
         *self.endpoints.lock() = endpoints;
     }
@@ -97,22 +96,23 @@ impl Observer {
     }
 }
 
-/// A number that only the observer writes, stored as the comment of a silence.
+/// A number that only the observer writes, stored in a silence's comment.
 #[derive(Debug)]
 struct Register {
     id: String,
-    written: u64,
+    value: u64,
 }
 
 impl Register {
     fn create(api: &Api, endpoint: SocketAddr) -> anyhow::Result<Self> {
         Ok(Self {
             id: Self::set(api, endpoint, None, 0)?,
-            written: 0,
+            value: 0,
         })
     }
 
-    /// Writes the value to the silence `id`, or to a new silence. Returns the ID of the silence.
+    /// Writes `value` to silence `id`, or to a new silence if `id` is `None`. Returns the silence
+    /// ID.
     fn set(
         api: &Api,
         endpoint: SocketAddr,
@@ -124,95 +124,95 @@ impl Register {
         if let Some(id) = id {
             silence["id"] = id.into();
         }
-        let made = api.post(endpoint, "/api/v2/silences", &silence)?;
-        made["silenceID"]
+        let response = api.post(endpoint, "/api/v2/silences", &silence)?;
+        response["silenceID"]
             .as_str()
             .map(str::to_owned)
             .context("the response has no silence ID")
     }
 }
 
-struct Watch {
+struct Worker {
     api: Api,
-    seen: Observations,
+    observations: Observations,
     /// Most recent counters.
     counters: Value,
-    /// The last confirmed write. It is `None` after a write with an unknown result, which may still
-    /// be applied; the next write then creates a new register.
+    /// The last confirmed write. `None` after an indeterminate write, which may still be applied
+    /// later. In that case, the next write creates a new register.
     register: Option<Register>,
 }
 
-impl Watch {
+impl Worker {
     fn run(mut self, endpoints: &Endpoints, stop: &AtomicBool) -> Observations {
-        for turn in 0_u64.. {
+        for round in 0_u64.. {
             if stop.load(Ordering::Relaxed) {
                 break;
             }
             let endpoint = {
                 let endpoints = endpoints.lock();
-                endpoints[usize::try_from(turn % endpoints.len() as u64).unwrap_or_default()]
+                endpoints[usize::try_from(round % endpoints.len() as u64).unwrap_or_default()]
             };
 
             self.check_counters(endpoint);
             self.check_register(endpoint);
-            if turn % READS_PER_WRITE == 0 {
+            if round % READS_PER_WRITE == 0 {
                 self.write_register(endpoint);
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(READ_INTERVAL);
         }
-        self.seen
+        self.observations
     }
 
-    /// Counters must never decrease, whichever member returns them.
+    /// Counters must never decrease, no matter which member serves them.
     fn check_counters(&mut self, endpoint: SocketAddr) {
         let Ok(counters) = self.api.get(endpoint, "/api/v1/counters") else {
             return;
         };
-        self.seen.reads += 1;
+        self.observations.reads += 1;
         let decreased = decreased(&self.counters, &counters, "");
-        self.seen.contradictions.extend(
+        self.observations.contradictions.extend(
             decreased
                 .into_iter()
-                .map(|what| format!("{what} at {endpoint}")),
+                .map(|description| format!("{description} at {endpoint}")),
         );
         self.counters = counters;
     }
 
-    /// Checks that this member returns the last confirmed value of the register.
+    /// Checks that `endpoint` returns the register's last confirmed value.
     fn check_register(&mut self, endpoint: SocketAddr) {
-        let Some(Register { id, written }) = &self.register else {
+        let Some(Register { id, value }) = &self.register else {
             return;
         };
-        let shown = match self.api.get(endpoint, &format!("/api/v2/silence/{id}")) {
+        let actual = match self.api.get(endpoint, &format!("/api/v2/silence/{id}")) {
             Ok(silence) => silence["comment"].as_str().unwrap_or_default().to_owned(),
             Err(error) if is_not_found(&error) => "nothing".to_owned(),
             Err(_) => return,
         };
-        self.seen.reads += 1;
-        if shown != written.to_string() {
-            self.seen.contradictions.push(format!(
-                "{written} was written and confirmed, but {endpoint} returns {shown}"
+        self.observations.reads += 1;
+        if actual != value.to_string() {
+            self.observations.contradictions.push(format!(
+                "{value} was written and confirmed, but {endpoint} returned {actual}"
             ));
         }
     }
 
     fn write_register(&mut self, endpoint: SocketAddr) {
-        let changed = match self.register.take() {
+        let result = match self.register.take() {
             None => Register::create(&self.api, endpoint),
-            Some(Register { id, written }) => {
-                Register::set(&self.api, endpoint, Some(&id), written + 1).map(|id| Register {
+            Some(Register { id, value }) => {
+                Register::set(&self.api, endpoint, Some(&id), value + 1).map(|id| Register {
                     id,
-                    written: written + 1,
+                    value: value + 1,
                 })
             }
         };
-        self.seen.writes += u64::from(changed.is_ok());
-        self.register = changed.ok();
+        self.observations.writes += u64::from(result.is_ok());
+        self.register = result.ok();
     }
 }
 
-/// Whether the API responded with 404. The status is checked and not the message, because the
-/// message contains the address, which can contain any number.
+/// Returns whether the API responded with 404. Checks the status instead of the message, which
+/// includes a URL that could contain any number.
 fn is_not_found(error: &anyhow::Error) -> bool {
     error
         .downcast_ref::<reqwest::Error>()
@@ -220,17 +220,17 @@ fn is_not_found(error: &anyhow::Error) -> bool {
         == Some(reqwest::StatusCode::NOT_FOUND)
 }
 
-/// The values among the counters that are gauges, and may therefore decrease.
+/// Fields in the counters response that are gauges and may decrease.
 const GAUGES: [&str; 3] = ["pending", "waiting", "imbalance"];
 
 /// Returns all counters that are lower than before.
 fn decreased(before: &Value, now: &Value, name: &str) -> Vec<String> {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => {
-            let known = before
+            let counters = before
                 .iter()
                 .filter(|(key, _)| !GAUGES.contains(&key.as_str()));
-            known
+            counters
                 .flat_map(|(key, value)| decreased(value, &now[key], &format!("{name}/{key}")))
                 .collect()
         }

@@ -1,4 +1,4 @@
-//! Faults and their times, derived from the seed.
+//! Derives a fault schedule from the seed.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,21 +9,21 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::receiver::ResponseMode;
 
-/// Duration of a fault in milliseconds. An election takes 2 to 3 s, so that some faults end before
-/// it and some after.
+/// Fault duration in milliseconds. An election takes 2 to 3 seconds, so some faults end before it
+/// completes and some after.
 const FAULT_MS: std::ops::RangeInclusive<u64> = 500..=4_500;
 
-/// Pause between recovery and the next fault in milliseconds.
-const PAUSE_MS: std::ops::RangeInclusive<u64> = 0..=1_500;
+/// Delay between recovery and the next fault, in milliseconds.
+const DELAY_MS: std::ops::RangeInclusive<u64> = 0..=1_500;
 
-/// Fault of a member.
+/// A fault to inject into the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// SIGKILL, later a restart.
+    /// SIGKILL, followed by a restart.
     Kill(Target),
-    /// SIGSTOP, later SIGCONT.
+    /// SIGSTOP, followed by SIGCONT.
     Pause(Target),
-    /// SIGKILL to all members at once.
+    /// SIGKILL to all members simultaneously.
     RestartAll,
     /// Connections to other members are cut in both directions; agents and receivers are still
     /// reachable.
@@ -32,36 +32,37 @@ pub(super) enum Fault {
     CutOutgoing(Target),
     /// Packets from other members are dropped.
     CutIncoming(Target),
-    /// Leader and one follower are separated; the third member is connected to both.
+    /// The leader is partitioned from one follower, while the third member can reach both.
     Bridge,
     /// The link has high latency and packet loss.
     SlowLink(Target),
-    /// The disk of one member is full.
+    /// One member's disk is full.
     FullDisk,
-    /// A file of a stopped follower is damaged. The follower must detect it, and is replaced.
-    Damage(DiskFault, DamagedFile),
-    /// A follower restarts with a state that differs but has a valid checksum. It must quarantine
-    /// itself, and is replaced.
-    WrongState,
-    /// A follower restarts with a skewed clock (in seconds) and becomes leader.
-    WrongClock(i64),
-    /// A healthy member is replaced with a new node.
+    /// A file on a stopped follower is corrupted. The follower must detect this and is then
+    /// replaced.
+    CorruptFile(DiskFault, TargetFile),
+    /// A follower restarts with diverged state that has a valid checksum. It must quarantine itself
+    /// and is then replaced.
+    CorruptState,
+    /// A follower restarts with its clock skewed by this many seconds and becomes leader.
+    ClockSkew(i64),
+    /// A healthy member is replaced with a new one.
     Replace(Target),
-    /// The leader restarts with a damaged history, which it must copy from the others.
-    DamagedHistory,
+    /// The leader restarts with a corrupt history, which it must restore from its peers.
+    CorruptHistory,
     /// Leadership is transferred.
     Transfer,
 }
 
-/// Affected member.
+/// The member that a fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
-    /// Leader at the start of the fault.
+    /// The leader at the time the fault is injected.
     Leader,
     Follower,
 }
 
-/// Damage to a file.
+/// How a file is corrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DiskFault {
     FlippedBit,
@@ -69,24 +70,22 @@ pub(super) enum DiskFault {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DamagedFile {
-    /// Log, which includes votes.
+pub(super) enum TargetFile {
+    /// The Raft log, including votes.
     Log,
     /// Most recent snapshot.
     Snapshot,
 }
 
-/// A fault of a member, with a simultaneous response mode of the receiver.
+/// A cluster fault paired with a simultaneous receiver failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Episode {
-    /// Fault of a member.
     pub(super) fault: Fault,
-    /// Response mode of the receiver.
+    /// How the receiver responds during the fault.
     pub(super) mode: ResponseMode,
-    /// Duration of the fault.
     pub(super) duration: Duration,
-    /// Pause after recovery.
-    pub(super) pause: Duration,
+    /// Delay after recovery.
+    pub(super) delay: Duration,
 }
 
 /// Kinds of faults that this machine supports.
@@ -98,30 +97,30 @@ pub(super) struct Capabilities {
     pub(super) clock: bool,
 }
 
-use DamagedFile::{Log, Snapshot};
 use DiskFault::{FlippedBit, Truncated};
 use Target::{Follower, Leader};
+use TargetFile::{Log, Snapshot};
 
 /// Faults that every machine can inject.
-const OF_PROCESSES: [Fault; 14] = [
+const PROCESS_FAULTS: [Fault; 14] = [
     Fault::Kill(Leader),
     Fault::Replace(Leader),
     Fault::Pause(Leader),
-    Fault::Damage(FlippedBit, Log),
+    Fault::CorruptFile(FlippedBit, Log),
     Fault::RestartAll,
     Fault::Transfer,
     Fault::Kill(Follower),
-    Fault::Damage(Truncated, Snapshot),
+    Fault::CorruptFile(Truncated, Snapshot),
     Fault::Pause(Follower),
-    Fault::Damage(FlippedBit, Snapshot),
+    Fault::CorruptFile(FlippedBit, Snapshot),
     Fault::Replace(Follower),
-    Fault::Damage(Truncated, Log),
-    Fault::WrongState,
-    Fault::DamagedHistory,
+    Fault::CorruptFile(Truncated, Log),
+    Fault::CorruptState,
+    Fault::CorruptHistory,
 ];
 
 /// Faults that need a virtual network and a small disk.
-const OF_NETWORKS: [Fault; 9] = [
+const NETWORK_FAULTS: [Fault; 9] = [
     Fault::Isolate(Leader),
     Fault::FullDisk,
     Fault::Isolate(Follower),
@@ -133,40 +132,44 @@ const OF_NETWORKS: [Fault; 9] = [
     Fault::SlowLink(Follower),
 ];
 
-/// Faults that need libfaketime. The slow clock is only four minutes behind, because certificates
-/// are backdated by five minutes, and a node further behind could not connect.
-const OF_CLOCKS: [Fault; 2] = [Fault::WrongClock(3_600), Fault::WrongClock(-240)];
+/// Faults that need libfaketime. The slow clock is only four minutes behind because certificates
+/// are backdated by five minutes, and a member beyond that couldn't connect.
+const CLOCK_FAULTS: [Fault; 2] = [Fault::ClockSkew(3_600), Fault::ClockSkew(-240)];
 
-/// Plans the faults that fit into this duration, but at least one. Consecutive seeds start with
-/// different faults, so a series of as many seeds as there are faults covers all of them. Within a
-/// run, no fault is repeated before all others have occurred.
-pub(super) fn draw(seed: u64, duration: Duration, capabilities: Capabilities) -> Vec<Episode> {
+/// Plans as many faults as fit in `duration`, and at least one. Consecutive seeds start with
+/// different faults, so N consecutive seeds cover all N faults. Within a run, no fault repeats
+/// until all the others have occurred.
+pub(super) fn generate_plan(
+    seed: u64,
+    duration: Duration,
+    capabilities: Capabilities,
+) -> Vec<Episode> {
     let random = &mut StdRng::seed_from_u64(seed);
-    let mut faults = OF_PROCESSES.to_vec();
-    faults.extend(OF_NETWORKS.into_iter().filter(|_| capabilities.network));
-    faults.extend(OF_CLOCKS.into_iter().filter(|_| capabilities.clock));
+    let mut faults = PROCESS_FAULTS.to_vec();
+    faults.extend(NETWORK_FAULTS.into_iter().filter(|_| capabilities.network));
+    faults.extend(CLOCK_FAULTS.into_iter().filter(|_| capabilities.clock));
 
     // The seed selects the first fault directly. The others follow in random order.
     let first = usize::try_from(seed % faults.len() as u64).unwrap_or_default();
     faults.swap(0, first);
     faults[1..].shuffle(random);
 
-    // During each fault, the receiver of notifications also fails, in one of these modes.
+    // The receiver also fails during each fault, in one of these modes.
     let mut modes = ResponseMode::FAILING.to_vec();
     modes.shuffle(random);
 
     let mut episodes: Vec<Episode> = Vec::new();
-    let mut planned = Duration::ZERO;
+    let mut total_duration = Duration::ZERO;
     for (fault, mode) in faults.into_iter().cycle().zip(modes.into_iter().cycle()) {
-        let mut time = |range| Duration::from_millis(random.random_range(range));
+        let mut random_duration = |range| Duration::from_millis(random.random_range(range));
         let episode = Episode {
             fault,
             mode,
-            duration: time(FAULT_MS),
-            pause: time(PAUSE_MS),
+            duration: random_duration(FAULT_MS),
+            delay: random_duration(DELAY_MS),
         };
-        planned += episode.duration + episode.pause;
-        if planned > duration && !episodes.is_empty() {
+        total_duration += episode.duration + episode.delay;
+        if total_duration > duration && !episodes.is_empty() {
             break;
         }
         episodes.push(episode);
@@ -183,17 +186,17 @@ impl fmt::Display for Fault {
             Self::Isolate(target) => write!(formatter, "{target} isolated"),
             Self::CutOutgoing(target) => write!(formatter, "{target} cannot send to members"),
             Self::CutIncoming(target) => write!(formatter, "{target} cannot receive from members"),
-            Self::Bridge => write!(formatter, "leader and follower separated"),
+            Self::Bridge => write!(formatter, "leader and follower partitioned"),
             Self::SlowLink(target) => write!(formatter, "{target} with slow link"),
             Self::FullDisk => write!(formatter, "disk full"),
-            Self::Damage(FlippedBit, file) => {
-                write!(formatter, "bit flip in the {file} of a follower")
+            Self::CorruptFile(FlippedBit, file) => {
+                write!(formatter, "bit flip in follower {file}")
             }
-            Self::Damage(Truncated, file) => write!(formatter, "truncated {file} of a follower"),
-            Self::WrongState => write!(formatter, "corrupt state in a follower"),
-            Self::WrongClock(seconds) => write!(formatter, "clock skew {seconds:+} s"),
+            Self::CorruptFile(Truncated, file) => write!(formatter, "truncated follower {file}"),
+            Self::CorruptState => write!(formatter, "corrupt follower state"),
+            Self::ClockSkew(seconds) => write!(formatter, "clock skew {seconds:+}s"),
             Self::Replace(target) => write!(formatter, "{target} replaced"),
-            Self::DamagedHistory => write!(formatter, "damaged history of the leader"),
+            Self::CorruptHistory => write!(formatter, "corrupt leader history"),
             Self::Transfer => write!(formatter, "leadership transfer"),
         }
     }
@@ -208,7 +211,7 @@ impl fmt::Display for Target {
     }
 }
 
-impl fmt::Display for DamagedFile {
+impl fmt::Display for TargetFile {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::Log => "log",
@@ -232,39 +235,47 @@ mod tests {
     };
 
     fn all() -> impl Iterator<Item = Fault> {
-        OF_PROCESSES.into_iter().chain(OF_NETWORKS).chain(OF_CLOCKS)
+        PROCESS_FAULTS
+            .into_iter()
+            .chain(NETWORK_FAULTS)
+            .chain(CLOCK_FAULTS)
     }
 
     #[test]
     fn plan_is_derived_from_seed() {
-        assert_eq!(draw(7, LONG, ALL), draw(7, LONG, ALL));
-        assert_ne!(draw(7, LONG, ALL), draw(8, LONG, ALL));
+        assert_eq!(generate_plan(7, LONG, ALL), generate_plan(7, LONG, ALL));
+        assert_ne!(generate_plan(7, LONG, ALL), generate_plan(8, LONG, ALL));
     }
 
     #[test]
     fn long_run_includes_every_fault() {
-        let faults: Vec<Fault> = draw(1, LONG, ALL)
+        let faults: Vec<Fault> = generate_plan(1, LONG, ALL)
             .into_iter()
             .map(|episode| episode.fault)
             .collect();
         assert!(all().all(|fault| faults.contains(&fault)), "{faults:?}");
-        let without: Vec<Fault> = draw(1, LONG, NONE)
+        let basic_faults: Vec<Fault> = generate_plan(1, LONG, NONE)
             .into_iter()
             .map(|episode| episode.fault)
             .collect();
         assert!(
-            without.iter().all(|fault| OF_PROCESSES.contains(fault)),
-            "{without:?}"
+            basic_faults
+                .iter()
+                .all(|fault| PROCESS_FAULTS.contains(fault)),
+            "{basic_faults:?}"
         );
     }
 
     #[test]
     fn consecutive_seeds_cover_every_fault() {
-        let firsts: Vec<Fault> = (40..65)
-            .flat_map(|seed| draw(seed, Duration::ZERO, ALL))
-            .map(|it| it.fault)
+        let first_faults: Vec<Fault> = (40..65)
+            .flat_map(|seed| generate_plan(seed, Duration::ZERO, ALL))
+            .map(|episode| episode.fault)
             .collect();
-        assert_eq!(firsts.len(), 25);
-        assert!(all().all(|fault| firsts.contains(&fault)), "{firsts:?}");
+        assert_eq!(first_faults.len(), 25);
+        assert!(
+            all().all(|fault| first_faults.contains(&fault)),
+            "{first_faults:?}"
+        );
     }
 }

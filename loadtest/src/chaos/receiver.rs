@@ -1,4 +1,4 @@
-//! Webhook receiver with response modes, which records all requests.
+//! A webhook receiver that records all requests and can simulate failures.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -20,16 +20,15 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// How long the aggregators wait for a response of this receiver.
+/// How long the aggregators wait for this receiver to respond.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Response time in slow mode, longer than the timeout.
 const SLOW_RESPONSE: Duration = Duration::from_millis(1_500);
 
-/// Pause between two attempts to listen.
-const LISTEN_PAUSE: Duration = Duration::from_millis(50);
+const BIND_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Limit for request bodies; notifications are much smaller.
+/// Maximum request body size. Notifications are much smaller.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// How the receiver responds to requests.
@@ -37,7 +36,7 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 #[serde(rename_all = "snake_case")]
 pub(super) enum ResponseMode {
     /// Accepts and responds with 200.
-    Good,
+    Healthy,
     /// Does not listen.
     Down,
     /// Accepts and responds after the timeout.
@@ -51,7 +50,7 @@ pub(super) enum ResponseMode {
 }
 
 impl ResponseMode {
-    /// All modes except `Good`.
+    /// All modes except `Healthy`.
     pub(super) const FAILING: [Self; 5] = [
         Self::Down,
         Self::Slow,
@@ -61,26 +60,26 @@ impl ResponseMode {
     ];
 
     /// Returns the description for reports.
-    pub(super) fn name(self) -> &'static str {
+    pub(super) fn description(self) -> &'static str {
         match self {
-            Self::Good => "good",
+            Self::Healthy => "healthy",
             Self::Down => "down",
             Self::Slow => "slow",
-            Self::Failing => "responds 500",
-            Self::Busy => "responds 429",
-            Self::Silent => "no response",
+            Self::Failing => "returns 500",
+            Self::Busy => "returns 429",
+            Self::Silent => "does not respond",
         }
     }
 }
 
-/// A request that the receiver has received.
+/// A recorded request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Arrival {
     /// Notification ID.
     pub(super) id: String,
-    /// Number of the delivery attempt.
+    /// Delivery attempt number.
     pub(super) attempt: u64,
-    /// Whether it is marked as possible duplicate.
+    /// Whether the request is marked as a possible duplicate.
     pub(super) is_marked: bool,
     pub(super) mode: ResponseMode,
     /// Alert ID; `None` for a summary.
@@ -91,7 +90,7 @@ pub(super) struct Arrival {
 
 type Arrivals = Arc<Mutex<Vec<Arrival>>>;
 
-/// Running receiver; stopped when dropped.
+/// A running receiver, stopped on drop.
 #[derive(Debug)]
 pub(super) struct Receiver {
     address: SocketAddr,
@@ -101,29 +100,29 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    /// Starts a receiver in mode `Good`.
+    /// Starts a receiver in `Healthy` mode.
     ///
     /// # Errors
-    /// Fails if it cannot listen.
+    /// Fails if it cannot bind to `address`.
     pub(super) fn start(address: IpAddr) -> anyhow::Result<Self> {
         // This only finds a free port. The server binds it again each time it comes up.
         let listener =
             TcpListener::bind((address, 0)).context("failed to listen for notifications")?;
         let address = listener
             .local_addr()
-            .context("failed to read the address of the receiver")?;
+            .context("failed to get the receiver's address")?;
         drop(listener);
 
         let arrivals = Arrivals::default();
-        let (mode, watched) = watch::channel(ResponseMode::Good);
+        let (mode, mode_rx) = watch::channel(ResponseMode::Healthy);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .context("failed to create a runtime")?;
-        let kept = arrivals.clone();
+        let server_arrivals = arrivals.clone();
         let thread = std::thread::Builder::new()
             .name("receiver".to_owned())
-            .spawn(move || runtime.block_on(serve(address, watched, kept)))
+            .spawn(move || runtime.block_on(serve(address, mode_rx, server_arrivals)))
             .context("failed to start the receiver")?;
         Ok(Self {
             address,
@@ -138,8 +137,7 @@ impl Receiver {
         format!("http://{}/hook", self.address)
     }
 
-    /// Changes the response mode.
-    pub(super) fn set(&self, mode: ResponseMode) {
+    pub(super) fn set_mode(&self, mode: ResponseMode) {
         if let Some(current) = &self.mode {
             current.send_replace(mode);
         }
@@ -153,7 +151,7 @@ impl Receiver {
 
 impl Drop for Receiver {
     fn drop(&mut self) {
-        // The server stops when the sender of the response mode is dropped.
+        // Dropping the sender stops the server.
         self.mode = None;
         if let Some(thread) = self.thread.take() {
             drop(thread.join());
@@ -163,8 +161,8 @@ impl Drop for Receiver {
 
 /// Accepts notifications. While the mode is `Down`, the port is closed.
 async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arrivals: Arrivals) {
-    // Each round waits until the mode is not `Down`, and then listens. The loop ends when the
-    // sender of `mode` is dropped: `wait_for` or `has_changed` then returns an error.
+    // Listen whenever the mode isn't `Down`. Once the sender is dropped, `wait_for` or
+    // `has_changed` returns an error and the loop exits.
     while mode
         .wait_for(|mode| *mode != ResponseMode::Down)
         .await
@@ -172,7 +170,7 @@ async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arr
         && mode.has_changed().is_ok()
     {
         let Ok(listener) = tokio::net::TcpListener::bind(address).await else {
-            tokio::time::sleep(LISTEN_PAUSE).await;
+            tokio::time::sleep(BIND_RETRY_DELAY).await;
             continue;
         };
 
@@ -182,7 +180,7 @@ async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arr
         loop {
             tokio::select! {
                 accepted = listener.accept() => if let Ok((connection, _)) = accepted {
-                    connections.spawn(answer(connection, mode.clone(), arrivals.clone()));
+                    connections.spawn(handle_connection(connection, mode.clone(), arrivals.clone()));
                 },
                 _ = until_down.wait_for(|mode| *mode == ResponseMode::Down) => break,
                 Some(_) = connections.join_next() => {}
@@ -191,8 +189,12 @@ async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arr
     }
 }
 
-async fn answer(connection: TcpStream, mode: watch::Receiver<ResponseMode>, arrivals: Arrivals) {
-    let service = service_fn(|request| take(request, mode.clone(), arrivals.clone()));
+async fn handle_connection(
+    connection: TcpStream,
+    mode: watch::Receiver<ResponseMode>,
+    arrivals: Arrivals,
+) {
+    let service = service_fn(|request| handle_request(request, mode.clone(), arrivals.clone()));
     // Errors are expected: some modes close the connection.
     http1::Builder::new()
         .serve_connection(TokioIo::new(connection), service)
@@ -200,9 +202,9 @@ async fn answer(connection: TcpStream, mode: watch::Receiver<ResponseMode>, arri
         .ok();
 }
 
-/// Records a request and responds as the mode requires. Returning an error closes the connection
+/// Records a request and responds according to the mode. Returning an error closes the connection
 /// without a response.
-async fn take(
+async fn handle_request(
     request: Request<Incoming>,
     mode: watch::Receiver<ResponseMode>,
     arrivals: Arrivals,
@@ -215,12 +217,12 @@ async fn take(
         .to_bytes();
 
     let mode = *mode.borrow();
-    let arrival = Arrival::read(&head.headers, &body, mode);
+    let arrival = Arrival::from_request(&head.headers, &body, mode);
     arrivals.lock().push(arrival);
 
     let mut response = Response::new(String::new());
     match mode {
-        ResponseMode::Good => {}
+        ResponseMode::Healthy => {}
         ResponseMode::Slow => tokio::time::sleep(SLOW_RESPONSE).await,
         ResponseMode::Failing => *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR,
         ResponseMode::Busy => {
@@ -233,7 +235,7 @@ async fn take(
 }
 
 impl Arrival {
-    fn read(headers: &HeaderMap, body: &[u8], mode: ResponseMode) -> Self {
+    fn from_request(headers: &HeaderMap, body: &[u8], mode: ResponseMode) -> Self {
         let header = |name: &str| {
             headers
                 .get(name)

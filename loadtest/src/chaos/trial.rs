@@ -1,4 +1,4 @@
-//! Run of one seed: starts cluster and agents, injects faults, waits until all notifications are
+//! Runs one seed: starts the cluster and agents, injects faults, waits for all notifications to be
 //! delivered, and collects the evidence.
 
 use std::collections::BTreeSet;
@@ -18,42 +18,41 @@ use tiercel_tests::harness::{
 use tiercel_tls::Role;
 
 use super::agents::{Fleet, RATE};
-use super::checks::{Counts, Evidence, Finding, Member};
-use super::nemesis::{Nemesis, PermanentFault, SMALL_DISK};
+use super::checks::{Counts, Evidence, Member, Violation};
+use super::nemesis::{Nemesis, PermanentFault, SMALL_DISK_MEMBER};
 use super::observer::Observer;
-use super::plan::{Capabilities, Episode, Fault, draw};
+use super::plan::{Capabilities, Episode, Fault, generate_plan};
 use super::receiver::{Arrival, RESPONSE_TIMEOUT, Receiver, ResponseMode};
 
 /// Number of members.
 pub(super) const MEMBERS: u8 = 3;
 
-/// Rate limit per rule and minute, low enough that every run also has summaries.
+/// Notifications per minute for each rule, low enough that every run produces summaries.
 const RATE_LIMIT: u32 = 20;
 
-/// File to which the leader archives all alerts.
+/// The file that the leader archives all alerts to.
 const ARCHIVE: &str = "archive.ndjson";
 
 /// Size of the small disk: several times what a run writes.
 const DISK_BYTES: u64 = 192 << 20;
 
-/// Time limit for the recovery from a fault. It takes 3 s on an idle machine, but can take more
-/// than 30 s on a machine that compiles at the same time.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
+/// Recovery from a fault takes 3s on an idle machine, but can take over 30s while a build is
+/// running.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time limit after the last fault for delivering all alerts and notifications: twice the longest
+/// Timeout for delivering all alerts and notifications after the last fault: twice the longest
 /// retry interval.
-const DELIVERY_LIMIT: Duration = Duration::from_secs(120);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long an episode waits for a delivery attempt to meet the failing receiver.
-const MODE_LIMIT: Duration = Duration::from_secs(10);
+/// How long an episode waits for a delivery attempt to hit the failing receiver.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Result of a seed.
+/// The result of running one seed.
 #[derive(Debug)]
 pub(super) struct Outcome {
     seed: u64,
     counts: Counts,
-    /// Failed checks.
-    pub(super) findings: Vec<Finding>,
+    pub(super) violations: Vec<Violation>,
     faults: Vec<String>,
     /// Longest recovery after a fault.
     recovery: Duration,
@@ -61,13 +60,12 @@ pub(super) struct Outcome {
     delivered_after: Duration,
 }
 
-/// Environment of a run.
 #[derive(Debug)]
-pub(super) struct Setting<'a> {
+pub(super) struct TrialConfig<'a> {
     pub(super) directory: &'a Path,
     /// Virtual network; `None` for loopback.
     pub(super) network: Option<&'a Network>,
-    /// Duration of the fault injection.
+    /// How long to inject faults.
     pub(super) duration: Duration,
 }
 
@@ -76,30 +74,29 @@ pub(super) struct Setting<'a> {
 ///
 /// # Errors
 /// Fails if the run could not be completed.
-pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
+pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome> {
     let capabilities = Capabilities {
-        network: setting.network.is_some(),
+        network: config.network.is_some(),
         // A clock can be skewed only if libfaketime is installed.
         clock: SkewedClock::new(0).is_some(),
     };
-    let plan = draw(seed, setting.duration, capabilities);
+    let plan = generate_plan(seed, config.duration, capabilities);
     let random = &mut StdRng::seed_from_u64(seed);
 
-    let pki = Pki::create(&setting.directory.join("pki"))?;
-    let receiver_address = match setting.network {
+    let pki = Pki::create(&config.directory.join("pki"))?;
+    let receiver_address = match config.network {
         Some(_) => Network::router(),
         None => IpAddr::from([127, 0, 0, 1]),
     };
     let receiver = Receiver::start(receiver_address)?;
 
-    // The small disk for the fault `FullDisk` exists only in runs with a virtual network.
-    let disk = setting
+    // The small disk for the `FullDisk` fault exists only in runs with a virtual network.
+    let disk = config
         .network
-        .map(|_| SmallDisk::mount(&setting.directory.join("disk"), DISK_BYTES))
+        .map(|_| SmallDisk::mount(&config.directory.join("disk"), DISK_BYTES))
         .transpose()?;
-    let mut cluster = start_cluster(setting, disk.as_ref(), &pki, &receiver)?;
+    let mut cluster = start_cluster(config, disk.as_ref(), &pki, &receiver)?;
 
-    // The observer reads and writes through the API all the time, and notes contradictions.
     let observer = Observer::start(
         Api::new(pki.issue(Role::Client, "observer")?)?,
         cluster.api_addresses(),
@@ -108,87 +105,88 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
     let fleet = Fleet {
         cluster: &cluster,
         pki: &pki,
-        duration: setting.duration,
-        grace_period: DELIVERY_LIMIT,
+        duration: config.duration,
+        grace_period: DELIVERY_TIMEOUT,
     };
-    let running = fleet.start(seed, |spool| {
-        let is_known = || has_alert_of(&cluster, spool).then_some(());
-        wait_for("the first alerts of an agent", RECOVERY_LIMIT, is_known)
+    let running_agents = fleet.start(seed, |spool| {
+        let is_known = || has_alert_from(&cluster, spool).then_some(());
+        wait_for("an agent's first alerts", RECOVERY_TIMEOUT, is_known)
     })?;
 
-    // Faults start only after the first member has accepted as many alerts as an agent sends in one
-    // second.
-    wait_for("the first alerts to be counted", RECOVERY_LIMIT, || {
+    // Hold off on faults until the first member has accepted one second's worth of an agent's
+    // alerts.
+    wait_for("the first alerts to be counted", RECOVERY_TIMEOUT, || {
         let accepted = counters(&cluster, 0)?["accepted"].as_u64()?;
         (accepted >= RATE).then_some(())
     })?;
 
-    // The planned faults are injected one after the other by a `Nemesis`, while the agents keep
-    // sending.
+    // Inject the planned faults one at a time while the agents keep sending.
     let mut faults = Vec::new();
-    let mut findings = Vec::new();
+    let mut violations = Vec::new();
     let mut recovery = Duration::ZERO;
     let mut recovered_at = Instant::now();
     for episode in &plan {
         let nemesis = Nemesis {
             cluster: &mut cluster,
-            network: setting.network,
+            network: config.network,
             disk: disk.as_ref(),
             pki: &pki,
             random: &mut *random,
             observer: &observer,
             permanent_fault: PermanentFault::None,
         };
-        let seen = run_episode(episode, nemesis, &receiver)?;
+        let effects = run_episode(episode, nemesis, &receiver)?;
         observer.set_endpoints(cluster.api_addresses());
-        recovered_at = seen.recovered_at;
-        recovery = recovery.max(seen.recovery);
-        faults.push(describe(episode, seen.was_retried));
-        if !seen.had_effect {
-            findings.push(Finding {
+        recovered_at = effects.recovered_at;
+        recovery = recovery.max(effects.recovery);
+        faults.push(describe(episode, effects.was_retried));
+        if !effects.had_effect {
+            violations.push(Violation {
                 count: 1,
-                what: format!("fault without effect: {}", episode.fault),
+                description: format!("fault had no effect: {}", episode.fault),
             });
         }
     }
 
-    // After the last fault, everything that was sent, stored and received is collected and
-    // compared.
-    let (agents, agent_with_copied_spool) = running.finish()?;
+    // Collect and compare everything that was sent, stored and received.
+    let (agents, cloned_agent) = running_agents.finish()?;
     let observations = observer.finish()?;
     let acked: u64 = agents.iter().map(|agent| agent.acked).sum();
-    let end = collect_end_state(&mut cluster, &receiver, acked, recovered_at, &mut findings)?;
-    let archived = wait_for_archive(
-        &setting.directory.join(ARCHIVE),
-        end.members[0].alerts.len(),
-    );
+    let end = collect_end_state(
+        &mut cluster,
+        &receiver,
+        acked,
+        recovered_at,
+        &mut violations,
+    )?;
+    let archived = wait_for_archive(&config.directory.join(ARCHIVE), end.members[0].alerts.len());
 
     let evidence = Evidence {
         agents,
-        copy: agent_with_copied_spool,
+        copy: cloned_agent,
         observations,
         members: end.members,
         arrivals: end.arrivals,
         archived,
-        had_wrong_state: plan
+        had_corrupt_state: plan
             .iter()
-            .any(|episode| episode.fault == Fault::WrongState),
+            .any(|episode| episode.fault == Fault::CorruptState),
     };
-    findings.extend(evidence.findings());
-    let written = serde_json::to_vec(&evidence).context("failed to write the evidence")?;
-    std::fs::write(setting.directory.join("evidence.json"), written)
+    violations.extend(evidence.violations());
+    let encoded = serde_json::to_vec(&evidence).context("failed to serialize the evidence")?;
+    std::fs::write(config.directory.join("evidence.json"), encoded)
         .context("failed to write the evidence")?;
     Ok(Outcome {
         seed,
         counts: evidence.counts(),
-        findings,
+        violations,
         faults,
         recovery,
         delivered_after: end.delivered_after,
     })
 }
 
-/// The members and the receiver after all notifications were delivered.
+/// Member and receiver state after all notifications are delivered.
 struct EndState {
     members: Vec<Member>,
     arrivals: Vec<Arrival>,
@@ -196,63 +194,61 @@ struct EndState {
     delivered_after: Duration,
 }
 
-/// Waits until the `acked` alerts are processed, and collects the state of the members and the
-/// receiver. A timeout is added to `findings`.
+/// Waits for `acked` alerts to be processed, then collects the member and receiver state. Records a
+/// timeout in `violations`.
 fn collect_end_state(
     cluster: &mut Cluster,
     receiver: &Receiver,
     acked: u64,
     recovered_at: Instant,
-    findings: &mut Vec<Finding>,
+    violations: &mut Vec<Violation>,
 ) -> anyhow::Result<EndState> {
     loop {
-        // The cluster's count of accepted alerts can exceed `acked`, because it includes the
-        // cluster's own alerts.
+        // The accepted count includes internal alerts, so it can exceed `acked`.
         let accepted_before = accepted(cluster);
-        let time_left = DELIVERY_LIMIT.saturating_sub(recovered_at.elapsed());
+        let time_left = DELIVERY_TIMEOUT.saturating_sub(recovered_at.elapsed());
         let replicas = wait_for_delivery(cluster, acked.max(accepted_before), time_left);
         let delivered_after = recovered_at.elapsed();
 
-        // `replicas` has the log index and the checksum of each member. After a timeout, they are
-        // read as they are now.
-        let has_failed = replicas.is_err();
+        // On timeout, fall back to each member's current log index and checksum.
+        let timed_out = replicas.is_err();
         let replicas = replicas.unwrap_or_else(|error| {
-            findings.push(Finding {
+            violations.push(Violation {
                 count: 1,
-                what: format!("{error:#}"),
+                description: format!("{error:#}"),
             });
             (0..cluster.len())
                 .map(|member| replica(cluster, member).unwrap_or_default())
                 .collect()
         });
         let end = EndState {
-            members: collect(cluster, &replicas)?,
+            members: collect_members(cluster, &replicas)?,
             arrivals: receiver.arrivals(),
             delivered_after,
         };
 
-        // The cluster raises an alert of its own when the receiver recovers. If that alert arrived
-        // while the state was being collected, the state is inconsistent: try again.
-        let must_give_up = has_failed || delivered_after > DELIVERY_LIMIT;
+        // The cluster raises an internal alert when the receiver recovers. If that alert arrived
+        // during collection, the collected state is inconsistent, so try again.
+        let must_give_up = timed_out || delivered_after > DELIVERY_TIMEOUT;
         if must_give_up || accepted(cluster) == accepted_before {
             return Ok(end);
         }
     }
 }
 
-/// Waits until the archive has this many alerts, and returns their IDs. A timeout is ignored,
-/// because the checks report the missing alerts.
+/// Waits until the archive has `alerts` alerts and returns their IDs. Ignores a timeout, since the
+/// checks report any missing alerts.
 fn wait_for_archive(path: &Path, alerts: usize) -> BTreeSet<String> {
     let mut archived = BTreeSet::new();
-    drop(wait_for("the archive", RECOVERY_LIMIT, || {
+    drop(wait_for("the archive", RECOVERY_TIMEOUT, || {
         archived = read_archive(path);
         (archived.len() >= alerts).then_some(())
     }));
     archived
 }
 
-/// Returns the IDs of the alerts in the archive. Invalid lines are skipped: a leader that is killed
-/// can leave half a line, which the next leader writes again.
+/// Returns the archived alert IDs. Skips invalid lines, because a killed leader can leave a partial
+/// line, which the next leader writes again.
 fn read_archive(path: &Path) -> BTreeSet<String> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     text.lines()
@@ -263,7 +259,7 @@ fn read_archive(path: &Path) -> BTreeSet<String> {
 
 /// Starts the members with a webhook and an archive. One member keeps its data on `disk`, if given.
 fn start_cluster(
-    setting: &Setting<'_>,
+    config: &TrialConfig<'_>,
     disk: Option<&SmallDisk>,
     pki: &Pki,
     receiver: &Receiver,
@@ -274,7 +270,7 @@ fn start_cluster(
         rate_per_minute: RATE_LIMIT,
     };
     let timeout = format!("{}ms", RESPONSE_TIMEOUT.as_millis());
-    let archive = json!({ "name": "archive", "file": { "path": setting.directory.join(ARCHIVE) } });
+    let archive = json!({ "name": "archive", "file": { "path": config.directory.join(ARCHIVE) } });
     let settings = json!({
         "rate_limit": { "per_minute": RATE_LIMIT, "burst": RATE_LIMIT, "summary_interval": "2s" },
         "receivers": [{ "name": "hook", "webhook": { "url": receiver.url(), "timeout": timeout } }, archive],
@@ -284,20 +280,18 @@ fn start_cluster(
     });
 
     let loopback = || (0..MEMBERS).map(|_| Host::loopback()).collect();
-    let mut hosts = setting
+    let mut hosts = config
         .network
         .map_or_else(loopback, |network| network.hosts().to_vec());
 
-    // `SMALL_DISK` is the position of the member that gets the disk.
-    hosts[SMALL_DISK].disk = disk.map(|disk| disk.path().to_owned());
-    Cluster::start_on(&hosts, setting.directory, pki, &setup, &settings)
+    hosts[SMALL_DISK_MEMBER].disk = disk.map(|disk| disk.path().to_owned());
+    Cluster::start_on(&hosts, config.directory, pki, &setup, &settings)
 }
 
 /// Observed effects of a fault.
 struct Effects {
-    /// Whether the fault had an effect.
     had_effect: bool,
-    /// End of the fault.
+    /// When the fault was undone.
     recovered_at: Instant,
     /// Time until all members responded.
     recovery: Duration,
@@ -305,37 +299,40 @@ struct Effects {
     was_retried: bool,
 }
 
-/// Injects one fault while the receiver fails, ends it, and waits until the cluster has recovered.
+/// Injects one fault while the receiver is failing, undoes it, and waits for the cluster to
+/// recover.
 fn run_episode(
     episode: &Episode,
     mut nemesis: Nemesis<'_>,
     receiver: &Receiver,
 ) -> anyhow::Result<Effects> {
-    let leader = nemesis.cluster.wait_for_leader(RECOVERY_LIMIT)?;
+    let leader = nemesis.cluster.wait_for_leader(RECOVERY_TIMEOUT)?;
     let retries_before = retries(nemesis.cluster);
 
-    receiver.set(episode.mode);
-    let failed = || format!("failed to inject: {}", episode.fault);
-    nemesis.inject(episode.fault, leader).with_context(failed)?;
-    // This is the duration of the fault. The other steps wait for conditions, not for a time.
+    receiver.set_mode(episode.mode);
+    let error_context = || format!("failed to inject: {}", episode.fault);
+    nemesis
+        .inject(episode.fault, leader)
+        .with_context(error_context)?;
+    // The fault lasts for a fixed time. The other steps wait for conditions instead.
     std::thread::sleep(episode.duration);
-    let had_effect = nemesis.recover().with_context(failed)?;
+    let had_effect = nemesis.recover().with_context(error_context)?;
     let recovered_at = Instant::now();
 
     let cluster = nemesis.cluster;
-    let have_recovered = || (0..cluster.len()).all(|member| is_serving(cluster, member));
-    watch_for("all members to respond", RECOVERY_LIMIT, || {
-        have_recovered().then_some(())
+    let all_recovered = || (0..cluster.len()).all(|member| is_serving(cluster, member));
+    watch_for("all members to respond", RECOVERY_TIMEOUT, || {
+        all_recovered().then_some(())
     })
     .with_context(|| format!("failed to recover: {}", episode.fault))?;
     let recovery = recovered_at.elapsed();
 
     // The receiver keeps failing until a delivery has been retried.
-    let retried = wait_for("a delivery attempt", MODE_LIMIT, || {
+    let retried = wait_for("a delivery attempt", RETRY_TIMEOUT, || {
         (retries(cluster) > retries_before).then_some(())
     });
-    receiver.set(ResponseMode::Good);
-    std::thread::sleep(episode.pause);
+    receiver.set_mode(ResponseMode::Healthy);
+    std::thread::sleep(episode.delay);
     Ok(Effects {
         had_effect,
         recovered_at,
@@ -344,8 +341,8 @@ fn run_episode(
     })
 }
 
-/// Returns whether the history contains an alert of this spool.
-fn has_alert_of(cluster: &Cluster, spool: SpoolId) -> bool {
+/// Returns whether the history contains an alert from `spool`.
+fn has_alert_from(cluster: &Cluster, spool: SpoolId) -> bool {
     let page = cluster
         .get(0, "/api/v1/alerts?limit=1000")
         .unwrap_or_default();
@@ -379,7 +376,7 @@ fn accepted(cluster: &Cluster) -> u64 {
         .unwrap_or_default()
 }
 
-/// Returns the local counters of a member.
+/// Returns a member's local counters.
 fn counters(cluster: &Cluster, member: usize) -> Option<Value> {
     cluster
         .get(member, "/api/v1/counters?consistency=stale")
@@ -389,49 +386,53 @@ fn counters(cluster: &Cluster, member: usize) -> Option<Value> {
 fn describe(episode: &Episode, was_retried: bool) -> String {
     let seconds = episode.duration.as_secs_f64();
     let receiver = if was_retried {
-        episode.mode.name()
+        episode.mode.description()
     } else {
         "not used"
     };
-    format!("{} {seconds:.1} s (receiver {receiver})", episode.fault)
+    format!("{} for {seconds:.1}s (receiver {receiver})", episode.fault)
 }
 
-/// Waits until all members have counted that many alerts, no notification is pending, and all
-/// states are equal; returns the states.
+/// Waits until every member has accepted `alerts` alerts, no notifications are pending, and the
+/// replicas have converged. Returns their states.
 fn wait_for_delivery(
     cluster: &Cluster,
     alerts: u64,
-    limit: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<Vec<Value>> {
-    wait_for("all notifications to be delivered", limit, || {
+    wait_for("all notifications to be delivered", timeout, || {
         let mut members = 0..cluster.len();
         members
             .all(|member| has_delivered(cluster, member, alerts))
             .then_some(())
     })?;
 
-    wait_for("all members to have the same state", RECOVERY_LIMIT, || {
-        let replicas = (0..cluster.len())
-            .map(|member| replica(cluster, member).ok())
-            .collect::<Option<Vec<_>>>()?;
-        let are_equal = replicas.windows(2).all(|pair| pair[0] == pair[1]);
-        are_equal.then_some(replicas)
-    })
+    wait_for(
+        "all members to have the same state",
+        RECOVERY_TIMEOUT,
+        || {
+            let replicas = (0..cluster.len())
+                .map(|member| replica(cluster, member).ok())
+                .collect::<Option<Vec<_>>>()?;
+            let are_equal = replicas.windows(2).all(|pair| pair[0] == pair[1]);
+            are_equal.then_some(replicas)
+        },
+    )
 }
 
-/// Whether a member has accepted this many alerts, has all of them in its history, and has no
-/// notification or summary left to send.
+/// Returns whether a member has accepted `alerts` alerts, has all of them in its history, and has
+/// no notifications or summaries left to send.
 fn has_delivered(cluster: &Cluster, member: usize, alerts: u64) -> bool {
     let Some(counters) = counters(cluster, member) else {
         return false;
     };
     let accepted = &counters["accepted"];
-    let is_sent = accepted.as_u64() >= Some(alerts)
+    let all_sent = accepted.as_u64() >= Some(alerts)
         && counters["notifications"]["pending"] == 0
         && counters["routed"]["waiting"] == 0;
 
-    // Reading the history makes the member notice any damage in its files.
-    is_sent
+    // Reading the history forces the member to detect any corrupt files.
+    all_sent
         && cluster
             .history(member)
             .is_ok_and(|alerts| alerts.len() == *accepted)
@@ -440,23 +441,23 @@ fn has_delivered(cluster: &Cluster, member: usize, alerts: u64) -> bool {
             .is_ok_and(|status| status["history"]["alerts"] == *accepted)
 }
 
-fn collect(cluster: &mut Cluster, replicas: &[Value]) -> anyhow::Result<Vec<Member>> {
-    let members = (0..cluster.len()).map(|position| {
-        let node = cluster.node_mut(position);
-        let name = format!("aggregator-{}", node.id());
-        let is_running = node.is_running();
+fn collect_members(cluster: &mut Cluster, replicas: &[Value]) -> anyhow::Result<Vec<Member>> {
+    let members = (0..cluster.len()).map(|index| {
+        let member = cluster.member_mut(index);
+        let name = format!("aggregator-{}", member.id());
+        let is_running = member.is_running();
         Ok(Member {
             name,
             is_running,
-            counters: counters(cluster, position).unwrap_or_default(),
-            alerts: cluster.history(position).unwrap_or_default(),
-            replica: replicas[position].clone(),
+            counters: counters(cluster, index).unwrap_or_default(),
+            alerts: cluster.history(index).unwrap_or_default(),
+            replica: replicas[index].clone(),
         })
     });
     members.collect()
 }
 
-/// Returns log index and state checksum of a member, from the manifest of a backup.
+/// Returns a member's log index and state checksum, taken from a backup manifest.
 fn replica(cluster: &Cluster, member: usize) -> anyhow::Result<Value> {
     let backup = cluster.fetch(member, "/api/v1/cluster/backup")?;
     let line = backup
@@ -478,11 +479,16 @@ impl fmt::Display for Outcome {
             duplicates,
             lost,
         } = self.counts;
-        let errors: u64 = self.findings.iter().map(|finding| finding.count).sum();
+        let errors: u64 = self
+            .violations
+            .iter()
+            .map(|violation| violation.count)
+            .sum();
         write!(
             formatter,
             "seed {}: produced {produced}, acked {acked}, counted {counted}, notified {notified}, \
-             duplicates {duplicates}, lost {lost}, errors {errors}; recovered after {:.1} s, delivered after {:.1} s; {}",
+             duplicates {duplicates}, lost {lost}, errors {errors}; recovered after {:.1}s, \
+             delivered after {:.1}s; {}",
             self.seed,
             self.recovery.as_secs_f64(),
             self.delivered_after.as_secs_f64(),

@@ -1,4 +1,4 @@
-//! Turns `activities.yaml` into alerts, and mixes them with those of the lab to a day.
+//! Builds a day of alerts from `activities.yaml` and the lab recording.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -8,73 +8,73 @@ use tiercel_alert::{Alert, FieldValue, Priority, ProcessSummary, Text, Timestamp
 
 use super::lab_activities;
 
-/// The kinds of hosts in `activities.yaml`, and how many there are of each. Hosts of the kind
-/// `falco` run Falco.
+/// The host kinds in `activities.yaml`, with the number of hosts of each kind. The `falco` hosts
+/// run Falco.
 const FLEET: [(&str, u32); 3] = [("node", 16), ("build", 4), ("falco", 6)];
 
 pub(super) const DAY_MS: u64 = 86_400_000;
 
-/// One alert of a generated day.
+/// One alert in a generated day.
 #[derive(Debug, Clone)]
 pub struct DayAlert {
     pub alert: Alert,
-    /// Whether Falco posts the alert. Such an alert has no list of processes.
+    /// Whether the alert comes from Falco, in which case it has no process list.
     pub is_from_falco: bool,
-    /// The number of the attack that the alert belongs to; `None` for other alerts. Attack 0 is a
-    /// web shell, 1 a stolen key, 2 a miner in a pod, and 3 an intruder who raises only warnings.
+    /// The attack that this alert belongs to, if any: 0 is a web shell, 1 a stolen key, 2 a miner
+    /// in a pod, and 3 an attacker who triggers only warnings.
     pub attack: Option<usize>,
 }
 
-/// An entry of `activities.yaml`: a series of commands that is run on one host.
+/// An entry in `activities.yaml`: a series of commands run on one host.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Activity {
-    /// The number of the attack, if the activity is one.
+    /// The attack number, if this activity is an attack.
     attack: Option<usize>,
-    /// How often the activity happens in a day. Without a number, it is noise that fills the day.
+    /// Occurrences per day. If unset, the activity is background noise used to pad the day.
     times: Option<usize>,
-    /// The kinds of hosts on which the activity can happen, separated by spaces.
+    /// Space-separated host kinds that the activity can run on.
     hosts: String,
-    /// The program of the service, if the activity happens outside of containers.
+    /// The service's executable, for activities that don't run in a container.
     service: Option<String>,
     /// The Kubernetes workload, as `NAMESPACE/NAME`.
     workload: Option<String>,
     user: Option<String>,
-    /// The command lines of the processes between the container or service and the commands.
-    below: Vec<String>,
+    /// Command lines of the intermediate processes between the container or service and the steps.
+    parents: Vec<String>,
     steps: Vec<String>,
 }
 
-/// A line in the steps of an activity: `rule | priority | tactics | command | object`.
+/// One step of an activity: `rule | priority | tactics | command | object`.
 struct Step<'a> {
     rule: &'a str,
     priority: &'a str,
     /// MITRE tactics, separated by spaces.
     tactics: &'a str,
     command: &'a str,
-    /// What the command acts on: a file that it reads, `>` and a file that it writes, or a network
-    /// address. It may be empty.
+    /// The command's target: a file to read, `>` followed by a file to write, or a network address.
+    /// May be empty.
     object: &'a str,
 }
 
-/// The processes above a command.
+/// A command's ancestor processes.
 struct Ancestors {
-    /// The parent is first, and process 1 is last.
+    /// Ordered from the parent up to PID 1.
     processes: Vec<ProcessSummary>,
-    /// The key of the process tree.
+    /// The process tree key.
     tree: Text,
 }
 
-/// Returns at least `count` alerts of the 24 hours before `end_ms`, in the order of their times.
+/// Returns at least `count` alerts for the 24 hours before `end_ms`, in chronological order.
 pub fn generate(seed: u64, count: usize, end_ms: u64) -> Vec<DayAlert> {
-    let activities: Vec<Activity> =
-        serde_saphyr::from_str(include_str!("activities.yaml")).expect("a test reads the file");
+    let activities: Vec<Activity> = serde_saphyr::from_str(include_str!("activities.yaml"))
+        .expect("activities.yaml is validated by a test");
     let random = &mut StdRng::seed_from_u64(seed);
 
     let mut alerts = lab_activities::generate(random, end_ms);
     for activity in &activities {
         for _ in 0..activity.times.unwrap_or_default() {
-            alerts.extend(activity.happen(random, end_ms));
+            alerts.extend(activity.simulate(random, end_ms));
         }
     }
 
@@ -83,15 +83,15 @@ pub fn generate(seed: u64, count: usize, end_ms: u64) -> Vec<DayAlert> {
         .filter(|activity| activity.times.is_none())
         .collect();
     while let Some(activity) = noise.choose(random).filter(|_| alerts.len() < count) {
-        alerts.extend(activity.happen(random, end_ms));
+        alerts.extend(activity.simulate(random, end_ms));
     }
 
     alerts.sort_by_key(|day_alert| day_alert.alert.time);
     alerts
 }
 
-/// Describes a process as the agent would. `line` is the command line with the full path of the
-/// program.
+/// Describes a process as the agent would. `line` is the command line, starting with the full
+/// executable path.
 fn process(pid: u32, started_ms: u64, line: &str, user: &str) -> ProcessSummary {
     let path = line.split(' ').next().unwrap_or_default();
     let command_line = line[path.rfind('/').map_or(0, |at| at + 1)..].into();
@@ -141,7 +141,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Returns the output field for the object of the step, if it has one.
+    /// Returns the output field for the step's object, if any.
     fn object_field(&self, pid: u32, host: u32) -> Option<(&'static str, Text)> {
         let object = self.object;
         if let Some(path) = object.strip_prefix('>') {
@@ -171,21 +171,22 @@ impl<'a> Step<'a> {
 }
 
 impl Activity {
-    /// Returns the alerts of one occurrence of the activity, on a random host at a random time in
-    /// the day before `end_ms`.
-    fn happen(&self, random: &mut StdRng, end_ms: u64) -> Vec<DayAlert> {
-        // `FLEET` has each kind of host with its number of hosts.
+    /// Generates the alerts for one occurrence of the activity, on a random host at a random time
+    /// in the 24 hours before `end_ms`.
+    fn simulate(&self, random: &mut StdRng, end_ms: u64) -> Vec<DayAlert> {
         let kinds: Vec<_> = FLEET
             .iter()
             .filter(|(kind, _)| self.hosts.contains(kind))
             .collect();
-        let (kind, hosts) = **kinds.choose(random).expect("an activity has hosts");
+        let (kind, hosts) = **kinds
+            .choose(random)
+            .expect("every activity has a host kind");
         let host = random.random_range(1..=hosts);
         let start_ms = end_ms - random.random_range(60_000..DAY_MS);
         let pid: u32 = random.random_range(2_000..4_000_000);
 
-        // Each step is one alert, a few seconds after the previous one. The offsets to `pid` only
-        // give each step a process ID of its own.
+        // Each step produces one alert, a few seconds after the previous one. The PID offsets just
+        // keep the PIDs distinct.
         let mut at_ms = start_ms;
         let mut alerts = Vec::new();
         for (number, step) in (0..).zip(&self.steps) {
@@ -204,7 +205,7 @@ impl Activity {
             );
             alert.hostname = format!("{kind}-{host}").into();
 
-            // Alerts of Falco have no list of processes.
+            // Falco alerts have no process list.
             if kind == "falco" {
                 alert.processes.clear();
             }
@@ -217,8 +218,8 @@ impl Activity {
         alerts
     }
 
-    /// Returns the processes above a command: systemd, a service, and a tree of processes whose
-    /// root has the ID `pid`. The service is that of the activity, or else a container runtime.
+    /// Returns a command's ancestors: systemd, a service, and a process tree rooted at `pid`. The
+    /// service defaults to a container runtime.
     fn ancestors(&self, pid: u32, start_ms: u64) -> Ancestors {
         let user = self.user.as_deref().unwrap_or("root");
         let (service, root_command) = match &self.service {
@@ -226,8 +227,7 @@ impl Activity {
             None => ("/usr/bin/containerd-shim", "/usr/bin/tini".to_owned()),
         };
 
-        // The list is built from systemd downwards and reversed at the end. These values are
-        // arbitrary.
+        // Build the list from systemd down, then reverse it. These values are arbitrary.
         let service_pid = 812;
         let systemd_started_ms = 1;
         let service_started_ms = 2;
@@ -236,8 +236,7 @@ impl Activity {
             process(service_pid, service_started_ms, service, "root"),
         ];
 
-        // `below` has the command lines of the processes between the root and the command.
-        let lines = std::iter::once(&root_command).chain(&self.below);
+        let lines = std::iter::once(&root_command).chain(&self.parents);
         for (pid, line) in (pid..).zip(lines) {
             processes.push(process(pid, start_ms, line, user));
         }
@@ -248,8 +247,8 @@ impl Activity {
         }
     }
 
-    /// Returns the alert about a step that the process `pid` runs on the host with this number. The
-    /// caller fills in the host name.
+    /// Builds the alert for a step run by process `pid` on host number `host`. The caller fills in
+    /// the hostname.
     fn alert(
         &self,
         step: &Step<'_>,
@@ -262,7 +261,7 @@ impl Activity {
             mut processes,
             tree,
         } = ancestors;
-        let own = process(
+        let actor = process(
             pid,
             at_ms,
             step.command,
@@ -270,11 +269,11 @@ impl Activity {
         );
 
         let mut fields = vec![
-            ("proc.cmdline", own.command_line.clone()),
-            ("proc.exepath", own.exe_path.clone()),
-            ("proc.name", name(&own)),
+            ("proc.cmdline", actor.command_line.clone()),
+            ("proc.exepath", actor.exe_path.clone()),
+            ("proc.name", name(&actor)),
             ("proc.pname", name(&processes[0])),
-            ("user.name", own.user.clone()),
+            ("user.name", actor.user.clone()),
         ];
         fields.extend(step.object_field(pid, host));
         fields.extend(self.workload_fields(host).into_iter().flatten());
@@ -284,23 +283,23 @@ impl Activity {
             .iter()
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
-        let clock = format_time(at_ms, "%H:%M:%S.%9f");
+        let time_of_day = format_time(at_ms, "%H:%M:%S.%9f");
         let output = format!(
-            "{clock}: {} {} | {}",
+            "{time_of_day}: {} {} | {}",
             step.priority,
             step.rule,
             message.join(" ")
         );
 
-        let own = ProcessSummary {
+        let actor = ProcessSummary {
             tree: Some(tree),
-            ..own
+            ..actor
         };
-        processes.insert(0, own);
+        processes.insert(0, actor);
         Alert {
             time: Timestamp(at_ms * 1_000_000),
             rule: step.rule.into(),
-            priority: Priority::from_name(step.priority).expect("a step has a priority"),
+            priority: Priority::from_name(step.priority).expect("every step has a valid priority"),
             source: "syscall".into(),
             hostname: "".into(),
             output: output.into(),
@@ -313,8 +312,7 @@ impl Activity {
         }
     }
 
-    /// Returns the Kubernetes fields, if the activity happens in a workload. Each host has its own
-    /// pod.
+    /// Returns the Kubernetes fields if the activity runs in a workload. Each host has its own pod.
     fn workload_fields(&self, host: u32) -> Option<[(&'static str, Text); 3]> {
         let (namespace, workload) = self.workload.as_ref()?.split_once('/')?;
         let pod = format!("{workload}-7d9f6c5b8d-x2k{}{}", 4 + host % 5, 4 + host / 5);
@@ -334,18 +332,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn day_has_fifty_hosts_and_four_attacks_and_follows_from_its_seed() {
+    fn day_is_deterministic_with_fifty_hosts_and_four_attacks() {
         let day = |seed| generate(seed, 5_000, 1_800_000_000_000);
-        let alerts = |seed| Vec::from_iter(day(seed).into_iter().map(|it| it.alert));
+        let alerts = |seed| Vec::from_iter(day(seed).into_iter().map(|day_alert| day_alert.alert));
         assert!(alerts(1) == alerts(1) && alerts(1) != alerts(2));
         assert_eq!(
-            BTreeSet::from_iter(alerts(1).into_iter().map(|it| it.hostname)).len(),
+            BTreeSet::from_iter(alerts(1).into_iter().map(|alert| alert.hostname)).len(),
             50
         );
         let attacks = BTreeSet::from_iter(
             day(1)
                 .into_iter()
-                .filter_map(|it| Some((it.attack?, it.is_from_falco))),
+                .filter_map(|day_alert| Some((day_alert.attack?, day_alert.is_from_falco))),
         );
         assert_eq!(
             Vec::from_iter(attacks),
@@ -354,20 +352,20 @@ mod tests {
     }
 
     #[test]
-    fn backup_is_the_same_job_on_all_hosts_and_one_attack_has_only_warnings() {
+    fn day_includes_shared_backup_job_and_warning_only_attack() {
         let day = generate(1, 0, 1_800_000_000_000);
 
         let job = FieldValue::Text("/usr/local/sbin/backup-etc".into());
         let backups = day
             .iter()
-            .filter(|it| it.alert.field("origin.name") == Some(&job));
+            .filter(|day_alert| day_alert.alert.field("origin.name") == Some(&job));
         assert_eq!(
-            BTreeSet::from_iter(backups.map(|it| &it.alert.hostname)).len(),
+            BTreeSet::from_iter(backups.map(|day_alert| &day_alert.alert.hostname)).len(),
             24
         );
 
-        let quiet = day.iter().filter(|it| it.attack == Some(3));
-        let priorities = BTreeSet::from_iter(quiet.map(|it| it.alert.priority));
+        let quiet = day.iter().filter(|day_alert| day_alert.attack == Some(3));
+        let priorities = BTreeSet::from_iter(quiet.map(|day_alert| day_alert.alert.priority));
         assert_eq!(Vec::from_iter(priorities), [Priority::Warning]);
     }
 }

@@ -1,4 +1,4 @@
-//! The work and the intrusions on the hosts of a day, which are alerts that were recorded in the lab.
+//! Generates a day of routine work and attacks by replaying alerts recorded in the lab.
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -7,19 +7,20 @@ use tiercel_alert::Timestamp;
 use super::generate::{DAY_MS, DayAlert};
 use crate::recorded::{self, Replay};
 
-/// A day has this many hosts for each of the three hosts of the lab.
+/// Number of simulated hosts for each of the three lab hosts.
 const HOSTS_PER_KIND: u32 = 8;
 
-/// The intrusions, with the numbers of their attacks. Attack 2 is in `activities.yaml`.
-const INTRUSIONS: [(&str, usize); 3] = [("web-shell", 0), ("stolen-key", 1), ("quiet-intruder", 3)];
+/// Attack scenarios and their numbers. Attack 2 is in `activities.yaml`.
+const ATTACKS: [(&str, usize); 3] = [("web-shell", 0), ("stolen-key", 1), ("quiet-intruder", 3)];
 
-/// The scenarios that people play on random hosts, and how often they do so in a day.
-const WORK: [(&str, usize); 3] = [("administration", 8), ("deployment", 36), ("tmux", 6)];
+/// Scenarios that users run on random hosts, with the number of runs per day.
+const USER_ACTIVITIES: [(&str, usize); 3] =
+    [("administration", 8), ("deployment", 36), ("tmux", 6)];
 
-/// The scenarios that all hosts play at the same time, and how often they do so in a day.
+/// Scenarios that run on all hosts at the same time, with the number of runs per day.
 const JOBS: [(&str, u64); 2] = [("backup", 1), ("timer", 4)];
 
-/// Returns the alerts of the day before `end_ms`, in no particular order.
+/// Returns alerts for the 24 hours before `end_ms`, in no particular order.
 pub(super) fn generate(random: &mut StdRng, end_ms: u64) -> Vec<DayAlert> {
     let mut day = LabDay {
         random,
@@ -27,16 +28,16 @@ pub(super) fn generate(random: &mut StdRng, end_ms: u64) -> Vec<DayAlert> {
         alerts: Vec::new(),
     };
 
-    for (scenario, attack) in INTRUSIONS {
-        day.play_anywhere(scenario, Some(attack));
+    for (scenario, attack) in ATTACKS {
+        day.play_at_random(scenario, Some(attack));
     }
-    for (scenario, times) in WORK {
-        for _ in 0..times {
-            day.play_anywhere(scenario, None);
+    for (scenario, runs) in USER_ACTIVITIES {
+        for _ in 0..runs {
+            day.play_at_random(scenario, None);
         }
     }
-    for (scenario, times) in JOBS {
-        day.play_on_schedule(scenario, times);
+    for (scenario, runs) in JOBS {
+        day.play_on_schedule(scenario, runs);
     }
     day.alerts
 }
@@ -48,21 +49,21 @@ struct LabDay<'a> {
 }
 
 impl LabDay<'_> {
-    /// Every scenario ends within this time.
+    /// An upper bound on a scenario's duration.
     const SCENARIO_MS: u64 = 60_000;
 
     /// Plays a scenario once, on random hosts and at a random time.
-    fn play_anywhere(&mut self, scenario: &str, attack: Option<usize>) {
+    fn play_at_random(&mut self, scenario: &str, attack: Option<usize>) {
         let host_number = self.random.random_range(1..=HOSTS_PER_KIND);
         let start_ms = self.end_ms - self.random.random_range(Self::SCENARIO_MS..DAY_MS);
         self.play(scenario, host_number, start_ms, attack);
     }
 
-    /// Plays a scenario on all hosts, at equal intervals.
-    fn play_on_schedule(&mut self, scenario: &str, times: u64) {
-        let interval_ms = DAY_MS / times;
+    /// Plays a scenario on all hosts at regular intervals.
+    fn play_on_schedule(&mut self, scenario: &str, runs: u64) {
+        let interval_ms = DAY_MS / runs;
         let last_ms = self.end_ms - self.random.random_range(Self::SCENARIO_MS..interval_ms);
-        for run in 0..times {
+        for run in 0..runs {
             for host_number in 1..=HOSTS_PER_KIND {
                 let delay_ms = self.random.random_range(0..1_000);
                 self.play(

@@ -1,10 +1,10 @@
-//! `tiercel-loadtest day`: the alerts of a realistic day, for people and tests that have to find
-//! its four attacks.
+//! `tiercel-loadtest day`: a realistic day of alerts, with four attacks for people and tests to
+//! find.
 //!
-//! The alerts about hosts were recorded in the lab (`lab_activities.rs`). The lab has neither
-//! Kubernetes nor Falco, so their alerts are described by hand (`activities.yaml`).
+//! The host alerts were recorded in the lab (`lab_activities.rs`). The lab doesn't run Kubernetes
+//! or Falco, so those alerts are handwritten (`activities.yaml`).
 //!
-//! The events are spread over the last 24 hours, but the cluster receives them within seconds.
+//! Event timestamps span the last 24 hours, but the cluster receives the alerts within seconds.
 
 mod generate;
 mod lab_activities;
@@ -27,46 +27,45 @@ use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Number of alerts in one round, in which all hosts send at the same time. Within a round, only
-/// the alerts of the same host keep their order.
+/// Alerts per round. All hosts send concurrently within a round, so order is preserved only per
+/// host.
 const ROUND_ALERTS: usize = 1_000;
 
-/// Time limit for a round, with its retries.
+/// Timeout for one round, including retries.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Arguments of `tiercel-loadtest day`.
+/// Arguments for `tiercel-loadtest day`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct DayArguments {
     /// Ingest address (host:port) of an aggregator.
     #[arg(long)]
     aggregator: String,
-    /// Host name in the certificate of the aggregator [default: host of the address].
+    /// Hostname in the aggregator's certificate [default: host from --aggregator].
     #[arg(long)]
     server_name: Option<String>,
-    /// URL of its HTTP input, for the hosts that run Falco.
+    /// URL of the aggregator's HTTP input, used by the hosts that run Falco.
     #[arg(long)]
     http_input: String,
-    /// Directory with ca.pem and ca.key, as `tiercel-certs init` creates it. Each host gets a
+    /// Directory containing ca.pem and ca.key, as created by `tiercel-certs init`. Each host gets a
     /// temporary certificate.
     #[arg(long)]
     certs: PathBuf,
-    /// Seed of the first day [default: random].
+    /// Seed for the first day [default: random].
     #[arg(long)]
     seed: Option<u64>,
-    /// Number of alerts of a day.
+    /// Number of alerts per day.
     #[arg(long, default_value_t = 20_000)]
     alerts: usize,
-    /// Number of days, each with attacks of its own.
+    /// Number of days, each with its own attacks.
     #[arg(long, default_value_t = 1)]
     days: u64,
 }
 
-/// Sends the alerts, and prints the seed and the hosts of the attacks of each day as one line of
-/// JSON.
+/// Sends the alerts and prints one JSON line per day with the seed and the attacked hosts.
 ///
 /// # Errors
 /// Fails if an alert is not accepted.
-#[expect(clippy::print_stdout, reason = "result of the command")]
+#[expect(clippy::print_stdout, reason = "command output")]
 pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
     let first = arguments
         .seed
@@ -84,11 +83,11 @@ pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
             let sending = send(arguments, directory.path(), &mut agents, round);
             runtime
                 .block_on(async { tokio::time::timeout(ROUND_TIMEOUT, sending).await })
-                .context("the cluster does not accept alerts")??;
+                .context("timed out waiting for the cluster to accept alerts")??;
         }
 
-        // An attack can reach several hosts, and the summary names the host of its first alert. The
-        // map keeps the last entry for each attack, so the alerts are read in reverse.
+        // An attack can span several hosts, so report the host of its first alert. Iterate in
+        // reverse because the map keeps the last entry for each key.
         let attacks: BTreeMap<_, _> = day
             .iter()
             .rev()
@@ -101,16 +100,16 @@ pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sends one round of alerts. The agent of a host connects just before that host's first alert.
+/// Sends one round of alerts. Each host's agent connects on first use.
 async fn send(
     arguments: &DayArguments,
     directory: &Path,
     agents: &mut BTreeMap<Text, Agent>,
     round: &[DayAlert],
 ) -> anyhow::Result<()> {
-    let (of_falco, of_agents): (Vec<_>, Vec<_>) =
+    let (falco_alerts, agent_alerts): (Vec<_>, Vec<_>) =
         round.iter().partition(|day_alert| day_alert.is_from_falco);
-    for DayAlert { alert, .. } in &of_agents {
+    for DayAlert { alert, .. } in &agent_alerts {
         if !agents.contains_key(&alert.hostname) {
             let agent = Agent::connect(arguments, directory, &alert.hostname).await?;
             agents.insert(alert.hostname.clone(), agent);
@@ -118,14 +117,14 @@ async fn send(
     }
 
     let sending = agents.iter_mut().map(|(name, agent)| {
-        let alerts = of_agents.iter().map(|day_alert| &day_alert.alert);
-        let of_host = alerts.filter(|alert| alert.hostname == *name);
-        agent.send(of_host.map(Into::into).collect())
+        let alerts = agent_alerts.iter().map(|day_alert| &day_alert.alert);
+        let host_alerts = alerts.filter(|alert| alert.hostname == *name);
+        agent.send(host_alerts.map(Into::into).collect())
     });
     try_join_all(sending).await?;
 
-    if !of_falco.is_empty() {
-        post_as_falco(arguments, &of_falco).await?;
+    if !falco_alerts.is_empty() {
+        post_as_falco(arguments, &falco_alerts).await?;
     }
     Ok(())
 }
@@ -149,11 +148,11 @@ async fn post_as_falco(arguments: &DayArguments, alerts: &[&DayAlert]) -> anyhow
         .await?;
     response
         .error_for_status()
-        .context("failed to post the alerts of Falco")?;
+        .context("failed to post the Falco alerts")?;
     Ok(())
 }
 
-/// The connection of one host.
+/// One host's connection.
 struct Agent {
     requests: mpsc::Sender<v1::ForwardRequest>,
     responses: tonic::Streaming<v1::ForwardResponse>,
@@ -215,7 +214,7 @@ impl Agent {
         })
     }
 
-    /// Sends one batch until it is acked.
+    /// Sends one batch, retrying until it is acked.
     async fn send(&mut self, alerts: Vec<v1::Alert>) -> anyhow::Result<()> {
         let items: Vec<_> = alerts
             .into_iter()
@@ -234,10 +233,10 @@ impl Agent {
             items,
         };
 
-        // The batch is sent at the start, and again each time the aggregator asks for a retry.
-        let mut is_due = true;
+        // Send the batch once up front, and again whenever the aggregator requests a retry.
+        let mut should_send = true;
         while self.acked < last {
-            if std::mem::take(&mut is_due) {
+            if std::mem::take(&mut should_send) {
                 self.requests
                     .send(v1::ForwardRequest {
                         kind: Some(Kind::Batch(batch.clone())),
@@ -246,13 +245,13 @@ impl Agent {
             }
 
             let Some(response) = self.responses.message().await? else {
-                bail!("the aggregator has closed the connection");
+                bail!("the aggregator closed the connection");
             };
             match response.kind {
                 Some(Response::Ack(ack)) => self.acked = ack.sequence,
                 Some(Response::Retry(retry)) => {
                     tokio::time::sleep(Duration::from_millis(retry.delay_millis)).await;
-                    is_due = true;
+                    should_send = true;
                 }
                 Some(_) | None => {}
             }

@@ -1,8 +1,8 @@
-//! The alerts that real agents have raised in the lab of `dev/lab`, with all their fields and
-//! ancestors. `make lab-record` writes them to `alerts.jsonl`.
+//! Alerts raised by real agents in `dev/lab`, complete with fields and process ancestry.
+//! `make lab-record` writes them to `alerts.jsonl`.
 //!
-//! [`Replay`] moves a recorded alert to another host, time and PID. [`AlertStream`] does the same
-//! for encoded alerts, fast enough for benchmarks.
+//! [`Replay`] rewrites a recorded alert's host, time and PID. [`AlertStream`] does the same for
+//! encoded alerts, fast enough for benchmarks.
 
 mod stream;
 
@@ -15,21 +15,21 @@ use tiercel_alert::{Alert, FieldValue, ProcessSummary, Text, Timestamp};
 
 pub use stream::{AlertStream, Mix};
 
-/// The scenarios that are ordinary work. The others are intrusions.
-const ORDINARY_SCENARIOS: [&str; 5] = ["administration", "backup", "deployment", "timer", "tmux"];
+/// Scenarios that represent routine work. The rest are attacks.
+const BENIGN_SCENARIOS: [&str; 5] = ["administration", "backup", "deployment", "timer", "tmux"];
 
-/// The kinds of hosts in the lab. The lab has one host of each kind, such as `web-1`.
+/// The lab has one host of each kind, such as `web-1`.
 const HOST_KINDS: [&str; 3] = ["web", "db", "app"];
 
 const INIT_PID: u32 = 1;
 
-/// The length of the time of day with which an output begins, as in `09:41:55.143769669`.
-const CLOCK_BYTES: usize = 18;
+/// Length of the timestamp that starts an alert's output, such as `09:41:55.143769669`.
+const TIME_OF_DAY_BYTES: usize = 18;
 
 static RECORDING: LazyLock<Vec<(String, Alert)>> = LazyLock::new(|| {
     include_str!("alerts.jsonl")
         .lines()
-        .map(|line| parse(line).expect("the tests read the recording"))
+        .map(|line| parse(line).expect("the recording is validated by tests"))
         .collect()
 });
 
@@ -37,9 +37,9 @@ static RECORDING: LazyLock<Vec<(String, Alert)>> = LazyLock::new(|| {
 #[derive(Deserialize)]
 struct Line {
     scenario: String,
-    /// The alert in the format of Falco.
+    /// The alert in Falco's format.
     alert: Value,
-    /// The process of the alert and its ancestors, parent first.
+    /// The alerting process, followed by its ancestors from the parent up.
     processes: Vec<RecordedProcess>,
 }
 
@@ -52,21 +52,21 @@ struct RecordedProcess {
     user: Text,
 }
 
-/// Where and when recorded alerts happen again.
+/// Where and when to replay recorded alerts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Replay {
-    /// With the number 4, the alerts of `web-1` happen on `web-4`, and so on.
+    /// The hostname suffix. For example, 4 replays alerts from `web-1` on `web-4`.
     pub(crate) host_number: u32,
-    /// The time in the recording that is moved to `starts_at`.
+    /// The time in the recording that maps to `starts_at`.
     pub(crate) recorded_at: Timestamp,
     pub(crate) starts_at: Timestamp,
-    /// The start time of init and of the services, which all replays on a host share.
+    /// Start time of init and the services, shared by all replays on a host.
     pub(crate) booted_at: Timestamp,
-    /// What is added to the IDs of all other processes.
+    /// Added to every PID except those of init and the services.
     pub(crate) pid_offset: u32,
 }
 
-/// Returns the alerts of a scenario in `dev/lab/scenarios`, the oldest first.
+/// Returns the alerts for a scenario in `dev/lab/scenarios`, oldest first.
 pub fn scenario(name: &str) -> impl Iterator<Item = &'static Alert> {
     RECORDING
         .iter()
@@ -92,12 +92,12 @@ fn parse(line: &str) -> anyhow::Result<(String, Alert)> {
 }
 
 impl Replay {
-    /// Returns a recorded alert as it happens in this replay.
+    /// Rewrites a recorded alert for this replay.
     pub(crate) fn apply(&self, recorded: &Alert) -> Alert {
         let mut alert = recorded.clone();
-        alert.time = self.moved(recorded.time);
-        alert.hostname = self.renamed(&recorded.hostname);
-        self.move_processes(&mut alert.processes);
+        alert.time = self.shift_time(recorded.time);
+        alert.hostname = self.rename_hosts(&recorded.hostname);
+        self.rewrite_processes(&mut alert.processes);
 
         let pid = alert.processes[0].pid;
         for (name, value) in &mut alert.fields {
@@ -105,56 +105,57 @@ impl Replay {
                 ("evt.time", _) => FieldValue::Unsigned(alert.time.0),
                 ("proc.pid", _) => FieldValue::Signed(pid.into()),
                 ("correlation.steps", FieldValue::List(steps)) => {
-                    FieldValue::List(steps.iter().map(|step| self.moved_step(step)).collect())
+                    FieldValue::List(steps.iter().map(|step| self.shift_step(step)).collect())
                 }
-                (_, FieldValue::Text(text)) => FieldValue::Text(self.renamed(text)),
+                (_, FieldValue::Text(text)) => FieldValue::Text(self.rename_hosts(text)),
                 _ => continue,
             };
         }
 
         let recorded_pid = format!(" pid={} ", recorded.processes[0].pid);
         let message =
-            recorded.output[CLOCK_BYTES..].replace(&recorded_pid, &format!(" pid={pid} "));
-        alert.output = self.renamed(&format!("{}{message}", clock(alert.time)));
+            recorded.output[TIME_OF_DAY_BYTES..].replace(&recorded_pid, &format!(" pid={pid} "));
+        alert.output = self.rename_hosts(&format!("{}{message}", time_of_day(alert.time)));
         alert
     }
 
-    fn move_processes(&self, processes: &mut [ProcessSummary]) {
+    fn rewrite_processes(&self, processes: &mut [ProcessSummary]) {
         let (short_lived, services) = processes.split_at_mut(count_short_lived(processes));
         for service in services {
             service.started_at = self.booted_at;
         }
         for process in &mut *short_lived {
             process.pid += self.pid_offset;
-            process.started_at = self.moved(process.started_at);
-            process.command_line = self.renamed(&process.command_line);
+            process.started_at = self.shift_time(process.started_at);
+            process.command_line = self.rename_hosts(&process.command_line);
         }
 
-        // A process tree begins with the child of a service. The key of the tree is the PID of that
-        // child and its start time, in clock ticks since boot.
-        let first = &short_lived[short_lived.len() - 1];
-        let ticks = first.started_at.0.saturating_sub(self.booted_at.0) / 10_000_000;
-        short_lived[0].tree = Some(format!("{}:{ticks}", first.pid).into());
+        // A process tree is rooted at a service's child. Its key is that child's PID and start
+        // time, in clock ticks since boot.
+        let root = &short_lived[short_lived.len() - 1];
+        let ticks = root.started_at.0.saturating_sub(self.booted_at.0) / 10_000_000;
+        short_lived[0].tree = Some(format!("{}:{ticks}", root.pid).into());
     }
 
-    fn moved(&self, time: Timestamp) -> Timestamp {
+    fn shift_time(&self, time: Timestamp) -> Timestamp {
         Timestamp(time.0 + self.starts_at.0 - self.recorded_at.0)
     }
 
-    /// Takes the text of one step of a correlation, which begins with a time, and moves that time
-    /// from the recording to this replay.
-    fn moved_step(&self, step: &FieldValue) -> FieldValue {
+    /// Shifts the timestamp at the start of a correlation step.
+    fn shift_step(&self, step: &FieldValue) -> FieldValue {
         let text = step.to_string();
-        let (time, rest) = text.split_once(' ').expect("a step begins with its time");
-        let time: jiff::Timestamp = time.parse().expect("a step begins with its time");
+        let (time, rest) = text
+            .split_once(' ')
+            .expect("a step starts with a timestamp");
+        let time: jiff::Timestamp = time.parse().expect("a step starts with a timestamp");
 
         let shift_ns = self.starts_at.0.cast_signed() - self.recorded_at.0.cast_signed();
-        let moved = time + SignedDuration::from_nanos(shift_ns);
-        FieldValue::Text(format!("{moved:.3} {rest}").into())
+        let shifted = time + SignedDuration::from_nanos(shift_ns);
+        FieldValue::Text(format!("{shifted:.3} {rest}").into())
     }
 
-    /// Replaces the names of the hosts of the lab in a text.
-    fn renamed(&self, text: &str) -> Text {
+    /// Replaces the lab's hostnames in `text`.
+    fn rename_hosts(&self, text: &str) -> Text {
         let mut text = text.to_owned();
         for kind in HOST_KINDS {
             text = text.replace(
@@ -166,7 +167,7 @@ impl Replay {
     }
 }
 
-/// Returns how many processes of an alert are neither init nor an ancestor that init has started.
+/// Counts an alert's processes, excluding init and the ancestor started by init.
 fn count_short_lived(processes: &[ProcessSummary]) -> usize {
     match processes.iter().position(|process| process.pid == INIT_PID) {
         Some(init) => init.saturating_sub(1).max(1),
@@ -174,8 +175,8 @@ fn count_short_lived(processes: &[ProcessSummary]) -> usize {
     }
 }
 
-/// Returns the time of day in UTC, as an output begins with it.
-fn clock(time: Timestamp) -> String {
+/// Formats the UTC time of day as it appears at the start of an alert's output.
+fn time_of_day(time: Timestamp) -> String {
     let seconds = time.0 / 1_000_000_000;
     format!(
         "{:02}:{:02}:{:02}.{:09}",

@@ -1,23 +1,25 @@
-//! An endless stream of encoded alerts of one host, made from the recorded alerts of ordinary work.
+//! An endless stream of encoded alerts for one host, based on the benign recorded scenarios.
 //!
-//! The load generator shares its CPUs with the cluster that it measures. So each recorded alert is
-//! encoded only once, as a template. An alert of the stream is a copy of a template in which a few
-//! bytes are overwritten. All values that change keep their length.
+//! The load generator shares CPUs with the cluster under test, so each recorded alert is encoded
+//! only once, as a template. Generating an alert copies a template and patches a few bytes. Patched
+//! values never change length.
 
 use prost::encoding::encode_varint;
 use tiercel_alert::{Alert, FieldValue, Text, Timestamp};
 
-use super::{CLOCK_BYTES, ORDINARY_SCENARIOS, Replay, clock, count_short_lived, scenario};
+use super::{
+    BENIGN_SCENARIOS, Replay, TIME_OF_DAY_BYTES, count_short_lived, scenario, time_of_day,
+};
 
-/// Placeholders for the words that tell findings and origins apart. The words consist of letters,
-/// because a fingerprint ignores many numbers.
+/// Placeholders for the words that distinguish findings and origins. The words use only letters
+/// because fingerprints ignore many numbers.
 const FINDING_WORD: &str = "zqzqzq";
 const ORIGIN_WORD: &str = "xqxq";
 
-/// After this many findings, the alerts get new origins, so that no incident reaches its limit.
+/// Switch to new origins after this many findings so that no incident reaches its limit.
 const FINDINGS_PER_ORIGIN: u64 = 10_000;
 
-/// In [`Mix::Day`], how often the recording is repeated with the same findings.
+/// How many times [`Mix::Day`] repeats the recording with the same findings.
 const REPETITIONS: u64 = 20;
 
 /// PIDs stay between 2.1 and 3.1 million, where they have the same length in all encodings.
@@ -25,22 +27,22 @@ const FIRST_PID: u32 = 2_100_000;
 const PID_SHIFTS: u64 = 900_000;
 const PIDS_PER_REPLAY: u64 = 1_000;
 
-/// The time between two alerts of a stream.
+/// Time between consecutive alerts.
 const INTERVAL_NS: u64 = 100_000;
 
 const HOUR_NS: u64 = 3_600_000_000_000;
 
-/// How many of the alerts of a stream are new findings.
+/// The proportion of alerts that are new findings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Mix {
     /// Each alert is a new finding.
     NewFindings,
-    /// The same work happens again and again, so most alerts are duplicates. Every twentieth
-    /// repetition has other commands, which are new findings.
+    /// The same work repeats, so most alerts are duplicates. The commands change every 20
+    /// repetitions, creating new findings.
     Day,
 }
 
-/// The alerts of one host. The same number always gives the same alert.
+/// One host's alerts. Each alert is determined by its number.
 #[derive(Debug)]
 pub struct AlertStream {
     mix: Mix,
@@ -53,15 +55,15 @@ struct Template {
     slots: Vec<Slot>,
 }
 
-/// The bytes of a template that hold a value which changes.
+/// A byte range in a template that holds a variable.
 #[derive(Debug)]
 struct Slot {
     range: std::ops::Range<usize>,
     value: Variable,
-    notation: Notation,
+    encoding: Encoding,
 }
 
-/// A value that changes, with its value in the template.
+/// A value that varies between alerts, with its base value from the template.
 #[derive(Debug, Clone, Copy)]
 enum Variable {
     Pid(u32),
@@ -71,22 +73,23 @@ enum Variable {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Notation {
-    /// An unsigned number of Protocol Buffers.
+enum Encoding {
+    /// An unsigned protobuf varint.
     Varint,
-    /// A signed number of Protocol Buffers, which stores a positive number doubled.
+    /// A ZigZag-encoded protobuf varint, which doubles positive values.
     SignedVarint,
     Decimal,
     Letters,
-    /// The time of day with which an output begins.
-    Clock,
+    /// The time of day at the start of an alert's output.
+    TimeOfDay,
 }
 
 impl AlertStream {
-    /// Prepares the alerts of a host. `encode` must give Protocol Buffers or text such as JSON.
+    /// Builds the templates for a host. `encode` must produce protobuf or a text format such as
+    /// JSON.
     pub fn new(mix: Mix, hostname: &str, encode: impl Fn(&Alert) -> Vec<u8>) -> Self {
         let now_ns = jiff::Timestamp::now().as_second().cast_unsigned() * 1_000_000_000;
-        let templates = ORDINARY_SCENARIOS
+        let templates = BENIGN_SCENARIOS
             .into_iter()
             .flat_map(scenario)
             .map(|recorded| with_placeholders(recorded, hostname, Timestamp(now_ns - HOUR_NS)))
@@ -95,7 +98,7 @@ impl AlertStream {
         Self { mix, templates }
     }
 
-    /// Appends the encoded alert with this number.
+    /// Appends alert `number` to `output`.
     pub fn write(&self, number: u64, output: &mut Vec<u8>) {
         let count = self.templates.len() as u64;
         let replay = number / count;
@@ -116,13 +119,13 @@ impl AlertStream {
                 Variable::Finding => finding,
                 Variable::Origin => finding / FINDINGS_PER_ORIGIN,
             };
-            slot.notation.write(value, &mut alert[slot.range.clone()]);
+            slot.encoding.write(value, &mut alert[slot.range.clone()]);
         }
     }
 }
 
-/// Moves a recorded alert to a host and a time, and adds the placeholders to its command and to the
-/// user of its origin.
+/// Rewrites a recorded alert's host and time, and adds placeholders to its command line and origin
+/// user.
 fn with_placeholders(recorded: &Alert, hostname: &str, time: Timestamp) -> Alert {
     let replay = Replay {
         host_number: 1,
@@ -135,13 +138,13 @@ fn with_placeholders(recorded: &Alert, hostname: &str, time: Timestamp) -> Alert
     alert.hostname = hostname.into();
 
     let command = alert.processes[0].command_line.clone();
-    let marked: Text = format!("{command} {FINDING_WORD}").into();
-    alert.output = alert.output.replace(&*command, &marked).into();
-    alert.processes[0].command_line = marked.clone();
+    let marked_command: Text = format!("{command} {FINDING_WORD}").into();
+    alert.output = alert.output.replace(&*command, &marked_command).into();
+    alert.processes[0].command_line = marked_command.clone();
 
     for (name, value) in &mut alert.fields {
         match &**name {
-            "proc.cmdline" => *value = FieldValue::Text(marked.clone()),
+            "proc.cmdline" => *value = FieldValue::Text(marked_command.clone()),
             "origin.user" => *value = FieldValue::Text(format!("{value}-{ORIGIN_WORD}").into()),
             _ => {}
         }
@@ -150,18 +153,18 @@ fn with_placeholders(recorded: &Alert, hostname: &str, time: Timestamp) -> Alert
 }
 
 impl Template {
-    /// Finds the values that change in `bytes`, which is the encoded form of `alert`.
+    /// Locates the variables in `bytes`, the encoded form of `alert`.
     fn new(alert: &Alert, bytes: Vec<u8>) -> Self {
         let mut template = Self {
             bytes,
             slots: Vec::new(),
         };
-        template.add_slots(FINDING_WORD, Variable::Finding, Notation::Letters);
-        template.add_slots(ORIGIN_WORD, Variable::Origin, Notation::Letters);
+        template.add_slots(FINDING_WORD, Variable::Finding, Encoding::Letters);
+        template.add_slots(ORIGIN_WORD, Variable::Origin, Encoding::Letters);
         template.add_slots(
-            clock(alert.time),
+            time_of_day(alert.time),
             Variable::Time(alert.time),
-            Notation::Clock,
+            Encoding::TimeOfDay,
         );
         template.add_number(alert.time.0, Variable::Time(alert.time));
 
@@ -173,23 +176,23 @@ impl Template {
     }
 
     fn add_number(&mut self, number: u64, value: Variable) {
-        self.add_slots(varint(number), value, Notation::Varint);
-        self.add_slots(varint(number * 2), value, Notation::SignedVarint);
-        self.add_slots(number.to_string(), value, Notation::Decimal);
+        self.add_slots(varint(number), value, Encoding::Varint);
+        self.add_slots(varint(number * 2), value, Encoding::SignedVarint);
+        self.add_slots(number.to_string(), value, Encoding::Decimal);
     }
 
-    fn add_slots(&mut self, pattern: impl AsRef<[u8]>, value: Variable, notation: Notation) {
+    fn add_slots(&mut self, pattern: impl AsRef<[u8]>, value: Variable, encoding: Encoding) {
         let pattern = pattern.as_ref();
         for (start, window) in self.bytes.windows(pattern.len()).enumerate() {
             let range = start..start + pattern.len();
 
-            // The digits of a PID can also occur within a time, which has a slot already.
-            let is_taken = |slot: &Slot| slot.range.start < range.end && start < slot.range.end;
-            if window == pattern && !self.slots.iter().any(is_taken) {
+            // A PID's digits can also appear inside a timestamp, which already has a slot.
+            let overlaps = |slot: &Slot| slot.range.start < range.end && start < slot.range.end;
+            if window == pattern && !self.slots.iter().any(overlaps) {
                 self.slots.push(Slot {
                     range,
                     value,
-                    notation,
+                    encoding,
                 });
             }
         }
@@ -202,7 +205,7 @@ fn varint(number: u64) -> Vec<u8> {
     bytes
 }
 
-impl Notation {
+impl Encoding {
     /// Overwrites all of `bytes` with a value.
     fn write(self, value: u64, bytes: &mut [u8]) {
         match self {
@@ -210,15 +213,14 @@ impl Notation {
             Self::SignedVarint => write_varint(value * 2, bytes),
             Self::Decimal => write_digits(value, b"0123456789", bytes),
             Self::Letters => write_digits(value, b"ghijklmnopqrstuvwxyz", bytes),
-            Self::Clock => {
-                bytes.copy_from_slice(&clock(Timestamp(value)).as_bytes()[..CLOCK_BYTES])
-            }
+            Self::TimeOfDay => bytes
+                .copy_from_slice(&time_of_day(Timestamp(value)).as_bytes()[..TIME_OF_DAY_BYTES]),
         }
     }
 }
 
-/// Overwrites a varint by another one of the same length. Each byte has seven bits of the value, and
-/// its highest bit says whether another byte follows.
+/// Overwrites a varint in place, keeping its length. Each byte holds seven value bits and a
+/// continuation bit.
 fn write_varint(mut value: u64, bytes: &mut [u8]) {
     for byte in bytes {
         *byte = *byte & 0x80 | value.to_le_bytes()[0] & 0x7f;
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn each_alert_has_its_own_time_and_pid_in_all_places() {
+    fn time_and_pid_are_patched_everywhere() {
         let alerts = alerts(Mix::Day, (0..3_000_000).step_by(10_007));
 
         for alert in &alerts {
@@ -275,7 +277,10 @@ mod tests {
                 Some(&FieldValue::Unsigned(alert.time.0))
             );
             assert!(alert.output.contains(&format!(" pid={pid} ")), "{alert:?}");
-            assert!(alert.output.starts_with(&clock(alert.time)), "{alert:?}");
+            assert!(
+                alert.output.starts_with(&time_of_day(alert.time)),
+                "{alert:?}"
+            );
             assert!(alert.fields.len() > 20 && alert.processes.len() > 1);
         }
         assert!(alerts.is_sorted_by(|earlier, later| earlier.time < later.time));
@@ -286,13 +291,13 @@ mod tests {
     }
 
     #[test]
-    fn mix_decides_how_many_alerts_are_new_findings() {
+    fn mix_controls_new_finding_ratio() {
         let numbers = (0..1_000).chain((1_000..3_000_000).step_by(2_999));
         let new = alerts(Mix::NewFindings, numbers);
         assert_eq!(count_findings(&new), new.len());
 
         let day = alerts(Mix::Day, 0..3_000);
         let percent = 100 * count_findings(&day) / day.len();
-        assert!((1..=5).contains(&percent), "{percent} % are new findings");
+        assert!((1..=5).contains(&percent), "{percent}% are new findings");
     }
 }

@@ -1,5 +1,5 @@
-//! The requests of `ingest.proto`, with alerts that are already encoded. On the wire, these messages
-//! are the same as `ForwardRequest` and `Batch`.
+//! `ingest.proto` requests that carry pre-encoded alerts. They are wire-compatible with
+//! `ForwardRequest` and `Batch`.
 
 use anyhow::Context as _;
 use hyper::http::uri::PathAndQuery;
@@ -10,7 +10,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-/// A request has either a greeting or a batch.
+/// Holds either a `Hello` or a batch.
 #[derive(prost::Message)]
 pub(super) struct EncodedRequest {
     #[prost(message, optional, tag = "1")]
@@ -29,12 +29,12 @@ pub(super) struct EncodedBatch {
     pub(super) lane: u32,
     #[prost(uint64, tag = "4")]
     pub(super) first_sequence: u64,
-    /// Each is an encoded `Item`.
+    /// Encoded `Item` messages.
     #[prost(bytes = "bytes", repeated, tag = "5")]
     pub(super) items: Vec<prost::bytes::Bytes>,
 }
 
-/// Calls `Ingest.Forward` with these requests, and returns its responses.
+/// Calls `Ingest.Forward` and returns the response stream.
 pub(super) async fn forward(
     channel: Channel,
     requests: mpsc::Receiver<EncodedRequest>,

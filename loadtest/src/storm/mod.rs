@@ -1,7 +1,7 @@
 //! `tiercel-loadtest storm`: a synthetic agent that sends alerts over gRPC and counts acks.
 //!
-//! The content of each alert is derived from its sequence, so that a retransmission is identical,
-//! and the history can be compared with what was sent.
+//! Each alert's content is derived from its sequence number, so retransmissions are identical and
+//! the history can be compared with what was sent.
 
 mod encoded;
 mod send_window;
@@ -16,39 +16,39 @@ use tiercel_proto::envelope::SpoolId;
 use tiercel_tls::{Credentials, Role, TlsFiles};
 
 pub use send_window::{Counters, SendWindow};
-pub use sender::{Storm, Wait};
+pub use sender::{AckWait, Storm};
 pub use traffic::Traffic;
 
-/// Arguments of `tiercel-loadtest storm`.
+/// Arguments for `tiercel-loadtest storm`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct StormArguments {
     /// Ingest address (host:port) of an aggregator; can be repeated.
     #[arg(long = "aggregator", required = true)]
     pub aggregators: Vec<String>,
-    /// Host name in the certificates of the aggregators [default: host of the address].
+    /// Hostname in the aggregators' certificates [default: host from --aggregator].
     #[arg(long)]
     pub server_name: Option<String>,
     /// CA certificate (PEM).
     #[arg(long)]
     pub ca: PathBuf,
-    /// Certificate with role agent (PEM).
+    /// Certificate with the `agent` role (PEM).
     #[arg(long)]
     pub certificate: PathBuf,
-    /// Private key of the certificate (PEM).
+    /// Private key for the certificate (PEM).
     #[arg(long)]
     pub key: PathBuf,
     /// Content and rate.
     #[command(flatten)]
     pub traffic: Traffic,
-    /// Stop after this number of seconds.
+    /// Stop after this many seconds.
     #[arg(long, default_value_t = 120)]
     pub timeout: u64,
 }
 
-/// Sends the alerts, prints `acked N` as progress, and the counters as one line of JSON at the end.
+/// Sends the alerts, printing `acked N` as progress and the final counters as one JSON line.
 ///
 /// # Errors
-/// Fails if the files cannot be read, or if not all alerts are acked before the timeout.
+/// Fails if the TLS files cannot be read, or if any alerts are still unacked at the timeout.
 pub fn run(arguments: &StormArguments) -> anyhow::Result<()> {
     let StormArguments {
         aggregators,
@@ -79,21 +79,21 @@ pub fn run(arguments: &StormArguments) -> anyhow::Result<()> {
         traffic,
     );
 
-    let sums = runtime.block_on(storm.run(Duration::from_secs(timeout), announce));
-    #[expect(clippy::print_stdout, reason = "the result of the command")]
+    let counters = runtime.block_on(storm.run(Duration::from_secs(timeout), print_progress));
+    #[expect(clippy::print_stdout, reason = "command output")]
     {
-        println!("{}", serde_json::to_string(&sums)?);
+        println!("{}", serde_json::to_string(&counters)?);
     }
     anyhow::ensure!(
-        sums.acked == sums.alerts,
+        counters.acked == counters.alerts,
         "{} of {} alerts were not acked",
-        sums.alerts - sums.acked,
-        sums.alerts
+        counters.alerts - counters.acked,
+        counters.alerts
     );
     Ok(())
 }
 
-#[expect(clippy::print_stdout, reason = "progress, which tests wait for")]
-fn announce(acked: u64) {
+#[expect(clippy::print_stdout, reason = "tests wait for this progress output")]
+fn print_progress(acked: u64) {
     println!("acked {acked}");
 }

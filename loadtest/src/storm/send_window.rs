@@ -1,9 +1,9 @@
-//! Sequences and counters of one lane.
+//! Sequence numbers and counters for one lane.
 
 use std::ops::Range;
 use std::time::Duration;
 
-/// Counters of a storm, printed as JSON.
+/// A storm's counters, printed as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Counters {
     pub spool_id: String,
@@ -17,14 +17,14 @@ pub struct Counters {
     pub reconnections: u64,
     /// Batches that an aggregator deferred.
     pub retries: u64,
-    /// Longest time without progress in milliseconds.
+    /// Longest time without progress, in milliseconds.
     pub longest_gap_ms: u64,
-    /// Time from the start to the last ack in milliseconds.
+    /// Time from the start to the last ack, in milliseconds.
     pub elapsed_ms: u64,
 }
 
-/// Tracks which sequences of one lane are sent and acked. After a failure, all alerts after the
-/// last ack are sent again (go-back-N).
+/// Tracks the sent and acked sequence numbers in one lane. After a failure, everything past the
+/// last ack is retransmitted (go-back-N).
 #[derive(Debug, Clone)]
 pub struct SendWindow {
     alerts: u64,
@@ -32,7 +32,7 @@ pub struct SendWindow {
     batch: u64,
     acked: u64,
     next: u64,
-    /// The highest sequence that was ever sent. Sending a lower one is a retransmission.
+    /// The highest sequence number sent so far, used to count retransmissions.
     high_water: u64,
     sent: u64,
     retransmitted: u64,
@@ -41,7 +41,7 @@ pub struct SendWindow {
 }
 
 impl SendWindow {
-    /// Creates a window for sequences 1 to `alerts`.
+    /// Creates a window for sequence numbers 1 through `alerts`.
     pub fn new(alerts: u64, window: u64, batch: u64) -> Self {
         Self {
             alerts,
@@ -62,22 +62,23 @@ impl SendWindow {
         self.acked >= self.alerts
     }
 
-    /// Returns the next sequence to send.
+    /// Returns the next sequence number to send.
     pub fn next(&self) -> u64 {
         self.next
     }
 
-    /// Returns whether the window permits another alert.
+    /// Returns whether the window has room for another alert.
     pub fn has_room(&self) -> bool {
         self.next <= self.alerts.min(self.acked + self.window)
     }
 
-    /// Returns the last acked sequence.
+    /// Returns the last acked sequence number.
     pub fn acked(&self) -> u64 {
         self.acked
     }
 
-    /// Returns the next sequences to send, or `None` if the window is full or all are sent.
+    /// Returns the next batch's sequence numbers, or `None` if the window is full or all alerts
+    /// have been sent.
     pub fn take_batch(&mut self) -> Option<Range<u64>> {
         let end = (self.next + self.batch)
             .min(self.alerts + 1)
@@ -97,7 +98,7 @@ impl SendWindow {
         Some(range)
     }
 
-    /// Processes the ack of all alerts up to `sequence`; `now` is the time since the start.
+    /// Handles a cumulative ack up to `sequence`. `now` is the time since the start.
     pub fn ack(&mut self, sequence: u64, now: Duration) {
         if sequence <= self.acked {
             return;
@@ -108,8 +109,7 @@ impl SendWindow {
         self.last_progress = now;
     }
 
-    /// Continues after the last acked alert, because the connection was lost or a batch was
-    /// deferred.
+    /// Rewinds to the first unacked alert after a lost connection or a deferred batch.
     pub fn retransmit(&mut self) {
         self.next = self.acked + 1;
     }
@@ -155,9 +155,12 @@ mod tests {
         assert_eq!(send_window.take_batch(), Some(3..6));
         assert_eq!(send_window.take_batch(), Some(6..7));
         send_window.ack(6, Duration::from_millis(30));
-        let sums = send_window.counters(String::new(), 1, 0);
-        assert_eq!((sums.sent, sums.retransmitted, sums.acked), (10, 4, 6));
-        assert_eq!((sums.longest_gap_ms, sums.elapsed_ms), (25, 30));
+        let counters = send_window.counters(String::new(), 1, 0);
+        assert_eq!(
+            (counters.sent, counters.retransmitted, counters.acked),
+            (10, 4, 6)
+        );
+        assert_eq!((counters.longest_gap_ms, counters.elapsed_ms), (25, 30));
         assert!(send_window.is_done());
     }
 }

@@ -1,5 +1,4 @@
-//! Connection of the synthetic agent: sends within the window, reads acks, and changes to the next
-//! aggregator on errors.
+//! Sends the synthetic agent's alerts, reads acks, and fails over to the next aggregator on errors.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,33 +18,32 @@ use super::encoded::{EncodedBatch, EncodedRequest, forward};
 use super::send_window::{Counters, SendWindow};
 use super::traffic::{Alerts, LANE, Traffic};
 
-/// The connection counts as lost without a response for this time. It must be shorter than the
-/// failover time of the cluster, which the storm measures.
+/// The connection is considered lost after this long without a response. This must be shorter than
+/// the cluster's failover time, which the storm measures.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// The upper limit of the response timeout, which doubles with each reconnection without progress,
-/// so that a busy cluster gets time to respond. Real agents always use this limit.
+/// The response timeout doubles on each reconnect without progress, up to this limit, to give a
+/// busy cluster time to respond. Real agents always use this value.
 const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
-/// Timeout of connecting before the next address is tried.
+/// How long to wait for a connection before trying the next address.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Pause between two connection attempts.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
-/// Limit for batches queued for the connection.
+/// Maximum number of batches queued for the connection.
 const CHANNEL_MESSAGES_MAX: usize = 8;
 
-/// Progress is announced each time this many further alerts are acked.
-const ANNOUNCE_EVERY: u64 = 500;
+/// Number of acked alerts between progress reports.
+const PROGRESS_INTERVAL: u64 = 500;
 
-/// Limit for the pause that an aggregator can request before a retry.
-const RETRY_PAUSE_MAX_MS: u64 = 1_000;
+/// Cap on the retry delay that an aggregator can request.
+const RETRY_DELAY_MAX_MS: u64 = 1_000;
 
-/// A synthetic agent that sends numbered alerts, and measures how long their acks take.
+/// A synthetic agent that sends numbered alerts and measures ack latency.
 #[derive(Debug)]
 pub struct Storm {
-    /// Addresses of the aggregators, tried in turn.
+    /// Aggregator addresses, tried in turn.
     aggregators: Vec<String>,
     server_name: Option<String>,
     traffic: Traffic,
@@ -55,40 +53,39 @@ pub struct Storm {
     started: Instant,
     connections: u64,
     retries: u64,
-    announced: u64,
+    last_reported: u64,
     alerts: Alerts,
-    /// The last sequence and the due time of each batch that is not acked. The latency is counted
-    /// from the due time, so it includes the time in the send queue.
+    /// The last sequence number and due time of each unacked batch. Latency is measured from the
+    /// due time, so it includes time spent in the send queue.
     in_flight: VecDeque<(u64, Duration)>,
-    waits: Vec<Wait>,
+    waits: Vec<AckWait>,
     last_response_at: Instant,
     response_timeout: Duration,
-    /// The value to which an ack resets `response_timeout`.
+    /// An ack resets `response_timeout` to this value.
     response_timeout_min: Duration,
-    /// Number of batches without a response. Each batch gets one response, in order.
-    unanswered: usize,
-    /// Number of unanswered batches that were sent before the last retransmission. A request to
-    /// retry one of them is ignored.
-    outdated: usize,
+    /// Number of batches awaiting a response. Each batch gets one response, in order.
+    pending_responses: usize,
+    /// Number of pending responses for batches sent before the last retransmission. Retry requests
+    /// for these batches are ignored.
+    stale_responses: usize,
 }
 
 /// Ack latency of one batch.
 #[derive(Debug, Clone, Copy)]
-pub struct Wait {
-    /// Time of the ack since the start.
+pub struct AckWait {
+    /// When the ack arrived, relative to the start.
     pub acked_at: Duration,
-    /// Time between due time and ack.
+    /// Time from when the batch was due until its ack.
     pub latency: Duration,
 }
 
-/// Reason why a connection was closed.
-enum Closed {
+enum CloseReason {
     Done,
     Lost,
 }
 
 impl Storm {
-    /// Creates an agent with this spool ID.
+    /// Creates an agent with the given spool ID.
     pub fn new(
         aggregators: Vec<String>,
         server_name: Option<String>,
@@ -110,24 +107,23 @@ impl Storm {
             started: now,
             connections: 0,
             retries: 0,
-            announced: 0,
+            last_reported: 0,
             alerts,
             in_flight: VecDeque::new(),
             waits: Vec::new(),
             last_response_at: now,
             response_timeout: RESPONSE_TIMEOUT_MIN,
             response_timeout_min: RESPONSE_TIMEOUT_MIN,
-            unanswered: 0,
-            outdated: 0,
+            pending_responses: 0,
+            stale_responses: 0,
         }
     }
 
-    /// Creates an agent for a cluster under test, which first connects to the member at position
-    /// `first`.
+    /// Creates an agent for a test cluster. It initially connects to the member at index `first`.
     ///
     /// # Errors
     /// Fails if the certificate cannot be loaded.
-    pub fn against(
+    pub fn for_cluster(
         cluster: &Cluster,
         first: usize,
         certificate: TlsFiles,
@@ -151,21 +147,21 @@ impl Storm {
         ))
     }
 
-    /// Gives the agent findings of its own. Recorded alerts get `name` as their host name. Numbered
-    /// alerts get `name` as the directory in their file names. Findings ignore the digits in that
-    /// directory, so the names of two agents must differ in more than digits.
+    /// Gives the agent distinct findings. `name` becomes the hostname in recorded alerts and the
+    /// file's directory in numbered alerts. Fingerprints ignore digits in that directory, so agent
+    /// names must differ by more than digits.
     #[must_use]
-    pub fn below(self, name: &str) -> Self {
+    pub fn with_name(self, name: &str) -> Self {
         Self {
             alerts: Alerts::new(&self.traffic, name),
             ..self
         }
     }
 
-    /// Makes the agent wait as long for a response as a real one. Under full load, a shorter timeout
-    /// would make it send alerts again that only wait in the queue of the cluster.
+    /// Uses the same response timeout as a real agent. Under full load, a shorter timeout would
+    /// retransmit alerts that are merely queued in the cluster.
     #[must_use]
-    pub fn patient(self) -> Self {
+    pub fn with_long_timeout(self) -> Self {
         Self {
             response_timeout: RESPONSE_TIMEOUT_MAX,
             response_timeout_min: RESPONSE_TIMEOUT_MAX,
@@ -173,49 +169,52 @@ impl Storm {
         }
     }
 
-    /// Sends until all alerts are acked or `timeout` has passed, and returns the counters.
-    pub async fn run(self, timeout: Duration, announce: impl Fn(u64)) -> Counters {
-        self.run_until(tokio::time::sleep(timeout), announce)
+    /// Sends until all alerts are acked or `timeout` elapses, and returns the counters.
+    pub async fn run(self, timeout: Duration, on_progress: impl Fn(u64)) -> Counters {
+        self.run_until(tokio::time::sleep(timeout), on_progress)
             .await
             .0
     }
 
-    /// Like [`Storm::run`], but ends with `stop`; also returns the ack latencies.
+    /// Like [`Storm::run`], but runs until `stop` completes and also returns the ack latencies.
     pub async fn run_until(
         mut self,
         stop: impl Future,
-        announce: impl Fn(u64),
-    ) -> (Counters, Vec<Wait>) {
+        on_progress: impl Fn(u64),
+    ) -> (Counters, Vec<AckWait>) {
         self.started = Instant::now();
-        // Being stopped is no error here: the counters show how many alerts are not acked.
+        // Being stopped isn't an error, since the counters show how many alerts are unacked.
         tokio::select! {
-            () = self.send_everything(&announce) => {}
+            () = self.send_all(&on_progress) => {}
             _ = stop => {}
         }
 
-        announce(self.send_window.acked());
-        let sums = self.send_window.counters(
+        on_progress(self.send_window.acked());
+        let counters = self.send_window.counters(
             self.spool.to_string(),
             self.connections.saturating_sub(1),
             self.retries,
         );
-        (sums, self.waits)
+        (counters, self.waits)
     }
 
-    async fn send_everything(&mut self, announce: &impl Fn(u64)) {
-        for turn in 0_usize.. {
-            let address = self.aggregators[turn % self.aggregators.len()].clone();
+    async fn send_all(&mut self, on_progress: &impl Fn(u64)) {
+        for attempt in 0_usize.. {
+            let address = self.aggregators[attempt % self.aggregators.len()].clone();
             if let Ok(Ok(channel)) =
                 tokio::time::timeout(CONNECT_TIMEOUT, self.connect(&address)).await
             {
                 self.connections += 1;
-                if matches!(self.use_connection(channel, announce).await, Closed::Done) {
+                if matches!(
+                    self.run_connection(channel, on_progress).await,
+                    CloseReason::Done
+                ) {
                     return;
                 }
                 self.retransmit();
                 self.response_timeout = (self.response_timeout * 2).min(RESPONSE_TIMEOUT_MAX);
             }
-            tokio::time::sleep(RECONNECT_PAUSE).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }
 
@@ -226,37 +225,41 @@ impl Storm {
             .await?)
     }
 
-    /// Opens a stream and sends alerts on it, until all are acked or the connection is lost.
-    /// `announce` is called with the number of acked alerts, to show progress.
-    async fn use_connection(&mut self, channel: Channel, announce: &impl Fn(u64)) -> Closed {
+    /// Opens a stream and sends alerts until all are acked or the connection is lost. `on_progress`
+    /// receives the number of acked alerts.
+    async fn run_connection(
+        &mut self,
+        channel: Channel,
+        on_progress: &impl Fn(u64),
+    ) -> CloseReason {
         let (requests, receiver) = mpsc::channel(CHANNEL_MESSAGES_MAX);
         if requests.try_send(self.hello()).is_err() {
-            return Closed::Lost;
+            return CloseReason::Lost;
         }
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, forward(channel, receiver)).await;
         let Ok(Ok(mut responses)) = opened else {
-            return Closed::Lost;
+            return CloseReason::Lost;
         };
 
         self.last_response_at = Instant::now();
 
-        // These count batches that still wait for a response, and a new stream has none.
-        self.unanswered = 0;
-        self.outdated = 0;
+        // A new stream has no outstanding responses.
+        self.pending_responses = 0;
+        self.stale_responses = 0;
 
         while !self.send_window.is_done() {
             if !self.fill_window(&requests).await {
-                return Closed::Lost;
+                return CloseReason::Lost;
             }
             match self.wait_for_response(&mut responses).await {
-                Some(()) => self.announce(announce),
-                None => return Closed::Lost,
+                Some(()) => self.report_progress(on_progress),
+                None => return CloseReason::Lost,
             }
         }
-        Closed::Done
+        CloseReason::Done
     }
 
-    /// Sends what window and rate permit; returns false if the connection is lost.
+    /// Sends as much as the window and rate allow. Returns `false` if the connection is lost.
     async fn fill_window(&mut self, requests: &mpsc::Sender<EncodedRequest>) -> bool {
         while self.until_due().is_zero() {
             let due = self.due();
@@ -271,12 +274,12 @@ impl Storm {
             if requests.send(self.batch(range)).await.is_err() {
                 return false;
             }
-            self.unanswered += 1;
+            self.pending_responses += 1;
         }
         true
     }
 
-    /// Returns the request with the alerts of these sequences.
+    /// Builds the request for a range of sequence numbers.
     fn batch(&self, sequences: Range<u64>) -> EncodedRequest {
         let batch = EncodedBatch {
             spool_id: self.spool.0.to_vec(),
@@ -291,7 +294,7 @@ impl Storm {
         }
     }
 
-    /// Returns the due time of the next batch since the start.
+    /// Returns when the next batch is due, relative to the start.
     fn due(&self) -> Duration {
         match self.traffic.rate {
             0 => self.started.elapsed(),
@@ -309,7 +312,7 @@ impl Storm {
         &mut self,
         responses: &mut Streaming<v1::ForwardResponse>,
     ) -> Option<()> {
-        // While batches wait for an ack, the timeout runs from the last response.
+        // While batches are in flight, the timeout is measured from the last response.
         let timeout = if self.in_flight.is_empty() {
             self.response_timeout
         } else {
@@ -325,8 +328,8 @@ impl Storm {
         let response =
             match tokio::time::timeout(timeout.min(until_next_batch), responses.message()).await {
                 Ok(response) => response.ok()??,
-                // The connection is fine if only the next batch is due, or if no response is
-                // expected.
+                // The connection is still healthy if we woke up for the next batch or no response
+                // is expected.
                 Err(_) => {
                     return (until_next_batch <= timeout || self.in_flight.is_empty())
                         .then_some(());
@@ -343,13 +346,13 @@ impl Storm {
                 let is_for_current_batch = self.count_response();
                 if is_for_current_batch {
                     self.retries += 1;
-                    let pause_ms = retry.delay_millis.min(RETRY_PAUSE_MAX_MS);
-                    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                    let delay_ms = retry.delay_millis.min(RETRY_DELAY_MAX_MS);
+                    tokio::time::sleep(Duration::from_millis(delay_ms)).await;
                     self.retransmit();
 
-                    // The batches that are still unanswered will be sent again too, so further
-                    // requests to retry them are ignored.
-                    self.outdated = self.unanswered;
+                    // The outstanding batches will be retransmitted too, so ignore retry requests
+                    // for them.
+                    self.stale_responses = self.pending_responses;
                 }
             }
             // Use the cluster's current members, because configured ones may have been removed.
@@ -365,18 +368,18 @@ impl Storm {
         Some(())
     }
 
-    /// Counts a response; returns false if the batch was sent before the last retransmission.
+    /// Counts a response. Returns `false` if its batch was sent before the last retransmission.
     fn count_response(&mut self) -> bool {
-        let is_current = self.outdated == 0;
-        self.unanswered = self.unanswered.saturating_sub(1);
-        self.outdated = self.outdated.saturating_sub(1);
+        let is_current = self.stale_responses == 0;
+        self.pending_responses = self.pending_responses.saturating_sub(1);
+        self.stale_responses = self.stale_responses.saturating_sub(1);
         is_current
     }
 
     fn ack(&mut self, sequence: u64) {
         let now = self.started.elapsed();
         while let Some((_, due)) = self.in_flight.pop_front_if(|(last, _)| *last <= sequence) {
-            self.waits.push(Wait {
+            self.waits.push(AckWait {
                 acked_at: now,
                 latency: now.saturating_sub(due),
             });
@@ -390,10 +393,10 @@ impl Storm {
         self.send_window.retransmit();
     }
 
-    fn announce(&mut self, announce: &impl Fn(u64)) {
-        if self.send_window.acked() >= self.announced + ANNOUNCE_EVERY {
-            self.announced = self.send_window.acked();
-            announce(self.announced);
+    fn report_progress(&mut self, on_progress: &impl Fn(u64)) {
+        if self.send_window.acked() >= self.last_reported + PROGRESS_INTERVAL {
+            self.last_reported = self.send_window.acked();
+            on_progress(self.last_reported);
         }
     }
 

@@ -9,7 +9,7 @@ use tiercel_proto::v1;
 
 use crate::recorded::{AlertStream, Mix};
 
-/// Content and rate of the alerts.
+/// Alert content and rate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Traffic {
     /// Number of alerts.
@@ -18,10 +18,10 @@ pub struct Traffic {
     /// Alerts per batch.
     #[arg(long, default_value_t = 100)]
     pub batch: u64,
-    /// Maximum number of alerts without ack.
+    /// Maximum number of unacked alerts.
     #[arg(long, default_value_t = 2_000)]
     pub window: u64,
-    /// Send the alerts that were recorded in the lab, instead of small numbered ones.
+    /// Send alerts recorded in the lab instead of small numbered ones.
     #[arg(long, value_enum, conflicts_with_all = ["rules", "files"])]
     pub recorded: Option<Mix>,
     /// Number of distinct rules.
@@ -35,20 +35,20 @@ pub struct Traffic {
     pub rate: u64,
 }
 
-/// Lane of the alerts, nearly all of which have priority warning.
+/// The lane used for all alerts, since nearly all of them have warning priority.
 pub(super) const LANE: Lane = Lane::Important;
 
-/// Size of the command line field without its text.
+/// Encoded size of the command line field, excluding its value.
 const COMMAND_LINE_OVERHEAD_BYTES: usize = 23;
 
 /// The encoded size of each numbered alert.
 const ALERT_BYTES: usize = 512;
 
-/// The alerts of one agent.
+/// One agent's alerts.
 #[derive(Debug)]
 pub(super) enum Alerts {
-    /// Small alerts whose rule and finding follow from their sequence, so that a test can predict
-    /// their notifications.
+    /// Small alerts whose rule and finding are derived from the sequence number, so tests can
+    /// predict the notifications.
     Numbered {
         traffic: Traffic,
         directory: String,
@@ -57,7 +57,7 @@ pub(super) enum Alerts {
 }
 
 impl Alerts {
-    /// Prepares the alerts of an agent. Agents with different names have different findings.
+    /// Prepares an agent's alerts. Agents with different names have different findings.
     pub(super) fn new(traffic: &Traffic, name: &str) -> Self {
         match traffic.recorded {
             Some(mix) => Self::Recorded(AlertStream::new(mix, name, |alert| item(alert.into()))),
@@ -68,7 +68,7 @@ impl Alerts {
         }
     }
 
-    /// Returns the alerts with these sequences, each encoded as an `Item`.
+    /// Returns the alerts for a range of sequence numbers, each encoded as an `Item`.
     pub(super) fn items(&self, sequences: Range<u64>) -> Vec<Bytes> {
         let encode = |sequence| match self {
             Self::Numbered { traffic, directory } => item(alert(traffic, directory, sequence)),
@@ -87,7 +87,7 @@ fn item(alert: v1::Alert) -> Vec<u8> {
     v1::Item { kind }.encode_to_vec()
 }
 
-/// Writes a number in letters. Files whose names differ only in a number would count as the same
+/// Encodes a number as letters, because filenames that differ only by a number count as the same
 /// finding.
 fn letters(number: u64) -> String {
     number
@@ -97,10 +97,10 @@ fn letters(number: u64) -> String {
         .collect()
 }
 
-/// Returns the numbered alert with this sequence. The same arguments always give the same alert.
+/// Builds the numbered alert for `sequence`. The result is deterministic.
 fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
-    // Consecutive alerts cycle through the rules, and each cycle has the next file. Each pair of a
-    // rule and a file is one finding.
+    // Consecutive alerts cycle through the rules, advancing to the next file on each cycle. Each
+    // (rule, file) pair is one finding.
     let rule = sequence % traffic.rules.max(1);
     let file = (sequence / traffic.rules.max(1)) % traffic.files.max(1);
     let path = format!("/{directory}/{}", letters(file));
@@ -122,10 +122,10 @@ fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
         response: None,
     };
 
-    // Pad the number in the command line with zeros until the alert has `ALERT_BYTES`. That number
-    // does not affect the fingerprint.
-    let missing = ALERT_BYTES.saturating_sub(alert.encoded_len() + COMMAND_LINE_OVERHEAD_BYTES);
-    let digits = missing.saturating_sub("storm ".len());
+    // Zero-pad the number in the command line to bring the alert up to `ALERT_BYTES`. The number
+    // doesn't affect the fingerprint.
+    let padding = ALERT_BYTES.saturating_sub(alert.encoded_len() + COMMAND_LINE_OVERHEAD_BYTES);
+    let digits = padding.saturating_sub("storm ".len());
     alert
         .fields
         .push(field("proc.cmdline", format!("storm {sequence:0digits$}")));
