@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Usage: run.sh [MUTANT...]
-# Applies each patch of this directory, a known bug, to a copy of the source code and runs the test
-# named in the patch.
-# Exits with 1 if a test does not detect its mutant, or fails without a mutant.
+# Each patch in this directory introduces a known bug. This script applies each one to a copy of the
+# source tree and runs the test named in the patch. Exits with 1 if a mutant survives or a test
+# fails on unmodified code.
 set -euo pipefail
 
 readonly here=$(cd "$(dirname "$0")" && pwd)
@@ -18,18 +18,20 @@ source "$here/../support/copy-sources.sh"
 
 say() { printf 'mutants: %s\n' "$*" >&2; }
 
-# Some mutants change openraft. Cargo has already downloaded its sources.
+# Some mutants patch openraft. Cargo has already downloaded its sources.
 copy_openraft() {
   local version
   version=$(sed -n '/^name = "openraft"$/{n; s/version = "\(.*\)"/\1/p}' "$root/Cargo.lock")
   cp -r "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/openraft-"$version" "$copy/openraft"
 }
 
-# build PACKAGE TARGET; passes PACKAGE TARGET TEST SEEDS
+# build PACKAGE TARGET
 build() { (cd "$copy" && cargo test -p "$1" "$2" --no-run) >"$log" 2>&1 || {
   tail -40 "$log" >&2
   return 1
 }; }
+
+# passes PACKAGE TARGET TEST SEEDS
 passes() {
   (cd "$copy" && TIERCEL_SIMULATION_SEEDS=$4 cargo test -p "$1" "$2" "$3" -- --nocapture) \
     >"$log" 2>&1
