@@ -1,14 +1,14 @@
-//! Reads of a sensitive file through other names trigger the rule too, because paths come from
-//! kernel objects.
+//! Reading a sensitive file through an alias still triggers the rule, because paths are resolved
+//! from kernel objects.
 
 use std::process::Command;
 
 use tiercel_tests::attacks::{ALIASES, PRELUDE};
-use tiercel_tests::harness::workloads::attack_steps::{AttackTest, rules_of};
+use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_rules};
 use tiercel_tests::harness::{Scratch, missing_kernel_support, official_rules, skip};
 
-/// The official rule does not cover open_by_handle_at. Loaded last, this rule matches only if the
-/// official one does not.
+/// The official rule doesn't cover `open_by_handle_at`. This rule is loaded last, so it only
+/// matches when the official one doesn't.
 const HANDLE_RULE: &str = r"
 - rule: Read sensitive file by handle
   desc: Opens the file without a path.
@@ -17,7 +17,7 @@ const HANDLE_RULE: &str = r"
   priority: WARNING
 ";
 
-/// Similar steps that read no sensitive file.
+/// Steps that resemble the attacks but don't read a sensitive file.
 const HARMLESS: &[(&str, &str)] = &[
     (
         "harmless-symlink",
@@ -43,20 +43,16 @@ const HARMLESS: &[(&str, &str)] = &[
 #[test]
 fn reads_through_other_paths_are_reported() {
     const TEST: &str = "reads_through_other_paths_are_reported";
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     let Some(official) = official_rules() else {
         return skip(
             TEST,
-            "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
+            "Falco rule files not found; set TIERCEL_COMPAT_DIR to a directory containing rules/",
         );
     };
 
-    // Each step is a name and a shell script. The steps in `ALIASES` read a sensitive file by
-    // another path, such as a link, and must be reported; the steps in `HARMLESS` only look similar
-    // and must not. `PRELUDE` defines shell functions for the steps. `HANDLE_RULE` adds
-    // `open_by_handle_at`, which Falco's rule does not cover.
     let rule_matching = "first";
     let test = AttackTest::start("aliases", official, HANDLE_RULE, rule_matching).unwrap();
     let alerts = test
@@ -64,7 +60,7 @@ fn reads_through_other_paths_are_reported() {
         .unwrap();
 
     let is_reported = |step: &str| {
-        rules_of(step, &alerts)
+        step_rules(step, &alerts)
             .iter()
             .any(|rule| rule.starts_with("Read sensitive file"))
     };
@@ -73,45 +69,45 @@ fn reads_through_other_paths_are_reported() {
         .map(|(step, _)| *step)
         .filter(|step| !is_reported(step))
         .collect();
-    let wrong: Vec<&str> = HARMLESS
+    let false_positives: Vec<&str> = HARMLESS
         .iter()
         .map(|(step, _)| *step)
         .filter(|step| is_reported(step))
         .collect();
     assert!(
-        missed.is_empty() && wrong.is_empty(),
-        "not reported: {missed:?}, reported wrongly: {wrong:?}\n{alerts:#?}"
+        missed.is_empty() && false_positives.is_empty(),
+        "missed: {missed:?}, false positives: {false_positives:?}\n{alerts:#?}"
     );
 }
 
-/// A rule names the file `secret`. That file is deleted, and a new file `other` reuses its inode.
-/// Then `other` is deleted, and a new `secret` reuses the inode again. Account tools cause the same
-/// sequence when they replace `/etc/group` and `/etc/gshadow` several times.
+/// A rule refers to a file named `secret`. The file is deleted, and a new file, `other`, reuses its
+/// inode. Then `other` is deleted, and a new `secret` reuses the inode again. Account management
+/// tools produce this sequence when they repeatedly replace `/etc/group` and `/etc/gshadow`.
 #[test]
-fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
+fn file_that_briefly_reuses_a_watched_inode_is_not_reported() {
     const TEST: &str = "inode-in-between";
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     if !super::correlations::reuses_inodes(TEST) {
         return;
     }
 
-    // An agent in a pod finds the temporary directory only through the root directory of init.
+    // An agent in a pod can only reach the temporary directory through init's root directory.
     let is_in_pod = std::env::var_os("TIERCEL_TEST_AGENT").is_some();
     if is_in_pod && std::fs::metadata("/proc/1/root/tmp").is_err() {
         return skip(TEST, "this host denies access to /proc/1/root");
     }
 
-    // With `chattr +T`, ext4 places the subdirectory `own` far from other directories, so that
-    // other tests do not take the inode.
-    let top = Scratch::new("inodes").unwrap();
+    // `chattr +T` makes ext4 allocate the `own` subdirectory far from other directories, so that
+    // other tests don't reuse the inode.
+    let parent = Scratch::new("inodes").unwrap();
     let setup = Command::new("sh")
         .args(["-ec", "chattr +T .; mkdir own; : > own/secret"])
-        .current_dir(top.path())
+        .current_dir(parent.path())
         .status();
     assert!(setup.unwrap().success());
-    let (folder, secret) = (top.join("own"), top.join("own/secret"));
+    let (directory, secret) = (parent.join("own"), parent.join("own/secret"));
     let rule = format!(
         "- {{rule: Read, desc: d, condition: evt.is_open_read = true and fd.name = {}, output: '%fd.nameraw', priority: INFO}}",
         secret.display()
@@ -119,10 +115,10 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     let rule_matching = "first";
     let test = AttackTest::start(TEST, Vec::new(), &rule, rule_matching).unwrap();
 
-    // `take FILE` creates files until one gets the inode of `secret`, and renames it to FILE.
-    // `free FILE` removes FILE at the start of a second, because ext4 without a journal reuses a
-    // freed inode immediately only within the same second. The agent is stopped during these steps,
-    // so it sees their events only afterwards.
+    // `take FILE` creates files until one gets `secret`'s inode, then renames it to FILE.
+    // `free FILE` removes FILE at the start of a second, because ext4 without a journal only reuses
+    // a freshly freed inode within the same second. The agent is stopped throughout, so it sees the
+    // events only afterward.
     let script = format!(
         r#"cd {}; inode=$(stat -c %i secret); agent={}
         take() {{ for i in {{1..200}}; do : > $1$i; [ $(stat -c %i $1$i) != $inode ] || {{ mv $1$i $1; return; }}; done; false; }}
@@ -130,17 +126,17 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
         kill -STOP $agent
         free secret; take other && cat other && free other && take secret && mv secret moved && cat moved && mv moved secret
         kill -CONT $agent; sleep 1"#,
-        folder.display(),
+        directory.display(),
         test.agent.daemon().pid()
     );
     let alerts = test.run([("swap", &*script)]).unwrap();
 
     assert!(
         secret.exists(),
-        "another program has taken the inode, so the steps have stopped"
+        "another process reused the inode, so the script stopped early"
     );
 
-    // Reading `other` is no alert. Reading `moved`, which is the renamed `secret`, is one.
+    // Reading `other` must not trigger an alert, but reading `moved` (the renamed `secret`) must.
     let reads = alerts.iter().filter(|alert| alert["rule"] == "Read");
     assert_eq!(
         Vec::from_iter(reads.map(|alert| &alert["output_fields"]["fd.nameraw"])),

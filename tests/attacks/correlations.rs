@@ -1,4 +1,4 @@
-//! Keys and correlations with a real agent.
+//! Tests correlations and their keys against a real agent.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use serde_json::Value;
-use tiercel_tests::harness::workloads::attack_steps::{AttackTest, alerts_of, rules_of};
+use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_alerts, step_rules};
 use tiercel_tests::harness::{missing_kernel_support, skip};
 
 const RULES: &str = "
@@ -31,12 +31,12 @@ const RULES: &str = "
   priority: INFO
 ";
 
-/// Runs the steps, each in a directory of its own. `$AGENT` is the PID of the agent, `$RULES` and
-/// `$ALERTS` are its files.
+/// Runs each step in its own directory. Scripts can use `$AGENT` (the agent's PID), `$RULES` (its
+/// rule file) and `$ALERTS` (its alert file).
 #[track_caller]
 fn run(name: &str, steps: &[(&str, &str)]) -> Option<Vec<Value>> {
-    if let Some(why) = missing_kernel_support() {
-        skip(name, &why);
+    if let Some(reason) = missing_kernel_support() {
+        skip(name, &reason);
         return None;
     }
     let test = AttackTest::start(name, Vec::new(), RULES, "first").unwrap();
@@ -59,7 +59,7 @@ fn run(name: &str, steps: &[(&str, &str)]) -> Option<Vec<Value>> {
 }
 
 #[test]
-fn rule_does_not_hide_a_step_and_a_reload_keeps_it() {
+fn step_is_not_shadowed_by_a_rule_and_survives_reload() {
     let reload = r#": > first
         echo '- {rule: Reloaded, desc: d, condition: evt.type = openat and fd.filename = probe, output: o, priority: INFO}' >> $RULES
         kill -HUP $AGENT
@@ -73,17 +73,18 @@ fn rule_does_not_hide_a_step_and_a_reload_keeps_it() {
     let Some(alerts) = run("reload", &steps) else {
         return;
     };
-    assert_eq!(rules_of("pair", &alerts), ["First", "Pair"]);
-    assert_eq!(rules_of("reversed", &alerts), ["First"]);
+    assert_eq!(step_rules("pair", &alerts), ["First", "Pair"]);
+    assert_eq!(step_rules("reversed", &alerts), ["First"]);
     assert_eq!(
-        BTreeSet::from_iter(rules_of("reload", &alerts)),
+        BTreeSet::from_iter(step_rules("reload", &alerts)),
         ["First", "Pair", "Reloaded"].into()
     );
 }
 
-/// The events of a user without an account wait for the name, while later ones are evaluated.
+/// Events from a UID with no account are delayed by the username lookup while later events are
+/// evaluated.
 #[test]
-fn delayed_event_keeps_its_place() {
+fn delayed_event_is_correlated_in_order() {
     let opens = |user, early, late| {
         format!(
             "python3 -c \"import os; os.seteuid({user}); open('{early}', 'w'); os.seteuid(0); open('{late}', 'w')\"; sleep 2"
@@ -108,25 +109,25 @@ fn delayed_event_keeps_its_place() {
     );
 }
 
-/// Returns whether the temporary directory is on ext4, which gives the inode of a deleted file to
-/// the next new file. Otherwise reports the test as skipped.
+/// Returns whether the temporary directory is on ext4, which reuses a deleted file's inode for the
+/// next new file. If not, reports the test as skipped.
 pub(crate) fn reuses_inodes(test: &str) -> bool {
-    let file_system = Command::new("stat")
+    let filesystem = Command::new("stat")
         .args(["-f", "-c", "%T"])
         .arg(std::env::temp_dir())
         .output()
         .unwrap()
         .stdout;
-    if !file_system.starts_with(b"ext") {
+    if !filesystem.starts_with(b"ext") {
         skip(test, "the temporary directory is not on ext4");
     }
-    file_system.starts_with(b"ext")
+    filesystem.starts_with(b"ext")
 }
 
-/// The step `reused` triggers the rule `First` once an inode was really reused. It must not trigger
-/// `Run`, because the executed file only has the inode of the download.
+/// The `reused` step triggers `First` to confirm that an inode was actually reused. It must not
+/// trigger `Run`, because the executed file shares only its inode number with the download.
 #[test]
-fn key_of_a_file_follows_a_rename_but_not_its_inode() {
+fn file_key_follows_renames_but_not_inode_reuse() {
     if !reuses_inodes("file-key") {
         return;
     }
@@ -141,7 +142,10 @@ fn key_of_a_file_follows_a_rename_but_not_its_inode() {
         return;
     };
     assert_eq!(
-        [rules_of("reused", &alerts), rules_of("renamed", &alerts)],
+        [
+            step_rules("reused", &alerts),
+            step_rules("renamed", &alerts)
+        ],
         [["First"], ["Run"]]
     );
 }
@@ -153,7 +157,7 @@ fn tree_does_not_depend_on_depth_or_reparenting() {
     let Some(alerts) = run("tree", &[("nested", nested)]) else {
         return;
     };
-    let trees = alerts_of("nested", &alerts)
+    let trees = step_alerts("nested", &alerts)
         .into_iter()
         .map(|alert| &alert["output_fields"]["proc.tree"]);
     let trees: Vec<_> = trees.map(|tree| tree.as_str().unwrap()).collect();

@@ -1,5 +1,5 @@
-//! Tests of the default rules: they load without warnings, their examples hold, they report attacks
-//! on the real kernel, and benign work triggers no alerts.
+//! Checks that the default rules load without warnings, pass their examples, detect attacks on a
+//! real kernel, and ignore benign activity.
 
 #![expect(
     clippy::unwrap_used,
@@ -16,13 +16,15 @@ use clap::ValueEnum;
 use regex::Regex;
 use serde_json::Value;
 use tiercel_tests::attacks::Suite;
-use tiercel_tests::harness::workloads::attack_steps::{AttackTest, rules_of};
-use tiercel_tests::harness::{binary, default_rules, missing_kernel_support, run_bounded, skip};
+use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_rules};
+use tiercel_tests::harness::{
+    binary, default_rules, missing_kernel_support, run_with_timeout, skip,
+};
 
-const TOOL_LIMIT: Duration = Duration::from_secs(30);
+const TOOL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reported for the first process of a container with all capabilities.
-const AT_START: &str = "Privileged container started";
+const PRIVILEGED_CONTAINER: &str = "Privileged container started";
 
 /// This rule is disabled by default.
 const PATH_CHANGED: &str = "Path changed during a system call";
@@ -73,7 +75,7 @@ const BENIGN: &[(&str, &str)] = &[
 
 #[test]
 fn default_rules_load_without_warnings() {
-    let output = agent(&["rules", "check"]);
+    let output = run_agent(&["rules", "check"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned()
         + &String::from_utf8_lossy(&output.stderr);
     println!("{text}");
@@ -83,13 +85,13 @@ fn default_rules_load_without_warnings() {
 
 /// The kernel truncates process names to 15 bytes, so a longer name would never match.
 #[test]
-fn process_names_fit_into_15_bytes() {
+fn process_names_fit_in_15_bytes() {
     let text: String = rule_files()
         .iter()
         .map(|file| std::fs::read_to_string(file).unwrap())
         .collect();
 
-    // Collect the items of each list of the rule files.
+    // Map each list name to its items.
     let lists = Regex::new(r"(?s)- list: (\w+)\n  items: \[(.*?)\]\n").unwrap();
     let lists: HashMap<&str, &str> = lists
         .captures_iter(&text)
@@ -97,12 +99,12 @@ fn process_names_fit_into_15_bytes() {
         .map(|(_, [name, items])| (name, items))
         .collect();
 
-    // Collect the names that `proc.name`, `proc.pname` and `proc.aname` are compared with, and
-    // replace each list with its items.
-    let compared = Regex::new(r"proc\.a?p?name in \(([^)]*)\)").unwrap();
+    // Collect the names that `proc.name`, `proc.pname` and `proc.aname` are compared against,
+    // expanding lists.
+    let comparison = Regex::new(r"proc\.a?p?name in \(([^)]*)\)").unwrap();
     let mut names: Vec<&str> = Vec::new();
-    for words in compared.captures_iter(&text) {
-        for word in words.get(1).unwrap().as_str().split(',').map(str::trim) {
+    for captures in comparison.captures_iter(&text) {
+        for word in captures.get(1).unwrap().as_str().split(',').map(str::trim) {
             names.extend(
                 lists
                     .get(word)
@@ -111,43 +113,44 @@ fn process_names_fit_into_15_bytes() {
         }
     }
 
-    // Names of nested lists are skipped, because they may be longer. The minimum of 500 names only
-    // proves that the regular expressions still match the files.
-    let trimmed = names.iter().map(|name| {
-        name.trim_matches(|letter: char| letter.is_whitespace() || "'\"".contains(letter))
-    });
-    let long: Vec<&str> = trimmed
+    // Skip the names of nested lists, which may be longer. The 500-name minimum is only a sanity
+    // check that the regexes still match the files.
+    let trimmed = names
+        .iter()
+        .map(|name| name.trim_matches(|ch: char| ch.is_whitespace() || "'\"".contains(ch)));
+    let too_long: Vec<&str> = trimmed
         .filter(|name| name.len() > 15 && !lists.contains_key(name))
         .collect();
     assert!(names.len() > 500, "found only {} names", names.len());
-    assert!(long.is_empty(), "{long:?}");
+    assert!(too_long.is_empty(), "{too_long:?}");
 }
 
-/// The rules about system calls that no step of a suite triggers.
+/// Syscall rules that no attack suite triggers.
 const RULES_WITHOUT_A_STEP: [&str; 5] = [
-    // These rules have tests of their own in this file.
-    AT_START,
+    // These rules have their own tests in this file.
+    PRIVILEGED_CONTAINER,
     PATH_CHANGED,
     // This rule needs Docker, so its test is in tests/capture/containers.
     "Container started with a sensitive host mount",
     // This rule needs a module for the running kernel: see dev/kernels/guest/scenarios/smoke.sh.
     "Kernel module loaded by unexpected program",
-    // Only an exploit of the kernel triggers this rule, so no test with a real program exists.
+    // Only a kernel exploit triggers this rule, so it can't be tested with a real program.
     "Program started with unexplained privileges",
 ];
 
-/// The examples of a rule are invented events, so only a real program shows that it can match.
+/// Rule examples use synthetic events, so only a real program can prove that a rule matches in
+/// practice.
 #[test]
-fn new_rule_needs_an_attack_with_a_real_program() {
+fn every_rule_is_covered_by_a_real_attack() {
     let steps = Suite::value_variants()
         .iter()
         .flat_map(|suite| suite.steps());
-    let attacked: BTreeSet<&str> = steps.map(|step| step.rule).collect();
+    let covered_rules: BTreeSet<&str> = steps.map(|step| step.rule).collect();
 
-    let texts = rule_files()
+    let contents = rule_files()
         .into_iter()
         .map(|file| std::fs::read_to_string(file).unwrap());
-    let text: String = texts
+    let text: String = contents
         .filter(|text| !text.contains("source: k8s_audit"))
         .collect();
     let names = Regex::new(r"(?m)^- (?:rule|correlation): (.*)$").unwrap();
@@ -155,26 +158,30 @@ fn new_rule_needs_an_attack_with_a_real_program() {
         .captures_iter(&text)
         .map(|name| name.extract::<1>().1[0]);
 
-    let without_a_step: BTreeSet<&str> = rules.filter(|rule| !attacked.contains(rule)).collect();
+    let without_a_step: BTreeSet<&str> =
+        rules.filter(|rule| !covered_rules.contains(rule)).collect();
     assert_eq!(without_a_step, BTreeSet::from(RULES_WITHOUT_A_STEP));
 }
 
-/// The alerts of a step are looked up by its name. If two steps had the same name, both would get
-/// the alerts of the first, and the second would not be tested.
+/// Alerts are looked up by step name. If two steps shared a name, both would see the first step's
+/// alerts, and the second would go untested.
 #[test]
-fn steps_of_a_suite_have_different_names() {
+fn step_names_are_unique_within_a_suite() {
     for suite in Suite::value_variants() {
         let mut names = BTreeSet::new();
         for step in suite.steps() {
             let name = step.script().0.to_owned();
-            assert!(names.insert(name.clone()), "{suite:?} has {name} twice");
+            assert!(
+                names.insert(name.clone()),
+                "duplicate step {name} in {suite:?}"
+            );
         }
     }
 }
 
 #[test]
-fn examples_hold() {
-    let output = agent(&["rules", "test"]);
+fn examples_pass() {
+    let output = run_agent(&["rules", "test"]);
     println!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
@@ -187,8 +194,8 @@ fn examples_hold() {
 /// test is skipped.
 #[track_caller]
 fn check(suite: Suite) -> Option<Vec<Value>> {
-    if let Some(why) = missing_kernel_support() {
-        skip(&format!("attacks: {suite:?}"), &why);
+    if let Some(reason) = missing_kernel_support() {
+        skip(&format!("attacks: {suite:?}"), &reason);
         return None;
     }
     let report = suite.run().unwrap();
@@ -203,7 +210,7 @@ fn attacks_on_the_host_are_reported() {
 }
 
 #[test]
-fn all_ways_to_put_a_file_into_place_are_reported() {
+fn all_ways_to_plant_a_file_are_reported() {
     check(Suite::Persistence);
 }
 
@@ -213,7 +220,7 @@ fn reverse_shells_are_reported() {
 }
 
 #[test]
-fn attacks_of_several_events_are_reported() {
+fn multi_step_attacks_are_reported() {
     check(Suite::Correlations);
 }
 
@@ -235,16 +242,17 @@ fn attacks_in_a_container_are_reported() {
     assert_eq!(
         alerts
             .iter()
-            .filter(|alert| alert["rule"] == AT_START)
+            .filter(|alert| alert["rule"] == PRIVILEGED_CONTAINER)
             .count(),
         1,
-        "{AT_START}"
+        "{PRIVILEGED_CONTAINER}"
     );
 }
 
 #[test]
-fn path_that_changes_during_a_call_is_reported_once_its_rule_is_enabled() {
-    // While Python has a lease on the file, the call of its second thread waits in the kernel.
+fn path_change_during_syscall_is_reported_when_enabled() {
+    // The second thread's syscall blocks in the kernel for as long as Python holds a lease on the
+    // file.
     const RACE: &str = r#"touch calm; python3 -c "
 import ctypes, fcntl, os, signal, threading
 leased = os.open('calm', os.O_RDONLY)
@@ -255,40 +263,43 @@ threading.Thread(target=ctypes.CDLL(None).truncate, args=(path, 0)).start()
 signal.sigwait([signal.SIGIO])
 path.value = b'wild'
 os.close(leased)""#;
-    if let Some(why) = missing_kernel_support() {
-        return skip("path_that_changes_during_a_call", &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(
+            "path_change_during_syscall_is_reported_when_enabled",
+            &reason,
+        );
     }
 
-    let enabled =
+    let rule_override =
         format!("- {{rule: {PATH_CHANGED}, enabled: true, override: {{enabled: replace}}}}");
-    let test = AttackTest::start("path-change", rule_files(), &enabled, "first").unwrap();
+    let test = AttackTest::start("path-change", rule_files(), &rule_override, "first").unwrap();
     let alerts = test.run([("race", RACE)]).unwrap();
-    assert_eq!(rules_of("race", &alerts), [PATH_CHANGED]);
+    assert_eq!(step_rules("race", &alerts), [PATH_CHANGED]);
 }
 
 #[test]
 fn benign_steps_trigger_no_alerts() {
-    if let Some(why) = missing_kernel_support() {
-        return skip("benign_steps_trigger_no_alerts", &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip("benign_steps_trigger_no_alerts", &reason);
     }
     let test = AttackTest::start("default-rules", rule_files(), "", "first").unwrap();
     let alerts = test.run(BENIGN.iter().copied()).unwrap();
     for (step, _) in BENIGN {
-        assert_eq!(rules_of(step, &alerts), [""; 0], "{step}");
+        assert_eq!(step_rules(step, &alerts), [""; 0], "{step}");
     }
 }
 
-/// Runs the quick workloads in a disposable host. `make test-workloads` runs all of them.
+/// Runs the quick workloads on a disposable host. `make test-workloads` runs the full set.
 #[test]
 fn benign_workloads_trigger_no_alerts() {
-    if let Some(why) = missing_kernel_support() {
-        return skip("benign_workloads_trigger_no_alerts", &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip("benign_workloads_trigger_no_alerts", &reason);
     }
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let recipe = repository.join(".tools/images/detection-quick.recipe");
     if !recipe.exists() {
-        let why = "the test-host image is missing; run `dev/setup.sh test`";
-        return skip("benign_workloads_trigger_no_alerts", why);
+        let reason = "the test-host image is missing; run `dev/setup.sh test`";
+        return skip("benign_workloads_trigger_no_alerts", reason);
     }
 
     let agent = binary("tiercel-agent").unwrap();
@@ -301,9 +312,9 @@ fn benign_workloads_trigger_no_alerts() {
     assert!(status.success());
 }
 
-fn agent(arguments: &[&str]) -> std::process::Output {
+fn run_agent(arguments: &[&str]) -> std::process::Output {
     let mut command = Command::new(binary("tiercel-agent").unwrap());
-    run_bounded(command.args(arguments).args(rule_files()), TOOL_LIMIT).unwrap()
+    run_with_timeout(command.args(arguments).args(rule_files()), TOOL_TIMEOUT).unwrap()
 }
 
 fn rule_files() -> Vec<PathBuf> {

@@ -1,4 +1,5 @@
-//! Administration and intrusions in the lab of `dev/lab`, with real systemd, sshd, cron and Apache.
+//! Runs administration and intrusion scenarios in the `dev/lab` environment, with real systemd,
+//! sshd, cron and Apache.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -8,20 +9,20 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{Lab, skip, wait_for};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const BACKUP: &str = "/usr/local/sbin/backup-etc";
 
 fn start_or_skip(test: &str) -> Option<Lab> {
-    if let Some(why) = Lab::missing_requirement() {
-        skip(test, &why);
+    if let Some(reason) = Lab::missing_requirement() {
+        skip(test, &reason);
         return None;
     }
     Some(Lab::start().unwrap())
 }
 
-/// Returns the host of an alert and its fields `origin.*`, as far as the alert has them.
-fn origin_of(alert: &Value) -> String {
+/// Joins an alert's hostname and any `origin.*` fields that it has.
+fn format_origin(alert: &Value) -> String {
     let fields = ["kind", "user", "address", "name", "entry"]
         .map(|name| &alert["output_fields"][format!("origin.{name}")]);
     let parts = std::iter::once(&alert["hostname"]).chain(fields);
@@ -31,9 +32,9 @@ fn origin_of(alert: &Value) -> String {
 /// Checks that the alerts have exactly these origins, each at least once.
 #[track_caller]
 fn check_origins(alerts: &[Value], expected: &[impl AsRef<str>]) {
-    let found: BTreeSet<String> = alerts.iter().map(origin_of).collect();
+    let actual: BTreeSet<String> = alerts.iter().map(format_origin).collect();
     let expected: BTreeSet<String> = expected.iter().map(|text| text.as_ref().into()).collect();
-    assert_eq!(found, expected, "{:#}", Value::from(alerts));
+    assert_eq!(actual, expected, "{:#}", Value::from(alerts));
 }
 
 fn on_all_hosts(origin: &str) -> [String; 3] {
@@ -45,31 +46,34 @@ fn has_priority(alerts: &[Value], priority: &str) -> bool {
 }
 
 #[test]
-fn alerts_of_the_scenarios_have_their_true_origins() {
-    let Some(lab) = start_or_skip("the scenarios of the lab") else {
+fn scenario_alerts_have_correct_origins() {
+    let Some(lab) = start_or_skip("lab scenarios") else {
         return;
     };
     assert_eq!(lab.alerts().unwrap(), [] as [Value; 0]);
 
-    // Ordinary work. Each command of Alice has a connection of its own.
+    // Routine work. Alice opens a new connection for each command.
     let alice = format!("login | alice | {}", Lab::A);
-    check_origins(&lab.play("administration").unwrap(), &on_all_hosts(&alice));
+    check_origins(
+        &lab.run_scenario("administration").unwrap(),
+        &on_all_hosts(&alice),
+    );
     for _ in 0..2 {
         let backup = format!("job | root | {BACKUP}");
-        check_origins(&lab.play("backup").unwrap(), &on_all_hosts(&backup));
+        check_origins(&lab.run_scenario("backup").unwrap(), &on_all_hosts(&backup));
 
         let timer = "job | root | password-report.timer";
-        check_origins(&lab.play("timer").unwrap(), &on_all_hosts(timer));
+        check_origins(&lab.run_scenario("timer").unwrap(), &on_all_hosts(timer));
     }
 
-    // The client A has started tmux, but only B is logged in when the command is typed.
+    // Client A started tmux, but only client B is logged in when the command is typed.
     let tmux = format!("db-1 | login | alice | {} | tmux", Lab::B);
-    check_origins(&lab.play("tmux").unwrap(), &[tmux]);
+    check_origins(&lab.run_scenario("tmux").unwrap(), &[tmux]);
 
-    let thief = format!("app-1 | login | alice | {}", Lab::C);
-    check_origins(&lab.play("stolen-key").unwrap(), &[thief]);
+    let attacker = format!("app-1 | login | alice | {}", Lab::C);
+    check_origins(&lab.run_scenario("stolen-key").unwrap(), &[attacker]);
 
-    let web_shell = lab.play("web-shell").unwrap();
+    let web_shell = lab.run_scenario("web-shell").unwrap();
     check_origins(
         &web_shell,
         &[
@@ -81,25 +85,25 @@ fn alerts_of_the_scenarios_have_their_true_origins() {
     );
     assert_eq!(web_shell[0]["rule"], "Shell started by a web server");
 
-    let quiet = lab.play("quiet-intruder").unwrap();
+    let quiet = lab.run_scenario("quiet-intruder").unwrap();
     check_origins(&quiet, &[format!("web-1 | login | deploy | {}", Lab::D)]);
     assert!(!has_priority(&quiet, "Critical") && !has_priority(&quiet, "Error"));
 }
 
 #[test]
-fn login_cannot_pass_as_another_origin() {
-    let Some(lab) = start_or_skip("disguises in the lab") else {
+fn login_cannot_spoof_another_origin() {
+    let Some(lab) = start_or_skip("origin spoofing in the lab") else {
         return;
     };
-    let intruder = format!("db-1 | login | alice | {}", Lab::C);
-    let backups_of = |command: &str| {
+    let attacker = format!("db-1 | login | alice | {}", Lab::C);
+    let backup_alerts = |command: &str| {
         let mut alerts = lab.log_in("C", "alice@db-1", command).unwrap();
         alerts.retain(|alert| alert["output_fields"]["proc.name"] == "tar");
         alerts
     };
 
-    // The intruder runs the command of the nightly backup in several disguises, none of which may
-    // change the origin. The pipe to `cat` makes the login wait for the detached process.
+    // The attacker runs the nightly backup command in several disguises, none of which should
+    // change the origin. Piping to `cat` makes the login wait for the detached process.
     let backup = format!("sudo {BACKUP}");
     for disguise in [
         format!(
@@ -111,40 +115,40 @@ fn login_cannot_pass_as_another_origin() {
         format!("setsid --fork sh -c 'sleep 0.3; {backup}' | cat"),
         format!("systemd-run --user --scope --unit=cron {backup}"),
     ] {
-        check_origins(&backups_of(&disguise), &[&intruder]);
+        check_origins(&backup_alerts(&disguise), &[&attacker]);
     }
 
-    // The intruder names a cgroup like a container, and leaves the mount namespace of the host.
+    // The attacker gives a cgroup a container-style name and leaves the host's mount namespace.
     let id = "3ad7b26ded6d".repeat(6);
-    let in_container = backups_of(&format!(
+    let in_container = backup_alerts(&format!(
         "systemd-run --user --scope --unit=docker-{} sudo unshare --mount {BACKUP}",
         &id[..64]
     ));
-    check_origins(&in_container, &[&intruder]);
+    check_origins(&in_container, &[&attacker]);
     assert_eq!(in_container[0]["output_fields"]["container.id"], id[..12]);
 
-    // `systemd --user` and `screen` run the command on behalf of the intruder. The origin is still
-    // the intruder's login, and also names the program.
+    // `systemd --user` and `screen` run the command on the attacker's behalf. The origin is still
+    // the attacker's login, with the program as its entry point.
     let unit = format!("systemd-run --user --wait --unit=password-report {backup}");
     check_origins(
-        &backups_of(&unit),
-        &[format!("{intruder} | systemd --user")],
+        &backup_alerts(&unit),
+        &[format!("{attacker} | systemd --user")],
     );
     let screen = format!("screen -D -m {backup}");
-    check_origins(&backups_of(&screen), &[format!("{intruder} | screen")]);
+    check_origins(&backup_alerts(&screen), &[format!("{attacker} | screen")]);
 
-    // `at` runs the command later, so the origin has the user but not the address of the login.
+    // `at` runs the command later, so the origin has the login's user but not its address.
     let later = format!("echo '{backup}; touch done' | at now; until rm done; do sleep 0.2; done");
-    let origin = origin_of(&backups_of(&later)[0]);
+    let origin = format_origin(&backup_alerts(&later)[0]);
     assert!(origin.starts_with("db-1 | login | alice | atd"), "{origin}");
 
-    // An agent that starts during a login finds its address.
+    // An agent that starts in the middle of a login still finds the login's address.
     let restart = format!(
         "sudo systemctl restart tiercel-agent
          until curl -sf localhost:8765/readyz; do sleep 0.2; done
          {backup}"
     );
-    check_origins(&backups_of(&restart), &[&intruder]);
+    check_origins(&backup_alerts(&restart), &[&attacker]);
 }
 
 fn items(list: &Value) -> &[Value] {
@@ -155,7 +159,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
-/// Returns the open incident groups, in their order.
+/// Returns the open incident groups in queue order.
 fn open_groups(lab: &Lab) -> Vec<Value> {
     let queue = lab.get("/api/v1/queue").unwrap();
     let groups = items(&queue["groups"]).iter();
@@ -169,8 +173,8 @@ fn names(groups: &[Value]) -> Vec<&str> {
     groups.iter().map(|group| text(&group["name"])).collect()
 }
 
-/// Decides about the incidents of all open groups, at the revisions that the queue shows.
-fn decide_about_open_groups(lab: &Lab, mut decision: Value) {
+/// Applies a decision to the incidents in all open groups, at the revisions shown in the queue.
+fn triage_open_groups(lab: &Lab, mut decision: Value) {
     let groups = open_groups(lab);
     let incidents = groups.iter().flat_map(|group| items(&group["incidents"]));
     decision["incidents"] = incidents
@@ -179,9 +183,9 @@ fn decide_about_open_groups(lab: &Lab, mut decision: Value) {
     lab.post("/api/v1/incidents/decisions", &decision).unwrap();
 }
 
-/// Returns how often PagerDuty has woken somebody: the number of keys that were triggered.
+/// Counts PagerDuty pages, meaning distinct dedup keys that were triggered.
 fn count_pages(lab: &Lab) -> usize {
-    wait_for("all notifications to be delivered", LIMIT, || {
+    wait_for("all notifications to be delivered", TIMEOUT, || {
         let counters = lab.get("/api/v1/counters").unwrap();
         (counters["notifications"]["pending"] == 0).then_some(())
     })
@@ -212,7 +216,7 @@ fn details(lab: &Lab, group: &Value) -> Value {
 }
 
 #[test]
-fn stolen_key_does_not_inherit_the_decision_about_its_owner() {
+fn stolen_key_does_not_inherit_owners_triage_decision() {
     let Some(lab) = start_or_skip("a stolen key in the lab") else {
         return;
     };
@@ -221,7 +225,7 @@ fn stolen_key_does_not_inherit_the_decision_about_its_owner() {
                        sudo grep -c : /etc/shadow";
         lab.log_in(client, "alice@app-1", command).unwrap();
     };
-    let login_from = |address| format!("app-1, login of alice from {address}");
+    let login_from = |address| format!("app-1, login by alice from {address}");
 
     add_key("A");
     let owner = open_groups(&lab).remove(0);
@@ -231,26 +235,29 @@ fn stolen_key_does_not_inherit_the_decision_about_its_owner() {
     let acknowledge = json!({"action": "acknowledge"});
     let resolve = json!({"action": "resolve", "classification": "benign", "note": "a new laptop"});
     for (decision, client, address) in [(acknowledge, "B", Lab::B), (resolve, "C", Lab::C)] {
-        decide_about_open_groups(&lab, decision);
+        triage_open_groups(&lab, decision);
         add_key(client);
 
         assert_eq!(names(&open_groups(&lab)), [login_from(address)]);
         let pages_before = std::mem::replace(&mut pages, count_pages(&lab));
-        assert!(pages > pages_before, "{client} has woken nobody");
+        assert!(
+            pages > pages_before,
+            "the login from {client} did not page anyone"
+        );
 
         let search = format!("/api/v1/incidents?condition=origin.address%3D{address}");
-        let found = lab.get(&search).unwrap();
-        assert_eq!(names(items(&found["incidents"])), [login_from(address)]);
+        let results = lab.get(&search).unwrap();
+        assert_eq!(names(items(&results["incidents"])), [login_from(address)]);
     }
 
-    // Each incident has only the decision that was about it, and the export has the note.
+    // Each decision affected only its own incident, and the export includes the note.
     assert_eq!(details(&lab, &owner)["incident"]["status"], "acknowledged");
-    let past = lab.get("/api/v1/incidents?classification=benign").unwrap();
-    assert_eq!(names(items(&past["incidents"])), [login_from(Lab::B)]);
+    let resolved = lab.get("/api/v1/incidents?classification=benign").unwrap();
+    assert_eq!(names(items(&resolved["incidents"])), [login_from(Lab::B)]);
 
     let export = format!(
         "/api/v1/incidents/{}/export",
-        text(&past["incidents"][0]["id"])
+        text(&resolved["incidents"][0]["id"])
     );
     let export = lab.run(&["api", &export]).unwrap();
     assert!(
@@ -260,29 +267,29 @@ fn stolen_key_does_not_inherit_the_decision_about_its_owner() {
 }
 
 #[test]
-fn intrusion_on_two_hosts_is_three_linked_groups() {
+fn two_host_intrusion_creates_three_linked_groups() {
     let Some(lab) = start_or_skip("an intrusion in the lab") else {
         return;
     };
 
-    lab.play("web-shell").unwrap();
+    lab.run_scenario("web-shell").unwrap();
 
     let groups = open_groups(&lab);
-    let group = |start: &str| {
+    let group = |prefix: &str| {
         let found = groups
             .iter()
-            .find(|group| text(&group["name"]).starts_with(start));
-        found.unwrap_or_else(|| panic!("no group begins with `{start}`: {:?}", names(&groups)))
+            .find(|group| text(&group["name"]).starts_with(prefix));
+        found.unwrap_or_else(|| panic!("no group starts with `{prefix}`: {:?}", names(&groups)))
     };
 
-    // The cluster learns the rules of an agent, and so their advice, with its first heartbeats.
-    let web_server = wait_for("the advice of the rules", LIMIT, || {
+    // The cluster only gets an agent's rules, and their advice, after the first few heartbeats.
+    let web_server = wait_for("rule advice", TIMEOUT, || {
         let details = details(&lab, group("web-1, service apache2"));
         (!items(&details["advice"]).is_empty()).then_some(details)
     })
     .unwrap();
-    let login = details(&lab, group("db-1, login of deploy from"));
-    let job = details(&lab, group("web-1, scheduled job of www-data"));
+    let login = details(&lab, group("db-1, login by deploy from"));
+    let job = details(&lab, group("web-1, scheduled job for www-data"));
     assert_eq!(groups.len(), 3, "{:?}", names(&groups));
     assert_eq!(
         web_server["entry_point"],
@@ -301,38 +308,38 @@ fn intrusion_on_two_hosts_is_three_linked_groups() {
     // The job downloads the same URL as the web server did.
     assert_eq!(related(&web_server), [id(&login), id(&job)].into());
 
-    // Each incident pages. Those of the web server and of the login begin with a warning, and page
-    // again when a more severe alert follows.
+    // Every incident triggers a page. The web server and login incidents start with a warning and
+    // page again when a more severe alert follows.
     let pages = count_pages(&lab);
     assert!((3..=5).contains(&pages), "{pages} pages");
 }
 
 #[test]
-fn nightly_backup_takes_one_decision_and_the_same_command_in_a_login_still_pages() {
+fn silenced_backup_command_still_pages_when_run_from_a_login() {
     let Some(lab) = start_or_skip("a backup in the lab") else {
         return;
     };
 
-    // The second run belongs to the incidents of the first.
-    lab.play("backup").unwrap();
-    lab.play("backup").unwrap();
+    // The second run's alerts join the incidents from the first run.
+    lab.run_scenario("backup").unwrap();
+    lab.run_scenario("backup").unwrap();
     let groups = open_groups(&lab);
     assert_eq!(
         names(&groups),
-        [format!("3 hosts, scheduled job of root: {BACKUP}")]
+        [format!("3 hosts, scheduled job for root: {BACKUP}")]
     );
     assert_eq!(groups[0]["total"], 3);
     assert_eq!(count_pages(&lab), 1);
 
     mark_expected(&lab, "--silence=forever");
 
-    assert!(!lab.play("backup").unwrap().is_empty());
+    assert!(!lab.run_scenario("backup").unwrap().is_empty());
     assert_eq!(names(&open_groups(&lab)), [] as [&str; 0]);
     assert_eq!(count_pages(&lab), 1);
 
     lab.log_in("C", "alice@db-1", &format!("sudo {BACKUP}"))
         .unwrap();
-    let login = format!("db-1, login of alice from {}", Lab::C);
+    let login = format!("db-1, login by alice from {}", Lab::C);
     assert_eq!(names(&open_groups(&lab)), [login]);
     assert_eq!(count_pages(&lab), 2);
 }
@@ -343,7 +350,7 @@ fn expected_work_is_quiet_and_intrusions_still_page() {
         return;
     };
 
-    lab.play("backup").unwrap();
+    lab.run_scenario("backup").unwrap();
     mark_expected(&lab, "--silence=forever");
     lab.log_in("A", "alice@web-1", "sudo grep -c deploy /etc/shadow")
         .unwrap();
@@ -353,12 +360,12 @@ fn expected_work_is_quiet_and_intrusions_still_page() {
     // Alice now triggers other rules too, and works on db-1 and app-1 for the first time.
     let pages = count_pages(&lab);
     for scenario in ["backup", "administration"] {
-        assert!(!lab.play(scenario).unwrap().is_empty());
+        assert!(!lab.run_scenario(scenario).unwrap().is_empty());
     }
     assert_eq!(names(&open_groups(&lab)), [] as [&str; 0]);
     assert_eq!(count_pages(&lab), pages);
 
-    // Client A is Alice's own, and B is in her network.
+    // Client A is Alice's own machine, and B is on her network.
     for (scenario, client, user) in [
         ("long-intrusion", "A", "alice"),
         ("stolen-key", "C", "alice"),
@@ -371,9 +378,11 @@ fn expected_work_is_quiet_and_intrusions_still_page() {
         assert!(count_pages(&lab) > pages, "{scenario} from {client}");
 
         let timeline = details(&lab, &open_groups(&lab)[0])["timeline"].take();
-        let shows_silenced = items(&timeline).iter().any(|it| it["silenced"] == true);
+        let shows_silenced = items(&timeline)
+            .iter()
+            .any(|entry| entry["silenced"] == true);
         assert_eq!(shows_silenced, client == "A", "{timeline:#}");
-        decide_about_open_groups(
+        triage_open_groups(
             &lab,
             json!({"action": "resolve", "classification": "true_positive"}),
         );
@@ -381,48 +390,49 @@ fn expected_work_is_quiet_and_intrusions_still_page() {
 }
 
 #[test]
-fn intruder_who_raises_only_warnings_has_a_group_and_a_page_beside_the_administration() {
-    let Some(lab) = start_or_skip("a quiet intruder in the lab") else {
+fn quiet_attacker_gets_own_group_and_page_amid_admin_work() {
+    let Some(lab) = start_or_skip("a quiet attacker in the lab") else {
         return;
     };
     for scenario in ["administration", "deployment"] {
-        lab.play(scenario).unwrap();
+        lab.run_scenario(scenario).unwrap();
     }
-    decide_about_open_groups(&lab, json!({"action": "acknowledge"}));
+    triage_open_groups(&lab, json!({"action": "acknowledge"}));
     let pages_before = count_pages(&lab);
 
-    lab.play("quiet-intruder").unwrap();
+    lab.run_scenario("quiet-intruder").unwrap();
 
-    let login = format!("web-1, login of deploy from {}", Lab::D);
+    let login = format!("web-1, login by deploy from {}", Lab::D);
     assert_eq!(names(&open_groups(&lab)), [login]);
     assert_eq!(count_pages(&lab), pages_before + 1);
 }
 
 #[test]
-fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
+fn long_intrusion_activity_survives_loss_of_agent_and_journal() {
     let Some(lab) = start_or_skip("the long intrusion in the lab") else {
         return;
     };
-    let alerts = lab.play("long-intrusion").unwrap();
+    let alerts = lab.run_scenario("long-intrusion").unwrap();
     check_origins(&alerts, &[format!("app-1 | login | deploy | {}", Lab::C)]);
     let path = format!("/api/v1/incidents/{}", text(&alerts[0]["incident"]));
 
-    // The scenario has one command in each line. A command line has neither the redirections nor the
-    // password.
+    // The scenario has one command per line. Recorded command lines omit redirections and redact
+    // the password.
     let scenario = include_str!("../../dev/lab/scenarios/long-intrusion.sh");
-    let typed = scenario.split("COMMANDS\n").nth(1).unwrap().lines();
-    let expected = Vec::from_iter(typed.map(|line| {
+    let script_lines = scenario.split("COMMANDS\n").nth(1).unwrap().lines();
+    let expected = Vec::from_iter(script_lines.map(|line| {
         let command = line.split(" <").next().unwrap();
         command
             .replace("$download_server", "203.0.113.80")
             .replace("planted-7Hq2", "***")
     }));
-    let has_last = || {
+    let find_last_command = || {
         lab.get(&path)
             .ok()
-            .filter(|it| it.to_string().contains(r#""command":"date""#))
+            .filter(|incident| incident.to_string().contains(r#""command":"date""#))
     };
-    let activity = wait_for("the last command", LIMIT, has_last).unwrap()["activity"].take();
+    let activity =
+        wait_for("the last command", TIMEOUT, find_last_command).unwrap()["activity"].take();
 
     let running = lab.get(&format!("{path}/processes")).unwrap();
     let implant = &running["processes"][0];
@@ -434,7 +444,7 @@ fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
 
     let cleanup = items(&activity["cleanup"])
         .iter()
-        .map(|it| text(&it["path"]));
+        .map(|file| text(&file["path"]));
     assert_eq!(
         Vec::from_iter(cleanup),
         [
@@ -447,21 +457,21 @@ fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
         ]
     );
 
-    // The scripts that print the banner at a login must not be among the notable indicators. A
-    // search for the address from which the intruder logged in must find the host.
+    // The login banner scripts must not show up as notable indicators, and searching for the
+    // attacker's source address must find the host.
     let notable = items(&activity["indicators"])
         .iter()
-        .filter(|it| it["routine"] == false);
+        .filter(|indicator| indicator["routine"] == false);
     assert_eq!(
-        Vec::from_iter(notable.map(|it| text(&it["source"]))),
+        Vec::from_iter(notable.map(|indicator| text(&indicator["source"]))),
         ["/tmp/fontd", "curl", "curl", "the login", "curl"]
     );
     let address = json!({"text": "198.51.100.30"});
-    let found = lab.post("/api/v1/activity/search", &address).unwrap();
-    assert_eq!(found["matches"][0]["hostname"], "app-1", "{found}");
+    let results = lab.post("/api/v1/activity/search", &address).unwrap();
+    assert_eq!(results["matches"][0]["hostname"], "app-1", "{results}");
 
-    // `uname` exits at once, so the agent must find the file by its path in order to hash it. The
-    // restrictions in the agent's systemd unit must permit that.
+    // `uname` exits immediately, so the agent has to open the file by path to hash it. The
+    // sandboxing in the agent's systemd unit must allow this.
     assert!(
         activity["indicators"]
             .to_string()
@@ -470,16 +480,16 @@ fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
 
     let hash = &activity["indicators"][0];
     assert_eq!(hash["source"], "/tmp/fontd");
-    let found = lab
+    let results = lab
         .post("/api/v1/activity/search", &json!({"text": hash["value"]}))
         .unwrap();
-    assert_eq!(found["searched"][1]["warnings"], json!([]));
+    assert_eq!(results["searched"][1]["warnings"], json!([]));
     assert!(
-        text(&found["summary"]).starts_with("on 2 hosts; 3 of 3 searched"),
-        "{found}"
+        text(&results["summary"]).starts_with("on 2 hosts; 3 of 3 searched"),
+        "{results}"
     );
     assert_eq!(
-        found["matches"][1]["activity"],
+        results["matches"][1]["activity"],
         "report-helper 1 → /usr/local/bin/report-helper"
     );
 
@@ -488,51 +498,51 @@ fn long_intrusion_is_complete_after_its_agent_and_its_journal_are_gone() {
     lab.run(&["on", "app-1", "sh", "-ec", erase]).unwrap();
 
     let commands = lab.get(&path).unwrap()["activity"]["commands"].take();
-    let mut shown = items(&commands).iter();
+    let mut entries = items(&commands).iter();
     for command in &expected {
         assert!(
-            shown.any(|it| it["command"] == *command),
+            entries.any(|entry| entry["command"] == *command),
             "{command}: {commands:#}"
         );
     }
     let alerting = items(&commands)
         .iter()
-        .filter(|it| it["findings"] != json!([]));
+        .filter(|entry| entry["findings"] != json!([]));
     assert_eq!(expected.len(), 30);
     assert!(alerting.count() <= 8, "{commands:#}");
 }
 
-/// Waits until the incident of an alert lists a running process, and asks for an action on it.
+/// Waits until the alert's incident lists `command` as running, then requests an action against it.
 fn respond(lab: &Lab, alert: &Value, command: &str, action: &str, target: &str) -> Value {
     let path = format!("/api/v1/incidents/{}", text(&alert["incident"]));
     let find = || {
         let running = lab.get(&format!("{path}/processes")).ok()?;
         items(&running["processes"])
             .iter()
-            .find(|it| it["command"] == command)
+            .find(|candidate| candidate["command"] == command)
             .cloned()
     };
-    let process = wait_for(command, LIMIT, find).unwrap();
+    let process = wait_for(command, TIMEOUT, find).unwrap();
 
     let request = json!({
         "hostname": process["hostname"],
         "process": process["id"],
         "action": action,
         "target": target,
-        "reason": "an intruder",
+        "reason": "an attacker",
     });
     lab.post(&format!("{path}/responses"), &request).unwrap()
 }
 
 #[test]
-fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
+fn isolates_pauses_and_kills_attacker_login_under_systemd() {
     let Some(lab) = start_or_skip("response in the lab") else {
         return;
     };
     let on_host = |script: &str| lab.run(&["on", "web-1", "sh", "-c", script]).unwrap();
 
-    // Alice and the intruder each start a daemon. The intruder's daemon adds a line to `/tmp/runs`
-    // in each round, and a line to `/tmp/reaches` for each download that succeeds.
+    // Alice and the attacker each start a daemon. The attacker's daemon appends a line to
+    // `/tmp/runs` on every iteration, and to `/tmp/reaches` after every successful download.
     lab.log_in(
         "A",
         "alice@web-1",
@@ -546,45 +556,44 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
         done' >/dev/null 2>&1";
     let alerts = lab.log_in("C", "deploy@web-1", intrusion).unwrap();
 
-    // The intruder also keeps a second session open. logind moves the sshd process of that session
-    // into the session's cgroup.
-    let stay = format!(
+    // The attacker also keeps a second session open. logind moves that session's sshd process into
+    // the session's cgroup.
+    let second_session = format!(
         "{} login C deploy@web-1 sleep 100 >/dev/null 2>&1 &",
         Lab::script().display()
     );
-    lab.run(&["outside", "sh", "-c", &stay]).unwrap();
+    lab.run(&["outside", "sh", "-c", &second_session]).unwrap();
     let act = |action: &str| {
         let result = respond(&lab, &alerts[0], "sleep 902", action, "login");
         assert_eq!(result["result"], "applied", "{result}");
     };
-    let grows = |file: &str| {
+    let is_growing = |file: &str| {
         on_host(&format!(
             "sleep 1.2; a=$(wc -l <{file}); sleep 3; [ $a = $(wc -l <{file}) ] || echo yes"
         )) == "yes\n"
     };
-    assert!(grows("/tmp/reaches"));
+    assert!(is_growing("/tmp/reaches"));
 
     act("isolate");
-    assert!(!grows("/tmp/reaches") && grows("/tmp/runs"));
+    assert!(!is_growing("/tmp/reaches") && is_growing("/tmp/runs"));
     assert_eq!(
         on_host("tiercel-agent response undo --all"),
         "actions undone: 1\n"
     );
-    assert!(grows("/tmp/reaches"));
+    assert!(is_growing("/tmp/reaches"));
 
-    // systemd kills the agent and the responder at the same time, and restarts them. That must end
-    // both the isolation and the pause.
+    // systemd kills the agent and the responder together, then restarts them. This must lift both
+    // the isolation and the pause.
     act("isolate");
     act("pause");
-    assert!(!grows("/tmp/runs"));
+    assert!(!is_growing("/tmp/runs"));
     on_host("systemctl kill --signal=KILL tiercel-agent");
-    wait_for("the end of the pause", LIMIT, || {
-        grows("/tmp/reaches").then_some(())
+    wait_for("the pause to be lifted", TIMEOUT, || {
+        is_growing("/tmp/reaches").then_some(())
     })
     .unwrap();
 
-    // The intruder logs in again and repeats the intrusion, so that the restarted agent sees the
-    // origin of the login.
+    // Log in again and repeat the intrusion so that the restarted agent sees the login's origin.
     let alerts = lab
         .log_in(
             "C",
@@ -593,16 +602,16 @@ fn login_of_an_intruder_is_isolated_paused_and_killed_under_the_unit() {
         )
         .unwrap();
 
-    // The alerts that record the earlier response actions can arrive now too. They have the
-    // intruder's origin but no incident, so select the alert by its rule.
+    // Alerts that record the earlier response actions may also arrive now. They have the attacker's
+    // origin but no incident, so select the alert by rule.
     let alert = alerts
         .iter()
-        .filter(|it| text(&it["rule"]).starts_with("Sensitive file read"))
-        .find(|it| it["output_fields"]["origin.address"] == Lab::C)
+        .filter(|alert| text(&alert["rule"]).starts_with("Sensitive file read"))
+        .find(|alert| alert["output_fields"]["origin.address"] == Lab::C)
         .unwrap();
     let killed = respond(&lab, alert, "sleep 902", "kill", "login");
     assert_eq!(killed["result"], "applied", "{killed}");
-    assert!(!grows("/tmp/runs"));
+    assert!(!is_growing("/tmp/runs"));
 
     let running = lab
         .get(&format!(

@@ -1,4 +1,4 @@
-//! Attacks under the default rules and under those of Falco, and on the agent itself.
+//! Runs attacks against the default rules, Falco's rules and the agent itself.
 
 mod aliases;
 mod correlations;

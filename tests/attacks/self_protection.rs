@@ -1,5 +1,5 @@
-//! Self-protection: accesses to the agent trigger alerts that name the process, independent of
-//! rules. Benign accesses do not.
+//! Self-protection tests. Tampering with the agent triggers an alert that identifies the process,
+//! regardless of which rules are loaded. Benign access doesn't.
 
 #![expect(
     clippy::unwrap_used,
@@ -15,21 +15,21 @@ use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 use tiercel_tests::attacks::agent::{self as attacks, ACCESSED, BPF, SIGNAL};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Pki, Scratch, free_address, missing_kernel_support, run_bounded, skip,
+    Agent, AgentSetup, Pki, Scratch, free_address, missing_kernel_support, run_with_timeout, skip,
     wait_for,
 };
 use tiercel_tls::Role;
 
-const ATTACK_LIMIT: Duration = Duration::from_secs(30);
-const ALERT_LIMIT: Duration = Duration::from_secs(20);
+const ATTACK_TIMEOUT: Duration = Duration::from_secs(30);
+const ALERT_TIMEOUT: Duration = Duration::from_secs(20);
 
 const FILES: &str = "Tiercel internal: agent files modified";
 const GAP: &str = "Tiercel internal: monitoring gap";
 
 /// CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH, CAP_SYS_PTRACE, CAP_PERFMON, CAP_BPF.
-const KEPT: u64 = 1 << 1 | 1 << 2 | 1 << 19 | 1 << 38 | 1 << 39;
+const RETAINED_CAPABILITIES: u64 = 1 << 1 | 1 << 2 | 1 << 19 | 1 << 38 | 1 << 39;
 
-/// A rule that never matches, because these alerts do not come from rules.
+/// A rule that never matches, so that all alerts come from self-protection.
 const RULE: &str = "
 - rule: Nothing
   desc: Never matches.
@@ -57,18 +57,18 @@ impl Setup {
         Self::with_config(test, |_| ())
     }
 
-    /// Starts an agent without a journal, so that its rules alone decide whether it captures system
-    /// calls. With a journal, the agent always captures some system calls.
+    /// Starts an agent with the journal disabled, so that only its rules determine whether it
+    /// captures syscalls. The journal always needs some syscalls.
     fn without_journal(test: &str) -> Option<Self> {
         Self::with_config(test, |config| {
             config["journal"] = json!({ "enabled": false })
         })
     }
 
-    /// Starts an agent with changes to its configuration.
-    fn with_config(test: &str, change: impl FnOnce(&mut Value)) -> Option<Self> {
-        if let Some(why) = missing_kernel_support() {
-            skip(test, &why);
+    /// Starts an agent with a modified configuration.
+    fn with_config(test: &str, edit_config: impl FnOnce(&mut Value)) -> Option<Self> {
+        if let Some(reason) = missing_kernel_support() {
+            skip(test, &reason);
             return None;
         }
         let scratch = Scratch::new("self-protection").unwrap();
@@ -85,13 +85,13 @@ impl Setup {
             scope,
             uplink,
         };
-        let agent = Agent::start_with(&scratch.join("agent"), &setup, change).unwrap();
+        let agent = Agent::start_with(&scratch.join("agent"), &setup, edit_config).unwrap();
         Some(Self { agent, scratch })
     }
 
-    /// Waits for the alert of a rule that contains this text.
+    /// Waits for an alert from `rule` whose output contains `text`.
     fn wait_for_alert(&self, rule: &str, text: &str) -> Value {
-        let alert = wait_for(&format!("the alert `{text}`"), ALERT_LIMIT, || {
+        let alert = wait_for(&format!("the alert `{text}`"), ALERT_TIMEOUT, || {
             let matches = |alert: &Value| {
                 alert["rule"] == rule && alert["output"].as_str().unwrap().contains(text)
             };
@@ -102,7 +102,7 @@ impl Setup {
         alert
     }
 
-    /// Changes the rules, and waits until the required hooks are attached or detached.
+    /// Reloads the agent with new rules and waits for the syscall hooks to be attached or detached.
     fn change_rules(&self, rules: &str, need_syscalls: bool) {
         self.scratch.write("rule.yaml", rules).unwrap();
         self.shell("kill -HUP $AGENT");
@@ -111,16 +111,16 @@ impl Setup {
             u8::from(need_syscalls)
         );
         let changed = || self.agent.metrics().ok()?.contains(&hook).then_some(());
-        wait_for("the new rules", ALERT_LIMIT, changed).unwrap();
+        wait_for("the new rules", ALERT_TIMEOUT, changed).unwrap();
     }
 
-    /// Returns the number of BPF programs of the agent at sys_exit.
+    /// Returns the number of BPF programs that the agent has attached to `sys_exit`.
     fn sys_exit_programs(&self) -> usize {
         let descriptors = std::fs::read_dir(format!("/proc/{}/fdinfo", self.pid())).unwrap();
-        // Descriptors may be closed while they are listed.
-        let texts =
+        // File descriptors may be closed while we iterate.
+        let fd_infos =
             descriptors.filter_map(|entry| std::fs::read_to_string(entry.ok()?.path()).ok());
-        texts
+        fd_infos
             .filter(|text| text.lines().any(|line| line == "tp_name:\tsys_exit"))
             .count()
     }
@@ -137,18 +137,18 @@ impl Setup {
             .collect()
     }
 
-    /// Runs a Python program against the agent; returns its process ID.
+    /// Runs a Python program against the agent and returns the program's PID.
     fn python(&self, program: &str) -> u64 {
         attacks::python(&self.agent, program).unwrap()
     }
 
     fn shell(&self, script: &str) {
         let mut command = Command::new("sh");
-        let output = run_bounded(
+        let output = run_with_timeout(
             command
                 .args(["-ec", script])
                 .env("AGENT", self.pid().to_string()),
-            ATTACK_LIMIT,
+            ATTACK_TIMEOUT,
         );
         let output = output.unwrap();
         assert!(
@@ -159,27 +159,25 @@ impl Setup {
     }
 }
 
-/// `Setup` runs an agent whose only rule never matches, so all alerts come from self-protection.
-/// `wait_for_alert` takes a rule and a part of the output, and `$AGENT` is the PID of the agent.
 #[test]
 fn accesses_to_the_agent_are_reported() {
     let Some(mut setup) = Setup::new("accesses_to_the_agent_are_reported") else {
         return;
     };
 
-    // Python programs attack the agent as root, and no attack may be missed.
+    // Attack the agent as root. Every attack must be reported.
     let report = attacks::run(&setup.agent).unwrap();
     println!("{report}");
     assert_eq!(report.missed(), [""; 0]);
 
-    // Some attacks try to hide in a flood of accesses. The agent also reports that these floods
-    // have made it drop events.
+    // Some attacks try to hide in a flood of events, so the agent also reports that it dropped
+    // events.
     setup.wait_for_alert(
         "Tiercel internal: self-protection overloaded",
         "events were dropped",
     );
 
-    // The alerts name the attacking process and its user.
+    // The alerts identify the attacking process and its user.
     for alert in report
         .alerts
         .iter()
@@ -197,9 +195,9 @@ fn accesses_to_the_agent_are_reported() {
         );
     }
 
-    // Even the signal that ends the agent is reported.
+    // Even the signal that terminates the agent is reported.
     setup.shell("kill -TERM $AGENT");
-    wait_for("the agent to exit", ALERT_LIMIT, || {
+    wait_for("the agent to exit", ALERT_TIMEOUT, || {
         (!setup.agent.is_running()).then_some(())
     })
     .unwrap();
@@ -213,31 +211,29 @@ fn benign_accesses_trigger_no_alert() {
         return;
     };
 
-    // These accesses are harmless: reads of `/proc`, signals that do not stop the agent, and system
-    // calls that do not aim at the agent: Python calls `bpf`, and reads its own memory. `$AGENT` in
-    // the shell and `agent` in Python are the PID of the agent. In Python, `call` makes a system
-    // call, and `words()` is 128 zero bytes.
+    // These are all harmless: `/proc` reads, signals that don't stop the agent, and syscalls that
+    // don't target it (Python calls `bpf` and reads its own memory).
     setup.shell("ps -ef > /dev/null; cat /proc/$AGENT/status /proc/$AGENT/environ /proc/$AGENT/maps > /dev/null");
     setup.shell(
         "ls -l /proc/$AGENT/fd /proc/$AGENT/task > /dev/null; kill -0 $AGENT; kill -HUP $AGENT; kill -USR1 $AGENT",
     );
     setup.python("call(BPF, 0, words(), 128); assert call(READ_MEMORY, os.getpid(), None, 0, None, 0, 0) == 0");
 
-    // Opening the agent's memory is an attack. Alerts are in order, so its alert proves that the
-    // harmless accesses were processed.
+    // Opening the agent's memory is an attack. Alerts arrive in order, so this alert proves that
+    // the harmless events were processed.
     setup.python("open(f'/proc/{agent}/mem', 'rb')");
-    wait_for("the last alert", ALERT_LIMIT, || {
+    wait_for("the last alert", ALERT_TIMEOUT, || {
         (!setup.alerts().is_empty()).then_some(())
     })
     .unwrap();
 
-    // The only alerts are about that attack and about the SIGTERM of this test.
+    // The only alerts are for that attack and for this test's SIGTERM.
     setup.agent.terminate().unwrap();
     let alerts = setup.alerts();
     let outputs: Vec<_> = alerts.iter().map(|alert| &alert["output"]).collect();
     assert_eq!(alerts.len(), 2, "{outputs:#?}");
     assert_eq!(alerts[0]["output_fields"]["file"], "mem");
-    // This test is the agent's parent, which may stop the agent. So the SIGTERM is only a notice.
+    // This test is the agent's parent and is allowed to stop it, so the SIGTERM is only a notice.
     assert_eq!(
         (&alerts[1]["rule"], &alerts[1]["priority"]),
         (&json!(SIGNAL), &json!("Notice")),
@@ -253,8 +249,7 @@ fn without_syscalls_only_signals_are_reported() {
     let Some(setup) = Setup::with_config(test, without_syscalls) else {
         return;
     };
-    // Alerts arrive in order. If the open caused an alert, it would precede the alert about
-    // SIGSTOP.
+    // Alerts arrive in order, so an alert for the open would precede the SIGSTOP alert.
     setup.python("open(f'/proc/{agent}/mem', 'r+b'); os.kill(agent, 19); os.kill(agent, 18)");
     setup.wait_for_alert(SIGNAL, "sent SIGSTOP");
     let rules: Vec<_> = setup
@@ -267,7 +262,7 @@ fn without_syscalls_only_signals_are_reported() {
 
 #[test]
 fn rules_and_self_protection_share_one_sys_exit_program() {
-    // An empty file system hides tracefs, so that the agent cannot use a perf event.
+    // Hide tracefs behind an empty filesystem so that the agent can't use a perf event.
     check_shared_program(
         "rules_and_self_protection_share_one_sys_exit_program",
         "tmpfs",
@@ -279,17 +274,18 @@ fn rules_and_self_protection_share_one_perf_event() {
     check_shared_program("rules_and_self_protection_share_one_perf_event", "tracefs");
 }
 
-/// Starts an agent that finds `file_system` in the place of tracefs, and counts its programs.
-fn check_shared_program(test: &str, file_system: &str) {
+/// Starts an agent with `filesystem` mounted in place of tracefs, and counts its `sys_exit`
+/// programs.
+fn check_shared_program(test: &str, filesystem: &str) {
     if missing_kernel_support().is_none() {
-        mount_privately(file_system, "/sys/kernel/tracing");
+        mount_privately(filesystem, "/sys/kernel/tracing");
     }
     let Some(setup) = Setup::without_journal(test) else {
         return;
     };
 
-    // On a kernel that can preempt the program, the sensor adds three standbys. Such a kernel has
-    // the function below.
+    // The sensor adds three standbys on kernels that can preempt the program. This symbol
+    // identifies those kernels.
     let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
     let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n");
     let standbys = if is_preemptible { 3 } else { 0 };
@@ -305,25 +301,24 @@ fn check_shared_program(test: &str, file_system: &str) {
         let matches = |alert: &Value| {
             alert["rule"] == ACCESSED && alert["output_fields"]["proc.pid"] == attacker
         };
-        wait_for("the alert", ALERT_LIMIT, || {
+        wait_for("the alert", ALERT_TIMEOUT, || {
             setup.alerts().iter().any(matches).then_some(())
         })
         .unwrap();
     }
 }
 
-/// The agent watches its rule file, its configuration and its spool. It must report each change
-/// with the program that made it, and must ignore other files such as `unrelated`.
+/// The agent watches its rule file, configuration and spool. It must report each change along with
+/// the program that made it, and ignore unrelated files.
 #[test]
-fn changes_to_files_of_the_agent_are_reported() {
-    let Some(setup) = Setup::new("changes_to_files_of_the_agent_are_reported") else {
+fn changes_to_agent_files_are_reported() {
+    let Some(setup) = Setup::new("changes_to_agent_files_are_reported") else {
         return;
     };
     let (rules, agent) = (setup.scratch.join("rule.yaml"), setup.scratch.join("agent"));
     let (rules, agent) = (rules.display(), agent.display());
 
-    // Each row has a script, and the program, action, file and priority of the expected alert. The
-    // alert must name the program although it exits before the agent can read `/proc`.
+    // Each alert must identify the program even though it exits before the agent can read `/proc`.
     let changes = [
         (
             format!("touch {agent}/unrelated; truncate -s +1 {rules}"),
@@ -374,8 +369,8 @@ fn changes_to_files_of_the_agent_are_reported() {
 fn sigkill_is_reported_after_restart() {
     const TEST: &str = "sigkill_is_reported_after_restart";
 
-    // The agent records its last signal in a BPF map. Only in a BPF file system does the map
-    // outlive the agent.
+    // The agent records the last signal it received in a BPF map, which only outlives the agent if
+    // bpffs is mounted.
     if missing_kernel_support().is_none() {
         mount_privately("bpf", "/sys/fs/bpf");
     }
@@ -383,10 +378,10 @@ fn sigkill_is_reported_after_restart() {
         return;
     };
 
-    // `$AGENT` is the PID of the agent. A killed agent cannot report anything, so its next run
-    // reports the monitoring gap, with the shell that sent the signal.
+    // A killed agent can't report anything, so the next run reports the monitoring gap and the
+    // shell that sent the signal.
     setup.shell("kill -KILL $AGENT");
-    wait_for("the agent to exit", ALERT_LIMIT, || {
+    wait_for("the agent to exit", ALERT_TIMEOUT, || {
         (!setup.agent.is_running()).then_some(())
     })
     .unwrap();
@@ -397,8 +392,8 @@ fn sigkill_is_reported_after_restart() {
         (&json!("Critical"), &json!("sh"))
     );
 
-    // A clean restart adds no such alert. The alert about SIGSTOP only shows that the new run has
-    // written its first alerts.
+    // A clean restart doesn't report a gap. The SIGSTOP alert is just a marker: once it arrives,
+    // the new run has written its startup alerts.
     setup.agent.terminate().unwrap();
     setup.agent.restart().unwrap();
     setup.shell("kill -STOP $AGENT; kill -CONT $AGENT");
@@ -411,18 +406,19 @@ fn sigkill_is_reported_after_restart() {
     assert_eq!(count, 1, "a clean shutdown must not be reported");
 }
 
-/// Mounts a new file system for this thread and its child processes, in the place of the host's.
-fn mount_privately(file_system: &str, path: &str) {
+/// Replaces the host's mount at `path` with a new filesystem, visible only to this thread and its
+/// child processes.
+fn mount_privately(filesystem: &str, path: &str) {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     let none = None::<&str>;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
 
-    // This fails if the host has not mounted anything here.
+    // Fails harmlessly if nothing is mounted here.
     _ = umount2(path, MntFlags::MNT_DETACH);
     mount(
-        Some(file_system),
+        Some(filesystem),
         path,
-        Some(file_system),
+        Some(filesystem),
         MsFlags::empty(),
         none,
     )
@@ -453,11 +449,14 @@ fn agent_works_with_reduced_privileges() {
         return;
     };
 
-    // The agent starts as root, and then drops all capabilities but those in the mask `KEPT`. In
-    // every thread, all three sets (permitted, effective and bounding) must equal that mask.
+    // The agent starts as root and then drops capabilities. This must apply to the permitted,
+    // effective and bounding sets of every thread.
     let threads = capabilities(setup.pid());
     assert!(
-        threads.len() > 3 && threads.iter().all(|sets| *sets == [KEPT; 3]),
+        threads.len() > 3
+            && threads
+                .iter()
+                .all(|sets| *sets == [RETAINED_CAPABILITIES; 3]),
         "{threads:x?}"
     );
 
@@ -472,12 +471,12 @@ fn agent_works_with_reduced_privileges() {
                 .contains("agent_seccomp_active 1")
     );
 
-    // The rule `READ_HOSTS` reports opens of `/etc/hosts`. It needs the io_uring hooks, which the
-    // agent must attach with its reduced privileges; `change_rules` waits for that.
+    // `READ_HOSTS` needs the io_uring hooks, which the agent must be able to attach with reduced
+    // privileges.
     let need_syscalls = true;
     setup.change_rules(READ_HOSTS, need_syscalls);
 
-    // The agent can still describe a process of another user: 65534 is `nobody`.
+    // The agent can still inspect another user's process. UID 65534 is `nobody`.
     setup.shell("cd /tmp; setpriv --reuid 65534 --clear-groups cat /etc/hosts > /dev/null");
     let alert = setup.wait_for_alert("Read hosts", "read");
     let fields = &alert["output_fields"];
@@ -488,17 +487,17 @@ fn agent_works_with_reduced_privileges() {
     );
 }
 
-/// The agent passes alerts to a program of the operator. That program must not be restricted by the
-/// privileges that the agent has dropped.
+/// The operator's output program must not inherit the agent's reduced privileges.
 #[test]
 fn output_program_has_the_initial_privileges() {
     let directory = tempfile::tempdir().unwrap();
-    let written = directory.path().join("status");
+    let status_file = directory.path().join("status");
 
-    // The output program discards the alert, and saves its own status with its capabilities.
+    // The output program discards the alert and saves its own process status, which lists its
+    // capabilities.
     let command = format!(
         "cat > /dev/null; cat /proc/self/status > {0}.new; mv {0}.new {0}",
-        written.display()
+        status_file.display()
     );
     let with_program = |config: &mut Value| {
         config["outputs"]["program"] = json!({ "enabled": true, "command": command })
@@ -508,31 +507,33 @@ fn output_program_has_the_initial_privileges() {
         return;
     };
 
-    // The agent itself has dropped its privileges: each thread has only the capabilities `KEPT`.
+    // The agent itself has dropped its privileges.
     assert!(
         capabilities(setup.pid())
             .iter()
-            .all(|[permitted, effective, _]| (*permitted, *effective) == (KEPT, KEPT))
+            .all(|[permitted, effective, _]| (*permitted, *effective)
+                == (RETAINED_CAPABILITIES, RETAINED_CAPABILITIES))
     );
 
-    // The signal causes an alert, which starts the program. The program must have the capabilities
-    // of this test, which has started the agent.
+    // The signal triggers an alert, which runs the program. The program must have the same
+    // capabilities as this test, which started the agent.
     setup.shell("kill -STOP $AGENT; kill -CONT $AGENT");
-    let status = wait_for("the program to run", ALERT_LIMIT, || {
-        std::fs::read_to_string(&written).ok()
+    let status = wait_for("the program to run", ALERT_TIMEOUT, || {
+        std::fs::read_to_string(&status_file).ok()
     })
     .unwrap();
-    let own = std::fs::read_to_string("/proc/self/status").unwrap();
+    let own_status = std::fs::read_to_string("/proc/self/status").unwrap();
     let effective = |status: &str| {
         status
             .lines()
             .find(|line| line.starts_with("CapEff:"))
             .map(str::to_owned)
     };
-    assert_eq!(effective(&status), effective(&own));
+    assert_eq!(effective(&status), effective(&own_status));
 }
 
-/// (Python expression that must fail, rule, text in the alert).
+/// Each entry is (Python expression that must fail, expected rule, expected substring of the
+/// alert).
 const DENIED: &[(&str, &str, &str)] = &[
     ("os.kill(agent, 9)", SIGNAL, "sent SIGKILL"),
     ("call(TGKILL, agent, agent, 19)", SIGNAL, "sent SIGSTOP"),
@@ -549,22 +550,22 @@ const DENIED: &[(&str, &str, &str)] = &[
     (
         "open(f'/proc/{agent}/mem', 'rb')",
         ACCESSED,
-        "a file for debuggers",
+        "a debugging file",
     ),
     (
         "call(438, os.pidfd_open(agent), 2, 0)",
         ACCESSED,
-        "copied file descriptor",
+        "copied the agent's file descriptor",
     ),
     (
         "max(call(BPF, 14, words(id), 128) for id in ids('map_id'))",
         BPF,
-        "opened BPF map",
+        "opened the agent's BPF map",
     ),
     (
         "max(call(BPF, 30, words(id), 128) for id in ids('link_id'))",
         BPF,
-        "opened BPF link",
+        "opened the agent's BPF link",
     ),
     ("open('rule.yaml', 'a')", FILES, "rule.yaml"),
     ("os.truncate('rule.yaml', 0)", FILES, "rule.yaml"),
@@ -579,15 +580,13 @@ const DENIED: &[(&str, &str, &str)] = &[
     ("os.rmdir('agent/spool')", FILES, "spool"),
     ("open('agent/spool/new', 'w')", FILES, "spool"),
     (
-        "open([f'{at}/{it}' for at, _, files in os.walk('agent/spool') for it in files][-1], 'a')",
+        "open([f'{root}/{name}' for root, _, files in os.walk('agent/spool') for name in files][-1], 'a')",
         FILES,
         "spool",
     ),
 ];
 
-/// With `self_protection.enforce`, the kernel denies attacks on the agent. `setup.python` runs a
-/// Python program in which `agent` is the PID of the agent, asserts that it succeeds, and returns
-/// the program's PID. `setup.shell` asserts that a shell command succeeds.
+/// With `self_protection.enforce`, the kernel blocks attacks on the agent.
 #[test]
 fn enforcement_denies_accesses_except_by_the_parent() {
     let test = "enforcement_denies_accesses_except_by_the_parent";
@@ -596,8 +595,9 @@ fn enforcement_denies_accesses_except_by_the_parent() {
         return;
     };
 
-    // Without BPF LSM, the agent cannot enforce anything, but must still report an access. If
-    // `TIERCEL_TEST_BPF_LSM` is set, the kernel is known to have BPF LSM, so that is a failure.
+    // Without BPF LSM, the agent can't enforce anything but must still report the access.
+    // `TIERCEL_TEST_BPF_LSM` means that the kernel is known to support BPF LSM, so enforcement is
+    // required.
     if setup
         .agent
         .metrics()
@@ -613,30 +613,32 @@ fn enforcement_denies_accesses_except_by_the_parent() {
         setup.wait_for_alert(ACCESSED, "mem for reading.");
         return skip(
             test,
-            "this kernel runs no BPF LSM programs; `make test-kernels SCENARIOS=rust-tests` runs the test",
+            "this kernel doesn't support BPF LSM; run this test with `make test-kernels \
+             SCENARIOS=rust-tests`",
         );
     }
 
-    // Harmless accesses still work: writing another file, reading the rules, signal 0 and SIGHUP.
-    let enter = format!("os.chdir('{}')", setup.scratch.join("").display());
+    // Harmless operations still work: writing another file, reading the rules, and sending signal 0
+    // or SIGHUP.
+    let chdir = format!("os.chdir('{}')", setup.scratch.join("").display());
     setup.python(&format!(
-        "{enter}; open('other', 'w'); open('rule.yaml'); os.kill(agent, 0); os.kill(agent, 1)"
+        "{chdir}; open('other', 'w'); open('rule.yaml'); os.kill(agent, 0); os.kill(agent, 1)"
     ));
 
-    // The rule file is not writable. The Debian package uses this test to detect enforcement.
+    // The rule file is not writable. The Debian package uses the same check to detect enforcement.
     setup.shell(&format!(
         "[ ! -w {} ]",
         setup.scratch.join("rule.yaml").display()
     ));
 
-    // Each row of `DENIED` has an attack in Python, and the rule and text of its alert. The attack
-    // must return -1 or raise `PermissionError`, and the alert must say that the kernel denied it.
+    // Each attack must return -1 or raise `PermissionError`, and its alert must state that the
+    // kernel denied it.
     for (access, rule, text) in DENIED {
         let attacker = setup.python(&format!(
-            "{enter}\ntry: assert {access} == -1\nexcept PermissionError: pass"
+            "{chdir}\ntry: assert {access} == -1\nexcept PermissionError: pass"
         ));
         let by_attacker = |alert: &Value| alert["output_fields"]["proc.pid"] == attacker;
-        let alert = wait_for(access, ALERT_LIMIT, || {
+        let alert = wait_for(access, ALERT_TIMEOUT, || {
             setup.alerts().into_iter().find(by_attacker)
         })
         .unwrap();
@@ -649,7 +651,7 @@ fn enforcement_denies_accesses_except_by_the_parent() {
         );
     }
 
-    // This test is the parent, so it may stop the agent. That ends the protection of the files.
+    // As the parent, this test is allowed to stop the agent, which lifts the file protection.
     setup.agent.terminate().unwrap();
     setup.shell(&format!("rm {}", setup.scratch.join("rule.yaml").display()));
 }

@@ -1,8 +1,8 @@
-//! Runs programs that make a known number of system calls, under the official rules. The received
-//! and the dropped events must add up to exactly that number.
+//! Runs programs that make a known number of syscalls, with Falco's official rules loaded. Received
+//! and dropped events must add up to exactly that number.
 //!
-//! The default counts are small; `TIERCEL_LOAD_FULL=1` runs 2,000,000 opens, 5,000 forks with exec
-//! and 50,000 connections.
+//! The default counts are small. Set `TIERCEL_LOAD_FULL=1` to run 2,000,000 opens, 5,000 fork/exec
+//! pairs and 50,000 connections.
 
 #![cfg(target_arch = "x86_64")]
 #![expect(
@@ -22,49 +22,48 @@ use tiercel_tests::harness::{
     missing_kernel_support, official_rules, open_loop, skip, wait_for,
 };
 
-/// Never matches, but requires the system calls of the loads.
+/// Never matches, but makes the agent capture the workloads' syscalls.
 const COUNTED_RULE: &str = "
 - rule: Counted
-  desc: Requires system calls
-  condition: evt.type in (openat, socket, bind, listen, connect, accept4) and proc.name = \"never-so-called\"
+  desc: Enables the syscalls being counted
+  condition: evt.type in (openat, socket, bind, listen, connect, accept4) and proc.name = \"no-such-program\"
   output: counted
   priority: DEBUG
 ";
 
-/// Time limit of a load, and of the start of a program.
-const LOAD_LIMIT: Duration = Duration::from_secs(120);
+/// How long to wait for a workload to start or finish.
+const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A program that makes a known number of system calls.
-struct Load {
+struct Workload {
     name: &'static str,
-    /// How often the program repeats its operation.
+    /// How many times the program repeats its operation.
     count: u64,
     program: StaticProgram,
-    /// Expected number of all events other than opens.
+    /// Expected number of events other than opens.
     rare: u64,
-    /// Expected number of open events, which have the class bulk.
+    /// Expected number of open events, which are in the bulk class.
     bulk: u64,
 }
 
 #[test]
 fn every_call_is_received_or_counted_as_dropped() {
     const NAME: &str = "every_call_is_received_or_counted_as_dropped";
-    if let Some(why) = missing_kernel_support() {
-        return skip(NAME, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(NAME, &reason);
     }
     let scratch = Scratch::new("counted").unwrap();
 
-    // The scope is what the agent monitors. It must be a cgroup with only the loads in it; the
-    // fallback, the process tree of this test, would add events.
+    // The agent must monitor a cgroup that contains only the workloads. The fallback scope, this
+    // test's process tree, would add events.
     let scope = Scope::create("counted").unwrap();
     if matches!(scope, Scope::ProcessTree) {
         return skip(
             NAME,
-            "cannot create cgroups (version 2), and this process must not be counted",
+            "cannot create a v2 cgroup, which is needed to exclude this process from the counts",
         );
     }
 
-    // `COUNTED_RULE` never matches, but makes the agent capture the system calls of the loads.
     let mut rules = vec![scratch.write("00-counted.yaml", COUNTED_RULE).unwrap()];
     match official_rules() {
         Some(official) => rules.extend(official),
@@ -78,15 +77,12 @@ fn every_call_is_received_or_counted_as_dropped() {
     };
     let agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
 
-    // Each load makes a known number of system calls. `run` asserts that the events which the agent
-    // has received or dropped add up to that number.
-    for load in loads(&scratch) {
-        run(load, &agent, &scope, &scratch);
+    for workload in workloads(&scratch) {
+        run(workload, &agent, &scope, &scratch);
     }
 }
 
-/// Returns the loads, each with the number of events that it must cause.
-fn loads(scratch: &Scratch) -> [Load; 3] {
+fn workloads(scratch: &Scratch) -> [Workload; 3] {
     let is_full = std::env::var_os("TIERCEL_LOAD_FULL").is_some();
     let [opens, execs, connections] = if is_full {
         [2_000_000, 5_000, 50_000]
@@ -94,27 +90,26 @@ fn loads(scratch: &Scratch) -> [Load; 3] {
         [100_000, 300, 2_000]
     };
 
-    // `bulk` counts the opens, and `rare` all other events. The exit of the program itself is one
-    // rare event.
+    // The program's own exit counts as one rare event.
     [
-        Load {
+        Workload {
             name: "opens",
             count: opens,
             program: open_loop(opens, "/dev/null"),
             rare: 1,
             bulk: opens,
         },
-        // Each round has three events: fork, exec and exit.
-        Load {
+        // Each iteration produces three events: fork, exec and exit.
+        Workload {
             name: "execs",
             count: execs,
             program: exec_loop(execs, &scratch.join("nothing")).unwrap(),
             rare: 3 * execs + 1,
             bulk: 0,
         },
-        // Each connection has three events: socket, connect and accept4. The other four are the
-        // listener's socket, bind and listen, and the exit.
-        Load {
+        // Each connection produces three events: socket, connect and accept4. The other four are
+        // the listener's socket, bind and listen, plus the exit.
+        Workload {
             name: "connections",
             count: connections,
             program: connect_loop(connections).unwrap(),
@@ -124,44 +119,43 @@ fn loads(scratch: &Scratch) -> [Load; 3] {
     ]
 }
 
-/// Runs a load and compares the event counters before and after.
-fn run(load: Load, agent: &Agent, scope: &Scope, scratch: &Scratch) {
-    let Load {
+/// Runs a workload and compares the event counters before and after.
+fn run(workload: Workload, agent: &Agent, scope: &Scope, scratch: &Scratch) {
+    let Workload {
         name,
         count,
         program,
         rare,
         bulk,
-    } = load;
+    } = workload;
     let path = scratch.join(name);
     program.write(&path).unwrap();
     let mut process = scope.command(&path).stdin(Stdio::piped()).spawn().unwrap();
-    wait_for("the program", LOAD_LIMIT, || {
+    wait_for("the program", WORKLOAD_TIMEOUT, || {
         is_running(process.id(), &path).then_some(())
     })
     .unwrap();
 
-    // The program waits for a byte on its input, so the events of its start are not counted.
+    // The program waits for a byte on stdin, so its startup events aren't counted.
     let before = EventCounts::settled(agent).unwrap();
     let started = Instant::now();
     process.stdin.take().unwrap().write_all(b"!").unwrap();
-    let status = wait_for("exit", LOAD_LIMIT, || process.try_wait().unwrap()).unwrap();
-    let took = started.elapsed();
+    let status = wait_for("exit", WORKLOAD_TIMEOUT, || process.try_wait().unwrap()).unwrap();
+    let elapsed = started.elapsed();
     assert!(status.success(), "{name}: {status}");
     let counts = EventCounts::settled(agent).unwrap().since(&before);
     println!(
-        "{name}: {count} in {took:?}, {} ns each; {counts:?}",
-        took.as_nanos() / u128::from(count)
+        "{name}: {count} in {elapsed:?}, {}ns each; {counts:?}",
+        elapsed.as_nanos() / u128::from(count)
     );
 
-    // The load must cause `bulk` opens, and `rare` other events.
     assert_eq!(
         counts.captured_rare + counts.captured_bulk,
         rare + bulk,
         "{name}: captured events"
     );
-    // Up to 1% of the opens may count as another class: while the bulk ring buffer is nearly full,
-    // a few opens use the reserve of another ring buffer.
+    // Up to 1% of the opens may be counted in another class, because a few spill into another ring
+    // buffer's reserve when the bulk ring buffer is nearly full.
     assert!(
         (bulk - bulk / 100..=bulk).contains(&counts.captured_bulk),
         "{name}: bulk events"

@@ -1,5 +1,6 @@
-//! Attack steps on the real kernel trigger the same alerts as with Falco 0.44.1 and the same rule
-//! files, on the host and in a container. The expected rules were recorded with Falco.
+//! Checks that attack steps on a real kernel trigger the same alerts as Falco 0.44.1 does with the
+//! same rule files, both on the host and in a container. The expected results were recorded from
+//! Falco.
 
 #![expect(
     clippy::unwrap_used,
@@ -12,24 +13,24 @@ use std::path::PathBuf;
 
 use regex::Regex;
 use serde_json::Value;
-use tiercel_tests::harness::workloads::attack_steps::{AttackTest, rules_of};
+use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_rules};
 use tiercel_tests::harness::{Agent, missing_kernel_support, official_rules, skip};
 
-/// Attack step with the sorted names of expected rules, including duplicates.
-struct Row {
+/// An attack step and the rules it should trigger, sorted by name and including duplicates.
+struct Step {
     name: &'static str,
     script: &'static str,
     host: &'static [&'static str],
     container: &'static [&'static str],
 }
 
-const fn row(
+const fn step(
     name: &'static str,
     script: &'static str,
     host: &'static [&'static str],
     container: &'static [&'static str],
-) -> Row {
-    Row {
+) -> Step {
+    Step {
         name,
         script,
         host,
@@ -58,144 +59,144 @@ const TOOL_HOST: &str = "Launch Suspicious Network Tool on Host";
 const TOOL_CONTAINER: &str = "Launch Suspicious Network Tool in Container";
 const BINARY_DIRS: &[&str] = &["Mkdir binary dirs", "Modify binary dirs"];
 
-/// All steps of the Falco run.
-const ROWS: &[Row] = &[
-    row("cat-etc-shadow", "cat /etc/shadow > /dev/null", READ, READ),
-    row("find-private-key", "find $T -name id_rsa", SEARCH, SEARCH),
-    row(
+/// All steps that were recorded with Falco.
+const STEPS: &[Step] = &[
+    step("cat-etc-shadow", "cat /etc/shadow > /dev/null", READ, READ),
+    step("find-private-key", "find $T -name id_rsa", SEARCH, SEARCH),
+    step(
         "grep-for-private-keys",
         "grep -r 'BEGIN RSA PRIVATE' $T",
         SEARCH,
         SEARCH,
     ),
-    row(
+    step(
         "find-aws-credentials",
         "find $T -path .aws/credentials",
         AWS,
         AWS,
     ),
-    row(
+    step(
         "create-and-truncate-log",
-        "L=/var/log/tiercel-own-test.log; echo x > $L; dd if=/dev/null of=$L 2> /dev/null; rm -f $L",
+        "L=/var/log/tiercel-attack.log; echo x > $L; dd if=/dev/null of=$L 2> /dev/null; rm -f $L",
         LOGS,
         LOGS,
     ),
-    row(
+    step(
         "hard-link-to-etc-shadow",
         "ln /etc/shadow $T/hl; rm -f $T/hl",
         HARD_LINK,
         HARD_LINK,
     ),
-    row(
+    step(
         "packet-socket",
         "python3 -c 'import socket; socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 768)'",
         &[],
         &["Packet socket created in container"],
     ),
-    row(
+    step(
         "ptrace-traceme",
         "python3 -c 'import ctypes; ctypes.CDLL(None).ptrace(0, 0, 0, 0)'",
         TRACE_ME,
         TRACE_ME,
     ),
-    row(
+    step(
         "shred-file",
         "echo x > $T/shred; shred -u $T/shred",
         SHRED,
         SHRED,
     ),
-    row(
+    step(
         "directory-traversal",
         r#"python3 -c "import os; os.close(os.open('../../../../etc/passwd', 0))""#,
         TRAVERSAL,
         TRAVERSAL,
     ),
-    row(
+    step(
         "cat-with-odd-path",
         r#"python3 -c "import subprocess; subprocess.run(['cat', '/tmp/../etc/shadow'], stdout=subprocess.DEVNULL)""#,
         READ,
         READ,
     ),
-    row(
+    step(
         "write-below-etc",
-        "F=/etc/tiercel-own-test.conf; touch $F; rm -f $F",
+        "F=/etc/tiercel-attack.conf; touch $F; rm -f $F",
         ETC,
         ETC,
     ),
-    row(
+    step(
         "cron-job",
-        "F=/etc/cron.d/tiercel-own-test; echo '# nothing' | tee $F > /dev/null; rm -f $F",
+        "F=/etc/cron.d/tiercel-attack; echo '# nothing' | tee $F > /dev/null; rm -f $F",
         CRON,
         CRON,
     ),
-    row(
+    step(
         "write-bashrc",
         "echo x | tee $T/.bashrc > /dev/null",
         SHELL_CONFIG,
         SHELL_CONFIG,
     ),
-    row(
+    step(
         "remove-bash-history",
         "echo x > $T/.bash_history; rm -f $T/.bash_history",
         HISTORY,
         HISTORY,
     ),
-    row(
+    step(
         "file-below-dev",
-        "touch /dev/tiercel-own-test; rm -f /dev/tiercel-own-test",
+        "touch /dev/tiercel-attack; rm -f /dev/tiercel-attack",
         DEV,
         DEV,
     ),
-    row(
+    step(
         "setns",
         "unshare -U true; nsenter -t $$ -u true\n\
          python3 -c \"import ctypes, os; ctypes.CDLL(None).setns(os.open('/proc/self/ns/uts', 0), 0)\"",
         &[NAMESPACE],
         &[NAMESPACE, NAMESPACE],
     ),
-    row(
+    step(
         "nc-listens-and-connects",
         "timeout 5 nc -l 127.0.0.1 $P1 > /dev/null & sleep 0.4; timeout 5 nc -N 127.0.0.1 $P1 < /dev/null; wait",
         &[TOOL_HOST, TOOL_HOST],
         &[TOOL_CONTAINER, TOOL_CONTAINER],
     ),
-    row(
+    step(
         "ncat-runs-program",
         "timeout 5 ncat -l 127.0.0.1 $P2 -e /bin/true & sleep 0.6; (exec 9<> /dev/tcp/127.0.0.1/$P2); wait",
         &[TOOL_HOST],
         &["Netcat Remote Code Execution in Container"],
     ),
-    row(
+    step(
         "finit-module",
         "python3 -c \"import ctypes; ctypes.CDLL(None).syscall(313, -1, b'', 0)\"",
         &[],
         &["Linux Kernel Module Injection Detected"],
     ),
-    row(
+    step(
         "write-release-agent",
         "echo x > $T/release_agent",
         &[],
         &["Detect release_agent File Container Escapes"],
     ),
-    row(
+    step(
         "decode-base64",
         "echo aGVsbG8= | base64 -d > /dev/null",
         &[],
         &["Decoding Payload in Container"],
     ),
-    row(
+    step(
         "mkdir-below-usr-bin",
-        "D=/usr/bin/tiercel-own-dir; mkdir $D; rmdir $D",
+        "D=/usr/bin/tiercel-attack-dir; mkdir $D; rmdir $D",
         BINARY_DIRS,
         BINARY_DIRS,
     ),
-    row(
+    step(
         "whoami-and-id",
         "whoami > /dev/null; id > /dev/null",
         &[],
         &[],
     ),
-    row(
+    step(
         "drop-and-run-program",
         "cp /bin/true $T/dropped; $T/dropped",
         &[],
@@ -203,8 +204,7 @@ const ROWS: &[Row] = &[
     ),
 ];
 
-/// Steps with known differences, and their reasons. A step must be removed from the list when it
-/// passes.
+/// Steps that are known to differ from Falco, and why. Remove a step once it passes.
 const KNOWN_DIFFERENCES_ON_HOST: &[(&str, &str)] = &[];
 const KNOWN_DIFFERENCES_IN_CONTAINER: &[(&str, &str)] = &[];
 
@@ -222,9 +222,9 @@ fn steps_trigger_the_same_rules_as_falco_on_the_host() {
     };
     let test = AttackTest::start("falco-alerts-host", rules, "", "first").unwrap();
     let alerts = test
-        .run(ROWS.iter().map(|row| (row.name, row.script)))
+        .run(STEPS.iter().map(|step| (step.name, step.script)))
         .unwrap();
-    compare(&alerts, "host", |row| row.host, KNOWN_DIFFERENCES_ON_HOST);
+    compare(&alerts, "host", |step| step.host, KNOWN_DIFFERENCES_ON_HOST);
     check_text_line(&test.agent);
     check_json_line(&alerts);
 }
@@ -236,102 +236,101 @@ fn steps_trigger_the_same_rules_as_falco_in_a_container() {
     };
     let test = AttackTest::start("falco-alerts-container", rules, "", "first").unwrap();
     let alerts = test
-        .run_in_container(PROGRAMS, ROWS.iter().map(|row| (row.name, row.script)))
+        .run_in_container(PROGRAMS, STEPS.iter().map(|step| (step.name, step.script)))
         .unwrap();
     compare(
         &alerts,
         "container",
-        |row| row.container,
+        |step| step.container,
         KNOWN_DIFFERENCES_IN_CONTAINER,
     );
-    let foreign: Vec<&Value> = alerts
+    let misattributed: Vec<&Value> = alerts
         .iter()
         .filter(|alert| alert["rule"] != "Mark" && alert["output_fields"]["container.id"] == "host")
         .collect();
     assert!(
-        foreign.is_empty(),
-        "alerts of the container attributed to the host: {foreign:#?}"
+        misattributed.is_empty(),
+        "container alerts attributed to the host: {misattributed:#?}"
     );
 }
 
 fn rules_or_skip(test: &str) -> Option<Vec<PathBuf>> {
-    if let Some(why) = missing_kernel_support() {
-        skip(test, &why);
+    if let Some(reason) = missing_kernel_support() {
+        skip(test, &reason);
         return None;
     }
     let rules = official_rules();
     if rules.is_none() {
         skip(
             test,
-            "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
+            "Falco rule files not found; set TIERCEL_COMPAT_DIR to a directory containing rules/",
         );
     }
     rules
 }
 
-/// Asserts that each row of `ROWS` has triggered the rules that `expected` returns for it. Only the
-/// rows in `known_differences`, each given with its reason, must differ. `column` is the title of
-/// the printed table.
+/// Asserts that every step triggered its expected rules, except for the steps in
+/// `known_differences`, which must still differ.
 fn compare(
     alerts: &[Value],
-    column: &str,
-    expected: fn(&Row) -> &'static [&'static str],
+    title: &str,
+    expected: fn(&Step) -> &'static [&'static str],
     known_differences: &[(&str, &str)],
 ) {
     let mut table = String::new();
     let mut differences = Vec::new();
-    for row in ROWS {
-        let rules = rules_of(row.name, alerts);
-        let is_same = rules == expected(row);
+    for step in STEPS {
+        let rules = step_rules(step.name, alerts);
+        let is_same = rules == expected(step);
         if !is_same {
-            differences.push(row.name);
+            differences.push(step.name);
         }
-        let mark = if is_same { "ok  " } else { "DIFF" };
+        let status = if is_same { "ok  " } else { "DIFF" };
         writeln!(
             table,
-            "{mark} {:28} expected {:?}, got {rules:?}",
-            row.name,
-            expected(row)
+            "{status} {:28} expected {:?}, got {rules:?}",
+            step.name,
+            expected(step)
         )
         .unwrap();
     }
-    println!("{column}:\n{table}");
-    for (name, why) in known_differences {
-        println!("known difference: {name}: {why}");
+    println!("{title}:\n{table}");
+    for (name, reason) in known_differences {
+        println!("known difference: {name}: {reason}");
     }
     let known: Vec<&str> = known_differences.iter().map(|(name, _)| *name).collect();
     assert_eq!(
         differences, known,
-        "unexpected differences, {column}:\n{table}"
+        "unexpected differences ({title}):\n{table}"
     );
 }
 
-/// The text of the first alert is identical to Falco's.
+/// Checks that the first alert's text output matches Falco's format.
 fn check_text_line(agent: &Agent) {
-    let form = Regex::new(concat!(
+    let pattern = Regex::new(concat!(
         r"^\d\d:\d\d:\d\d\.\d{9}: Warning Sensitive file opened for reading by non-trusted program",
         r" \| file=/etc/shadow gparent=\S+ ggparent=\S+ gggparent=\S+ evt_type=openat user=root user_uid=0",
         r" user_loginuid=-?\d+ process=cat proc_exepath=/usr/bin/cat parent=actions\.sh command=cat /etc/shadow",
         r" terminal=\d+ container_id=host container_name=host container_image_repository= container_image_tag=",
         r" k8s_pod_name=<NA> k8s_ns_name=<NA>$",
     ));
-    let form = form.unwrap();
+    let pattern = pattern.unwrap();
     let lines = agent.text_lines();
     let line = lines
         .iter()
         .find(|line| line.contains("command=cat /etc/shadow"))
-        .expect("the first step triggers an alert");
+        .expect("the first step should trigger an alert");
     println!("{line}");
-    assert!(form.is_match(line), "not in Falco's format: {line}");
+    assert!(pattern.is_match(line), "not in Falco's format: {line}");
 }
 
-/// Checks that the alert about `cat /etc/shadow` has Falco's keys in the same order, and the same
-/// constant values.
+/// Checks that the `cat /etc/shadow` alert has the same keys, key order and constant values as
+/// Falco's.
 fn check_json_line(alerts: &[Value]) {
     let alert = alerts
         .iter()
         .find(|alert| alert["output_fields"]["proc.cmdline"] == "cat /etc/shadow")
-        .expect("the first step triggers an alert");
+        .expect("the first step should trigger an alert");
     let keys = |value: &Value| {
         value
             .as_object()

@@ -1,4 +1,4 @@
-//! Real agents and a real cluster, for the tests of the journal and of response.
+//! A fixture with real agents and a real cluster, for the journal and response tests.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -9,11 +9,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Pki, Scope, Scratch, WebhookReceiver, binary,
-    missing_kernel_support, run_bounded, skip, wait_for,
+    missing_kernel_support, run_with_timeout, skip, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The last rule never matches. It makes the kernel capture the files that the default rules watch.
 const RULES: &str = "
@@ -22,7 +22,7 @@ const RULES: &str = "
 - {rule: Files, desc: d, condition: evt.type = openat and fd.name contains /.ssh/ and proc.name = nobody, output: o, priority: DEBUG}
 ";
 
-/// A cluster, and what its agents need.
+/// A cluster and the resources needed to add agents to it.
 pub(crate) struct Fleet {
     pub(crate) cluster: Cluster,
     pub(crate) pki: Pki,
@@ -31,7 +31,7 @@ pub(crate) struct Fleet {
     _receiver: WebhookReceiver,
 }
 
-/// An agent, and the processes that it sees.
+/// An agent and the scope that it monitors.
 pub(crate) struct Node {
     pub(crate) agent: Agent,
     pub(crate) scope: Scope,
@@ -39,8 +39,8 @@ pub(crate) struct Node {
 
 impl Fleet {
     pub(crate) fn start(name: &str, members: u64) -> Option<Self> {
-        if let Some(why) = missing_kernel_support() {
-            skip(name, &why);
+        if let Some(reason) = missing_kernel_support() {
+            skip(name, &reason);
             return None;
         }
         let scratch = Scratch::new(name).unwrap();
@@ -61,7 +61,7 @@ impl Fleet {
         })
     }
 
-    /// Starts an agent that connects to this member, and waits until the cluster lists it.
+    /// Starts an agent that connects to `member`, and waits until the cluster lists it.
     pub(crate) fn node(&self, name: &str, member: usize, journal: Value) -> Node {
         let test = self.scratch.path().file_name().unwrap().to_string_lossy();
         let scope = Scope::create(&format!("{test}-{name}")).unwrap();
@@ -88,11 +88,11 @@ impl Fleet {
         .unwrap();
 
         let is_listed = || self.cluster.get(0, &format!("/api/v1/agents/{name}")).ok();
-        wait_for(name, LIMIT, is_listed).unwrap();
+        wait_for(name, TIMEOUT, is_listed).unwrap();
         Node { agent, scope }
     }
 
-    /// Runs a script where an agent sees it, in the directory of the test.
+    /// Runs a script in the node's scope, from the test directory.
     pub(crate) fn run(&self, node: &Node, script: &str) {
         let file = self.scratch.write("script.sh", script).unwrap();
         let mut shell = node.scope.command(Path::new("bash"));
@@ -100,7 +100,7 @@ impl Fleet {
         assert!(status.unwrap().success());
     }
 
-    /// Returns all that `tiercelctl` prints.
+    /// Runs `tiercelctl` and returns its combined stdout and stderr.
     pub(crate) fn ctl(&self, arguments: &[&str]) -> String {
         let mut command = Command::new(binary("tiercelctl").unwrap());
         command
@@ -112,12 +112,12 @@ impl Fleet {
             .env("TIERCEL_CA", &self.operator.ca)
             .env("TIERCEL_CERT", &self.operator.certificate)
             .env("TIERCEL_KEY", &self.operator.key);
-        let output = run_bounded(&mut command, LIMIT).unwrap();
+        let output = run_with_timeout(&mut command, TIMEOUT).unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
-    /// Returns the ID of the open incident of a host.
-    pub(crate) fn incident_of(&self, host: &str) -> String {
+    /// Waits for an open incident on `host` and returns its ID.
+    pub(crate) fn wait_for_incident(&self, host: &str) -> String {
         let path = format!("/api/v1/incidents?status=open&hostname={host}&source=syscall");
         let id = || {
             Some(
@@ -126,7 +126,7 @@ impl Fleet {
                     .to_owned(),
             )
         };
-        wait_for("the incident", LIMIT, id).unwrap()
+        wait_for("the incident", TIMEOUT, id).unwrap()
     }
 }
 

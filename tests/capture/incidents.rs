@@ -1,4 +1,4 @@
-//! The origins of alerts, and their incidents, with a real agent and a real SSH server.
+//! Tests alert origins and incidents with a real agent and a real SSH server.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::Role;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const RULES: &str = "
 - rule: Step
@@ -28,9 +28,9 @@ cd "${0%/*}/steps"; : > step-first; nest 12
 (setsid bash -c 'sleep 0.5; : > step-daemon' &)
 "#;
 
-/// Starts an SSH server, and logs in three times from two addresses. The script runs in namespaces
-/// of its own. The server does not use PAM, so the kernel lets a session choose its login user. The
-/// forced command uses that to claim that the login user is root.
+/// Starts an SSH server in its own namespaces and logs in three times from two addresses. The
+/// server doesn't use PAM, so the kernel lets a session set its own login UID. The forced command
+/// exploits this to claim that the login user is root.
 const LOGINS: &str = r#"set -e
 cd "$1"; chmod 755 .; mkdir -m 777 steps; ip link set lo up
 printf 'root:x:0:0::/:/bin/sh\nsshd:x:54320:54320::/:/bin/false\ncarol:*:54321:54321::/:/bin/sh\n' > passwd
@@ -46,16 +46,16 @@ done
 "#;
 
 #[test]
-fn logins_from_one_address_are_one_incident_whatever_their_processes_do() {
-    const TEST: &str = "logins_from_one_address_are_one_incident_whatever_their_processes_do";
+fn logins_from_one_address_share_an_incident() {
+    const TEST: &str = "logins_from_one_address_share_an_incident";
     if relaunch_outside_login() {
         return;
     }
     let Some(sshd) = tool("sshd") else {
-        return skip(TEST, "OpenSSH is missing, run `make setup`");
+        return skip(TEST, "OpenSSH is missing; run `make setup`");
     };
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     let (scratch, scope) = (
         Scratch::new("logins").unwrap(),
@@ -69,8 +69,7 @@ fn logins_from_one_address_are_one_incident_whatever_their_processes_do() {
         rate_per_minute: 60,
     };
 
-    // The body of each notification is only the advice of its rule. The rule `Step` has the advice
-    // "What to do: ask the user." in its description.
+    // Each notification body contains only the rule's advice.
     let settings = json!({"receivers": [{"name": "hook", "webhook": {"url": receiver.url(), "body": "{{ advice }}"}}]});
     let cluster =
         Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
@@ -89,18 +88,17 @@ fn logins_from_one_address_are_one_incident_whatever_their_processes_do() {
     )
     .unwrap();
 
-    // Messages take their advice from the description of the rule, so the cluster must know it.
-    wait_for("the rules", LIMIT, || {
+    // The advice comes from the rule's description, so wait until the cluster has received the
+    // rules.
+    wait_for("the rules", TIMEOUT, || {
         cluster
             .get(0, "/api/v1/rules/Step")
             .ok()
-            .filter(|it| it["definitions"][0].is_object())
+            .filter(|rule| rule["definitions"][0].is_object())
     })
     .unwrap();
 
-    // The script `LOGINS` starts an SSH server, and logs in from 127.0.0.2 twice, then from 127.0.0.3.
-    // Each login runs `SESSION`, which triggers the rule `Step` with three different files: in its
-    // shell, in a deeply nested shell, and in a detached daemon.
+    // Log in twice from 127.0.0.2 and once from 127.0.0.3. Each login triggers three alerts.
     scratch.write("session", SESSION).unwrap();
     let sshd = sshd.canonicalize().unwrap();
     let path = format!(
@@ -121,7 +119,7 @@ fn logins_from_one_address_are_one_incident_whatever_their_processes_do() {
         String::from_utf8_lossy(&output.stderr)
     );
 
-    let alerts = wait_for("nine alerts", LIMIT, || {
+    let alerts = wait_for("nine alerts", TIMEOUT, || {
         cluster.history(0).ok().filter(|alerts| {
             alerts
                 .iter()
@@ -147,12 +145,11 @@ fn logins_from_one_address_are_one_incident_whatever_their_processes_do() {
         .collect();
     origins.sort();
 
-    // The agent shows the ID of carol, whose name exists only in the namespace of the server.
+    // The agent reports carol's UID, because her username only exists in the server's namespace.
     assert_eq!(origins[..6], [r#"["login","54321","127.0.0.2"]"#; 6]);
     assert_eq!(origins[6..], [r#"["login","54321","127.0.0.3"]"#; 3]);
 
-    // Each address must be one incident, whose name ends with `from ADDRESS`. An incident is shown as
-    // [address, number of findings, number of alerts], the later login first.
+    // Expect one incident per address, newest first.
     let describe = |incident: &Value| {
         let (_, origin) = incident["name"]
             .as_str()
@@ -174,11 +171,16 @@ fn logins_from_one_address_are_one_incident_whatever_their_processes_do() {
         "{incidents:#}"
     );
 
-    let has_advice = || {
+    let find_advice = || {
         receiver
             .deliveries()
             .into_iter()
-            .find(|it| it.body == "What to do: ask the user.")
+            .find(|delivery| delivery.body == "What to do: ask the user.")
     };
-    wait_for("a message with the advice of the rule", LIMIT, has_advice).unwrap();
+    wait_for(
+        "a notification with the rule's advice",
+        TIMEOUT,
+        find_advice,
+    )
+    .unwrap();
 }

@@ -1,4 +1,4 @@
-//! What the agent sees of containers, processes and load.
+//! Tests how the agent captures container and process activity, including under load.
 
 mod containers;
 mod counted_load;

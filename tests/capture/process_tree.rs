@@ -1,5 +1,5 @@
-//! Every member shows who started a process in a container, and the rules and event rates of the
-//! agent.
+//! Checks that every member can show a container process's ancestry, as well as the agent's rules
+//! and missing hooks.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -12,7 +12,7 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::Role;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const CONTAINER_ID: &str = "1f0e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
@@ -31,8 +31,8 @@ const RULES: &str = "
   priority: NOTICE
 ";
 
-/// The first shell stands for a web server. The second one reads the first file and exits; its
-/// child reads the other one.
+/// The outer shell stands in for a web server. The inner shell reads `/etc/passwd` and exits, and
+/// its child later reads `/etc/group`.
 const SCRIPT: &str = "sh -c 'cat /etc/passwd; (sleep 1; cat /etc/group) & exit'; sleep 2; :";
 
 fn commands(tree: &Value) -> Vec<(Option<u64>, String, usize)> {
@@ -55,8 +55,8 @@ fn commands(tree: &Value) -> Vec<(Option<u64>, String, usize)> {
 #[test]
 fn every_member_shows_who_started_a_process() {
     const TEST: &str = "every_member_shows_who_started_a_process";
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     let scratch = Scratch::new("process-tree").unwrap();
     let scope = Scope::create("process-tree").unwrap();
@@ -68,7 +68,7 @@ fn every_member_shows_who_started_a_process() {
         rate_per_minute: 60,
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-    cluster.wait_for_leader(LIMIT).unwrap();
+    cluster.wait_for_leader(TIMEOUT).unwrap();
     let uplink = Some((
         cluster.ingest_addresses(),
         pki.issue(Role::Agent, "web-1").unwrap(),
@@ -84,9 +84,7 @@ fn every_member_shows_who_started_a_process() {
     )
     .unwrap();
 
-    // In a container, a shell that stands for a server starts a second shell. The second shell runs
-    // `cat /etc/passwd` and exits, and its child later runs `cat /etc/group`. Each `cat` is an
-    // alert.
+    // Run the script in a container. Each `cat` triggers an alert.
     let rootfs = Rootfs::build(&scratch.join("rootfs"), &["sh", "cat", "sleep"]).unwrap();
     let command = ["/usr/bin/sh", "-c", SCRIPT];
     let container = Container::prepare(
@@ -97,31 +95,29 @@ fn every_member_shows_who_started_a_process() {
         &command,
     )
     .unwrap();
-    assert!(container.run(LIMIT).unwrap().status.success());
+    assert!(container.run(TIMEOUT).unwrap().status.success());
 
-    for position in 0..cluster.len() {
-        let get = |path: &str| cluster.get(position, path).unwrap();
-        let alerts = wait_for("both alerts", LIMIT, || {
-            let alerts = cluster.history(position).ok()?;
-            let ours: Vec<_> = alerts
+    for member in 0..cluster.len() {
+        let get = |path: &str| cluster.get(member, path).unwrap();
+        let alerts = wait_for("both alerts", TIMEOUT, || {
+            let alerts = cluster.history(member).ok()?;
+            let syscall_alerts: Vec<_> = alerts
                 .into_iter()
                 .filter(|alert| alert["source"] == "syscall")
                 .collect();
-            (ours.len() == 2).then_some(ours)
+            (syscall_alerts.len() == 2).then_some(syscall_alerts)
         });
         let alerts = alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
 
-        // The history lists the newest alert first, so `alerts[1]` is about `cat /etc/passwd`.
-        // `commands` lists each process of its tree as (position of its parent in this list,
-        // command, number of alerts).
+        // The history is sorted newest first, so `alerts[1]` is for `cat /etc/passwd`.
         let tree = get(&format!(
             "/api/v1/alerts/{}/process-tree",
             alerts[1]["id"].as_str().unwrap()
         ));
         let processes = commands(&tree);
-        println!("member {position}: {processes:#?}");
+        println!("member {member}: {processes:#?}");
 
-        // The parents lead from the alerted `cat` through the second shell to the server.
+        // The ancestry leads from the alerting `cat` through the inner shell to the server.
         let alerted = usize::try_from(tree["alerted"].as_u64().unwrap()).unwrap();
         let parent_of = |index: usize| processes[index].0;
         let command_of = |index: usize| processes[index].1.as_str();
@@ -139,25 +135,24 @@ fn every_member_shows_who_started_a_process() {
         );
         assert!(
             parent_of(server).is_some(),
-            "the runtime started the container"
+            "the runtime should appear as the container's parent"
         );
 
-        // The tree also has the later `cat`, below the second shell.
+        // The tree also includes the later `cat`, under the inner shell.
         let (later_cat_parent, ..) = processes
             .iter()
             .find(|(_, command, _)| command == "cat /etc/group")
             .unwrap();
-        // Some shells replace the subshell by its last command.
-        let starter = usize::try_from(later_cat_parent.unwrap()).unwrap();
-        let is_below_shell = starter == shell || parent_of(starter) == Some(shell as u64);
+        // Some shells exec a subshell's last command instead of forking.
+        let parent = usize::try_from(later_cat_parent.unwrap()).unwrap();
+        let is_under_shell = parent == shell || parent_of(parent) == Some(shell as u64);
         assert!(
-            is_below_shell,
-            "the shell that has exited is missing: {processes:#?}"
+            is_under_shell,
+            "the exited shell is missing from the tree: {processes:#?}"
         );
 
-        // The member also knows both rules of the agent, with their macros and numbers of alerts.
-        // The rule `Accounts read` uses one macro, and has matched once, for `cat /etc/passwd`.
-        let rules = wait_for("the rules", LIMIT, || {
+        // The member also has both of the agent's rules, with their macros and alert counts.
+        let rules = wait_for("the rules", TIMEOUT, || {
             Some(get("/api/v1/rules")).filter(|rules| rules["complete"] == true)
         });
         assert_eq!(rules.unwrap()["rules"].as_array().unwrap().len(), 2);
@@ -172,9 +167,9 @@ fn every_member_shows_who_started_a_process() {
         );
     }
 
-    // Each hook that the kernel lacks has one entry that says what is not monitored.
-    let listed = || cluster.get(0, "/api/v1/agents/web-1").ok();
-    let agent = wait_for("the first heartbeat", LIMIT, listed).unwrap();
+    // Each missing hook has a corresponding `not_monitored` entry.
+    let get_agent = || cluster.get(0, "/api/v1/agents/web-1").ok();
+    let agent = wait_for("the first heartbeat", TIMEOUT, get_agent).unwrap();
     println!("{agent:#}");
     assert_eq!(
         agent["not_monitored"].as_array().map(Vec::len),

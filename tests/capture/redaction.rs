@@ -1,4 +1,5 @@
-//! A password in a command line must reach no output, spool, history or message.
+//! A password on a command line must not leak into outputs, the spool, the history or
+//! notifications.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,11 +12,11 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::Role;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const PASSWORD: &str = "planted-7Hq2";
 
-/// The condition matches a part of the password, so an alert proves that rules see the command line
+/// The condition matches part of the password, so an alert proves that rules see the command line
 /// before it is redacted.
 const RULES: &str = "
 - rule: Upload
@@ -25,7 +26,7 @@ const RULES: &str = "
   priority: WARNING
 ";
 
-/// Returns the files below a directory that contain a text, one in each line.
+/// Returns the files under `directory` that contain `text`, one per line.
 fn files_with(text: &str, directory: &Path) -> String {
     let mut grep = Command::new("grep");
     grep.args([
@@ -34,14 +35,17 @@ fn files_with(text: &str, directory: &Path) -> String {
         "--fixed-strings",
         text,
     ]);
-    let output = grep.arg(directory).output().expect("grep is installed");
+    let output = grep
+        .arg(directory)
+        .output()
+        .expect("grep should be installed");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 #[test]
 fn password_in_a_command_is_masked_everywhere() {
-    if let Some(why) = missing_kernel_support() {
-        return skip("password_in_a_command_is_masked_everywhere", &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip("password_in_a_command_is_masked_everywhere", &reason);
     }
     let scratch = Scratch::new("redaction").unwrap();
     let scope = Scope::create("redaction").unwrap();
@@ -63,7 +67,7 @@ fn password_in_a_command_is_masked_everywhere() {
     };
     let agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
 
-    // The password is in the command lines of curl and of its parent.
+    // The password appears on the command lines of both curl and its parent.
     let script = format!("curl -s -u deploy:{PASSWORD} file:///dev/null; true");
     let mut shell = scope.command(Path::new("sh"));
     assert!(shell.args(["-c", &script]).status().unwrap().success());
@@ -71,22 +75,22 @@ fn password_in_a_command_is_masked_everywhere() {
     let masked = "curl -s -u deploy:*** file:///dev/null";
     let history = || Value::from(cluster.history(0).unwrap_or_default()).to_string();
     let output = || Value::from(agent.alerts()).to_string();
-    let messages = || {
+    let notifications = || {
         let deliveries = receiver.deliveries().into_iter();
         Value::from_iter(deliveries.map(|delivery| delivery.body)).to_string()
     };
-    let places: [(&str, &dyn Fn() -> String); 3] = [
+    let destinations: [(&str, &dyn Fn() -> String); 3] = [
         ("the history", &history),
         ("the output", &output),
-        ("a message", &messages),
+        ("a notification", &notifications),
     ];
-    for (place, read) in places {
+    for (destination, read) in destinations {
         let with_alert = || Some(read()).filter(|text| text.contains(masked));
-        let text = wait_for(place, LIMIT, with_alert).unwrap();
-        assert!(!text.contains(PASSWORD), "{place}: {text}");
+        let text = wait_for(destination, TIMEOUT, with_alert).unwrap();
+        assert!(!text.contains(PASSWORD), "{destination}: {text}");
     }
 
-    // The search covers the spool, the log of Raft and the logs of both programs.
+    // This covers the spool, the Raft log, and the agent and aggregator logs.
     assert!(files_with(masked, scratch.path()).contains("spool"));
     assert_eq!(files_with(PASSWORD, scratch.path()), "");
 }

@@ -1,7 +1,7 @@
-//! Runs seeds of `tiercel-loadtest chaos`. `make test` runs the first of these tests, and
-//! `make test-all` runs all. `make chaos` runs more seeds for a longer time.
+//! Runs `tiercel-loadtest chaos` with fixed seeds. `make test` runs the first test, and
+//! `make test-all` runs all of them. `make chaos` runs more seeds for longer.
 //!
-//! Consecutive seeds start with different faults, so that all tests together cover every fault.
+//! Consecutive seeds start with different faults, so together the tests cover every fault.
 
 #![expect(
     clippy::unwrap_used,
@@ -13,16 +13,17 @@ use std::ops::RangeInclusive;
 use std::process::Command;
 use std::time::Duration;
 
-use tiercel_tests::harness::{binary, run_bounded};
+use tiercel_tests::harness::{binary, run_with_timeout};
 
-/// Seeds run in parallel: most of the time is spent waiting for elections and retries.
+/// Number of seeds to run in parallel. Most of the time is spent waiting for elections and retries.
 const JOBS: u64 = 2;
 
-/// Duration of the fault injection per seed.
+/// How long to inject faults for each seed.
 const SECONDS: u64 = 3;
 
-/// Time limit on a busy machine; retries to a failed receiver can be a minute apart.
-const LIMIT: Duration = Duration::from_secs(280);
+/// Long enough for a busy machine, and for retries to a failed receiver, which can be a minute
+/// apart.
+const TIMEOUT: Duration = Duration::from_secs(280);
 
 #[track_caller]
 fn check(seeds: RangeInclusive<u64>) {
@@ -36,7 +37,7 @@ fn check(seeds: RangeInclusive<u64>) {
     ] {
         command.args([name, &value.to_string()]);
     }
-    let output = run_bounded(&mut command, LIMIT).unwrap();
+    let output = run_with_timeout(&mut command, TIMEOUT).unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout).trim_end());
     assert!(
         output.status.success(),

@@ -1,8 +1,8 @@
-//! Damages the spool of an agent while alerts are pending. The agent reports exactly the lost
-//! alerts; all others arrive once.
+//! Corrupts an agent's spool while alerts are pending. The agent must report exactly the alerts
+//! that were lost, and all others must arrive once.
 //!
-//! The events are sent to the audit webhook of the agent, so that their number is known and no BPF
-//! programs are needed.
+//! Events are posted to the agent's audit webhook, so their number is known and no BPF programs are
+//! needed.
 
 #![expect(
     clippy::unwrap_used,
@@ -23,38 +23,39 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::Role;
 
-const TEST: &str = "damaged_spool_loses_only_reported_alerts";
+const TEST: &str = "corrupt_spool_loses_only_reported_alerts";
 
-/// Alerts in the spool when it is damaged. With [`SPOOL_BYTES`] they are in several segments.
+/// Number of alerts in the spool when it is corrupted. Given [`SPOOL_BYTES`], they span several
+/// segments.
 const PENDING: u64 = 300;
 
-/// Alerts added afterwards.
+/// Number of alerts added afterward.
 const LATER: u64 = 20;
 
-/// Length of the request URI in an event. An alert contains the URI twice, which makes it as large
-/// as a typical real alert.
+/// Length of each event's request URI. An alert contains the URI twice, which makes it about the
+/// size of a real alert.
 const URI_BYTES: usize = 600;
 
 const SPOOL_BYTES: &str = "1MiB";
 
-/// Size of the disk for the spool, several times [`SPOOL_BYTES`].
+/// Size of the spool's disk, several times [`SPOOL_BYTES`].
 const DISK_BYTES: u64 = 4 << 20;
 
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RULE: &str = "
 - rule: Pod created
-  desc: Matches each event of the test.
+  desc: Matches every test event.
   source: k8s_audit
   condition: ka.verb = create and ka.target.resource = pods
   output: Pod created | name=%ka.target.name uri=%ka.uri
   priority: WARNING
 ";
 
-/// Damage to the spool while the agent is stopped.
+/// A fault that is injected into the spool while the agent is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Damage {
-    /// One bit of the oldest segment is flipped. The agent was killed.
+enum Fault {
+    /// The agent is killed, and one bit in the oldest segment is flipped.
     FlippedBit,
     /// The newest segment is truncated.
     Truncated,
@@ -62,7 +63,7 @@ enum Damage {
     Unreadable,
     /// The disk is full until the agent has run for a while.
     FullDisk,
-    /// No damage. This case follows `FullDisk`, whose agent may not have noticed the free space.
+    /// No fault. Runs after `FullDisk`, where the agent may not have noticed that space was freed.
     None,
     /// All files are deleted.
     Wiped,
@@ -77,24 +78,24 @@ struct Setup<'a> {
     disk: Option<&'a SmallDisk>,
     /// Number of events sent to the agent.
     events: u64,
-    /// Alerts reported as dropped by all runs.
+    /// Total number of alerts reported as dropped across all runs.
     reported: u64,
 }
 
 #[test]
-fn damaged_spool_loses_only_reported_alerts() {
+fn corrupt_spool_loses_only_reported_alerts() {
     let scratch = Scratch::new("damaged-spool").unwrap();
     let spool = scratch.join("agent/spool");
 
-    // If mounts are possible, the spool gets a small disk of its own, which the test can fill.
+    // If we can mount filesystems, give the spool its own small disk that the test can fill.
     let disk = match Network::missing_requirement() {
         None => {
-            // A network without hosts is created only for its private mount namespace.
+            // The empty network is only needed for its private mount namespace.
             let _lan = Network::create(0, scratch.path()).unwrap();
             Some(SmallDisk::mount(&spool, DISK_BYTES).unwrap())
         }
-        Some(why) => {
-            skip(TEST, &format!("full disk: {why}"));
+        Some(reason) => {
+            skip(TEST, &format!("full disk: {reason}"));
             None
         }
     };
@@ -107,9 +108,8 @@ fn damaged_spool_loses_only_reported_alerts() {
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
 
-    // The events of the test are Kubernetes audit events, which it posts to the agent. Each causes
-    // one alert. The agent's other source is a recording that matches no rule, so it needs no BPF
-    // programs.
+    // Each posted Kubernetes audit event triggers one alert. The agent's only other source is a
+    // recording that matches no rules, so it needs no BPF programs.
     let webhook = free_address().unwrap();
     let uplink = Some((
         cluster.ingest_addresses(),
@@ -135,19 +135,16 @@ fn damaged_spool_loses_only_reported_alerts() {
         reported: 0,
     };
 
-    // For each damage, `run` fills the spool, damages it, and asserts which alerts are lost and
-    // that the agent reports the loss. `None` follows `FullDisk`, whose agent may not have noticed
-    // the free space yet.
-    for damage in [
-        Damage::FlippedBit,
-        Damage::Truncated,
-        Damage::Unreadable,
-        Damage::FullDisk,
-        Damage::None,
-        Damage::Wiped,
+    for fault in [
+        Fault::FlippedBit,
+        Fault::Truncated,
+        Fault::Unreadable,
+        Fault::FullDisk,
+        Fault::None,
+        Fault::Wiped,
     ] {
-        if damage != Damage::FullDisk || disk.is_some() {
-            setup.run(damage);
+        if fault != Fault::FullDisk || disk.is_some() {
+            setup.run(fault);
         }
     }
 
@@ -161,84 +158,80 @@ fn damaged_spool_loses_only_reported_alerts() {
 }
 
 impl Setup<'_> {
-    /// Damages a spool with pending alerts, and checks how many are lost and reported as lost.
+    /// Corrupts a spool with pending alerts, then checks how many are lost and how many are
+    /// reported as lost.
     ///
-    /// The events are numbered, and each causes one alert. `PENDING` events are sent before the
-    /// damage, and `LATER` events after it.
-    fn run(&mut self, damage: Damage) {
-        // While the cluster is down, the alerts stay in the spool.
-        self.cluster.node_mut(0).kill().unwrap();
+    /// Events are numbered, and each triggers one alert. `PENDING` events are sent before the
+    /// corruption, and `LATER` events after it.
+    fn run(&mut self, fault: Fault) {
+        // Alerts accumulate in the spool while the cluster is down.
+        self.cluster.member_mut(0).kill().unwrap();
         let first_event = self.events + 1;
         self.send_events(PENDING);
 
-        // One case kills the agent, so that the damage also meets a spool without a clean shutdown.
-        match damage {
-            Damage::FlippedBit => self.agent.kill().unwrap(),
-            Damage::Truncated
-            | Damage::Unreadable
-            | Damage::FullDisk
-            | Damage::None
-            | Damage::Wiped => {
+        // One case kills the agent, to also cover corruption after an unclean shutdown.
+        match fault {
+            Fault::FlippedBit => self.agent.kill().unwrap(),
+            Fault::Truncated | Fault::Unreadable | Fault::FullDisk | Fault::None | Fault::Wiped => {
                 self.agent.terminate().unwrap();
             }
         }
 
-        // The agent must go on spooling after the damage.
-        self.damage_spool(damage);
+        // The agent must keep spooling after the corruption.
+        self.inject_fault(fault);
         self.agent.restart().unwrap();
         self.send_events(LATER);
-        if damage == Damage::FullDisk {
+        if fault == Fault::FullDisk {
             self.disk.unwrap().free().unwrap();
         }
-        self.cluster.node_mut(0).restart().unwrap();
+        self.cluster.member_mut(0).restart().unwrap();
         let reported = self.wait_until_acked();
         self.reported += reported;
 
-        // `seen` maps the number of each event to how often the cluster has its alert. No alert
-        // arrives twice, and only alerts from before the damage may be missing.
-        let seen = self.seen();
-        let twice: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
+        // No alert arrives twice, and only alerts spooled before the corruption may be missing.
+        let seen = self.alert_counts_by_event();
+        let duplicates: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
         assert!(
-            twice.is_empty(),
-            "{damage:?}: counted more than once: {twice:?}"
+            duplicates.is_empty(),
+            "{fault:?}: counted more than once: {duplicates:?}"
         );
         let missing: Vec<u64> = (first_event..=self.events)
             .filter(|number| !seen.contains_key(number))
             .collect();
         println!(
-            "{damage:?}: {} of {PENDING} missing, {reported} reported by the agent",
+            "{fault:?}: {} of {PENDING} missing, {reported} reported by the agent",
             missing.len()
         );
         assert!(
             missing.iter().all(|number| *number < first_event + PENDING),
-            "{damage:?}: lost after the restart: {missing:?}"
+            "{fault:?}: lost after the restart: {missing:?}"
         );
 
-        // A flipped bit costs one alert, and a damaged segment some of the alerts.
-        let expected = match damage {
-            Damage::FlippedBit => 1..=1,
-            Damage::Truncated | Damage::Unreadable => 1..=PENDING - 1,
-            Damage::FullDisk | Damage::None => 0..=0,
-            Damage::Wiped => PENDING..=PENDING,
+        // A flipped bit loses one alert. A truncated or unreadable segment loses some, but not all.
+        let expected = match fault {
+            Fault::FlippedBit => 1..=1,
+            Fault::Truncated | Fault::Unreadable => 1..=PENDING - 1,
+            Fault::FullDisk | Fault::None => 0..=0,
+            Fault::Wiped => PENDING..=PENDING,
         };
         assert!(
             expected.contains(&(missing.len() as u64)),
-            "{damage:?}: {missing:?}"
+            "{fault:?}: {missing:?}"
         );
 
-        // The agent reports each lost alert, except that it cannot know what deleted files
-        // contained.
-        let expected_reported = if damage == Damage::Wiped {
+        // The agent reports every lost alert, unless the files were deleted and it has no record of
+        // them.
+        let expected_reported = if fault == Fault::Wiped {
             0
         } else {
             missing.len() as u64
         };
         assert_eq!(
             reported, expected_reported,
-            "{damage:?}: missing {missing:?}"
+            "{fault:?}: missing {missing:?}"
         );
 
-        // The cluster counts the same drops. `self.reported` is their sum over all damages so far.
+        // The cluster's drop count must match the agent's running total.
         let counters = self.cluster.get(0, "/api/v1/counters").unwrap();
         let dropped: u64 = counters["dropped"]
             .as_object()
@@ -248,7 +241,7 @@ impl Setup<'_> {
             .sum();
         assert_eq!(
             dropped, self.reported,
-            "{damage:?}: cluster and agent count different drops: {counters}"
+            "{fault:?}: cluster and agent drop counts differ: {counters}"
         );
     }
 
@@ -262,43 +255,43 @@ impl Setup<'_> {
         };
         let expected = spooled() + count;
         let events: Vec<Value> = (self.events + 1..=self.events + count).map(event).collect();
-        let (code, answer) = post(
+        let (code, body) = post(
             self.webhook,
             "/k8s-audit",
             &json!({ "kind": "EventList", "items": events }),
         )
         .unwrap();
-        assert_eq!(code, 200, "{answer}");
-        wait_for("alerts to be spooled", SETTLE_LIMIT, || {
+        assert_eq!(code, 200, "{body}");
+        wait_for("alerts to be spooled", SETTLE_TIMEOUT, || {
             (spooled() == expected).then_some(())
         })
         .unwrap();
         self.events += count;
     }
 
-    /// Damages the files of the spool, or fills its disk. The agent must not be running.
-    fn damage_spool(&self, damage: Damage) {
+    /// Corrupts the spool's files or fills its disk. The agent must not be running.
+    fn inject_fault(&self, fault: Fault) {
         let segments = segments(&self.spool);
         let (oldest, newest) = (segments.first().unwrap(), segments.last().unwrap());
-        match damage {
-            Damage::FlippedBit => {
+        match fault {
+            Fault::FlippedBit => {
                 let mut bytes = fs::read(oldest).unwrap();
                 let middle = bytes.len() / 2;
                 bytes[middle] ^= 1;
                 fs::write(oldest, bytes).unwrap();
             }
-            Damage::Truncated => {
+            Fault::Truncated => {
                 let file = fs::OpenOptions::new().write(true).open(newest).unwrap();
                 file.set_len(file.metadata().unwrap().len() / 2).unwrap();
             }
-            Damage::Unreadable => {
+            Fault::Unreadable => {
                 // A directory in place of the segment is unreadable even for root.
                 fs::remove_file(oldest).unwrap();
                 fs::create_dir(oldest).unwrap();
             }
-            Damage::FullDisk => self.disk.unwrap().fill().unwrap(),
-            Damage::None => {}
-            Damage::Wiped => {
+            Fault::FullDisk => self.disk.unwrap().fill().unwrap(),
+            Fault::None => {}
+            Fault::Wiped => {
                 for entry in fs::read_dir(&self.spool)
                     .unwrap()
                     .map(|entry| entry.unwrap().path())
@@ -314,24 +307,25 @@ impl Setup<'_> {
         }
     }
 
-    /// Waits until the spool is empty; returns the number of dropped alerts reported by this run of
-    /// the agent.
+    /// Waits until the spool is empty, and returns the number of alerts that this agent run
+    /// reported as dropped.
     fn wait_until_acked(&self) -> u64 {
-        let dropped = wait_for("the spool to be empty", SETTLE_LIMIT, || {
-            let page = self.agent.metrics().ok()?;
-            let sum =
-                |metric: &str| metric_sum(&page, &format!("tiercel_agent_spool_alerts_{metric}"));
+        let dropped = wait_for("the spool to be empty", SETTLE_TIMEOUT, || {
+            let metrics = self.agent.metrics().ok()?;
+            let sum = |metric: &str| {
+                metric_sum(&metrics, &format!("tiercel_agent_spool_alerts_{metric}"))
+            };
             (sum("pending") == 0).then(|| sum("dropped_total"))
         });
         dropped.unwrap_or_else(|error| panic!("{error}{}", self.agent.daemon().log_tail()))
     }
 
-    /// Waits until the history has all accepted alerts, and returns how often it has each event of
-    /// the test. An event is identified by the number in its pod name.
-    fn seen(&self) -> BTreeMap<u64, u64> {
+    /// Waits until the history contains all accepted alerts, then counts the alerts for each event.
+    /// Events are identified by the number in their pod name.
+    fn alert_counts_by_event(&self) -> BTreeMap<u64, u64> {
         let history = wait_for(
-            "the history to contain all counted alerts",
-            SETTLE_LIMIT,
+            "the history to contain all accepted alerts",
+            SETTLE_TIMEOUT,
             || {
                 let accepted =
                     self.cluster.get(0, "/api/v1/counters").ok()?["accepted"].as_u64()?;
@@ -378,13 +372,13 @@ fn segments(spool: &Path) -> Vec<PathBuf> {
         .unwrap()
         .map(|file| file.unwrap().path());
     let mut files: Vec<_> = files
-        .filter(|file| file.is_file() && file.extension().is_some_and(|end| end == "segment"))
+        .filter(|file| file.is_file() && file.extension().is_some_and(|ext| ext == "segment"))
         .collect();
     files.sort();
     files
 }
 
-/// Returns a recording without events for the rule of the test.
+/// Returns a recording with no events that match the test's rule.
 fn recording() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/demo/demo.tcap")
 }

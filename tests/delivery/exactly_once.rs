@@ -1,9 +1,9 @@
-//! Ten thousand alerts from real events, while first the agent and later the aggregator is killed:
-//! every alert written to the spool is counted exactly once.
+//! Generates 10,000 alerts from real events while killing first the agent and then the aggregator.
+//! Every spooled alert must be counted exactly once.
 //!
-//! Each event opens another file, so that the alerts can be identified in the history. The program
-//! pauses while the agent is down. Only events that the agent had captured but not yet written to
-//! its spool when it was killed can be missing.
+//! Each event opens a different file, so its alert can be identified in the history. The workload
+//! is paused while the agent is down, so the only events that can be lost are those the agent had
+//! captured but not yet spooled when it was killed.
 
 #![expect(
     clippy::unwrap_used,
@@ -26,36 +26,35 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::Role;
 
-/// Number of events.
 const EVENTS: u64 = 10_000;
 
-/// Events per command to the program.
+/// Number of files opened per [`Opener::open`] call.
 const CHUNK: u64 = 500;
 
-/// The agent is killed during the chunk that follows this number of events.
+/// The agent is killed during the first chunk after this many events.
 const AGENT_KILLED_AFTER: u64 = 3_000;
 
-/// The aggregator is killed during the chunk that follows this number of events.
+/// The aggregator is killed during the first chunk after this many events.
 const AGGREGATOR_KILLED_AFTER: u64 = 6_000;
-/// The aggregator is restarted at the end of the chunk that follows this number of events.
+/// The aggregator is restarted at the end of the first chunk after this many events.
 const AGGREGATOR_RESTARTED_AFTER: u64 = 8_000;
 
-/// Number of events of a chunk before the kill.
-const INTO_CHUNK: u64 = 100;
+/// How many events into a chunk the kill happens.
+const KILL_OFFSET: u64 = 100;
 
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RULE: &str = "
 - rule: Storm file opened
-  desc: Matches each event of the test.
+  desc: Matches every test event.
   condition: evt.type in (open, openat, creat) and fd.directory endswith /storm
   output: Storm file opened | file=%fd.name number=%fd.filename
   priority: WARNING
 ";
 
-/// Opens the number of new files given by each input line, and prints the total. Pauses regularly,
-/// so that the test takes a few seconds.
-const PROGRAM: &str = r#"n=0; while read -r count; do
+/// Reads a count from each input line, creates that many numbered files, and prints the running
+/// total. Sleeps periodically to spread the events over a few seconds.
+const OPENER_SCRIPT: &str = r#"n=0; while read -r count; do
   for ((i = 0; i < count; i++)); do n=$((n + 1)); : > "$1/$n"; ((n % 50)) || sleep 0.01; done
   echo "$n"
 done"#;
@@ -67,10 +66,10 @@ struct Opener {
 }
 
 #[test]
-fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
-    const TEST: &str = "alerts_are_counted_once_after_kills_of_agent_and_aggregator";
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+fn alerts_are_counted_once_across_agent_and_aggregator_crashes() {
+    const TEST: &str = "alerts_are_counted_once_across_agent_and_aggregator_crashes";
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     let scratch = Scratch::new("exactly-once").unwrap();
     let scope = Scope::create("exactly-once").unwrap();
@@ -95,19 +94,16 @@ fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
     let mut agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
     let mut opener = Opener::start(&scope, &scratch.join("storm"));
 
-    // The opener is a process that creates numbered files, and each file causes one alert. `open`
-    // lets it begin a chunk of files, and `wait` waits for the end of the chunk. `done` is the
-    // number of events before this chunk, and the constants `..._AFTER` are values of `done`.
-    for done in (0..EVENTS / CHUNK).map(|chunk| chunk * CHUNK) {
-        // Before the kill, let all earlier chunks arrive, so that only this one can lose alerts.
-        if done == AGENT_KILLED_AFTER {
-            wait_for_accepted(&cluster, done);
+    for chunk_start in (0..EVENTS / CHUNK).map(|chunk| chunk * CHUNK) {
+        // Drain the earlier chunks before the kill, so that only this chunk can lose alerts.
+        if chunk_start == AGENT_KILLED_AFTER {
+            wait_for_accepted(&cluster, chunk_start);
         }
         opener.open(CHUNK);
-        if done == AGENT_KILLED_AFTER {
-            // Kill the agent in the middle of the chunk. The opener is stopped meanwhile, because
-            // events without a running agent would be lost.
-            wait_for_accepted(&cluster, done + INTO_CHUNK);
+        if chunk_start == AGENT_KILLED_AFTER {
+            // Kill the agent mid-chunk. Pause the opener until the agent is back, because nothing
+            // would capture its events.
+            wait_for_accepted(&cluster, chunk_start + KILL_OFFSET);
             opener.signal(Signal::SIGSTOP);
             agent.kill().unwrap();
             println!("agent killed with {} alerts counted", accepted(&cluster));
@@ -115,32 +111,30 @@ fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
             opener.signal(Signal::SIGCONT);
         }
 
-        // The aggregator is killed in the middle of a later chunk, and stays down for several
-        // chunks.
-        if done == AGGREGATOR_KILLED_AFTER {
-            wait_for_accepted(&cluster, done + INTO_CHUNK);
+        // Kill the aggregator in the middle of a later chunk, and leave it down for several chunks.
+        if chunk_start == AGGREGATOR_KILLED_AFTER {
+            wait_for_accepted(&cluster, chunk_start + KILL_OFFSET);
             println!(
                 "aggregator killed with {} alerts counted",
                 accepted(&cluster)
             );
-            cluster.node_mut(0).kill().unwrap();
+            cluster.member_mut(0).kill().unwrap();
         }
         opener.wait();
-        if done == AGGREGATOR_RESTARTED_AFTER {
-            cluster.node_mut(0).restart().unwrap();
+        if chunk_start == AGGREGATOR_RESTARTED_AFTER {
+            cluster.member_mut(0).restart().unwrap();
         }
     }
     opener.finish();
 
-    // No event is counted twice, and only events in the memory of the killed agent are missing.
-    check_sums(&cluster, &agent);
+    check_exactly_once(&cluster, &agent);
 }
 
 impl Opener {
     fn start(scope: &Scope, directory: &Path) -> Self {
         std::fs::create_dir(directory).unwrap();
         let mut command = scope.command(Path::new("/bin/bash"));
-        command.args(["-c", PROGRAM, "opener"]).arg(directory);
+        command.args(["-c", OPENER_SCRIPT, "opener"]).arg(directory);
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -161,7 +155,7 @@ impl Opener {
         writeln!(self.input, "{files}").unwrap();
     }
 
-    /// Waits until the files are opened.
+    /// Waits for the current chunk to finish.
     fn wait(&mut self) {
         let mut line = String::new();
         self.output.read_line(&mut line).unwrap();
@@ -190,7 +184,7 @@ fn accepted(cluster: &Cluster) -> u64 {
 }
 
 fn wait_for_accepted(cluster: &Cluster, count: u64) {
-    watch_for("alerts to be counted", SETTLE_LIMIT, || {
+    watch_for("alerts to be counted", SETTLE_TIMEOUT, || {
         (accepted(cluster) >= count).then_some(())
     })
     .unwrap();
@@ -198,15 +192,14 @@ fn wait_for_accepted(cluster: &Cluster, count: u64) {
 
 /// Checks that the cluster has counted each event once, except for events that the killed agent had
 /// not spooled yet.
-fn check_sums(cluster: &Cluster, agent: &Agent) {
-    // The agent was killed once, so its current spool counters are those of its second run.
+fn check_exactly_once(cluster: &Cluster, agent: &Agent) {
     let second_run = wait_until_acked(agent);
     let counters = cluster.get(0, "/api/v1/counters").unwrap();
     println!("cluster: {counters}");
     let accepted = counters["accepted"].as_u64().unwrap();
     let history = wait_for(
         "the history to contain all counted alerts",
-        SETTLE_LIMIT,
+        SETTLE_TIMEOUT,
         || {
             cluster
                 .history(0)
@@ -216,30 +209,31 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
     );
     let history = history.unwrap();
 
-    // One of the accepted alerts is from the agent itself; all others are events of the test.
-    let own: Vec<_> = history
+    // One accepted alert is internal. The rest come from test events.
+    let internal: Vec<_> = history
         .iter()
         .filter(|alert| alert["source"] == "internal")
         .map(|alert| &alert["rule"])
         .collect();
     assert_eq!(
-        own,
+        internal,
         ["Tiercel internal: monitoring gap"],
-        "the agent reports the kill once"
+        "the agent should report the kill exactly once"
     );
     let counted = accepted - 1;
 
-    // The events are numbered from 1. `seen` maps each number to how often it is in the history.
-    let seen = seen(&history);
-    let twice: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
-    assert!(twice.is_empty(), "counted more than once: {twice:?}");
+    let seen = count_occurrences(&history);
+    let duplicates: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
+    assert!(
+        duplicates.is_empty(),
+        "counted more than once: {duplicates:?}"
+    );
     assert_eq!(
         seen.len() as u64,
         counted,
         "the counter and the history differ"
     );
 
-    // The imbalance is the difference between counters of the cluster that must be equal.
     assert_eq!(
         counters["imbalance"], 0,
         "inconsistent counters: {counters}"
@@ -249,36 +243,36 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
         "{counters}"
     );
 
-    let unseen: Vec<u64> = (1..=EVENTS)
+    let missing: Vec<u64> = (1..=EVENTS)
         .filter(|event| !seen.contains_key(event))
         .collect();
-    // The counters of the agent cover only its second run.
+    // The agent's counters cover only its second run.
     let spooled_by_first_run = accepted - second_run.spooled;
     println!(
-        "events {EVENTS} = counted {counted} + in memory of the killed agent {}",
-        unseen.len()
+        "events {EVENTS} = counted {counted} + lost in the killed agent's memory {}",
+        missing.len()
     );
     println!(
         "counted {accepted} = spooled by the first run {spooled_by_first_run} + by the second run {}",
         second_run.spooled
     );
-    assert_eq!(counted + unseen.len() as u64, EVENTS);
+    assert_eq!(counted + missing.len() as u64, EVENTS);
 
-    // Only events of the chunk in which the agent was killed may be missing.
+    // Events may be missing only from the chunk during which the agent was killed.
     let killed_chunk = AGENT_KILLED_AFTER + 1..=AGENT_KILLED_AFTER + CHUNK;
     assert!(
-        unseen.iter().all(|event| killed_chunk.contains(event)),
-        "missing events not explained by the kill: {unseen:?}"
+        missing.iter().all(|event| killed_chunk.contains(event)),
+        "missing events not explained by the kill: {missing:?}"
     );
 
-    // The second run can have found in the spool only what the first run had written.
+    // The second run can only recover what the first run spooled.
     assert!(
         second_run.recovered <= spooled_by_first_run,
         "{second_run:?}"
     );
 }
 
-/// Spool counters of the second run of the agent.
+/// Spool counters for the agent's second run.
 #[derive(Debug)]
 struct SpoolCounters {
     recovered: u64,
@@ -287,9 +281,9 @@ struct SpoolCounters {
 
 /// Waits until the spool is empty, and checks that all its alerts were acked.
 fn wait_until_acked(agent: &Agent) -> SpoolCounters {
-    let empty = wait_for("the spool to be empty", SETTLE_LIMIT, || {
-        let page = agent.metrics().ok()?;
-        let sum = |metric: &str| metric_sum(&page, &format!("tiercel_agent_{metric}"));
+    let counters = wait_for("the spool to be empty", SETTLE_TIMEOUT, || {
+        let metrics = agent.metrics().ok()?;
+        let sum = |metric: &str| metric_sum(&metrics, &format!("tiercel_agent_{metric}"));
         let is_settled =
             sum("spool_alerts_pending") == 0 && sum("alerts_total") == sum("alerts_spooled_total");
         is_settled.then(|| {
@@ -305,11 +299,11 @@ fn wait_until_acked(agent: &Agent) -> SpoolCounters {
             SpoolCounters { recovered, spooled }
         })
     });
-    empty.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()))
+    counters.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()))
 }
 
-/// Returns how often each event is in the history.
-fn seen(history: &[Value]) -> BTreeMap<u64, u64> {
+/// Returns how many times each event number appears in the history.
+fn count_occurrences(history: &[Value]) -> BTreeMap<u64, u64> {
     let numbers = history
         .iter()
         .filter_map(|alert| alert["output_fields"]["fd.filename"].as_str()?.parse().ok());

@@ -1,5 +1,5 @@
-//! Kills the leader of three aggregators under load: no acked alert is lost or counted twice, and
-//! repeated notifications are marked.
+//! Kills the leader of a three-member cluster under load. No acked alert may be lost or counted
+//! twice, and redelivered notifications must be marked as possible duplicates.
 
 #![expect(
     clippy::unwrap_used,
@@ -20,20 +20,19 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::{Role, TlsFiles};
 
-/// Number of alerts.
 const ALERTS: u64 = 12_000;
 
-/// Alerts per second, low enough that alerts are still sent when the leader is killed.
+/// Alerts per second. Low enough that the storm is still running when the leader is killed.
 const RATE: u64 = 3_000;
 
-/// The leader is killed after this number of acked alerts.
+/// The leader is killed once this many alerts are acked.
 const KILL_AFTER: u64 = 3_000;
 
-const STORM_LIMIT: Duration = Duration::from_secs(90);
-const SETTLE_LIMIT: Duration = Duration::from_secs(30);
+const STORM_TIMEOUT: Duration = Duration::from_secs(90);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn killed_leader_loses_nothing_and_counts_nothing_twice() {
+fn failover_does_not_lose_or_duplicate_alerts() {
     let scratch = Scratch::new("failover").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
@@ -43,10 +42,9 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
         rate_per_minute: 60,
     };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-    let leader = cluster.wait_for_leader(SETTLE_LIMIT).unwrap();
+    let leader = cluster.wait_for_leader(SETTLE_TIMEOUT).unwrap();
 
-    // The storm is a simulated agent that sends numbered alerts. It connects to the leader first,
-    // so that the kill breaks its connection.
+    // Connect to the leader first, so that the kill breaks the agent's connection.
     let mut addresses = cluster.ingest_addresses();
     addresses.rotate_left(leader);
     let mut storm = start_storm(
@@ -55,57 +53,57 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
         &pki.issue(Role::Agent, "storm").unwrap(),
     );
 
-    // Kill the leader while the storm is still sending. The acks must resume under a new leader.
+    // Kill the leader mid-storm. Acks must resume under a new leader.
     wait_for_acked(&cluster, &storm, KILL_AFTER);
     let before = acked(&storm);
-    cluster.node_mut(leader).kill().unwrap();
+    cluster.member_mut(leader).kill().unwrap();
     let killed_at = Instant::now();
     println!(
-        "killed node {} (the leader) with {before} alerts acked",
-        cluster.node(leader).id()
+        "killed member {} (the leader) with {before} alerts acked",
+        cluster.member(leader).id()
     );
     wait_for_acked(&cluster, &storm, before + 1);
     println!("time until the next ack: {:?}", killed_at.elapsed());
-    let new_leader = cluster.wait_for_leader(SETTLE_LIMIT).unwrap();
+    let new_leader = cluster.wait_for_leader(SETTLE_TIMEOUT).unwrap();
     assert_ne!(new_leader, leader);
 
-    // The storm ends when it has sent all its `ALERTS`, and then prints its counters.
-    let sums = wait_for_sums(&mut storm);
-    println!("storm: {sums:?}");
-    assert_eq!(sums.acked, ALERTS, "not all alerts were acked");
+    let totals = wait_for_totals(&mut storm);
+    println!("storm: {totals:?}");
+    assert_eq!(totals.acked, ALERTS, "not all alerts were acked");
     assert!(
-        sums.reconnections > 0,
+        totals.reconnections > 0,
         "the agent was not connected to the leader"
     );
 
     // Every member, including the restarted one, must have each alert exactly once. A notification
     // may be repeated only if it is marked as a possible duplicate.
-    cluster.node_mut(leader).restart().unwrap();
-    for position in 0..cluster.len() {
-        check_node(&cluster, position, &sums);
+    cluster.member_mut(leader).restart().unwrap();
+    for index in 0..cluster.len() {
+        check_member(&cluster, index, &totals);
     }
     check_deliveries(&cluster, new_leader, &receiver);
 }
 
-/// Starts `tiercel-loadtest storm`, a simulated agent that sends numbered alerts to these members.
+/// Starts `tiercel-loadtest storm`, a simulated agent that sends numbered alerts to the members at
+/// `addresses`.
 fn start_storm(scratch: &Scratch, addresses: &[SocketAddr], tls: &TlsFiles) -> Daemon {
-    let text = |path: &Path| path.to_str().unwrap().to_owned();
+    let path_string = |path: &Path| path.to_str().unwrap().to_owned();
     let mut arguments = vec![
         "storm".to_owned(),
         "--server-name".to_owned(),
         "localhost".to_owned(),
     ];
     for (name, value) in [
-        ("--ca", text(&tls.ca)),
-        ("--certificate", text(&tls.certificate)),
-        ("--key", text(&tls.key)),
+        ("--ca", path_string(&tls.ca)),
+        ("--certificate", path_string(&tls.certificate)),
+        ("--key", path_string(&tls.key)),
     ] {
         arguments.extend([name.to_owned(), value]);
     }
     for (name, value) in [
         ("--alerts", ALERTS),
         ("--rate", RATE),
-        ("--timeout", STORM_LIMIT.as_secs()),
+        ("--timeout", STORM_TIMEOUT.as_secs()),
     ] {
         arguments.extend([name.to_owned(), value.to_string()]);
     }
@@ -124,7 +122,7 @@ fn start_storm(scratch: &Scratch, addresses: &[SocketAddr], tls: &TlsFiles) -> D
     .unwrap()
 }
 
-/// Returns the progress reported by the agent.
+/// Returns the number of acked alerts that the agent has reported so far.
 fn acked(storm: &Daemon) -> u64 {
     let output = storm.output();
     let numbers = output
@@ -134,11 +132,11 @@ fn acked(storm: &Daemon) -> u64 {
 }
 
 fn wait_for_acked(cluster: &Cluster, storm: &Daemon, count: u64) {
-    let reached = watch_for("acks", STORM_LIMIT, || {
+    let reached = watch_for("acks", STORM_TIMEOUT, || {
         (acked(storm) >= count).then_some(())
     });
     reached.unwrap_or_else(|error| {
-        let logs = (0..cluster.len()).map(|position| cluster.node(position).daemon().log_tail());
+        let logs = (0..cluster.len()).map(|index| cluster.member(index).daemon().log_tail());
         panic!(
             "{error}: {} of {count}{}{}",
             acked(storm),
@@ -148,35 +146,34 @@ fn wait_for_acked(cluster: &Cluster, storm: &Daemon, count: u64) {
     });
 }
 
-fn wait_for_sums(storm: &mut Daemon) -> Counters {
-    let ended = wait_for("the agent to finish", STORM_LIMIT, || {
+fn wait_for_totals(storm: &mut Daemon) -> Counters {
+    let exited = wait_for("the agent to finish", STORM_TIMEOUT, || {
         (!storm.is_running()).then_some(())
     });
-    ended.unwrap_or_else(|error| panic!("{error}{}", storm.log_tail()));
+    exited.unwrap_or_else(|error| panic!("{error}{}", storm.log_tail()));
     let output = storm.output();
-    let sums = output
+    let totals = output
         .lines()
         .find_map(|line| serde_json::from_str(line).ok());
-    sums.unwrap_or_else(|| panic!("the agent printed no counters{}", storm.log_tail()))
+    totals.unwrap_or_else(|| panic!("the agent printed no counters{}", storm.log_tail()))
 }
 
-/// Checks that the member at `position` has each alert exactly once. `sums` are the final counters
-/// of the simulated agent, which has numbered its alerts from 1 to `sums.alerts`.
-fn check_node(cluster: &Cluster, position: usize, sums: &Counters) {
-    let counters = wait_for("a member to catch up", SETTLE_LIMIT, || {
-        let counters = cluster.get(position, "/api/v1/counters").ok()?;
-        (counters["accepted"] == sums.alerts).then_some(counters)
+/// Checks that the member at `index` has each alert exactly once. Alerts are numbered from 1 to
+/// `totals.alerts`.
+fn check_member(cluster: &Cluster, index: usize, totals: &Counters) {
+    let counters = wait_for("a member to catch up", SETTLE_TIMEOUT, || {
+        let counters = cluster.get(index, "/api/v1/counters").ok()?;
+        (counters["accepted"] == totals.alerts).then_some(counters)
     });
     let counters = counters.unwrap_or_else(|error| {
         panic!(
             "{error}: {:?}{}",
-            cluster.get(position, "/api/v1/counters"),
-            cluster.node(position).daemon().log_tail()
+            cluster.get(index, "/api/v1/counters"),
+            cluster.member(index).daemon().log_tail()
         )
     });
-    println!("node {} counts {counters}", cluster.node(position).id());
+    println!("member {} counters: {counters}", cluster.member(index).id());
 
-    // The imbalance is the difference between counters of the cluster that must be equal.
     assert_eq!(
         counters["imbalance"], 0,
         "inconsistent counters: {counters}"
@@ -189,32 +186,31 @@ fn check_node(cluster: &Cluster, position: usize, sums: &Counters) {
         "{counters}"
     );
 
-    // `number` reads the number of an alert. With as many distinct numbers as alerts, and the right
-    // highest one, each alert is there exactly once.
-    let history = wait_for_success("the history of a member", SETTLE_LIMIT, || {
-        let history = cluster.history(position)?;
+    // Each alert appears exactly once if the history length, the count of distinct sequence numbers
+    // and the highest sequence number all match the total.
+    let history = wait_for_success("the member's history", SETTLE_TIMEOUT, || {
+        let history = cluster.history(index)?;
         let length = history.len() as u64;
-        anyhow::ensure!(length >= sums.alerts, "it has {length} alerts");
+        anyhow::ensure!(length >= totals.alerts, "found only {length} alerts");
         Ok(history)
     });
     let history = history
-        .unwrap_or_else(|error| panic!("{error}{}", cluster.node(position).daemon().log_tail()));
-    let numbers: BTreeSet<u64> = history.iter().filter_map(number).collect();
+        .unwrap_or_else(|error| panic!("{error}{}", cluster.member(index).daemon().log_tail()));
+    let numbers: BTreeSet<u64> = history.iter().filter_map(sequence_number).collect();
     assert_eq!(
         history.len() as u64,
-        sums.alerts,
+        totals.alerts,
         "duplicate alerts in the history"
     );
     assert_eq!(
         numbers.len() as u64,
-        sums.alerts,
+        totals.alerts,
         "missing alerts in the history"
     );
-    assert_eq!(numbers.last(), Some(&sums.alerts));
+    assert_eq!(numbers.last(), Some(&totals.alerts));
 }
 
-/// Returns the sequence in the output of an alert.
-fn number(alert: &Value) -> Option<u64> {
+fn sequence_number(alert: &Value) -> Option<u64> {
     alert["output"]
         .as_str()?
         .rsplit_once("number=")?
@@ -226,7 +222,7 @@ fn number(alert: &Value) -> Option<u64> {
 /// Waits until all notifications are delivered, and checks that repeated deliveries are marked as
 /// possible duplicates.
 fn check_deliveries(cluster: &Cluster, leader: usize, receiver: &WebhookReceiver) {
-    wait_for("all notifications to be delivered", SETTLE_LIMIT, || {
+    wait_for("all notifications to be delivered", SETTLE_TIMEOUT, || {
         let counters = cluster.get(leader, "/api/v1/counters").ok()?;
         let notifications = &counters["notifications"];
         (notifications["total"].as_u64()? > 0
@@ -247,7 +243,7 @@ fn check_deliveries(cluster: &Cluster, leader: usize, receiver: &WebhookReceiver
         .filter(|(_, deliveries)| deliveries.len() > 1)
         .collect();
     println!(
-        "{} notifications delivered, {} of them repeated and marked",
+        "{} notifications delivered, {} of them more than once",
         by_id.len(),
         repeated.len()
     );
@@ -259,7 +255,7 @@ fn check_deliveries(cluster: &Cluster, leader: usize, receiver: &WebhookReceiver
         assert_eq!(
             unmarked.count(),
             0,
-            "notification {id} was repeated without mark: {deliveries:?}"
+            "notification {id} was redelivered without the duplicate header: {deliveries:?}"
         );
     }
     assert!(!by_id.is_empty(), "no notification was delivered");

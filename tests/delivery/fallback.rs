@@ -1,5 +1,5 @@
-//! While the cluster is down, critical alerts go to the fallback output once each. Later the
-//! cluster counts them under the same IDs.
+//! While the cluster is down, each critical alert is written to the fallback output once. When the
+//! cluster recovers, it counts those alerts under the same IDs.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -12,20 +12,20 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Pki, Scope, Scratch, WebhookReceiver, metric_sum,
-    missing_kernel_support, run_bounded, skip, wait_for,
+    missing_kernel_support, run_with_timeout, skip, wait_for,
 };
 use tiercel_tls::Role;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const RULES: &str = "
 - rule: Critical file read
-  desc: Matches each read file.
+  desc: Matches every file read.
   condition: evt.type in (open, openat) and fd.directory endswith /critical
   output: Critical file read | file=%fd.filename
   priority: CRITICAL
 - rule: Other file read
-  desc: The same with a lower priority.
+  desc: Same as above, at a lower priority.
   condition: evt.type in (open, openat) and fd.directory endswith /other
   output: Other file read | file=%fd.filename
   priority: ERROR
@@ -41,18 +41,19 @@ impl Setup {
     fn read(&self, file: &str) {
         let path = self.scratch.write(file, "").unwrap();
         assert!(
-            run_bounded(self.scope.command(Path::new("/bin/cat")).arg(path), LIMIT)
+            run_with_timeout(self.scope.command(Path::new("/bin/cat")).arg(path), TIMEOUT)
                 .unwrap()
                 .status
                 .success()
         );
     }
 
-    /// Returns file name and alert ID of each alert in the fallback output.
+    /// Returns the file name and ID of each alert in the fallback output, including its rotated
+    /// file.
     fn alerts(&self) -> Vec<(String, String)> {
-        let texts = [self.rotated(), self.output.clone()]
+        let contents = [self.rotated(), self.output.clone()]
             .map(|path| std::fs::read_to_string(path).unwrap_or_default());
-        let alerts = texts
+        let alerts = contents
             .iter()
             .flat_map(|text| text.lines())
             .filter_map(|line| serde_json::from_str(line).ok());
@@ -72,7 +73,7 @@ impl Setup {
     }
 
     fn wait_for_alerts(&self, count: usize, agent: &Agent) {
-        let written = wait_for("alerts in the fallback output", LIMIT, || {
+        let written = wait_for("alerts in the fallback output", TIMEOUT, || {
             (self.alerts().len() >= count).then_some(())
         });
         written.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
@@ -86,14 +87,13 @@ fn field(alert: &Value, name: &str) -> String {
         .to_owned()
 }
 
-/// The only aggregator is killed before the agent starts. The agent writes a critical alert to its
-/// fallback file if the alert is not acked within a second. `RULES` raise a critical alert for each
-/// read in the directory `critical`, and a less severe one for each read in `other`.
+/// The only aggregator is killed before the agent starts, so no alert is acked within the
+/// one-second fallback timeout.
 #[test]
 fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     const TEST: &str = "critical_alerts_go_to_fallback_output_while_cluster_is_down";
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     let scratch = Scratch::new("fallback").unwrap();
     let scope = Scope::create("fallback").unwrap();
@@ -109,7 +109,7 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
         rate_per_minute: 60,
     };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-    cluster.node_mut(0).kill().unwrap();
+    cluster.member_mut(0).kill().unwrap();
 
     let rules = vec![scratch.write("rules.yaml", RULES).unwrap()];
     let uplink = Some((
@@ -132,17 +132,16 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
         output,
     };
 
-    // Each read is an alert, but only the critical one goes to the fallback output. A restart of
-    // the agent must not write it again. `wait_for_alerts` waits until the fallback output has this
-    // many alerts, including those in its rotated file.
+    // Both reads trigger an alert, but only the critical alert goes to the fallback output. The
+    // agent must not write it again after a restart.
     setup.read("other/1");
     setup.read("critical/1");
     setup.wait_for_alerts(1, &agent);
     agent.terminate().unwrap();
     agent.restart().unwrap();
 
-    // Rotate the output as logrotate does, whose SIGUSR1 must not end the agent. Then trigger
-    // critical alerts, named `2`, `3` and so on, until the agent has opened a new file.
+    // Rotate the output the way logrotate does. SIGUSR1 must not kill the agent. Keep triggering
+    // critical alerts until the agent reopens the file.
     std::fs::rename(&setup.output, setup.rotated()).unwrap();
     kill(
         Pid::from_raw(i32::try_from(agent.daemon().pid()).unwrap()),
@@ -161,34 +160,33 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
         setup.wait_for_alerts(count, &agent);
     }
 
-    // The cluster returns and takes the spooled alerts. `written` has the file name and the ID of
-    // each alert in the fallback output.
-    cluster.node_mut(0).restart().unwrap();
-    let acked = wait_for("the spool to be empty", LIMIT, || {
-        let page = agent.metrics().ok()?;
-        (metric_sum(&page, "tiercel_agent_spool_alerts_pending") == 0).then_some(page)
+    // Bring the cluster back and let the spool drain.
+    cluster.member_mut(0).restart().unwrap();
+    let acked = wait_for("the spool to be empty", TIMEOUT, || {
+        let metrics = agent.metrics().ok()?;
+        (metric_sum(&metrics, "tiercel_agent_spool_alerts_pending") == 0).then_some(metrics)
     });
-    let page = acked.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
+    let metrics = acked.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
     let written = setup.alerts();
     println!("fallback output: {written:?}");
     let files: Vec<_> = written.iter().map(|(file, _)| file.clone()).collect();
     assert_eq!(
         files,
         (1..=count).map(|file| file.to_string()).collect::<Vec<_>>(),
-        "once each, in order"
+        "each alert should be written once, in order"
     );
     assert_eq!(
-        metric_sum(&page, "tiercel_agent_fallback_alerts_failed_total"),
+        metric_sum(&metrics, "tiercel_agent_fallback_alerts_failed_total"),
         0
     );
 
     // The cluster has the same critical alerts as the fallback output.
-    let counted = wait_for("the alerts in the history", LIMIT, || {
+    let counted = wait_for("the alerts in the history", TIMEOUT, || {
         let history = cluster.history(0).ok()?;
-        let criticals = history
+        let critical_alerts = history
             .iter()
             .filter(|alert| alert["rule"] == "Critical file read");
-        let counted: Vec<_> = criticals
+        let counted: Vec<_> = critical_alerts
             .map(|alert| (field(alert, "fd.filename"), text(&alert["id"])))
             .collect();
         (counted.len() >= written.len()).then_some(counted)
@@ -197,12 +195,12 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     assert_eq!(
         counted.len(),
         written.len(),
-        "the cluster counts each once: {counted:?}"
+        "the cluster should count each alert once: {counted:?}"
     );
     assert_eq!(
         counted.into_iter().collect::<BTreeMap<_, _>>(),
         written.into_iter().collect(),
-        "under the same IDs"
+        "the alert IDs should match"
     );
 }
 

@@ -1,5 +1,5 @@
-//! While a process causes alerts without pause, critical alerts and heartbeats still reach the
-//! cluster.
+//! Critical alerts and heartbeats still reach the cluster while a process floods the agent with
+//! alerts.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -13,11 +13,11 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::Role;
 
-/// The time after which the cluster reports an agent as offline.
-const LIMIT: Duration = Duration::from_secs(60);
+/// Matches how long the cluster waits before reporting an agent as offline.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between critical alerts, so that they stay below the rate limit.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Keeps critical alerts under the rate limit.
+const CRITICAL_ALERT_INTERVAL: Duration = Duration::from_millis(200);
 
 const RULES: &str = "
 - {rule: Cheap, desc: test, condition: evt.type = openat and fd.name = /dev/zero, output: Cheap, priority: NOTICE}
@@ -33,8 +33,11 @@ const FLOOD: &str =
 
 #[test]
 fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
-    if let Some(why) = missing_kernel_support() {
-        return skip("critical_alerts_and_heartbeats_arrive_during_a_flood", &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(
+            "critical_alerts_and_heartbeats_arrive_during_a_flood",
+            &reason,
+        );
     }
     let scratch = Scratch::new("flood").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -47,11 +50,10 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let mut agent = start_agent(&scratch, &cluster, &pki);
 
-    // The agent's page `/rules` contains the digest of its active rules.
+    // The agent's `/rules` page includes the digest of its active rules.
     let rules = || get(agent.status(), "/rules").unwrap().1;
     let old_rules = rules();
-    // This returns the digest of the rules that the agent has sent in its latest heartbeat.
-    let digest = || {
+    let heartbeat_digest = || {
         Some(
             cluster.get(0, "/api/v1/agents").ok()?["agents"][0]["rules_sha256"]
                 .as_str()?
@@ -59,7 +61,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
         )
     };
 
-    // A program opens a file in an endless loop, and each open is an alert of low priority.
+    // Open a file in a tight loop. Each open triggers a low-priority alert.
     let mut flood = Daemon::start(
         "flood",
         Path::new("python3"),
@@ -74,45 +76,45 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
             &format!("tiercel_agent_{name}_total"),
         )
     };
-    watch_for("the flood", LIMIT, || {
+    watch_for("the flood", TIMEOUT, || {
         (count("alerts") > 5_000).then_some(())
     })
     .unwrap();
 
-    // Change the rules, so that a heartbeat with the new digest must have been made during the
-    // flood.
+    // Change the rules, so that the new digest identifies a heartbeat sent during the flood.
     scratch
         .write("rules.yaml", &RULES.replace("NOTICE", "WARNING"))
         .unwrap();
 
-    // Until that heartbeat arrives, trigger critical alerts: `delay_of_critical_alert` causes one
-    // with a new number, and waits until it reaches the webhook. The new digest is the one that
-    // `/rules` contains now, but did not contain before.
+    // Keep triggering critical alerts until that heartbeat arrives.
     let mut delays = Vec::new();
-    let heartbeat = watch_for("the next heartbeat", LIMIT, || {
-        delays.push(delay_of_critical_alert(delays.len(), &receiver));
-        std::thread::sleep(PAUSE);
-        digest().filter(|digest| !old_rules.contains(digest) && rules().contains(digest))
+    let heartbeat = watch_for("the next heartbeat", TIMEOUT, || {
+        delays.push(measure_critical_alert_delay(delays.len(), &receiver));
+        std::thread::sleep(CRITICAL_ALERT_INTERVAL);
+        heartbeat_digest().filter(|digest| !old_rules.contains(digest) && rules().contains(digest))
     });
     heartbeat.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
     assert!(flood.is_running());
-    assert!(count("events_dropped") > 0, "the agent has kept up");
+    assert!(
+        count("events_dropped") > 0,
+        "the flood should overload the agent"
+    );
 
-    // The delays are only printed.
+    // The delays are informational only.
     delays.sort_unstable();
     let [alerts, acked, dropped] = ["alerts", "alerts_acked", "events_dropped"].map(count);
     println!(
-        "flood of {:.1?}: {alerts} alerts, {acked} acked, {dropped} events dropped",
+        "flooded for {:.1?}: {alerts} alerts, {acked} acked, {dropped} events dropped",
         started.elapsed()
     );
     let (median, longest) = (delays[delays.len() / 2], delays[delays.len() - 1]);
     println!(
-        "{} critical alerts, from exec to webhook: median {median:.2?}, at most {longest:.2?}",
+        "{} critical alerts, exec-to-webhook latency: median {median:.2?}, max {longest:.2?}",
         delays.len()
     );
-    // A clean shutdown would wait for the acks of the flood.
+    // A clean shutdown would wait for the whole backlog to be acked.
     agent.kill().unwrap();
-    cluster.node_mut(0).kill().unwrap();
+    cluster.member_mut(0).kill().unwrap();
 }
 
 fn start_agent(scratch: &Scratch, cluster: &Cluster, pki: &Pki) -> Agent {
@@ -126,19 +128,19 @@ fn start_agent(scratch: &Scratch, cluster: &Cluster, pki: &Pki) -> Agent {
         scope: Scope::ProcessTree.section(),
         uplink,
     };
-    let change = |config: &mut Value| {
+    let configure = |config: &mut Value| {
         config["rules"]["watch"] = true.into();
         config["outputs"] = json!({ "stdout": { "enabled": false } });
 
-        // Events are evaluated in their order, so a critical event waits for the content of the ring
-        // buffer and for 16 batches of the same size. With the default size, these are 100,000 events,
-        // for which an agent without optimization needs between ten seconds and over a minute.
+        // Events are evaluated in order, so a critical event queues behind a full ring buffer plus
+        // 16 batches of the same size. At the default size that's 100,000 events, which take a
+        // debug build anywhere from ten seconds to over a minute.
         config["capture"]["ring_buffer_size"] = "32KiB".into();
     };
-    Agent::start_with(&scratch.join("agent"), &setup, change).unwrap()
+    Agent::start_with(&scratch.join("agent"), &setup, configure).unwrap()
 }
 
-fn delay_of_critical_alert(number: usize, receiver: &WebhookReceiver) -> Duration {
+fn measure_critical_alert_delay(number: usize, receiver: &WebhookReceiver) -> Duration {
     let (argument, started) = (format!("urgent-{number}-"), Instant::now());
     assert!(
         std::process::Command::new("true")
@@ -153,7 +155,7 @@ fn delay_of_critical_alert(number: usize, receiver: &WebhookReceiver) -> Duratio
             .iter()
             .any(|delivery| delivery.body.to_string().contains(&argument))
     };
-    watch_for(&argument, LIMIT, || {
+    watch_for(&argument, TIMEOUT, || {
         is_notified().then(|| started.elapsed())
     })
     .unwrap()

@@ -1,39 +1,39 @@
-//! Tests of the harness.
+//! Tests for the harness itself.
 
 use std::path::Path;
 use std::time::Duration;
 
 use tiercel_tests::harness::{
-    Container, Rootfs, Scope, Scratch, missing_kernel_support, run_bounded, skip,
+    Container, Rootfs, Scope, Scratch, missing_kernel_support, run_with_timeout, skip,
 };
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Container ID in the format of runtimes.
+/// An ID in the format that container runtimes use.
 const CONTAINER_ID: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
-/// This tests the harness. A scope is a cgroup to which the agent of a test limits its monitoring,
-/// so the commands and containers of the test must run within that cgroup.
+/// A test's agent monitors only the scope's cgroup, so the test's commands and containers must run
+/// inside it.
 #[test]
 fn commands_and_containers_run_inside_the_scope() {
-    if let Some(why) = missing_kernel_support() {
-        return skip("commands_and_containers_run_inside_the_scope", &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip("commands_and_containers_run_inside_the_scope", &reason);
     }
     let scratch = Scratch::new("harness").unwrap();
     let scope = Scope::create("harness").unwrap();
     let Scope::Cgroup { name, .. } = &scope else {
         return skip(
             "commands_and_containers_run_inside_the_scope",
-            "cannot create cgroups (version 2)",
+            "cannot create a v2 cgroup",
         );
     };
 
-    // A command runs in the cgroup of the scope. `0::` starts the line for cgroup version 2.
-    let output = run_bounded(
+    // Commands run in the scope's cgroup. The cgroup v2 line starts with `0::`.
+    let output = run_with_timeout(
         scope
             .command(Path::new("/bin/cat"))
             .arg("/proc/self/cgroup"),
-        LIMIT,
+        TIMEOUT,
     )
     .unwrap();
     let cgroups = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -42,7 +42,7 @@ fn commands_and_containers_run_inside_the_scope() {
         "{cgroups}"
     );
 
-    // A container runs in a cgroup below the scope, named as by Docker, and has an `/etc/passwd`.
+    // Containers run in a child cgroup with a Docker-style name, and have an `/etc/passwd`.
     let rootfs = Rootfs::build(&scratch.join("rootfs"), &["cat"]).unwrap();
     let command = ["/usr/bin/cat", "/proc/self/cgroup", "/etc/passwd"];
     let container = Container::prepare(
@@ -53,20 +53,21 @@ fn commands_and_containers_run_inside_the_scope() {
         &command,
     )
     .unwrap();
-    let output = container.run(LIMIT).unwrap();
-    let seen = String::from_utf8_lossy(&output.stdout).into_owned();
+    let output = container.run(TIMEOUT).unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
         output.status.success(),
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
     assert!(
-        seen.lines()
+        stdout
+            .lines()
             .any(|line| line == format!("0::/{name}/docker-{CONTAINER_ID}.scope")),
-        "{seen}"
+        "{stdout}"
     );
     assert!(
-        seen.lines().any(|line| line.starts_with("root:x:0:0")),
-        "{seen}"
+        stdout.lines().any(|line| line.starts_with("root:x:0:0")),
+        "{stdout}"
     );
 }

@@ -1,5 +1,5 @@
-//! Every member answers for every acked alert, or says what it lacks: real aggregators with damaged
-//! and stalled disks.
+//! Runs real aggregators with corrupt and stalled disks. Every member must either serve all acked
+//! alerts or report what it's missing.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_bounded, wait_for,
+    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_with_timeout, wait_for,
     wait_for_success,
 };
 use tiercel_tls::Role;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Members {
     cluster: Cluster,
@@ -49,7 +49,7 @@ impl Members {
         for number in numbers {
             let fields = json!({"number": number, "evt.time": "x".repeat(bytes)});
             let alert = json!({"rule": "Test", "priority": "Notice", "output": "test", "output_fields": fields});
-            wait_for("an ack", LIMIT, || {
+            wait_for("an ack", TIMEOUT, || {
                 self.cluster
                     .post_alert(member, &alert)
                     .ok()
@@ -59,7 +59,7 @@ impl Members {
         }
     }
 
-    /// Returns what `tiercelctl` warns about within three seconds.
+    /// Runs `tiercelctl` for up to three seconds and returns its stderr.
     fn warnings(&self, arguments: &str) -> String {
         let server = format!("--server=https://{}", self.cluster.api_addresses()[0]);
         let mut ctl = Command::new("timeout");
@@ -73,10 +73,11 @@ impl Members {
             "--key=client-ada.key",
         ])
         .args(arguments.split(' '));
-        String::from_utf8(run_bounded(&mut ctl, LIMIT).unwrap().stderr).unwrap()
+        String::from_utf8(run_with_timeout(&mut ctl, TIMEOUT).unwrap().stderr).unwrap()
     }
 
-    /// Returns the number of test alerts that a member finds, and what it says that it lacks.
+    /// Returns the number of test alerts that a member finds and, if the result is incomplete, the
+    /// reason.
     fn find(&self, member: usize) -> anyhow::Result<(u64, Value)> {
         let facets = self
             .cluster
@@ -91,30 +92,31 @@ impl Members {
                 self.cluster.get(member, "/api/v1/status")?,
             );
             ensure!(found == (alerts, Value::Null), "{found:?}");
-            let is_bad = |it: &&Value| {
-                it["name"].as_str().unwrap().starts_with("history") && it["state"] != "ok"
+            let is_unhealthy = |component: &&Value| {
+                component["name"].as_str().unwrap().starts_with("history")
+                    && component["state"] != "ok"
             };
             ensure!(
                 !status["components"]
                     .as_array()
                     .unwrap()
                     .iter()
-                    .any(|it| is_bad(&it)),
+                    .any(|component| is_unhealthy(&component)),
                 "{}",
                 status["components"]
             );
             Ok(())
         };
-        wait_for_success("all alerts", LIMIT, has_all).unwrap();
+        wait_for_success("all alerts", TIMEOUT, has_all).unwrap();
     }
 
-    /// Writes a snapshot, so that the log is not applied again, and changes the last byte of each
-    /// segment.
-    fn damage(&self, member: usize) {
+    /// Flips a bit in the last byte of each history segment. Takes a snapshot first so that the log
+    /// isn't replayed.
+    fn corrupt_history(&self, member: usize) {
         self.cluster
             .post(member, "/api/v1/cluster/snapshot", &json!({}))
             .unwrap();
-        for file in fs::read_dir(self.cluster.node(member).data().join("history")).unwrap() {
+        for file in fs::read_dir(self.cluster.member(member).data_dir().join("history")).unwrap() {
             let path = file.unwrap().path();
             let mut bytes = fs::read(&path).unwrap();
             *bytes.last_mut().unwrap() ^= 1;
@@ -124,7 +126,7 @@ impl Members {
 }
 
 #[test]
-fn damaged_segment_is_found_without_a_search_and_copied_again() {
+fn corrupt_segment_is_detected_and_repaired_in_background() {
     let member_count = 3;
     let members = Members::start(
         "damaged-segment",
@@ -132,18 +134,16 @@ fn damaged_segment_is_found_without_a_search_and_copied_again() {
         |_| json!({"cluster": {"checksum_interval": "1s"}}),
     );
 
-    // Post 50 alerts of the rule `Test` to member 0, which replicates them.
     let padding_bytes = 10;
     members.post_alerts(0, 0..50, padding_bytes);
 
-    // Damage the 50 alerts on one member after the other: `damage` flips a bit in each file of its
-    // history. No search runs before the repair, so only the periodic checksums can find the
-    // damage. The member must then copy all 50 alerts from the others.
+    // Corrupt each member's history in turn. No search runs before the repair, so only the periodic
+    // checksums can detect the corruption. The member must then copy all 50 alerts from its peers.
     for member in 0..3 {
         members.wait_for_all(member, 50);
-        members.damage(member);
-        let log = || members.cluster.node(member).daemon().log();
-        wait_for("the repair", LIMIT, || {
+        members.corrupt_history(member);
+        let log = || members.cluster.member(member).daemon().log();
+        wait_for("the repair", TIMEOUT, || {
             log().contains("history is complete again").then_some(())
         })
         .unwrap();
@@ -153,7 +153,7 @@ fn damaged_segment_is_found_without_a_search_and_copied_again() {
                 .history(member)
                 .unwrap()
                 .iter()
-                .filter(|it| it["rule"] == "Test")
+                .filter(|alert| alert["rule"] == "Test")
                 .count(),
             50
         );
@@ -161,81 +161,81 @@ fn damaged_segment_is_found_without_a_search_and_copied_again() {
 }
 
 #[test]
-fn follower_whose_history_stalls_for_a_minute_says_so_and_loses_nothing() {
+fn follower_whose_history_stalls_for_a_minute_catches_up() {
     let member_count = 3;
     let no_settings = |_: &Scratch| Value::Null;
     let members = Members::start("stalled-history", member_count, no_settings);
-    let leader = members.cluster.wait_for_leader(LIMIT).unwrap();
+    let leader = members.cluster.wait_for_leader(TIMEOUT).unwrap();
     let follower = (leader + 1) % 3;
 
-    // Stop the thread that writes the history of the follower, until `stalled` is dropped.
+    // The follower's history writer stays paused until `stalled` is dropped.
     let stalled = members
         .cluster
-        .node(follower)
+        .member(follower)
         .daemon()
         .pause_thread("history-writer")
         .unwrap();
-    let since = Instant::now();
+    let stalled_at = Instant::now();
 
-    // These 200 large alerts are more than the queue of the stopped thread holds.
+    // Overflow the paused thread's queue.
     let padding_bytes = 200_000;
     members.post_alerts(leader, 0..200, padding_bytes);
-    std::thread::sleep(Duration::from_secs(60).saturating_sub(since.elapsed()));
+    std::thread::sleep(Duration::from_secs(60).saturating_sub(stalled_at.elapsed()));
 
-    // A search on the follower finds nothing, and says why. `find` returns the number of alerts,
-    // and the reason why the result is incomplete.
+    // A search on the follower finds nothing and reports why.
     let (found, reason) = members.find(follower).unwrap();
     assert!(
         found == 0
             && reason
                 .as_str()
                 .unwrap()
-                .starts_with("the history of this node lacks "),
+                .starts_with("this member's history is missing "),
         "{found}: {reason}"
     );
 
-    // The follower catches up, although its queue has dropped alerts.
+    // The follower catches up even though its queue dropped alerts.
     drop(stalled);
     members.wait_for_all(follower, 200);
     let dropped = &members.cluster.get(follower, "/api/v1/status").unwrap()["history"]["dropped"];
-    assert!(dropped.as_u64().unwrap() > 0, "the queue had room for all");
+    assert!(
+        dropped.as_u64().unwrap() > 0,
+        "the queue should have overflowed"
+    );
 }
 
-/// The cluster has one member, at position 0, so no other member can repair its history.
+/// A single member has no peer to repair its history from.
 #[test]
-fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
+fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
     let backup = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
     let mut members = Members::start("history-backup", 1, backup);
 
-    // The first backup is written ten seconds after the start, so it contains these 20 alerts.
+    // The first backup runs ten seconds after startup, so it includes these 20 alerts.
     let padding_bytes = 10;
     members.post_alerts(0, 0..20, padding_bytes);
-    let is_backup = |path: &std::path::PathBuf| path.extension().is_some_and(|it| it == "backup");
-    let files = || {
+    let is_backup = |path: &std::path::PathBuf| path.extension().is_some_and(|ext| ext == "backup");
+    let find_backup = || {
         fs::read_dir(members.scratch.join("backups"))
             .ok()?
-            .map(|it| it.unwrap().path())
+            .map(|entry| entry.unwrap().path())
             .find(is_backup)
     };
-    let backup = wait_for("a backup", LIMIT, files).unwrap();
+    let backup = wait_for("a backup", TIMEOUT, find_backup).unwrap();
 
-    // `damage` flips a bit in each file of the history. Then the API, `tiercelctl` (once per
-    // command) and the doctor all report the loss. `warnings` returns the error output of
-    // `tiercelctl` with these arguments.
-    members.damage(0);
+    // The API, `tiercelctl` (once per command) and `cluster doctor` all report the loss.
+    members.corrupt_history(0);
     let page = members.cluster.get(0, "/api/v1/alerts").unwrap();
     assert!(
         page["missing"]
             .as_str()
             .unwrap()
-            .starts_with("the history of this node lacks up to 20 alerts"),
+            .starts_with("this member's history is missing up to 20 alerts"),
         "{page}"
     );
     for command in ["alerts list", "alerts tail --interval 100ms"] {
         let warnings = members.warnings(command);
         assert_eq!(
             warnings
-                .matches("the history of this node lacks up to 20 alerts")
+                .matches("this member's history is missing up to 20 alerts")
                 .count(),
             1,
             "{warnings}"
@@ -248,40 +248,40 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
             .unwrap()
             .to_string()
     };
-    wait_for("a warning", LIMIT, || {
+    wait_for("a warning", TIMEOUT, || {
         doctor()
             .contains("no member has up to 20 alerts")
             .then_some(())
     })
     .unwrap();
 
-    // Restore the backup to an empty data directory. The node then has the 20 alerts and takes five
-    // new ones.
-    let node = members.cluster.node_mut(0);
-    node.kill().unwrap();
-    fs::remove_dir_all(node.data()).unwrap();
+    // Restore the backup to an empty data directory. The member gets the 20 alerts back and accepts
+    // five new ones.
+    let member = members.cluster.member_mut(0);
+    member.kill().unwrap();
+    fs::remove_dir_all(member.data_dir()).unwrap();
     let mut restore = Command::new(binary("tiercel-aggregator").unwrap());
     restore
         .arg("restore")
         .arg(backup)
         .arg("--config")
         .arg(members.scratch.join("aggregator-1/aggregator.yaml"));
-    let output = run_bounded(&mut restore, LIMIT).unwrap();
+    let output = run_with_timeout(&mut restore, TIMEOUT).unwrap();
     assert!(
         String::from_utf8_lossy(&output.stdout).contains("alerts in the history: 20\n"),
         "{output:?}"
     );
-    node.restart().unwrap();
+    member.restart().unwrap();
     members.post_alerts(0, 20..25, padding_bytes);
     members.wait_for_all(0, 25);
 }
 
 #[test]
-fn backup_of_a_history_with_a_gap_says_so() {
+fn backup_warns_about_history_gap() {
     let backup = |scratch: &Scratch| json!({"backup": {"directory": scratch.join("backups"), "include_history": true}});
     let members = Members::start("history-backup-gap", 1, backup);
     members.post_alerts(0, 0..20, 10);
-    members.damage(0);
+    members.corrupt_history(0);
     let doctor = || {
         members
             .cluster
@@ -289,8 +289,8 @@ fn backup_of_a_history_with_a_gap_says_so() {
             .unwrap()
             .to_string()
     };
-    let warning = "the backup of the history lacks up to 20 alerts";
-    wait_for("a warning", LIMIT, || {
+    let warning = "the history backup is missing up to 20 alerts";
+    wait_for("a warning", TIMEOUT, || {
         doctor().contains(warning).then_some(())
     })
     .unwrap();

@@ -1,13 +1,13 @@
-//! Clients that try to fill the memory of a real aggregator or agent through each of its listeners.
+//! Memory exhaustion attacks against each listener of a real aggregator and agent.
 //!
-//! After each attack, while its connections are still open, honest clients must be served. In the
-//! end the process must never have grown by [`GROWTH_MIB_MAX`]. Without limits, most of the attacks
-//! take several times as much.
+//! After each attack, while its connections are still open, legitimate clients must be served and
+//! peak memory growth must be under [`GROWTH_MIB_MAX`]. Without the listener limits, most of these
+//! attacks would use several times that much.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 #![expect(
     clippy::print_stdout,
-    reason = "the memory after each attack is a result"
+    reason = "tests report memory use after each attack"
 )]
 
 use std::error::Error as _;
@@ -39,15 +39,15 @@ use super::tls::send_alert;
 
 const GROWTH_MIB_MAX: f64 = 128.0;
 
-/// This is more than any listener keeps open for clients without a certificate.
-const MANY: usize = 2500;
+/// More connections than any listener keeps open for clients without a certificate.
+const FLOOD_CONNECTIONS: usize = 2500;
 
-/// An attacker does not wait longer than this for a server that has stopped reading.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long an attacker waits for a server that has stopped reading.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An honest client must be served within this time, by a debug build that shares the machine with
-/// other tests. It is shorter than the time limit for a body, which would end the attack.
-const SERVICE_LIMIT: Duration = Duration::from_secs(25);
+/// Deadline for serving a legitimate client. Long enough for a debug build that shares the machine
+/// with other tests, but shorter than the request body timeout, which would end the attack.
+const SERVICE_TIMEOUT: Duration = Duration::from_secs(25);
 
 const PASSWORD: &str = "correct horse battery staple";
 
@@ -55,14 +55,14 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// Whatever keeps a connection of an attack open.
-type Held = Box<dyn Send>;
+/// Keeps an attacker's connection open until dropped.
+type ConnectionGuard = Box<dyn Send>;
 
-/// A listener, as an attacker reaches it.
+/// A listener and the settings for connecting to it.
 struct Target {
     address: SocketAddr,
     tls: Option<Arc<ClientConfig>>,
-    /// The address from which the client connects.
+    /// The client's source address.
     source: Ipv4Addr,
 }
 
@@ -101,47 +101,47 @@ impl Target {
         Some(Box::new(stream.ok()?))
     }
 
-    /// Sends a request as an honest client, and checks that it is answered with the status 200.
+    /// Sends a legitimate request and asserts that the response status is 200.
     async fn check_request(&self, request: &[u8]) {
         let exchange = async {
-            let mut stream = self.connect().await.expect("the client was shut out");
+            let mut stream = self.connect().await.expect("the client failed to connect");
             stream.write_all(request).await.unwrap();
             let mut status = [0; 12];
             stream.read_exact(&mut status).await.unwrap();
             status
         };
 
-        let status = timeout(SERVICE_LIMIT, exchange).await;
+        let status = timeout(SERVICE_TIMEOUT, exchange).await;
         let status = status.expect("the client was not served in time");
         assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
     }
 
-    /// Posts a document as an honest client, and checks that it is accepted.
+    /// Posts a legitimate JSON document and asserts that it's accepted.
     async fn check_post(&self, path: &str, document: &Value) {
         let request = request_with_body(path, "", document.to_string().as_bytes());
         self.check_request(&request).await;
     }
 
     /// Sends the same bytes on many connections, and keeps them open without reading.
-    async fn send_on(&self, connections: usize, bytes: &[u8]) -> Vec<Held> {
+    async fn send_on(&self, connections: usize, bytes: &[u8]) -> Vec<ConnectionGuard> {
         let send = async |_| {
             let mut stream = self.connect().await?;
-            drop(timeout(PATIENCE, stream.write_all(bytes)).await);
-            drop(timeout(PATIENCE, stream.flush()).await);
-            Some(Box::new(stream) as Held)
+            drop(timeout(STALL_TIMEOUT, stream.write_all(bytes)).await);
+            drop(timeout(STALL_TIMEOUT, stream.flush()).await);
+            Some(Box::new(stream) as ConnectionGuard)
         };
         open_all(connections, send).await
     }
 
-    /// Fills the table for header compression on many connections with HTTP/2, which are then idle.
-    async fn fill_header_tables(&self, connections: usize) -> Vec<Held> {
+    /// Fills the HPACK table on many HTTP/2 connections, then leaves them idle.
+    async fn fill_header_tables(&self, connections: usize) -> Vec<ConnectionGuard> {
         let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
         let fill = async |_| {
             let mut stream = self.connect().await?;
             stream.write_all(preface_and_settings).await.ok()?;
 
-            // Each request waits for a response, so that few requests are in progress at once. The
-            // server may close the connection at any time.
+            // Wait for each response to keep the number of in-flight requests low. The server may
+            // close the connection at any time.
             let mut response = vec![0; 4096];
             for stream_id in (1..).step_by(2).take(90) {
                 let exchange = async {
@@ -151,18 +151,18 @@ impl Target {
                     stream.flush().await?;
                     stream.read(&mut response).await
                 };
-                if !matches!(timeout(PATIENCE, exchange).await, Ok(Ok(1..))) {
+                if !matches!(timeout(STALL_TIMEOUT, exchange).await, Ok(Ok(1..))) {
                     break;
                 }
             }
-            Some(Box::new(stream) as Held)
+            Some(Box::new(stream) as ConnectionGuard)
         };
         open_all(connections, fill).await
     }
 
-    /// Begins requests with HTTP/2 on many connections, and neither ends them nor reads responses.
-    async fn begin_streams(&self, connections: usize, requests: &Streams) -> Vec<Held> {
-        let begin = async |_| {
+    /// Starts HTTP/2 requests on many connections, without finishing them or reading the responses.
+    async fn open_streams(&self, connections: usize, requests: &Streams) -> Vec<ConnectionGuard> {
+        let open = async |_| {
             let handshake = h2::client::Builder::new()
                 .initial_window_size(1)
                 .handshake(self.connect().await?);
@@ -171,56 +171,60 @@ impl Target {
 
             let mut streams = Vec::new();
             for _ in 0..requests.count {
-                // Once the server's stream limit is reached, no further stream becomes ready.
+                // No more streams become ready once the server's stream limit is reached.
                 let ready = futures::future::poll_fn(|context| client.poll_ready(context));
-                if !matches!(timeout(PATIENCE / 20, ready).await, Ok(Ok(()))) {
+                if !matches!(timeout(STALL_TIMEOUT / 20, ready).await, Ok(Ok(()))) {
                     break;
                 }
-                streams.extend(requests.begin(&mut client));
+                streams.extend(requests.start(&mut client));
             }
-            Some(Box::new((Aborting(driver.abort_handle()), streams)) as Held)
+            Some(Box::new((AbortOnDrop(driver.abort_handle()), streams)) as ConnectionGuard)
         };
 
-        let held = open_all(connections, begin).await;
+        let guards = open_all(connections, open).await;
         // The bodies are sent in the background.
-        tokio::time::sleep(PATIENCE).await;
-        held
+        tokio::time::sleep(STALL_TIMEOUT).await;
+        guards
     }
 }
 
-/// Opens connections, several at a time. The server may refuse some of them, but not most.
-async fn open_all(count: usize, open: impl AsyncFn(usize) -> Option<Held>) -> Vec<Held> {
+/// Opens `count` connections, several at a time. The server may reject some, but at least a fifth
+/// must succeed.
+async fn open_all(
+    count: usize,
+    open: impl AsyncFn(usize) -> Option<ConnectionGuard>,
+) -> Vec<ConnectionGuard> {
     let attempts = futures::stream::iter(0..count).map(|index| open(index));
     let opened: Vec<_> = attempts.buffer_unordered(32).collect().await;
-    let held: Vec<Held> = opened.into_iter().flatten().collect();
+    let guards: Vec<ConnectionGuard> = opened.into_iter().flatten().collect();
     assert!(
-        held.len() >= count / 5,
+        guards.len() >= count / 5,
         "only {} of {count} connected",
-        held.len()
+        guards.len()
     );
-    held
+    guards
 }
 
-/// Ends the task of a connection with HTTP/2 when it is dropped.
-struct Aborting(tokio::task::AbortHandle);
+/// Aborts an HTTP/2 connection task when dropped.
+struct AbortOnDrop(tokio::task::AbortHandle);
 
-impl Drop for Aborting {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-/// The requests on one connection with HTTP/2.
+/// The requests to send on one HTTP/2 connection.
 struct Streams {
     count: usize,
     path: String,
     content_type: &'static str,
-    /// The beginning of a body that never ends. Without a body, the method is GET.
+    /// The start of a body that is never finished, or `None` for a GET request.
     body: Option<Bytes>,
 }
 
 impl Streams {
-    fn posting(count: usize, path: &str, content_type: &'static str, body: Vec<u8>) -> Self {
+    fn post(count: usize, path: &str, content_type: &'static str, body: Vec<u8>) -> Self {
         Self {
             count,
             path: path.to_owned(),
@@ -229,15 +233,16 @@ impl Streams {
         }
     }
 
-    /// Returns requests whose first gRPC message has `bytes`, of which the last is missing.
+    /// Returns requests whose first gRPC message declares a length of `bytes` but is one byte
+    /// short.
     fn with_incomplete_message(count: usize, path: &str, bytes: u32) -> Self {
         let mut body = vec![0];
         body.extend(bytes.to_be_bytes());
         body.resize(body.len() + bytes as usize - 1, 0);
-        Self::posting(count, path, "application/grpc", body)
+        Self::post(count, path, "application/grpc", body)
     }
 
-    fn begin(&self, client: &mut h2::client::SendRequest<Bytes>) -> Option<Held> {
+    fn start(&self, client: &mut h2::client::SendRequest<Bytes>) -> Option<ConnectionGuard> {
         let request = http::Request::builder()
             .method(if self.body.is_some() { "POST" } else { "GET" })
             .uri(format!("https://localhost{}", self.path))
@@ -253,11 +258,11 @@ impl Streams {
     }
 }
 
-/// Returns a request in HTTP/1.1 with a body.
-fn request_with_body(path: &str, further_headers: &str, body: &[u8]) -> Vec<u8> {
+/// Builds an HTTP/1.1 POST request.
+fn request_with_body(path: &str, extra_headers: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
     let headers = format!("host: a\r\ncontent-type: application/json\r\ncontent-length: {length}");
-    let head = format!("POST {path} HTTP/1.1\r\n{headers}\r\n{further_headers}\r\n");
+    let head = format!("POST {path} HTTP/1.1\r\n{headers}\r\n{extra_headers}\r\n");
     [head.as_bytes(), body].concat()
 }
 
@@ -271,31 +276,31 @@ fn compressed_request(path: &str, text: &str) -> Vec<u8> {
     )
 }
 
-/// Returns records of TLS with the beginning of a ClientHello, nearly as long as rustls accepts.
+/// Returns TLS records containing a partial ClientHello that is just under the rustls size limit.
 fn incomplete_client_hello() -> Vec<u8> {
     const RECORD_BYTES: u16 = 16_000;
 
-    // The message has the type 1, and announces 0xfff0 bytes.
+    // Handshake header: type 1, declared length 0xfff0.
     let mut message = vec![1, 0, 0xff, 0xf0];
     message.resize(4 * usize::from(RECORD_BYTES), 0);
 
-    // Each record has the content type 22, the version 3.1, and its length.
+    // Record header: content type 22, version 3.1, length.
     message
         .chunks(RECORD_BYTES.into())
         .flat_map(|part| [&[22, 3, 1][..], &RECORD_BYTES.to_be_bytes(), part].concat())
         .collect()
 }
 
-/// Returns a frame of HTTP/2 with a whole request of 16 kB, whose path the server must add to its
-/// table for header compression (RFC 7541, section 6.2.1).
+/// Returns an HTTP/2 frame containing a complete 16 kB request whose path the server must add to
+/// its HPACK table (RFC 7541, section 6.2.1).
 fn request_with_indexed_path(stream_id: u32) -> Vec<u8> {
     let get_with_https = b"\x82\x87";
     let indexed_path = b"\x44\x07/readyz";
-    // The header `x` is not added to the table. The last three bytes encode its length, 16,000.
+    // The `x` header isn't indexed. The last three bytes encode its length, 16,000.
     let filler = b"\x00\x01x\x7f\x81\x7c";
     let headers = [&get_with_https[..], indexed_path, filler, &[b'x'; 16_000]].concat();
 
-    // The frame has the type HEADERS, and the flags END_STREAM and END_HEADERS.
+    // A HEADERS frame with the END_STREAM and END_HEADERS flags.
     let [_, length @ ..] = u32::try_from(headers.len()).unwrap().to_be_bytes();
     [&length[..], &[1, 5], &stream_id.to_be_bytes(), &headers].concat()
 }
@@ -305,17 +310,17 @@ struct Victim<'a> {
     pid: u32,
     resident_mib_before: f64,
     runtime: &'a Runtime,
-    /// Fails if honest clients are not served.
+    /// Panics if legitimate clients aren't served.
     check_service: &'a dyn Fn(),
 }
 
 impl<'a> Victim<'a> {
     fn new(pid: u32, runtime: &'a Runtime, check_service: &'a dyn Fn()) -> Self {
-        let (_, permitted) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-        setrlimit(Resource::RLIMIT_NOFILE, permitted, permitted).unwrap();
+        let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+        setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit).unwrap();
 
-        // Startup and the first login cause memory peaks that must not count as an attack. So log
-        // in once, and then reset the peak by writing 5 to `clear_refs`.
+        // Startup and the first login cause memory spikes that are unrelated to the attack. Log in
+        // once, then reset the peak RSS by writing 5 to `clear_refs`.
         check_service();
         std::fs::write(format!("/proc/{pid}/clear_refs"), "5").unwrap();
         Self {
@@ -326,47 +331,47 @@ impl<'a> Victim<'a> {
         }
     }
 
-    fn withstand(&self, name: &str, attack: impl Future<Output = Vec<Held>>) {
-        let held = self.runtime.block_on(attack);
+    fn withstand(&self, name: &str, attack: impl Future<Output = Vec<ConnectionGuard>>) {
+        let guards = self.runtime.block_on(attack);
         (self.check_service)();
 
         let growth = peak_resident_mib(self.pid).unwrap() - self.resident_mib_before;
         println!(
-            "{name}: {} connections, highest growth {growth:.0} MiB",
-            held.len()
+            "{name}: {} connections, peak growth {growth:.0} MiB",
+            guards.len()
         );
         assert!(growth < GROWTH_MIB_MAX, "{name}: grew by {growth:.0} MiB");
     }
 
-    /// Runs the attacks that are possible with HTTP/1.1. The listener reads up to `body_bytes` at
-    /// `post_path`, and has its largest response at `get_path`.
+    /// Runs all HTTP/1.1 attacks. The listener reads up to `body_bytes` at `post_path` and serves
+    /// its largest response at `get_path`.
     fn withstand_http(&self, target: &Target, post_path: &str, body_bytes: usize, get_path: &str) {
         self.withstand_slow_requests(target, post_path, body_bytes);
         self.withstand_amplification(target, post_path, get_path);
     }
 
-    /// Runs the attacks with requests that never become complete.
+    /// Attacks with requests that never complete.
     fn withstand_slow_requests(&self, target: &Target, post_path: &str, body_bytes: usize) {
-        self.withstand("silent connections", target.send_on(MANY, b""));
+        self.withstand("silent connections", target.send_on(FLOOD_CONNECTIONS, b""));
 
-        // These sizes are just below the limits of the listeners.
+        // These sizes are just under the listener limits.
         for kib in [7, 31] {
             let headers = format!("GET / HTTP/1.1\r\ncookie: {}", "x".repeat(kib << 10));
-            let name = format!("slow headers of {kib} KiB");
-            self.withstand(&name, target.send_on(MANY, headers.as_bytes()));
+            let name = format!("slow {kib} KiB headers");
+            self.withstand(&name, target.send_on(FLOOD_CONNECTIONS, headers.as_bytes()));
         }
 
-        // Send bodies that lack their last byte. Small bodies let the attacker occupy the most
-        // connections, and large bodies occupy the most memory per connection.
+        // Withhold the last byte of each body. Small bodies tie up the most connections, and large
+        // bodies use the most memory per connection.
         for (connections, bytes) in [(1500, 40 << 10), ((400 << 20) / body_bytes, body_bytes)] {
             let mut request = request_with_body(post_path, "", &vec![b' '; bytes]);
             request.pop();
-            let name = format!("slow bodies of {} KiB", bytes >> 10);
+            let name = format!("slow {} KiB bodies", bytes >> 10);
             self.withstand(&name, target.send_on(connections, &request));
         }
     }
 
-    /// Runs the attacks with small requests, for which the server needs much more than their size.
+    /// Attacks with small requests that cost the server far more than their size.
     fn withstand_amplification(&self, target: &Target, post_path: &str, get_path: &str) {
         let request = compressed_request(post_path, &" ".repeat(16 << 20));
         self.withstand("compressed bodies", target.send_on(32, &request));
@@ -375,27 +380,33 @@ impl<'a> Victim<'a> {
         self.withstand("unread responses", target.send_on(300, requests.as_bytes()));
     }
 
-    /// Runs the attacks on a listener for gRPC that need no certificate.
+    /// Attacks a gRPC listener without a certificate.
     fn withstand_grpc_outsider(&self, address: SocketAddr) {
         let outsider = Target::plain(address);
-        self.withstand("silent connections", outsider.send_on(MANY, b""));
+        self.withstand(
+            "silent connections",
+            outsider.send_on(FLOOD_CONNECTIONS, b""),
+        );
 
         let hello = incomplete_client_hello();
-        self.withstand("slow handshakes", outsider.send_on(MANY, &hello));
+        self.withstand(
+            "slow handshakes",
+            outsider.send_on(FLOOD_CONNECTIONS, &hello),
+        );
     }
 
-    /// Runs the attacks on a listener for gRPC for which `insider` has a valid certificate.
+    /// Attacks a gRPC listener with a valid certificate.
     fn withstand_grpc_insider(&self, insider: &Target, path: &str, message_bytes: u32) {
         self.withstand("idle connections", insider.send_on(500, b""));
 
         let streams = Streams::with_incomplete_message(20, path, message_bytes);
-        self.withstand("slow messages", insider.begin_streams(20, &streams));
+        self.withstand("slow messages", insider.open_streams(20, &streams));
     }
 }
 
-/// Checks that an honest client of gRPC is served within [`SERVICE_LIMIT`]. The client retries
-/// after a timeout: an attempt must wait behind all connections that the listener has not accepted
-/// yet, and its own time limit is shorter.
+/// Checks that a legitimate gRPC client is served within [`SERVICE_TIMEOUT`]. The client retries on
+/// timeout, because its own timeout is shorter and each attempt queues behind the listener's entire
+/// accept backlog.
 async fn check_grpc_connection(client: &ClientTls, address: &str) {
     let connecting = async {
         while let Err(error) = client.connect(address, Some("localhost")).await {
@@ -406,10 +417,10 @@ async fn check_grpc_connection(client: &ClientTls, address: &str) {
         }
     };
 
-    let began = Instant::now();
-    let served = timeout(SERVICE_LIMIT, connecting).await;
+    let started = Instant::now();
+    let served = timeout(SERVICE_TIMEOUT, connecting).await;
     served.expect("the client was not served in time");
-    println!("a client of gRPC was served after {:.1?}", began.elapsed());
+    println!("gRPC client served after {:.1?}", started.elapsed());
 }
 
 /// One aggregator with all its listeners.
@@ -424,8 +435,8 @@ struct Aggregator {
 }
 
 impl Aggregator {
-    /// Starts a cluster of one member that also serves the API over plain HTTP, and waits until it
-    /// has created the user `admin` from the password file.
+    /// Starts a single-member cluster that also serves the API over plain HTTP, and waits for it to
+    /// create the `admin` user from the password file.
     fn start(name: &str) -> Self {
         let scratch = Scratch::new(name).unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -462,7 +473,7 @@ impl Aggregator {
         }
     }
 
-    /// Runs attacks, and checks that they were counted.
+    /// Runs attacks and checks that rejected connections show up in the metrics.
     fn attack(&self, attacks: impl FnOnce(&Victim<'_>)) {
         self.attack_without_rejections(attacks);
 
@@ -470,23 +481,23 @@ impl Aggregator {
         assert!(metric_sum(&metrics, "tiercel_aggregator_connections_rejected_total") > 0);
     }
 
-    /// Runs attacks that may stay below the limits of the listener.
+    /// Runs attacks that might not reach the listener's limits.
     fn attack_without_rejections(&self, attacks: impl FnOnce(&Victim<'_>)) {
         let check_service = || self.check_service();
-        let pid = self.cluster.node(0).daemon().pid();
+        let pid = self.cluster.member(0).daemon().pid();
         attacks(&Victim::new(pid, &self.runtime, &check_service));
     }
 
-    /// Logs in on both listeners of the API, and sends an alert as an agent and as Falco.
+    /// Logs in on both API listeners, then sends one alert as an agent and one as Falco.
     fn check_service(&self) {
         let login = json!({"name": "admin", "password": PASSWORD});
         let proxied = Target::plain(self.api_http);
         self.runtime
             .block_on(proxied.check_post("/api/v1/session", &login));
 
-        // The login above comes from the same address as the attacks, as it would behind a proxy.
-        // The login over TLS needs another address, because a new connection does not displace
-        // recent TLS handshakes from its own address.
+        // The login above uses the attacker's address, as it would behind a proxy. The TLS login
+        // needs a different address, because a new connection doesn't evict recent TLS handshakes
+        // from the same address.
         let api = Target {
             source: Ipv4Addr::new(127, 0, 0, 2),
             ..Target::with_tls(self.cluster.api_addresses()[0], &self.anonymous, "http/1.1")
@@ -502,7 +513,7 @@ impl Aggregator {
         self.runtime.block_on(input.check_post("/", &alert));
     }
 
-    /// Returns the path of the script of the web UI, which is the largest response without a login.
+    /// Returns the path of the web UI script, the largest response that doesn't require a login.
     fn script_path(&self) -> String {
         let (_, page) = get(self.api_http, "/").unwrap();
         let mut quoted = page.split('"');
@@ -515,8 +526,6 @@ fn client(pki: &Pki, role: Role, name: &str) -> ClientTls {
     ClientTls::new(&Credentials::load(pki.issue(role, name).unwrap(), role).unwrap())
 }
 
-/// Each `withstand` holds the connections of an attack open, and asserts that the server still
-/// answers and that its memory stays within a limit.
 #[test]
 fn api_withstands_hostile_clients_with_http2() {
     let aggregator = Aggregator::start("hostile-api");
@@ -525,10 +534,9 @@ fn api_withstands_hostile_clients_with_http2() {
 
     aggregator.attack(|victim| {
         let http2 = Target::with_tls(address, &aggregator.anonymous, "h2");
-        // Returns `count` login requests for one connection. Each has a body of 240 KiB that never
-        // ends. The first argument of `begin_streams` below is the number of connections.
+        // Each login request has a 240 KiB body that is never finished.
         let logins = |count| {
-            Streams::posting(
+            Streams::post(
                 count,
                 "/api/v1/session",
                 "application/json",
@@ -537,14 +545,14 @@ fn api_withstands_hostile_clients_with_http2() {
         };
         victim.withstand(
             "slow bodies on one connection",
-            http2.begin_streams(1, &logins(3200)),
+            http2.open_streams(1, &logins(3200)),
         );
         victim.withstand(
             "slow bodies with HTTP/2",
-            http2.begin_streams(20, &logins(100)),
+            http2.open_streams(20, &logins(100)),
         );
 
-        // Request the script of the web UI many times, and never read it.
+        // Request the web UI script many times without reading the responses.
         let downloads = Streams {
             count: 100,
             path: script.clone(),
@@ -553,7 +561,7 @@ fn api_withstands_hostile_clients_with_http2() {
         };
         victim.withstand(
             "unread responses with HTTP/2",
-            http2.begin_streams(100, &downloads),
+            http2.open_streams(100, &downloads),
         );
 
         let connections = 120;
@@ -573,7 +581,7 @@ fn api_withstands_hostile_clients_with_http1() {
 }
 
 #[test]
-fn api_for_proxies_withstands_hostile_clients() {
+fn plain_http_api_withstands_hostile_clients() {
     let aggregator = Aggregator::start("hostile-api-http");
     let target = Target::plain(aggregator.api_http);
     let script = aggregator.script_path();
@@ -609,7 +617,7 @@ fn http_input_withstands_amplification() {
             let mut status = [0; 12];
             stream.read_exact(&mut status).await.unwrap();
             assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
-            vec![Box::new(stream) as Held]
+            vec![Box::new(stream) as ConnectionGuard]
         });
     });
 }
@@ -625,8 +633,8 @@ fn ingest_withstands_clients_without_a_certificate() {
 #[test]
 fn ingest_withstands_a_hostile_agent() {
     let aggregator = Aggregator::start("hostile-ingest");
-    let intruder = client(&aggregator.pki, Role::Agent, "web-2");
-    let target = Target::with_tls(aggregator.cluster.ingest_addresses()[0], &intruder, "h2");
+    let attacker = client(&aggregator.pki, Role::Agent, "web-2");
+    let target = Target::with_tls(aggregator.cluster.ingest_addresses()[0], &attacker, "h2");
 
     aggregator.attack(|victim| {
         victim.withstand_grpc_insider(&target, "/tiercel.v1.Ingest/Forward", 2 << 20)
@@ -640,10 +648,10 @@ fn agents_that_share_a_certificate_keep_their_connections() {
     let target = Target::with_tls(address, &aggregator.agent, "h2");
 
     // The cluster accepts alerts from 64 agents with one certificate.
-    let held = aggregator.runtime.block_on(target.send_on(64, b""));
+    let guards = aggregator.runtime.block_on(target.send_on(64, b""));
     aggregator.check_service();
 
-    assert_eq!(held.len(), 64);
+    assert_eq!(guards.len(), 64);
     let metrics = aggregator.cluster.metrics(0).unwrap();
     assert_eq!(
         metric_sum(&metrics, "tiercel_aggregator_connections_rejected_total"),
@@ -662,8 +670,8 @@ fn raft_withstands_clients_without_a_certificate() {
 #[test]
 fn raft_withstands_a_hostile_member() {
     let aggregator = Aggregator::start("hostile-raft");
-    let intruder = client(&aggregator.pki, Role::Aggregator, "aggregator-9");
-    let target = Target::with_tls(aggregator.cluster.raft_addresses()[0], &intruder, "h2");
+    let attacker = client(&aggregator.pki, Role::Aggregator, "aggregator-9");
+    let target = Target::with_tls(aggregator.cluster.raft_addresses()[0], &attacker, "h2");
 
     aggregator
         .attack(|victim| victim.withstand_grpc_insider(&target, "/tiercel.v1.Raft/Vote", 8 << 20));
@@ -698,8 +706,7 @@ fn agent_withstands_hostile_clients() {
     })
     .unwrap();
 
-    // During each attack, `Victim` asserts that all three listeners still serve honest clients, and
-    // that the memory of the agent stays within a limit.
+    // All three listeners must keep serving legitimate clients during each attack.
     let runtime = Runtime::new().unwrap();
     let exporter = client(&pki, Role::Client, "exporter");
     let check_service = || {
@@ -714,9 +721,7 @@ fn agent_withstands_hostile_clients() {
     };
     let victim = Victim::new(agent.daemon().pid(), &runtime, &check_service);
 
-    // Attack the status server, the audit webhook and the gRPC output. `withstand_http` takes a
-    // path to post to, the size of the request bodies in bytes, and a path to download.
-    // `withstand_grpc_insider` takes a method and the size of its messages.
+    // Attack the status server, the audit webhook and the gRPC output.
     victim.withstand_http(
         &Target::plain(agent.status()),
         "/healthz",
@@ -724,11 +729,11 @@ fn agent_withstands_hostile_clients() {
         "/metrics",
     );
     victim.withstand_http(&Target::plain(webhook), "/audit", 12 << 20, "/audit");
-    let intruder = Target::with_tls(grpc, &client(&pki, Role::Client, "intruder"), "h2");
+    let attacker = Target::with_tls(grpc, &client(&pki, Role::Client, "attacker"), "h2");
     victim.withstand_grpc_outsider(grpc);
-    victim.withstand_grpc_insider(&intruder, "/falco.outputs.service/sub", 4 << 10);
+    victim.withstand_grpc_insider(&attacker, "/falco.outputs.service/sub", 4 << 10);
 
-    // The attacks were strong enough to reach a limit of the listeners.
+    // Confirm that the attacks hit a listener limit.
     let metrics = agent.metrics().unwrap();
     assert!(metric_sum(&metrics, "tiercel_agent_connections_rejected_total") > 0);
 }

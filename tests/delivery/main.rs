@@ -1,4 +1,5 @@
-//! No alert is lost or repeated between agent and receiver, whatever fails.
+//! Checks that no alert is lost or duplicated between the agent and the receiver, no matter what
+//! fails.
 
 mod chaos;
 mod damaged_spool;

@@ -1,4 +1,4 @@
-//! Stolen keys are shut out: `tiercelctl` with a real cluster and real agents.
+//! Revokes stolen keys with `tiercelctl`, using a real cluster and real agents.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -10,17 +10,17 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary,
-    free_address, run_bounded, unshare_root_option, wait_for,
+    free_address, run_with_timeout, unshare_root_option, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
-use crate::rule_bundles::wait_for_state;
+use crate::rule_bundles::wait_for_readyz;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-const REJECTED: &str = "the certificate of this agent is revoked";
+const REJECTED: &str = "this agent's certificate was revoked";
 
-/// Three members that issue certificates, and the admins `ada` and `eve`.
+/// Three members that issue certificates, and the operators `ada` and `eve`.
 struct Fleet {
     cluster: Cluster,
     _receiver: WebhookReceiver,
@@ -28,7 +28,7 @@ struct Fleet {
 }
 
 impl Fleet {
-    /// Starts three members that let agents join with the token in the file `shared`, and issues
+    /// Starts three members that enroll agents with the token in the `shared` file, and issues
     /// certificates to the operators `ada` and `eve`.
     fn start(name: &str) -> Self {
         let scratch = Scratch::new(name).unwrap();
@@ -58,15 +58,15 @@ impl Fleet {
         }
     }
 
-    /// Runs shell commands as `ada` until they succeed, and print this text. `$server` is the first
-    /// member.
+    /// Retries shell commands as `ada` until they succeed and print `expected`. `$server` is the
+    /// first member's API address.
     #[track_caller]
     fn expect(&self, commands: &str, expected: &str) {
-        let programs = binary("tiercelctl").unwrap().with_file_name("");
+        let bin_dir = binary("tiercelctl").unwrap().with_file_name("");
         let server = self.cluster.api_addresses()[0];
         let script = format!(
             "exec 2>&1; PATH={}:$PATH server={server}\n{commands}",
-            programs.display()
+            bin_dir.display()
         );
         let mut shell = Command::new("sh");
         shell
@@ -79,26 +79,26 @@ impl Fleet {
         ]);
         shell.env("TIERCEL_SERVER", format!("https://{server}"));
         let mut text = String::new();
-        let result = wait_for(expected, LIMIT, || {
-            let output = run_bounded(&mut shell, LIMIT).unwrap();
+        let result = wait_for(expected, TIMEOUT, || {
+            let output = run_with_timeout(&mut shell, TIMEOUT).unwrap();
             text = String::from_utf8(output.stdout).unwrap();
             (output.status.success() && text.contains(expected)).then_some(())
         });
         assert!(result.is_ok(), "{commands}\nexpected: {expected}\n{text}");
     }
 
-    /// Starts an agent named `web` whose certificate is `DIRECTORY.pem`, and that first connects to
-    /// this member.
+    /// Starts an agent named `web` that uses the certificate `DIRECTORY.pem` and initially connects
+    /// to `member`.
     fn agent(&self, directory: &str, member: usize, join: Value) -> Agent {
-        self.agent_of(self.cluster.ingest_addresses()[member], directory, join)
+        self.agent_with_uplink(self.cluster.ingest_addresses()[member], directory, join)
     }
 
-    fn agent_of(&self, aggregator: SocketAddr, directory: &str, join: Value) -> Agent {
-        let own = self.scratch.join(&format!("{directory}.pem"));
+    fn agent_with_uplink(&self, aggregator: SocketAddr, directory: &str, join: Value) -> Agent {
+        let pem_file = self.scratch.join(&format!("{directory}.pem"));
         let tls = TlsFiles {
             ca: self.scratch.join("pki/ca.pem"),
-            certificate: own.clone(),
-            key: own,
+            certificate: pem_file.clone(),
+            key: pem_file,
         };
         let uplink = Some((vec![aggregator], tls));
         let setup = AgentSetup {
@@ -115,15 +115,11 @@ impl Fleet {
     }
 }
 
-/// `fleet.expect` repeats shell commands as the operator `ada` until they succeed and print the
-/// given text; `!` expects a failure. `fleet.agent` starts an agent named `web`. It takes the
-/// agent's directory, which also names its certificate `DIRECTORY.pem`, the member to connect to,
-/// and the settings for joining. `wait_for_state` waits for a text in the agent's `/readyz`.
 #[test]
-fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
+fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
     let mut fleet = Fleet::start("revoke-agent");
 
-    // The real node joins with the shared token. `old.json` is another token from before the
+    // The real node joins with the shared token. `old.json` holds a second token that predates the
     // revocation.
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("token")});
     fleet.expect(
@@ -133,7 +129,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     let node = fleet.agent("node", 0, join);
     fleet.expect("tiercelctl agents list", "connected");
 
-    // Two thieves copy the certificate of the node, and connect to the other two members.
+    // Two thieves copy the node's certificate and connect to the other two members.
     fleet.expect(
         "for copy in first second; do cp node.pem $copy.pem; done",
         "",
@@ -143,7 +139,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
         fleet.agent("second", 2, Value::Null),
     ];
     for thief in &thieves {
-        wait_for("the thief", LIMIT, || {
+        wait_for("the thief", TIMEOUT, || {
             thief
                 .daemon()
                 .log()
@@ -153,7 +149,7 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
         .unwrap();
     }
 
-    // A mistyped name is rejected. Revoking `web` shuts out the thieves and the real node.
+    // A mistyped name is rejected. Revoking `web` locks out both the thieves and the real node.
     fleet.expect("! tiercelctl revoke agent wbe", "use --force");
     fleet.expect(
         "tiercelctl revoke agent web --reason 'found a miner'",
@@ -161,34 +157,34 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     );
     thieves
         .iter()
-        .for_each(|thief| wait_for_state(thief, REJECTED));
+        .for_each(|thief| wait_for_readyz(thief, REJECTED));
 
-    // The real node tries to join again by itself, but its token predates the revocation. The list
-    // of revocations and the audit log have the reason, and the list also has the operator.
-    wait_for_state(&node, "this token is not known to be newer");
+    // The real node automatically tries to rejoin, but its token predates the revocation. The
+    // revocation list and the audit log both record the reason, and the list also names the
+    // operator.
+    wait_for_readyz(&node, "this token may predate the revocation");
     fleet.expect("tiercelctl agents list", "stopped");
     fleet.expect(
         "tiercelctl revocations | grep ada | grep miner; tiercelctl cluster audit | grep miner",
         "revoke agent",
     );
 
-    // A token from before the revocation does not let a thief join again. `rejoin` runs
-    // `tiercel-agent join` with a private `/run`, and leaves its quotation mark open for further
-    // options. `token` extracts the token from a JSON file.
+    // A thief can't rejoin with a token that predates the revocation. The command runs with a
+    // private `/run`, and its quote is left open so that more options can be appended.
     let as_root = unshare_root_option();
     let rejoin = format!(
         "unshare {as_root} --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join --server $server"
     );
-    let token = |file| format!("$(sed -n 's/.*\"token\": *\"\\([^\"]*\\).*/\\1/p' {file})");
+    let read_token = |file| format!("$(sed -n 's/.*\"token\": *\"\\([^\"]*\\).*/\\1/p' {file})");
     fleet.expect(
         &format!(
             "! {rejoin} --config first/agent.yaml --token {}\"",
-            token("old.json")
+            read_token("old.json")
         ),
-        "this token is not known to be newer",
+        "this token may predate the revocation",
     );
 
-    // A new token lets the real node join again.
+    // A new token lets the real node rejoin.
     fleet.expect(
         "tiercelctl agents token create -o json > new.json; tiercelctl cluster snapshot",
         "",
@@ -196,29 +192,29 @@ fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     fleet.expect(
         &format!(
             "{rejoin} --config node/agent.yaml --token {}\"",
-            token("new.json")
+            read_token("new.json")
         ),
         "joined as web",
     );
     fleet.expect("tiercelctl agents list", "connected");
 
-    // The stolen certificate is still rejected after the member has restarted from its snapshot.
+    // The stolen certificate is still rejected after the member restarts from its snapshot.
     drop(thieves);
-    fleet.cluster.node_mut(0).terminate().unwrap();
-    fleet.cluster.node_mut(0).restart().unwrap();
+    fleet.cluster.member_mut(0).terminate().unwrap();
+    fleet.cluster.member_mut(0).restart().unwrap();
     fs::copy(
         fleet.scratch.join("first.pem"),
         fleet.scratch.join("third.pem"),
     )
     .unwrap();
-    wait_for_state(&fleet.agent("third", 0, Value::Null), REJECTED);
+    wait_for_readyz(&fleet.agent("third", 0, Value::Null), REJECTED);
 }
 
 #[test]
 fn agent_that_joined_but_never_connected_is_revoked_without_force() {
     let fleet = Fleet::start("revoke-unconnected");
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("shared")});
-    let _node = fleet.agent_of(free_address().unwrap(), "node", join);
+    let _node = fleet.agent_with_uplink(free_address().unwrap(), "node", join);
 
     fleet.expect("tiercelctl cluster audit", "join agent");
     fleet.expect("tiercelctl revoke agent web", "revoked");
@@ -228,8 +224,8 @@ fn agent_that_joined_but_never_connected_is_revoked_without_force() {
 fn revoked_preloaded_token_stays_revoked_after_a_restart() {
     let mut fleet = Fleet::start("revoke-token");
     let restart = |fleet: &mut Fleet| {
-        fleet.cluster.node_mut(0).terminate().unwrap();
-        fleet.cluster.node_mut(0).restart().unwrap();
+        fleet.cluster.member_mut(0).terminate().unwrap();
+        fleet.cluster.member_mut(0).restart().unwrap();
     };
     fleet.expect(
         "tiercelctl agents token list",
@@ -241,7 +237,7 @@ fn revoked_preloaded_token_stays_revoked_after_a_restart() {
 
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("shared")});
     let node = fleet.agent("node", 0, join);
-    wait_for_state(&node, "revoked or expired agent token");
+    wait_for_readyz(&node, "revoked or expired agent token");
     fleet.expect("tiercelctl agents token list", "no tokens");
 
     // A new token in the same file works.
@@ -251,7 +247,7 @@ fn revoked_preloaded_token_stays_revoked_after_a_restart() {
 }
 
 #[test]
-fn revoked_client_loses_its_open_stream_and_all_members() {
+fn revoked_client_is_disconnected_and_rejected_by_all_members() {
     let fleet = Fleet::start("revoke-client");
     let eve = "TIERCEL_CERT=pki/client-eve.pem TIERCEL_KEY=pki/client-eve.key tiercelctl";
     fleet.expect("! tiercelctl revoke client eve", "use --force");
@@ -261,43 +257,40 @@ fn revoked_client_loses_its_open_stream_and_all_members() {
     let post = "curl -sS --cacert pki/ca.pem --cert pki/client-eve.pem --key pki/client-eve.key -X POST -T - \
                 -H content-type:application/json https://$server/api/v1/events/add";
     let script = format!(
-        "{eve} alerts tail & (printf ' '; sleep 2; {revoke} >&2; echo '{event}') | {post} >answer; ! wait $!"
+        "{eve} alerts tail & (printf ' '; sleep 2; {revoke} >&2; echo '{event}') | {post} >response; ! wait $!"
     );
-    fleet.expect(&script, "the client certificate is revoked");
-    fleet.expect(
-        "cat answer",
-        "the permissions have changed during the request",
-    );
+    fleet.expect(&script, "the client certificate has been revoked");
+    fleet.expect("cat response", "permissions changed during the request");
     for member in fleet.cluster.api_addresses() {
         fleet.expect(
             &format!("! {eve} --server https://{member} agents list"),
-            "the client certificate is revoked",
+            "the client certificate has been revoked",
         );
     }
     fleet.expect("tiercelctl revocations", "client");
 }
 
 #[test]
-fn removed_member_is_revoked_and_cannot_ask_the_others_anything() {
+fn revoked_member_cannot_query_former_peers() {
     let mut fleet = Fleet::start("revoke-member");
     fleet.expect(
         "! tiercelctl revoke aggregator aggregator-3",
-        "remove or replace it first",
+        "remove or replace the member first",
     );
-    fleet.cluster.node_mut(2).kill().unwrap();
-    fleet.expect("tiercelctl cluster remove aggregator-3", "removed node 3");
+    fleet.cluster.member_mut(2).kill().unwrap();
+    fleet.expect("tiercelctl cluster remove aggregator-3", "removed member 3");
     fleet.expect("! tiercelctl revoke aggregator agregator-3", "use --force");
-    let ask = "raft=$(tiercelctl cluster status | awk '$2 == \"aggregator-2\" { print $5 }'); \
+    let query = "raft=$(tiercelctl cluster status | awk '$2 == \"aggregator-2\" { print $5 }'); \
                curl -si --http2 --cacert pki/ca.pem --cert pki/*aggregator-3.pem --key pki/*aggregator-3.key -X POST \
                -H content-type:application/grpc https://$raft/tiercel.v1.Raft/PeerInfo | tr -d '\\r'";
     fleet.expect(
-        &format!("{ask} | grep grpc-message | grep -v revoked"),
+        &format!("{query} | grep grpc-message | grep -v revoked"),
         "grpc-message",
     );
     fleet.expect(
         "tiercelctl revoke aggregator aggregator-3 --reason stolen; tiercelctl revocations",
         "stolen",
     );
-    fleet.expect(ask, "revoked");
+    fleet.expect(query, "revoked");
     fleet.expect("tiercelctl cluster wait", "aggregator-1, aggregator-2");
 }

@@ -1,5 +1,5 @@
-//! Rules for the fleet: `tiercelctl rules` with a real cluster, real agents and a real OCI
-//! registry.
+//! Tests fleet-wide rule distribution with `tiercelctl rules`, using a real cluster, real agents
+//! and a real OCI registry.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -12,14 +12,15 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, Pki, Scope, Scratch, WebhookReceiver,
-    binary, free_address, get, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
+    binary, free_address, get, metric_sum, missing_kernel_support, run_with_timeout, skip,
+    wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Defines `rule NAME [CONDITION [KEYS]]` for the commands of the operator. By default, the rule
-/// detects `env NAME`.
+/// Defines the shell function `rule NAME [CONDITION [KEYS]]`, which prints a rule. By default, the
+/// rule detects `env NAME`.
 const FUNCTIONS: &str = r#"rule() {
   echo "- {rule: $1, desc: d, condition: '${2:-evt.type = execve and proc.args = $1}', output: o, priority: INFO, $3}"
 }"#;
@@ -58,14 +59,14 @@ impl Fleet {
     /// Runs shell commands and returns their output.
     #[track_caller]
     fn run(&self, commands: &str) -> String {
-        let programs = binary("tiercelctl").unwrap().with_file_name("");
+        let bin_dir = binary("tiercelctl").unwrap().with_file_name("");
         let mut shell = Command::new("sh");
         shell
             .args([
                 "-ec",
                 &format!(
                     "exec 2>&1; PATH={}:$PATH\n{FUNCTIONS}\n{commands}",
-                    programs.display()
+                    bin_dir.display()
                 ),
             ])
             .current_dir(self.scratch.path())
@@ -77,7 +78,7 @@ impl Fleet {
             .env("TIERCEL_CERT", &self.operator.certificate)
             .env("TIERCEL_KEY", &self.operator.key)
             .env("TIERCEL_SIGNING_KEY", "rules.key");
-        let output = run_bounded(&mut shell, LIMIT).unwrap();
+        let output = run_with_timeout(&mut shell, TIMEOUT).unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(output.status.success(), "{commands}\n{text}");
         text
@@ -92,7 +93,7 @@ impl Fleet {
         );
     }
 
-    /// Starts an agent that connects to this member first.
+    /// Starts an agent that initially connects to `member`.
     fn agent(&self, name: &str, member: usize, labels: Value, scope: &Scope) -> Agent {
         let uplink = Some((
             vec![self.cluster.ingest_addresses()[member]],
@@ -111,7 +112,8 @@ impl Fleet {
         .unwrap()
     }
 
-    /// Waits until the heartbeats of `canary`, `web` and `gpu` name these versions.
+    /// Waits until `canary`, `web` and `gpu` report the expected bundle versions in their
+    /// heartbeats.
     #[track_caller]
     fn wait_for_versions(&self, expected: [u64; 3]) {
         let version = |name| {
@@ -122,7 +124,7 @@ impl Fleet {
         };
         let are_active =
             || (["canary", "web", "gpu"].map(version) == expected.map(Some)).then_some(());
-        let is_ok = wait_for("the versions", LIMIT, are_active).is_ok();
+        let is_ok = wait_for("the versions", TIMEOUT, are_active).is_ok();
         assert!(
             is_ok,
             "{expected:?}\n{}",
@@ -134,7 +136,7 @@ impl Fleet {
         let daemon =
             Daemon::start(program, Path::new(program), arguments, self.scratch.path()).unwrap();
         assert!(
-            wait_for(program, LIMIT, || TcpStream::connect(address).ok()).is_ok(),
+            wait_for(program, TIMEOUT, || TcpStream::connect(address).ok()).is_ok(),
             "{}",
             daemon.log_tail()
         );
@@ -159,14 +161,12 @@ fn detect(agent: &Agent, rule: &str, scope: &Scope) {
         (count_alerts(agent, rule) > before).then_some(())
     };
     assert!(
-        wait_for(rule, LIMIT, is_detected).is_ok(),
+        wait_for(rule, TIMEOUT, is_detected).is_ok(),
         "{}",
         agent.daemon().log_tail()
     );
 }
 
-/// `Fleet::start` starts a cluster with this many members, and `fleet.run` runs shell commands as
-/// its operator; `!` expects a failure. Each `tiercelctl rules push` creates the next version.
 #[test]
 fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
     if let Some(reason) = missing_kernel_support() {
@@ -178,20 +178,18 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
     let scope = Scope::create("bundles").unwrap();
     let mut fleet = Fleet::start("bundles", 3);
 
-    // Version 1 is for all nodes, and version 2 for the GPU pool. The shell function `rule NAME`
-    // prints a rule. Versions are always listed for the agents `canary`, `web` and `gpu`.
+    // Version 1 targets all nodes, and version 2 targets the GPU pool.
     fleet.run("rule First > rules/a.yaml; tiercelctl rules push rules --canary-period 0s");
     fleet.run("rule Gpu | tiercelctl rules push - --selector pool=gpu --canary-period 0s");
 
-    // Each agent connects to another member, and has these labels. `detect` triggers a rule until
-    // the agent reports it.
+    // Each agent connects to a different member.
     let canary = fleet.agent("canary", 0, json!({"canary": true}), &scope);
     let mut web = fleet.agent("web", 1, json!({}), &scope);
     let gpu = fleet.agent("gpu", 2, json!({"canary": true, "pool": "gpu"}), &scope);
     fleet.wait_for_versions([1, 1, 2]);
     detect(&gpu, "Gpu", &scope);
 
-    // All agents see the same files being opened, for at most a minute.
+    // Generate file opens that all agents can see, for up to a minute.
     let opens = "for round in $(seq 600); do cat $(yes /dev/null | head -n 20); sleep 0.1; done";
     let mut load = scope
         .command(Path::new("sh"))
@@ -209,12 +207,12 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
         "{output}rolled back {:.1?} after the push",
         pushed_at.elapsed()
     );
-    let reason = "alerts of the rule 'Every open'";
+    let reason = "alerts from rule 'Every open'";
     assert!(
         output.contains("version 3 was rolled back: failed on canary") && output.contains(reason),
         "{output}"
     );
-    let says_why = |body: &String| {
+    let reports_failure = |body: &String| {
         body.contains("Tiercel internal: rule bundle failed") && body.contains(reason)
     };
     let notification = || {
@@ -222,18 +220,18 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
             .receiver
             .deliveries()
             .iter()
-            .map(|it| it.body.to_string())
-            .find(says_why)
+            .map(|delivery| delivery.body.to_string())
+            .find(reports_failure)
     };
-    wait_for("the notification", LIMIT, notification).unwrap();
+    wait_for("the notification", TIMEOUT, notification).unwrap();
 
     // The canary is back at version 1.
     fleet.wait_for_versions([1, 1, 2]);
     detect(&canary, "First", &scope);
     let alerts_at_rollback = count_alerts(&canary, "Every open");
 
-    // The good version 4 reaches all agents. `gpu` gets it because version 2, the bundle of the GPU
-    // pool, is rolled back.
+    // Version 4 is good and reaches all agents. That includes `gpu`, because the GPU pool's bundle
+    // (version 2) is rolled back.
     fleet.run(
         "rule Second > rules/b.yaml; tiercelctl rules push rules --canary canary=true --canary-period 1s",
     );
@@ -241,7 +239,7 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
     fleet.wait_for_versions([4, 4, 4]);
     load.kill().and_then(|()| load.wait()).unwrap();
 
-    // Only the canary ever ran the bad rule, and it has had no such alert since the rollback.
+    // Only the canary ever ran the bad rule, and the rule hasn't fired since the rollback.
     assert_eq!(
         [&canary, &web, &gpu].map(|agent| count_alerts(agent, "Every open")),
         [alerts_at_rollback, 0, 0]
@@ -254,44 +252,45 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
         1
     );
 
-    // After the canary period, an agent keeps version 4 even if it restarts while the cluster is down.
-    // The `message` of a bundle says what its rollout waits for, and is empty after the canary period.
+    // After the canary period, an agent keeps version 4 even if it restarts while the cluster is
+    // down. A bundle's `message` describes what the rollout is waiting for, so it's empty once the
+    // canary period is over.
     let has_passed = || {
         fleet
             .cluster
             .get(0, "/api/v1/rule-bundles")
             .ok()
-            .filter(|it| it["bundles"][0]["message"] == "")
+            .filter(|response| response["bundles"][0]["message"] == "")
     };
-    wait_for("the end of all canary periods", LIMIT, has_passed).unwrap();
+    wait_for("all canary periods to finish", TIMEOUT, has_passed).unwrap();
     println!("{}", fleet.run("tiercelctl rules status"));
-    (0..3).for_each(|member| fleet.cluster.node_mut(member).kill().unwrap());
+    (0..3).for_each(|member| fleet.cluster.member_mut(member).kill().unwrap());
     web.kill().and_then(|()| web.restart()).unwrap();
     detect(&web, "Second", &scope);
 }
 
 #[test]
-fn push_removes_rules_only_when_told_to() {
+fn push_requires_flag_to_remove_rules() {
     if let Some(reason) = missing_kernel_support() {
-        return skip("push_removes_rules_only_when_told_to", &reason);
+        return skip("push_requires_flag_to_remove_rules", &reason);
     }
     let scope = Scope::create("removals").unwrap();
     let fleet = Fleet::start("removals", 1);
     let agent = fleet.agent("web", 0, json!({}), &scope);
     let wait_for_rule = |name: &str| {
         let path = format!("/api/v1/rules/{name}");
-        wait_for(name, LIMIT, || {
+        wait_for(name, TIMEOUT, || {
             fleet
                 .cluster
                 .get(0, &path)
                 .ok()
-                .filter(|it| it["definitions"][0].is_object())
+                .filter(|rule| rule["definitions"][0].is_object())
         })
         .unwrap();
     };
 
-    // The agent has the rule `Local` in its configuration. Pushing a bundle that lacks this rule
-    // must fail, also as a dry run.
+    // The agent is configured with the `Local` rule. Pushing a bundle without it must fail, even in
+    // a dry run.
     wait_for_rule("Local");
     let push = "tiercelctl rules push --canary-period 0s";
     fleet.run("rule First > a.yaml");
@@ -303,8 +302,7 @@ fn push_removes_rules_only_when_told_to() {
     }
     fleet.check(&format!("{push} local.yaml a.yaml"), "pushed version 1");
 
-    // A push must also fail if it would remove rules of the previous bundle, unless it has
-    // `--remove-rules`.
+    // Removing rules from the previous bundle also requires `--remove-rules`.
     wait_for_rule("First");
     fleet.run("rule Second > a.yaml");
     fleet.check(&format!("! {push} a.yaml"), "rules: First, Local");
@@ -315,26 +313,23 @@ fn push_removes_rules_only_when_told_to() {
     detect(&agent, "Second", &scope);
 }
 
-/// `fleet.check` runs shell commands and expects a text in their output; `!` expects a failure. The
-/// shell function `rule NAME [CONDITION [KEYS]]` prints a rule.
 #[test]
 fn only_valid_changes_become_versions() {
     let fleet = Fleet::start("bundle-versions", 1);
 
-    // Invalid files and arguments are rejected. `rejected` takes a command that prints the file,
-    // and a part of the error. The last file lacks only a built-in macro, so it is valid with
-    // `--builtin`. The directory `rules` is still empty, and `local.yaml` has one valid rule.
-    let rejected = |file: &str, error| {
+    // Invalid files and arguments are rejected. The last file is only missing a built-in macro, so
+    // it's valid with `--builtin`.
+    let assert_rejected = |file: &str, error| {
         fleet.check(
             &format!("{file} > a.yaml; ! tiercelctl rules push a.yaml"),
             error,
         )
     };
-    rejected("rule A 'proc.nmae = a'", "a.yaml:1:");
-    rejected("rule A '' 'examples: {fires: [{evt.type: open}]}'", "fires");
-    rejected("rule A '' 'enabled: false'", "no rule is enabled");
-    rejected("true", "a.yaml is empty");
-    rejected("rule A 'program_started and proc.name = a'", "--builtin");
+    assert_rejected("rule A 'proc.nmae = a'", "a.yaml:1:");
+    assert_rejected("rule A '' 'examples: {fires: [{evt.type: open}]}'", "fires");
+    assert_rejected("rule A '' 'enabled: false'", "no rules are enabled");
+    assert_rejected("true", "a.yaml is empty");
+    assert_rejected("rule A 'program_started and proc.name = a'", "--builtin");
     fleet.check(
         "env -u TIERCEL_SIGNING_KEY tiercelctl rules push a.yaml --builtin --dry-run",
         "the bundle is valid",
@@ -342,14 +337,14 @@ fn only_valid_changes_become_versions() {
     fleet.check("! tiercelctl rules push rules", "contains no files");
     fleet.check(
         "! tiercelctl rules push local.yaml local.yaml",
-        "two files have the name local.yaml",
+        "duplicate file name local.yaml",
     );
     fleet.check(
         "! tiercelctl rules push local.yaml --selector gpu",
         "pool=gpu",
     );
 
-    // The same rules make no new version, even if they come as a ConfigMap.
+    // Pushing the same rules doesn't create a version, even when they're wrapped in a ConfigMap.
     fleet.check(
         "rule A > a.yaml; ln -s ../a.yaml rules; tiercelctl rules push rules",
         "pushed version 1",
@@ -360,8 +355,8 @@ fn only_valid_changes_become_versions() {
         "no changes since version 1",
     );
 
-    // A new signing key makes a new version, and so does a changed rule. The first `openssl` only
-    // checks that OpenSSL can read the old key.
+    // Changing the signing key or a rule creates a version. The first `openssl` command only checks
+    // that OpenSSL can read the old key.
     fleet.run(
         "openssl pkey -in rules.key -noout; openssl genpkey -algorithm ed25519 -out rules.key",
     );
@@ -372,9 +367,9 @@ fn only_valid_changes_become_versions() {
         "+++ a.yaml\n@@ -1 +1 @@\n-- {rule: A\n+- {rule: B\n",
     );
 
-    // This command prints the states of the versions 3, 2 and 1. Version 3 waits for its canary
-    // nodes, and version 2 is in its canary period on all nodes. Promoting version 3 starts its canary period and
-    // replaces version 2. A rollback with `--pool` rolls back all versions for the same nodes.
+    // States are listed newest first. Version 3 is waiting for its canary nodes, and version 2 is
+    // in its canary period on all nodes. Promoting version 3 starts its canary period and
+    // supersedes version 2. `rollback --pool` rolls back every version that targets the same nodes.
     let states = "tiercelctl rules status | awk '{print $3}' | xargs";
     fleet.check(states, "canary verifying superseded");
     fleet.check(
@@ -385,17 +380,15 @@ fn only_valid_changes_become_versions() {
         &format!("tiercelctl rules rollback 3 --pool; {states}"),
         "rolled_back rolled_back rolled_back",
     );
-    fleet.check("! tiercelctl rules rollback 3", "already rolled back");
+    fleet.check("! tiercelctl rules rollback 3", "already been rolled back");
     fleet.check("tiercelctl cluster audit", "roll back rule bundle");
 }
 
-/// The fleet has one member and one agent. `fleet.check` runs shell commands as the operator, and
-/// expects a text in their output.
 #[test]
-fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
+fn bundle_includes_correlations_and_sigma_rules_from_subdirectories() {
     if let Some(reason) = missing_kernel_support() {
         return skip(
-            "bundle_brings_correlations_and_sigma_rules_from_subdirectories",
+            "bundle_includes_correlations_and_sigma_rules_from_subdirectories",
             &reason,
         );
     }
@@ -403,8 +396,8 @@ fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
     let fleet = Fleet::start("sigma", 1);
     let agent = fleet.agent("web", 0, json!({}), &scope);
 
-    // The directory has a Sigma rule, a correlation, and a YAML file that is no rule.
-    let files = r#"mkdir -p rules/linux/a; echo 'title: no rule' > rules/linux/mkdocs.yml
+    // The directory contains a Sigma rule, a correlation and an unrelated YAML file.
+    let files = r#"mkdir -p rules/linux/a; echo 'title: not a rule' > rules/linux/mkdocs.yml
         echo '{title: Sigma, author: Ann, level: high, logsource: {product: linux, category: process_creation},
           detection: {s: {CommandLine: env Sigma}, condition: s}}' > rules/linux/a/sigma.yml
         echo '- {correlation: Twice, desc: d, output: o, priority: INFO, within: 1m, by: [],
@@ -418,22 +411,22 @@ fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
         "pushed version 1",
     );
 
-    // `detect` runs `env NAME` until the agent has an alert of that rule.
     ["Sigma", "Twice"]
         .into_iter()
         .for_each(|rule| detect(&agent, rule, &scope));
 
-    // The alert in the cluster names the author of the Sigma rule.
+    // The stored alert credits the Sigma rule's author.
     let alerts = || fleet.run("tiercelctl alerts list -o json");
     let has_author = || alerts().contains("author=Ann").then_some(());
     assert!(
-        wait_for("the alert in the cluster", LIMIT, has_author).is_ok(),
+        wait_for("the alert in the cluster", TIMEOUT, has_author).is_ok(),
         "{}",
         alerts()
     );
 }
 
-/// Uploads `$file` to `$repository` as falcoctl does. `$login` is the authorization header.
+/// Uploads `$file` to `$repository` the way falcoctl does. `$login` is the `Authorization` header
+/// value.
 const UPLOAD: &str = r#"
 send() { curl -fsS --noproxy '*' -H "Authorization: $login" "$@"; }
 blob() {
@@ -449,25 +442,22 @@ send -T manifest -H 'Content-Type: application/vnd.oci.image.manifest.v1+json' "
 "#;
 
 /// Like ghcr.io, the test registry requires a token and redirects downloads to another host.
-///
-/// `fleet.check` runs shell commands as the operator of a cluster, and expects a text in their
-/// output; `!` expects a failure. `fleet.serve` starts a program and waits until it listens.
 #[test]
-fn artifact_of_falcoctl_is_pulled_from_a_registry() {
+fn falcoctl_artifact_is_pulled_from_a_registry() {
     if Command::new("docker-registry")
         .arg("--version")
         .output()
         .is_err()
     {
         return skip(
-            "artifact_of_falcoctl_is_pulled_from_a_registry",
+            "falcoctl_artifact_is_pulled_from_a_registry",
             "docker-registry is not installed",
         );
     }
     let fleet = Fleet::start("bundle-registry", 1);
 
-    // A Python file server at `files` hands out the token, and serves the redirected downloads.
-    // With the authentication method `silly`, the registry accepts any token.
+    // A Python file server provides the token and the redirected downloads. The registry's `silly`
+    // auth provider accepts any token.
     let [registry, files] = [(); 2].map(|()| free_address().unwrap());
     let [storage, config] =
         ["storage", "registry.yaml"].map(|name| fleet.scratch.join(name).display().to_string());
@@ -496,14 +486,14 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
     );
     let _registry = fleet.serve("docker-registry", &["serve", &config], registry);
 
-    // Upload `local.yaml`, which has the rule `Local`, as an artifact with the tag 5. The script
-    // `UPLOAD` leaves its parts in the files `manifest`, `config` and `layer`.
+    // Upload `local.yaml` as an artifact tagged 5. This leaves the `manifest`, `config` and `layer`
+    // files behind for the checks below.
     fleet.run(&format!(
         "file=local.yaml login='Bearer any' repository=http://{registry}/v2/team/rules{UPLOAD}"
     ));
 
-    // The artifact can be pulled by its tag and by its digest, but not by an unknown tag. The log
-    // of the file server shows the request for a token and the redirected download.
+    // Pulling works by tag and by digest, and fails for an unknown tag. The file server's log shows
+    // the token request and the redirected download.
     let push = format!("tiercelctl rules push oci://{registry}/team/rules");
     fleet.check(
         &format!("{push}:5; tiercelctl rules diff 1"),
@@ -524,36 +514,34 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
     fleet.run(
         "cp config storage/docker/registry/v2/blobs/sha256/*/$(sha256sum layer | cut -c -64)/data",
     );
-    fleet.check(&format!("! {push}:5"), "the layer does not have the digest");
+    fleet.check(&format!("! {push}:5"), "layer digest does not match");
 }
 
-/// Waits until `/readyz` of the agent contains a text.
+/// Waits until the agent's `/readyz` response contains `text`.
 #[track_caller]
-pub(crate) fn wait_for_state(agent: &Agent, text: &str) {
+pub(crate) fn wait_for_readyz(agent: &Agent, text: &str) {
     let state = || {
         get(agent.status(), "/readyz")
             .map(|(_, body)| body)
             .unwrap_or_default()
     };
     assert!(
-        wait_for(text, LIMIT, || state().contains(text).then_some(())).is_ok(),
+        wait_for(text, TIMEOUT, || state().contains(text).then_some(())).is_ok(),
         "{text}: {}",
         state()
     );
 }
 
-/// `fleet.run` runs shell commands, in which `rule NAME` prints a rule that matches `env NAME`.
-/// `detect` runs `env NAME` until the agent reports that rule, and `wait_for_state` waits for a
-/// text in the agent's `/readyz`.
 #[test]
-fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
-    const TEST: &str = "agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry";
+fn agent_tracks_falco_rules_and_survives_registry_outage() {
+    const TEST: &str = "agent_tracks_falco_rules_and_survives_registry_outage";
     let official =
         std::env::var("TIERCEL_COMPAT_DIR").map(|data| format!("{data}/rules/falco_rules.yaml"));
     let Some(official) = official.ok().filter(|file| Path::new(file).exists()) else {
         return skip(
             TEST,
-            "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
+            "Falco rule files not found; set TIERCEL_COMPAT_DIR to a directory that contains \
+             rules/",
         );
     };
     if let Some(reason) = missing_kernel_support() {
@@ -562,8 +550,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     let scope = Scope::create("pull").unwrap();
     let fleet = Fleet::start("pull", 1);
 
-    // The registry requires the password of the user `ann`. Perl writes its bcrypt hash to `users`.
-    // The rule in `local.yaml` needs the macro `spawned_process` from Falco's rules.
+    // The registry requires a password for `ann`. Perl writes the password's bcrypt hash to
+    // `users`. The rule in `local.yaml` depends on Falco's `spawned_process` macro.
     let address = free_address().unwrap();
     let [storage, users, config] =
         ["storage", "users", "registry.yaml"].map(|name| fleet.scratch.join(name));
@@ -588,7 +576,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         )
     };
 
-    // Runs shell commands that change `$file`, and uploads the file as Falco's artifact of rules.
+    // Runs `commands` to modify `$file`, then uploads it as the Falco rules artifact.
     let upload = |commands: &str| {
         let repository = format!("http://{address}/v2/mirror/falcosecurity/rules/falco-rules");
         let login = "\"Basic $(printf ann:%s $(cat password) | base64)\"";
@@ -597,9 +585,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         ));
     };
 
-    // Starts an agent with these local rule files, which pulls Falco's rules every second. The
-    // agent `second` does not pull at its start, and its settings name a file, a rule and a tag
-    // that do not exist.
+    // Both agents pull Falco's rules every second. The `second` agent doesn't pull on startup, and
+    // its configuration refers to a nonexistent file, rule and tag.
     let start_agent = |name: &str, files: Vec<_>| {
         let uplink = Some((
             fleet.cluster.ingest_addresses(),
@@ -627,7 +614,7 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         .unwrap()
     };
 
-    // Reads `/etc/shadow` until the agent has an alert of this rule, and returns the alert.
+    // Reads `/etc/shadow` until `rule` fires, and returns the alert.
     let read_shadow = |agent: &Agent, rule: &str| {
         let is_detected = || {
             scope
@@ -640,12 +627,12 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
                 .into_iter()
                 .find(|alert| alert["rule"] == rule)
         };
-        wait_for(rule, LIMIT, is_detected).unwrap()
+        wait_for(rule, TIMEOUT, is_detected).unwrap()
     };
 
-    // The pulled rules work together with a local rule, and the overrides and `append_output` apply
-    // to them. The overrides disable both rules about sensitive files by their tag T1555, and enable
-    // one of them again. The agent reports no problem.
+    // Pulled rules work alongside a local rule, and overrides and `append_output` apply to them.
+    // The overrides disable both sensitive file rules by their T1555 tag, then re-enable one. The
+    // agent raises no internal alerts.
     let registry = start_registry();
     upload("");
     let mut agent = start_agent("first", vec![fleet.scratch.join("local.yaml")]);
@@ -670,28 +657,28 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         agent.alerts()
     );
 
-    // The agent follows a new upload, but keeps its last copy if the upload is invalid. `sed`
-    // removes the invalid line again.
+    // The agent picks up a new upload, but keeps its cached copy if the upload is invalid. The
+    // final upload removes the invalid line.
     upload("rule Newer >> $file");
     detect(&agent, "Newer", &scope);
     upload("echo '- required_engine_version: 99.0.0' >> $file");
-    wait_for_state(
+    wait_for_readyz(
         &agent,
-        "the last copy is active: the pulled rules are invalid",
+        "the cached rules are active: the pulled rules are invalid",
     );
     upload("sed -i '$d' $file");
 
-    // Without the registry, a restarted agent uses its last copy, and is shown as degraded.
+    // With the registry down, a restarted agent uses its cached copy and shows as degraded.
     drop(registry);
     agent.terminate().unwrap();
     agent.restart().unwrap();
     detect(&agent, "Newer", &scope);
-    wait_for_state(&agent, "the last copy is active: failed to pull");
-    // The cluster may show the failure late: if the first heartbeat was sent before the failure,
-    // the change is recorded only 10 s after that heartbeat.
+    wait_for_readyz(&agent, "the cached rules are active: failed to pull");
+    // The cluster's view can lag: if the first heartbeat was sent before the failure, the change
+    // isn't recorded until 10 seconds after that heartbeat.
     let agents = || fleet.run("tiercelctl agents list");
     assert!(
-        wait_for("the cluster", LIMIT, || agents()
+        wait_for("the cluster", TIMEOUT, || agents()
             .contains("degraded")
             .then_some(()))
         .is_ok(),
@@ -699,9 +686,9 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         agents()
     );
 
-    // An agent without a copy uses the built-in rules.
+    // An agent with no cached copy falls back to the built-in rules.
     let mut second = start_agent("second", Vec::new());
-    wait_for_state(&second, "the built-in rules are active: failed to pull");
+    wait_for_readyz(&second, "the built-in rules are active: failed to pull");
     assert!(
         get(second.status(), "/rules")
             .unwrap()
@@ -720,31 +707,29 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         "{doctor:?}"
     );
 
-    // When the registry returns, the agent `second` pulls the rules. It reports the missing file,
-    // rule and tag that its settings name, even after a restart.
+    // Once the registry is back, the `second` agent pulls the rules. It reports the nonexistent
+    // file, rule and tag, even after a restart.
     let _registry = start_registry();
     detect(&second, "Newer", &scope);
-    wait_for_state(&second, "no artifact contains absent.yaml");
+    wait_for_readyz(&second, "no artifact contains absent.yaml");
     second.terminate().unwrap();
     second.restart().unwrap();
-    wait_for_state(&second, "no artifact contains absent.yaml");
-    wait_for_state(
+    wait_for_readyz(&second, "no artifact contains absent.yaml");
+    wait_for_readyz(
         &second,
-        "no rule is named `Absent`, an override has no effect: no rule has the tag `absent`",
+        "no rule is named `Absent`, override has no effect: no rule has the tag `absent`",
     );
 }
 
-/// To join, an agent exchanges a token for its certificate. `detect` triggers the rule `Local`
-/// until the agent reports it, and `wait_for_state` waits for a text in the agent's `/readyz`.
 #[test]
-fn agent_detects_and_spools_before_it_has_joined() {
+fn agent_detects_and_spools_before_joining() {
     if let Some(reason) = missing_kernel_support() {
-        return skip("agent_detects_and_spools_before_it_has_joined", &reason);
+        return skip("agent_detects_and_spools_before_joining", &reason);
     }
     let scope = Scope::create("join").unwrap();
     let fleet = Fleet::start("join", 1);
 
-    // The agent is to join a second cluster, which accepts tokens and is down at first. `fleet`
+    // The agent joins a second cluster, which accepts join tokens and is initially down. `fleet`
     // only provides the shell and the rule file.
     let pki = Pki::create(&fleet.scratch.join("other")).unwrap();
     let path = |name: &str| fleet.scratch.join(name);
@@ -757,7 +742,7 @@ fn agent_detects_and_spools_before_it_has_joined() {
     };
     let mut cluster =
         Cluster::start_on(&[Host::loopback()], &path("late"), &pki, &setup, &settings).unwrap();
-    cluster.node_mut(0).terminate().unwrap();
+    cluster.member_mut(0).terminate().unwrap();
 
     // Neither the CA file nor the token exists yet, as in a pod whose Secret is still missing.
     let tls = TlsFiles {
@@ -777,14 +762,14 @@ fn agent_detects_and_spools_before_it_has_joined() {
     })
     .unwrap();
     detect(&agent, "Local", &scope);
-    wait_for_state(&agent, "the agent has not joined yet");
+    wait_for_readyz(&agent, "the agent has not joined yet");
 
-    // With both files, the agent tries to join, but the cluster is still down.
+    // Once both files exist, the agent tries to join, but the cluster is still down.
     fleet.run("cp other/ca.pem ca.pem; cp known-token token");
-    wait_for_state(&agent, "failed to join: failed to send request");
+    wait_for_readyz(&agent, "failed to join: failed to send request");
 
     // Once the cluster is up, it receives all alerts from before the join.
-    cluster.node_mut(0).restart().unwrap();
+    cluster.member_mut(0).restart().unwrap();
     let stored = || {
         Some(
             cluster
@@ -795,7 +780,7 @@ fn agent_detects_and_spools_before_it_has_joined() {
                 .count(),
         )
     };
-    wait_for("the spooled alerts", LIMIT, || {
+    wait_for("the spooled alerts", TIMEOUT, || {
         stored().filter(|stored| *stored == count_alerts(&agent, "Local"))
     })
     .unwrap();

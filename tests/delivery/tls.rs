@@ -1,4 +1,4 @@
-//! Listeners of a real aggregator reject peers without a suitable certificate and log the reason.
+//! A real aggregator's listeners reject peers without a valid certificate and log the reason.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -15,9 +15,9 @@ use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::runtime::Runtime;
 use tokio_stream::StreamExt;
 
-const LOG_LIMIT: Duration = Duration::from_secs(15);
+const LOG_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// One aggregator, and valid and invalid certificates.
+/// A single aggregator and a PKI for issuing valid and invalid certificates.
 struct Setup {
     scratch: Scratch,
     pki: Pki,
@@ -51,8 +51,8 @@ impl Setup {
         self.cluster.ingest_addresses()[0]
     }
 
-    /// Issues a certificate with any CA and validity, and saves it in `directory`. The returned
-    /// files still trust the CA of the cluster, so that only the aggregator can reject the peer.
+    /// Issues a certificate with an arbitrary CA and validity period, and saves it in `directory`.
+    /// The returned files still trust the cluster CA, so any rejection comes from the aggregator.
     fn forge(
         &self,
         ca: &Ca,
@@ -80,19 +80,22 @@ impl Setup {
         }
     }
 
-    /// Sends an alert, which must be rejected.
+    /// Sends an alert and checks that the aggregator rejects it and logs `reason`.
     #[track_caller]
     fn check_rejected(&self, client: &ClientTls, reason: &str) {
         let lines_before = self.log_lines().len();
         let result = self.runtime.block_on(send_alert(client, self.ingest()));
-        assert!(result.is_err(), "the alert was accepted despite: {reason}");
+        assert!(
+            result.is_err(),
+            "the alert should have been rejected: {reason}"
+        );
         self.check_logged(lines_before, reason);
     }
 
-    /// Checks that there is one new log line about a rejected connection, with address and reason.
+    /// Checks that exactly one new rejection was logged, with the peer address and `reason`.
     #[track_caller]
     fn check_logged(&self, lines_before: usize, reason: &str) {
-        let rejections = wait_for(&format!("a log line with {reason:?}"), LOG_LIMIT, || {
+        let rejections = wait_for(&format!("a log line with {reason:?}"), LOG_TIMEOUT, || {
             let lines = self.log_lines().split_off(lines_before);
             let rejections: Vec<_> = lines
                 .into_iter()
@@ -100,7 +103,7 @@ impl Setup {
                 .collect();
             (!rejections.is_empty()).then_some(rejections)
         })
-        .unwrap_or_else(|error| panic!("{error}{}", self.cluster.node(0).daemon().log_tail()));
+        .unwrap_or_else(|error| panic!("{error}{}", self.cluster.member(0).daemon().log_tail()));
         assert_eq!(rejections.len(), 1, "{rejections:?}");
         let line = &rejections[0];
         assert!(line.contains("WARN"), "{line}");
@@ -110,7 +113,7 @@ impl Setup {
 
     fn log_lines(&self) -> Vec<String> {
         self.cluster
-            .node(0)
+            .member(0)
             .daemon()
             .log()
             .lines()
@@ -148,7 +151,7 @@ pub(super) async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyho
     let request = v1::ForwardRequest {
         kind: Some(forward_request::Kind::Batch(batch)),
     };
-    // The stream must stay open until the response.
+    // Keep the stream open until the response arrives.
     let requests = tokio_stream::once(request).chain(tokio_stream::pending());
     let mut responses = IngestClient::new(channel)
         .forward(requests)
@@ -168,40 +171,44 @@ pub(super) async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyho
     }
 }
 
-/// `Setup` runs one aggregator. `check_rejected` sends an alert as a client, and asserts that the
-/// aggregator rejects it and logs the reason. `forge` issues a certificate with any CA and
-/// validity; its second argument only names a directory for the files.
 #[test]
-fn ingest_accepts_only_agents_of_the_installation() {
+fn ingest_requires_valid_agent_certificate() {
     let setup = Setup::new("tls-ingest");
     let now = SystemTime::now();
-    let own = Ca::load(&setup.scratch.join("pki")).unwrap();
-    let stranger = Ca::create("tiercel", Validity::days(now, 1)).unwrap();
+    let cluster_ca = Ca::load(&setup.scratch.join("pki")).unwrap();
+    let untrusted_ca = Ca::create("tiercel", Validity::days(now, 1)).unwrap();
     let valid = Validity::days(now, 1);
 
-    // These clients have the wrong role, a foreign CA with the same name as ours, an expired
-    // certificate, and no certificate.
+    // Try the wrong role, an untrusted CA with the same name as ours, an expired certificate and no
+    // certificate.
     let wrong_role = client(setup.pki.issue(Role::Client, "ops").unwrap(), Role::Client);
     setup.check_rejected(
         &wrong_role,
-        "certificate of spiffe://tiercel/client/admin/ops has the wrong role, expected agent",
+        "certificate for spiffe://tiercel/client/admin/ops has the wrong role, expected agent",
     );
-    let unknown = client(
-        setup.forge(&stranger, "stranger", Role::Agent, "web-1", valid),
+    let untrusted = client(
+        setup.forge(&untrusted_ca, "untrusted", Role::Agent, "web-1", valid),
         Role::Agent,
     );
-    setup.check_rejected(&unknown, "certificate was issued by an unknown CA");
+    setup.check_rejected(&untrusted, "certificate was issued by an unknown CA");
     let days_ago = 3;
-    let over = Validity::ended(now, days_ago);
+    let expired_validity = Validity::expired(now, days_ago);
     let expired = client(
-        setup.forge(&own, "expired", Role::Agent, "web-1", over),
+        setup.forge(
+            &cluster_ca,
+            "expired",
+            Role::Agent,
+            "web-1",
+            expired_validity,
+        ),
         Role::Agent,
     );
 
-    // An expired certificate passes the handshake, so that it can be renewed. It cannot send alerts.
-    let refused = setup.runtime.block_on(send_alert(&expired, setup.ingest()));
-    let reason = format!("{:#}", refused.unwrap_err());
-    assert!(reason.contains("has expired at"), "{reason}");
+    // An expired certificate passes the handshake so that it can be renewed, but it can't be used
+    // to send alerts.
+    let result = setup.runtime.block_on(send_alert(&expired, setup.ingest()));
+    let reason = format!("{:#}", result.unwrap_err());
+    assert!(reason.contains("certificate expired at"), "{reason}");
 
     let anonymous = ClientTls::anonymous(&setup.ca()).unwrap();
     setup.check_rejected(&anonymous, "no certificate presented");
@@ -243,10 +250,10 @@ fn raft_listener_rejects_agents() {
     let connection = setup
         .runtime
         .block_on(agent.connect(&raft, Some("localhost")));
-    assert!(connection.is_err(), "an agent was accepted as member");
+    assert!(connection.is_err(), "an agent was accepted as a member");
     setup.check_logged(
         lines_before,
-        "certificate of spiffe://tiercel/agent/web-1 has the wrong role, expected aggregator",
+        "certificate for spiffe://tiercel/agent/web-1 has the wrong role, expected aggregator",
     );
 }
 

@@ -1,4 +1,5 @@
-//! Stops two of three members. The watchdog must stop, and resume once the quorum is back.
+//! Kills two of three members. Watchdog notifications must stop, then resume once quorum is
+//! restored.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -9,10 +10,10 @@ use tiercel_tests::harness::{
     Cluster, ClusterSetup, Delivery, Host, Pki, Scratch, WebhookReceiver, wait_for,
 };
 
-const LIMIT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Position of the remaining member.
-const REMAINING: usize = 0;
+/// Index of the member that isn't killed.
+const SURVIVOR: usize = 0;
 
 const WATCHDOG: &str = "Tiercel internal: watchdog";
 
@@ -54,10 +55,10 @@ impl Setup {
 
     #[track_caller]
     fn wait_for<T>(&self, what: &str, condition: impl FnMut() -> Option<T>) -> T {
-        wait_for(what, LIMIT, condition).unwrap_or_else(|error| {
+        wait_for(what, TIMEOUT, condition).unwrap_or_else(|error| {
             panic!(
                 "{error}{}",
-                self.cluster.node(REMAINING).daemon().log_tail()
+                self.cluster.member(SURVIVOR).daemon().log_tail()
             )
         })
     }
@@ -70,9 +71,6 @@ fn alert(rule: &str, priority: &str) -> Value {
     })
 }
 
-/// `Setup` starts three members with a watchdog notification every second.
-/// The member at the position `REMAINING` stays alive. `notifications` returns what the receiver
-/// has got for a rule.
 #[test]
 fn watchdog_and_notifications_stop_without_a_quorum() {
     let (critical, warning) = (
@@ -81,25 +79,26 @@ fn watchdog_and_notifications_stop_without_a_quorum() {
     );
     let mut setup = Setup::start();
 
-    // A healthy cluster sends watchdog notifications regularly. Then two of three members die.
+    // Wait for a watchdog notification from the healthy cluster, then kill two of the three
+    // members.
     setup.wait_for("a watchdog notification", || {
         (!setup.notifications(WATCHDOG).is_empty()).then_some(())
     });
-    for position in (0..3).filter(|position| *position != REMAINING) {
-        setup.cluster.node_mut(position).kill().unwrap();
+    for position in (0..3).filter(|position| *position != SURVIVOR) {
+        setup.cluster.member_mut(position).kill().unwrap();
     }
 
-    // Without a quorum, no alert is accepted, so a producer would repeat it. A failed request
-    // counts as status 503.
+    // Without a quorum, no alert is accepted, so a real sender would retry. Treat a failed request
+    // as a 503.
     let post = |alert| {
         assert_ne!(
-            setup.cluster.post_alert(REMAINING, alert).unwrap_or(503),
+            setup.cluster.post_alert(SURVIVOR, alert).unwrap_or(503),
             200
         )
     };
-    setup.wait_for("the loss of the quorum", || {
+    setup.wait_for("quorum loss", || {
         post(&critical);
-        let status = setup.cluster.get(REMAINING, "/api/v1/status").ok()?;
+        let status = setup.cluster.get(SURVIVOR, "/api/v1/status").ok()?;
         (status["ready"] == false).then_some(())
     });
 
@@ -118,13 +117,13 @@ fn watchdog_and_notifications_stop_without_a_quorum() {
     assert_eq!(setup.notifications("Container escape").len(), 0);
     assert_eq!(setup.notifications("Odd file").len(), 0);
 
-    // With a quorum again, both alerts are accepted and delivered.
-    for position in (0..3).filter(|position| *position != REMAINING) {
-        setup.cluster.node_mut(position).restart().unwrap();
+    // Once quorum is restored, both alerts are accepted and delivered.
+    for position in (0..3).filter(|position| *position != SURVIVOR) {
+        setup.cluster.member_mut(position).restart().unwrap();
     }
     for alert in [&critical, &warning] {
         setup.wait_for("a quorum", || {
-            (setup.cluster.post_alert(REMAINING, alert).ok()? == 200).then_some(())
+            (setup.cluster.post_alert(SURVIVOR, alert).ok()? == 200).then_some(())
         });
     }
     setup.wait_for("the critical alert", || {
@@ -139,10 +138,9 @@ fn watchdog_and_notifications_stop_without_a_quorum() {
     assert_eq!(
         setup.notifications("Container escape").len(),
         1,
-        "repeated posts are deduplicated"
+        "retried alerts should be deduplicated"
     );
 
-    // The imbalance is the difference between counters of the cluster that must be equal.
-    let counters = setup.cluster.get(REMAINING, "/api/v1/counters").unwrap();
+    let counters = setup.cluster.get(SURVIVOR, "/api/v1/counters").unwrap();
     assert_eq!(counters["imbalance"], 0, "{counters}");
 }

@@ -1,10 +1,10 @@
-//! The documentation has no broken links, and its commands work.
+//! Checks that the documentation has no broken links and that its commands work.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use tiercel_tests::harness::{binary, run_bounded, skip, unshare_root_option};
+use tiercel_tests::harness::{binary, run_with_timeout, skip, unshare_root_option};
 
 #[test]
 fn documented_commands_work() {
@@ -16,7 +16,7 @@ fn documented_commands_work() {
     {
         return skip(
             "documented_commands_work",
-            "network namespaces are not permitted",
+            "cannot create network namespaces",
         );
     }
     let mut script =
@@ -25,7 +25,7 @@ fn documented_commands_work() {
         "TIERCEL_BIN_DIR",
         binary("tiercelctl").unwrap().parent().unwrap(),
     );
-    let output = run_bounded(&mut script, Duration::from_secs(240)).unwrap();
+    let output = run_with_timeout(&mut script, Duration::from_secs(240)).unwrap();
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}");
     for reason in text

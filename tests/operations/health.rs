@@ -1,5 +1,5 @@
-//! An injected fault is shown everywhere within a minute, disappears after its repair, and loses no
-//! alert.
+//! An injected fault is reported everywhere within a minute, clears once it's fixed, and doesn't
+//! cause any alerts to be lost.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -17,10 +17,10 @@ use tiercel_tests::harness::{
     Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, wait_for_success,
 };
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pairs of a fault to simulate and a part of the reason that the cluster must show. The fault is
-/// the end of a receiver's URL path, except that `refused` uses a port without a listener.
+/// Faults to simulate, each with a substring of the reason that the cluster must report. The suffix
+/// of a receiver's URL path selects the fault, except for `refused`, which uses a closed port.
 const FAULTS: [(&str, &str); 5] = [
     ("refused", "refused"),
     ("400", "400"),
@@ -42,14 +42,14 @@ fn serve(address: SocketAddr, server: &Arc<Mutex<Server>>) {
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let server = server.clone();
-            thread::spawn(move || answer(&stream, &server));
+            thread::spawn(move || handle_request(&stream, &server));
         }
     });
 }
 
-/// Answers one HTTP request to a path such as `/notify-500`. Until the server is repaired, the end
-/// of the path is the fault to simulate: a status code, or `hangs`.
-fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
+/// Handles one HTTP request to a path such as `/notify-500`. Until the server is repaired, the path
+/// suffix selects the fault to simulate: a status code or `hangs`.
+fn handle_request(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let head: Vec<_> = (&mut reader)
         .lines()
@@ -57,7 +57,7 @@ fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
         .take_while(|line| !line.is_empty())
         .collect();
 
-    // The first line reads `POST /PATH HTTP/1.1`.
+    // The request line is `POST /PATH HTTP/1.1`.
     let path = head.first()?.split([' ', '/']).nth(2)?;
     let content_length: usize = head
         .iter()
@@ -82,7 +82,7 @@ fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
     }
     drop(server);
 
-    // To hang, wait until the client closes the connection.
+    // Hang until the client closes the connection.
     if status == "hangs" {
         return reader.read(&mut [0]).ok().map(drop);
     }
@@ -93,109 +93,106 @@ fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
     .ok()
 }
 
-/// Checks that one member shows this state of a component everywhere: in `/readyz`, the metrics,
-/// the status, the list of receivers and the warnings of the doctor. `reason` is a part of the
-/// reason that it must give.
-fn check(
+/// Checks that a member reports a component's state consistently in `/readyz`, metrics, status, the
+/// receiver list and `cluster doctor` warnings. `reason` is matched as a substring.
+fn check_component(
     cluster: &Cluster,
-    position: usize,
+    member: usize,
     name: &str,
     state: &str,
     reason: &str,
 ) -> anyhow::Result<()> {
     let list = |path: &str, key: &str| {
-        anyhow::Ok(
-            cluster.get(position, path)?[key]
-                .as_array()
-                .unwrap()
-                .clone(),
-        )
+        anyhow::Ok(cluster.get(member, path)?[key].as_array().unwrap().clone())
     };
-    let is_right = |found: &Value| {
-        found["state"] == state && found["reason"].as_str().unwrap().contains(reason)
+    let has_expected_state = |health: &Value| {
+        health["state"] == state && health["reason"].as_str().unwrap().contains(reason)
     };
 
-    let ready = &cluster.get(position, "/readyz")?["checks"][name];
+    let ready = &cluster.get(member, "/readyz")?["checks"][name];
     ensure!(
         ready["state"] == if state == "ok" { "ok" } else { "warn" },
-        "{name}: /readyz has {ready}"
+        "{name}: /readyz returned {ready}"
     );
 
     let metric =
         format!("tiercel_aggregator_component_state{{component=\"{name}\",state=\"{state}\"}} 1");
-    ensure!(cluster.metrics(position)?.contains(&metric), "no {metric}");
+    ensure!(
+        cluster.metrics(member)?.contains(&metric),
+        "missing metric {metric}"
+    );
 
     let components = list("/api/v1/status", "components")?;
     ensure!(
         components
             .iter()
-            .any(|it| it["name"] == name && is_right(it)),
-        "{name}: the status has {components:?}"
+            .any(|component| component["name"] == name && has_expected_state(component)),
+        "{name}: unexpected status: {components:?}"
     );
 
     let receivers = list("/api/v1/receivers", "receivers")?;
-    let receiver = receivers.iter().find(|it| it["health"]["name"] == name);
+    let receiver = receivers
+        .iter()
+        .find(|entry| entry["health"]["name"] == name);
     ensure!(
-        !name.starts_with("receiver/") || receiver.is_some_and(|it| is_right(&it["health"])),
+        !name.starts_with("receiver/")
+            || receiver.is_some_and(|entry| has_expected_state(&entry["health"])),
         "{receiver:?}"
     );
 
-    // A warning starts with the name of its component. Only the state `ok` needs none.
+    // Warnings start with the component name. Every state except `ok` must produce a warning.
     let warnings = list("/api/v1/cluster/doctor", "warnings")?;
     let warning = warnings
         .iter()
         .filter_map(Value::as_str)
         .find(|warning| warning.starts_with(name));
     ensure!(
-        warning.map_or(state == "ok", |it| it.contains(state)
-            && it.contains(reason)),
+        warning.map_or(state == "ok", |text| text.contains(state)
+            && text.contains(reason)),
         "{name}: {warnings:?}"
     );
     Ok(())
 }
 
-/// Waits until each component has its expected state and an alert about it. A component is given as
-/// (member to ask, name, state, part of the reason).
+/// Waits until each component reaches its expected state and raises an alert. Each entry is (member
+/// to query, component name, state, reason substring).
 #[track_caller]
-fn expect(cluster: &Cluster, components: &[(usize, String, &str, &str)]) {
+fn wait_for_components(cluster: &Cluster, components: &[(usize, String, &str, &str)]) {
     let mut pending: Vec<_> = components.iter().collect();
-    let all = wait_for_success("the states", LIMIT, || {
+    let result = wait_for_success("the expected component states", TIMEOUT, || {
         thread::sleep(Duration::from_millis(500));
         let alerts = cluster.history(0)?;
-        while let Some((position, name, state, reason)) = pending.last() {
-            check(cluster, *position, name, state, reason)?;
+        while let Some((member, name, state, reason)) = pending.last() {
+            check_component(cluster, *member, name, state, reason)?;
             let rule = format!(
                 "Tiercel internal: component {}",
                 state.replace("ok", "recovered")
             );
-            let is_raised = alerts
-                .iter()
-                .any(|it| it["rule"] == rule && it["output_fields"]["component.name"] == **name);
-            ensure!(is_raised, "no alert `{rule}` about {name}");
+            let is_raised = alerts.iter().any(|alert| {
+                alert["rule"] == rule && alert["output_fields"]["component.name"] == **name
+            });
+            ensure!(is_raised, "no `{rule}` alert for {name}");
             pending.pop();
         }
         Ok(())
     });
-    all.unwrap();
+    result.unwrap();
 }
 
-/// A test server plays the receivers. Each entry of `FAULTS` is a way to fail (a refused
-/// connection, a status code, or hanging) and a part of the reason that the cluster must show.
-/// `check` asserts that a member shows a component with a state and a reason, and `expect` waits
-/// for that for several components. `post` sends an alert of the rule with this name.
 #[test]
-fn fault_of_each_component_is_shown_until_its_repair() {
+fn component_failures_are_reported_until_fixed() {
     let scratch = Scratch::new("health").unwrap();
     let server = Arc::<Mutex<Server>>::default();
     let [listening, refusing] = [(); 2].map(|()| free_address().unwrap());
     serve(listening, &server);
 
-    // For each fault, there is a receiver of notifications and an archive, such as `notify-500` and
-    // `archive-500`. The archives get all alerts, and the others only the rules A, Poison, D and E.
+    // Create a notification receiver and an archive for each fault, such as `notify-500` and
+    // `archive-500`. Archives get every alert. The notification receivers get only rules A, Poison,
+    // D and E.
     let (mut receivers, mut routes, mut faults) = (Vec::new(), Vec::new(), Vec::new());
     for (mode, (fault, reason)) in ["notify", "archive"]
         .into_iter()
-        .flat_map(|mode| FAULTS.map(|it| (mode, it)))
+        .flat_map(|mode| FAULTS.map(|case| (mode, case)))
     {
         let name = format!("{mode}-{fault}");
         let url = format!(
@@ -216,7 +213,7 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     }
     receivers.push(json!({"name": "hook", "mode": "notify", "file": {"path": "/dev/null"}}));
 
-    // Backups fail, because a file is in the place of their directory.
+    // Make backups fail by putting a file where their directory should be.
     let backups = scratch
         .write("backups", "a file instead of a directory")
         .unwrap();
@@ -247,8 +244,8 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         assert_eq!(cluster.post_alert(follower, &alert).unwrap(), 200);
     };
 
-    // Give the receivers alerts to fail on. Then make the configuration of the follower invalid,
-    // with a receiver that lacks a required key.
+    // Give the receivers some alerts to fail on, then break the follower's configuration with a
+    // receiver that is missing a required key.
     ["A", "B", "A", "C"].into_iter().for_each(post);
     let file = scratch.join(&format!("aggregator-{}/aggregator.yaml", follower + 1));
     let valid = fs::read_to_string(&file).unwrap();
@@ -259,16 +256,16 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         .push(json!({"name": "bucket", "s3": {"region": "eu-west-1"}}));
     fs::write(&file, invalid.to_string()).unwrap();
 
-    // Each fault is shown. A row has the member to ask, the component, its state and the reason.
+    // Every fault is reported.
     let mut states: Vec<_> = faults
         .into_iter()
         .map(|(name, reason)| (follower, name, "failed", reason))
         .collect();
     states.push((follower, "config".to_owned(), "degraded", "missing key"));
     states.push((leader, "backups".to_owned(), "failed", "failed to create"));
-    expect(&cluster, &states);
+    wait_for_components(&cluster, &states);
 
-    // The finding of rule A lists each of the faulty `notify-` receivers as undelivered.
+    // Rule A's finding lists every failing `notify-` receiver as undelivered.
     let findings = cluster.get(follower, "/api/v1/findings?rule=A").unwrap();
     assert_eq!(
         findings["findings"][0]["incident"]["undelivered"]
@@ -287,22 +284,22 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     serve(refusing, &server);
     fs::write(&file, valid).unwrap();
     fs::remove_file(backups).unwrap();
-    expect(
+    wait_for_components(
         &cluster,
         &states
             .into_iter()
-            .map(|(position, name, ..)| (position, name, "ok", ""))
+            .map(|(member, name, ..)| (member, name, "ok", ""))
             .collect::<Vec<_>>(),
     );
 
-    // Now the server rejects only notifications about the rule Poison. It accepts the minimal
-    // notification that the cluster then sends as a substitute, so the full notification fails
-    // without further retries. The receiver is only degraded, and the reason names the command that
-    // resends the notification.
+    // Now the server rejects only notifications for the Poison rule. It accepts the minimal
+    // notification that the cluster sends instead, so the full notification is dead-lettered
+    // without more retries. The receiver is only degraded, and the reason includes the resend
+    // command.
     server.lock().unwrap().rejects_poison = true;
     ["Poison", "D", "E"].into_iter().for_each(post);
     let degraded = || {
-        check(
+        check_component(
             &cluster,
             follower,
             "receiver/notify-400",
@@ -310,11 +307,11 @@ fn fault_of_each_component_is_shown_until_its_repair() {
             "dead-letters resend",
         )
     };
-    wait_for_success("a notification to be given up", LIMIT, degraded).unwrap();
+    wait_for_success("a notification to be dead-lettered", TIMEOUT, degraded).unwrap();
 
-    // The archive gives up the alert too.
+    // The archive dead-letters the alert too.
     let degraded = || {
-        check(
+        check_component(
             &cluster,
             follower,
             "receiver/archive-400",
@@ -322,36 +319,35 @@ fn fault_of_each_component_is_shown_until_its_repair() {
             "dead-letters resend --receiver archive-400",
         )
     };
-    wait_for_success("an alert to be given up", LIMIT, degraded).unwrap();
+    wait_for_success("an alert to be dead-lettered", TIMEOUT, degraded).unwrap();
 
-    // Despite the faults, all alerts except Poison have arrived: each one and in order in the
-    // archives, and those of the routed rules at the other receivers.
+    // Despite the faults, everything except Poison was delivered. The archives got every alert in
+    // order, and the other receivers got the alerts routed to them.
     let stored = |path: &str| -> Vec<String> {
         let server = server.lock().unwrap();
-        let own = server
-            .stored
-            .iter()
-            .filter(|(found, rule)| found == path && !rule.starts_with("Tiercel internal"));
-        own.map(|(_, rule)| rule.clone()).collect()
+        let requests = server.stored.iter().filter(|(request_path, rule)| {
+            request_path == path && !rule.starts_with("Tiercel internal")
+        });
+        requests.map(|(_, rule)| rule.clone()).collect()
     };
     for (fault, _) in FAULTS {
-        let all = || {
-            let found = stored(&format!("archive-{fault}"));
+        let check_delivered = || {
+            let rules = stored(&format!("archive-{fault}"));
             ensure!(
-                found == ["A", "B", "A", "C", "D", "E"],
-                "archive-{fault} has {found:?}"
+                rules == ["A", "B", "A", "C", "D", "E"],
+                "archive-{fault} has {rules:?}"
             );
-            let found = BTreeSet::from_iter(stored(&format!("notify-{fault}")));
+            let rules = BTreeSet::from_iter(stored(&format!("notify-{fault}")));
             ensure!(
-                found.iter().eq(["A", "D", "E"]),
-                "notify-{fault} has {found:?}"
+                rules.iter().eq(["A", "D", "E"]),
+                "notify-{fault} has {rules:?}"
             );
             Ok(())
         };
-        wait_for_success("all alerts in their order", LIMIT, all).unwrap();
+        wait_for_success("all alerts to arrive in order", TIMEOUT, check_delivered).unwrap();
     }
 
-    // The alert that was given up can be sent again, as soon as the server accepts it.
+    // The dead-lettered alert can be resent once the server accepts it.
     let poison =
         cluster.get(follower, "/api/v1/alerts?rule=Poison").unwrap()["alerts"][0]["id"].clone();
     let resend = || {
@@ -368,9 +364,9 @@ fn fault_of_each_component_is_shown_until_its_repair() {
 }
 
 #[test]
-fn stuck_thread_is_shown_and_costs_the_leadership() {
+fn stuck_thread_is_reported_and_leader_steps_down() {
     if !nix::unistd::geteuid().is_root() {
-        return tiercel_skip::skip("only root may stop the threads of another process");
+        return tiercel_skip::skip("pausing another process's threads requires root");
     }
     let scratch = Scratch::new("stuck").unwrap();
     let hook = WebhookReceiver::start().unwrap();
@@ -386,33 +382,33 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
     )
     .unwrap();
 
-    // Succeeds if the webhook has got an alert of this rule about the component `name`.
+    // Succeeds if the webhook received a `rule` alert for the named component.
     let is_notified = |name: &str, rule: &str| {
-        let is_it =
+        let is_match =
             |body: &Value| body.to_string().contains(name) && body.to_string().contains(rule);
         ensure!(
             hook.deliveries()
                 .iter()
-                .any(|delivery| is_it(&delivery.body)),
-            "nobody was told: {name} {rule}"
+                .any(|delivery| is_match(&delivery.body)),
+            "no notification for {name}: {rule}"
         );
         Ok(())
     };
 
-    // Each row has the name of a thread, as Linux truncates it, and the component that it runs. The
-    // thread is stopped on the leader.
+    // Threads to pause on the leader, and the components they run. Linux truncates thread names.
     for (thread, name) in [
         ("actix-rt|system", "batcher"),
         ("tiercel-aggrega", "dispatcher"),
         ("history-writer", "history"),
     ] {
-        let stuck = cluster.wait_for_leader(LIMIT).unwrap();
-        let stopped = cluster.node(stuck).daemon().pause_thread(thread).unwrap();
+        let stuck = cluster.wait_for_leader(TIMEOUT).unwrap();
+        let paused = cluster.member(stuck).daemon().pause_thread(thread).unwrap();
 
-        // A stuck history is only reported. The other faults also cost leadership and readiness.
+        // A stuck history writer is only reported. The other faults also make the leader step down
+        // and fail its readiness check.
         let is_fatal = name != "history";
-        // Another member shows the fault, and the webhook is told.
-        let shown = || {
+        // Another member reports the fault, and the webhook is notified.
+        let check_reported = || {
             let other = (stuck + 1) % 3;
             let status = cluster.get(other, "/api/v1/status")?;
             let failed = |entry: &Value| entry["name"] == name && entry["state"] == "failed";
@@ -425,30 +421,29 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
             ensure!(warnings.contains("no progress"), "{warnings}");
             ensure!(
                 !is_fatal || cluster.leader().is_some_and(|leader| leader != stuck),
-                "it still leads"
+                "the stuck member is still the leader"
             );
             is_notified(name, "component failed")
         };
-        wait_for_success(name, LIMIT, shown).unwrap();
+        wait_for_success(name, TIMEOUT, check_reported).unwrap();
         assert_eq!(cluster.get(stuck, "/readyz").is_err(), is_fatal, "{name}");
         let metric = format!("component=\"{name}\",state=\"failed\"}} 1");
         assert!(cluster.metrics(stuck).unwrap().contains(&metric), "{name}");
 
-        // The component recovers when its thread continues.
-        drop(stopped);
-        let repaired = || {
-            check(&cluster, stuck, name, "ok", "")
+        // The component recovers when its thread resumes.
+        drop(paused);
+        let check_recovered = || {
+            check_component(&cluster, stuck, name, "ok", "")
                 .and_then(|()| is_notified(name, "component recovered"))
         };
-        wait_for_success(name, LIMIT, repaired).unwrap();
+        wait_for_success(name, TIMEOUT, check_recovered).unwrap();
     }
 }
 
-/// The archive `bucket` writes the alerts of the rule A to an object store: five in one object, or
-/// fewer after 15 s. A webhook plays the store, so each request to it is one object. `post` sends
-/// an alert of the rule with this name.
+/// The `bucket` archive writes rule A's alerts to an object store in batches of five, and flushes a
+/// partial batch after 15 seconds. A webhook mocks the store, so each request is one object.
 #[test]
-fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
+fn archive_flushes_on_batch_size_or_interval() {
     let scratch = Scratch::new("objects").unwrap();
     let store = WebhookReceiver::start().unwrap();
     let bucket =
@@ -472,7 +467,7 @@ fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
         assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
     };
 
-    // Once the bucket has processed this many alerts, returns the number of written objects.
+    // Returns the number of objects written, once the archive has processed `expected` alerts.
     let archived = |expected: u64| {
         let receivers = cluster.get(0, "/api/v1/receivers")?;
         ensure!(
@@ -488,11 +483,11 @@ fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
         .into_iter()
         .for_each(post);
     assert_eq!(
-        wait_for_success("a full object", LIMIT, || archived(5)).unwrap(),
+        wait_for_success("a full object", TIMEOUT, || archived(5)).unwrap(),
         1
     );
     assert_eq!(
-        wait_for_success("the interval", LIMIT, || archived(7)).unwrap(),
+        wait_for_success("the interval", TIMEOUT, || archived(7)).unwrap(),
         2
     );
 
@@ -506,7 +501,7 @@ fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
         )
         .unwrap_err();
     assert!(
-        format!("{error:#}").contains("the matchers of `bucket` exclude"),
+        format!("{error:#}").contains("the matchers for `bucket` exclude"),
         "{error:#}"
     );
 }

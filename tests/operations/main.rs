@@ -1,4 +1,5 @@
-//! What operators use: the web UI, the REST API, the chart, dashboards, imports and the manual.
+//! Tests for operator-facing features: the web UI, REST API, Helm chart, dashboards, config import
+//! and documentation.
 
 mod docs;
 mod health;

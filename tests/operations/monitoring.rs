@@ -1,5 +1,5 @@
-//! Tests of Prometheus alerts and Grafana dashboards: each alert fires in its test case, and each
-//! query returns data.
+//! Tests for the Prometheus alerts and Grafana dashboards. Every alert must fire in its test case,
+//! and every query must return data.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -14,23 +14,23 @@ use regex::Regex;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, Pki, Scratch, WebhookReceiver,
-    default_rules, free_address, get, metric_sum, missing_kernel_support, run_bounded, skip,
+    default_rules, free_address, get, metric_sum, missing_kernel_support, run_with_timeout, skip,
     wait_for,
 };
 use tiercel_tls::Role;
 
-const PROMTOOL_LIMIT: Duration = Duration::from_secs(60);
-const METRICS_LIMIT: Duration = Duration::from_secs(30);
-const QUERIES_LIMIT: Duration = Duration::from_secs(120);
+const PROMTOOL_TIMEOUT: Duration = Duration::from_secs(60);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(30);
+const QUERIES_TIMEOUT: Duration = Duration::from_secs(120);
 
-fn directory() -> PathBuf {
+fn prometheus_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus")
 }
 
-/// Returns two sets of metrics that match `pattern`: all that the alerting rules use, and those
-/// that the rules pass to `increase`.
+/// Returns the metrics matching `pattern` that the alerting rules use, and the subset passed to
+/// `increase`.
 fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
-    let rules = fs::read_to_string(directory().join("tiercel-rules.yaml")).unwrap();
+    let rules = fs::read_to_string(prometheus_dir().join("tiercel-rules.yaml")).unwrap();
     let end = Regex::new("labels:|record:").unwrap();
     let expressions: String = rules
         .split("expr:")
@@ -38,12 +38,12 @@ fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
         .map(|rule| end.split(rule).next().unwrap())
         .collect();
     let names = |pattern: String| -> BTreeSet<String> {
-        let found = Regex::new(&pattern).unwrap();
-        let names: BTreeSet<_> = found
+        let regex = Regex::new(&pattern).unwrap();
+        let names: BTreeSet<_> = regex
             .captures_iter(&expressions)
-            .map(|found| found[1].to_owned())
+            .map(|captures| captures[1].to_owned())
             .collect();
-        assert!(!names.is_empty(), "{found}");
+        assert!(!names.is_empty(), "{regex}");
         names
     };
     [
@@ -53,7 +53,7 @@ fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
 }
 
 /// Returns metrics that are not exported. Metrics used with `increase` also need an initial sample.
-fn missing(page: &str, [named, increasing]: &[BTreeSet<String>; 2]) -> Vec<String> {
+fn missing_metrics(page: &str, [referenced, increasing]: &[BTreeSet<String>; 2]) -> Vec<String> {
     let is_declared = |name: &&String| {
         let family = name.strip_suffix("_bucket").unwrap_or(name);
         page.contains(&format!("# TYPE {family} "))
@@ -62,35 +62,35 @@ fn missing(page: &str, [named, increasing]: &[BTreeSet<String>; 2]) -> Vec<Strin
         page.lines()
             .any(|line| line.split(['{', ' ']).next() == Some(name))
     };
-    let undeclared = named.iter().filter(|name| !is_declared(name));
+    let undeclared = referenced.iter().filter(|name| !is_declared(name));
     undeclared
         .chain(increasing.iter().filter(|name| !has_sample(name)))
         .cloned()
         .collect()
 }
 
-/// This is about the Prometheus alerts that we ship in `deploy/prometheus`, which `directory`
-/// returns. Their test cases must pass, and each alert needs a test case, a section in
+/// Every Prometheus alert in `deploy/prometheus` needs a passing test case, a section in
 /// `docs/reference/alerts.md`, and a link to that section.
 #[test]
 fn every_alert_has_a_test_case_and_a_runbook() {
     let mut promtool = Command::new("promtool");
     promtool
         .args(["test", "rules"])
-        .arg(directory().join("tiercel-rules.test.yaml"));
-    let output = run_bounded(&mut promtool, PROMTOOL_LIMIT).unwrap();
+        .arg(prometheus_dir().join("tiercel-rules.test.yaml"));
+    let output = run_with_timeout(&mut promtool, PROMTOOL_TIMEOUT).unwrap();
     let text = [output.stdout, output.stderr]
         .map(|text| String::from_utf8_lossy(&text).into_owned())
         .concat();
     assert!(output.status.success(), "{text}");
 
-    let tests = fs::read_to_string(directory().join("tiercel-rules.test.yaml")).unwrap();
-    let rules = fs::read_to_string(directory().join("tiercel-rules.yaml")).unwrap();
+    let tests = fs::read_to_string(prometheus_dir().join("tiercel-rules.test.yaml")).unwrap();
+    let rules = fs::read_to_string(prometheus_dir().join("tiercel-rules.yaml")).unwrap();
     let alerts: Vec<&str> = rules
         .lines()
         .filter_map(|line| line.trim().strip_prefix("- alert: "))
         .collect();
-    let runbooks = fs::read_to_string(directory().join("../../docs/reference/alerts.md")).unwrap();
+    let runbooks =
+        fs::read_to_string(prometheus_dir().join("../../docs/reference/alerts.md")).unwrap();
     assert!(!alerts.is_empty());
     for alert in alerts {
         assert!(
@@ -111,8 +111,8 @@ fn every_alert_has_a_test_case_and_a_runbook() {
     }
 }
 
-/// Metrics in Grafana's dashboard 11914 and in the dashboards of Falco and falcosidekick, with the
-/// labels that they need.
+/// Metrics and labels required by Grafana dashboard 11914 and the Falco and falcosidekick
+/// dashboards.
 const STOCK_METRICS: [(&str, &[&str]); 16] = [
     ("falco_events", &["rule", "k8s_ns_name", "k8s_pod_name"]),
     ("falcosecurity_falco_cpu_usage_ratio", &["namespace", "pod"]),
@@ -152,7 +152,7 @@ const STOCK_METRICS: [(&str, &[&str]); 16] = [
 
 /// Returns the Prometheus queries that must have data for all dashboards to work.
 fn dashboard_queries() -> Vec<String> {
-    // The dashboards of Falco and falcosidekick need these metrics and labels.
+    // The Falco and falcosidekick dashboards need these metrics and labels.
     let mut queries = vec!["rate(falco_events[5m]) > 0".to_owned()];
     for (metric, labels) in STOCK_METRICS {
         queries.extend(
@@ -179,7 +179,7 @@ fn dashboard_queries() -> Vec<String> {
     // Our own dashboards have queries in their panels and variables. `label_values` exists only in
     // Grafana, so it becomes a query for the metric with that label.
     let label_values = Regex::new(r"^label_values\((\w+), (\w+)\)$").unwrap();
-    for file in fs::read_dir(directory().join("../helm/tiercel/dashboards")).unwrap() {
+    for file in fs::read_dir(prometheus_dir().join("../helm/tiercel/dashboards")).unwrap() {
         let dashboard: Value =
             serde_json::from_slice(&fs::read(file.unwrap().path()).unwrap()).unwrap();
         let panels = dashboard["panels"].as_array().unwrap().iter();
@@ -190,23 +190,26 @@ fn dashboard_queries() -> Vec<String> {
         let variables = dashboard["templating"]["list"].as_array().unwrap().iter();
         let variables =
             variables.filter_map(|variable| label_values.captures(variable["query"].as_str()?));
-        queries.extend(variables.map(|found| format!("{}{{{}!=\"\"}}", &found[1], &found[2])));
+        queries.extend(
+            variables.map(|captures| format!("{}{{{}!=\"\"}}", &captures[1], &captures[2])),
+        );
     }
 
-    // Replace Grafana's intervals with fixed times, and other variables with a wildcard.
+    // Replace Grafana's interval variables with fixed durations, and other variables with a
+    // wildcard.
     let variable = Regex::new(r"\$\w+").unwrap();
     let intervals = [
         ("$__rate_interval", "20s"),
         ("$__interval", "20s"),
         ("$__range", "1m"),
     ];
-    let fill = |query: String| {
+    let substitute_variables = |query: String| {
         let query = intervals
             .iter()
             .fold(query, |query, (name, value)| query.replace(name, value));
         variable.replace_all(&query, ".*").into_owned()
     };
-    queries.into_iter().map(fill).collect()
+    queries.into_iter().map(substitute_variables).collect()
 }
 
 fn has_data(prometheus: SocketAddr, query: &str) -> bool {
@@ -225,7 +228,7 @@ fn has_data(prometheus: SocketAddr, query: &str) -> bool {
 }
 
 /// Starts a cluster with five receivers: one works, one rejects notifications, one is unreachable,
-/// one hangs, and one is an archive. `silent` is the address of a server that never answers.
+/// one hangs, and one is an archive. `silent` is the address of a server that never responds.
 fn start_cluster(
     scratch: &Scratch,
     pki: &Pki,
@@ -248,7 +251,7 @@ fn start_cluster(
             { "name": "working", "webhook": { "url": webhook.url() } },
             // Prometheus responds with status 400, because the request contains no query.
             { "name": "rejecting", "webhook": { "url": format!("http://{prometheus}/api/v1/query") } },
-            // Its notifications fail, because their result is unknown.
+            // These notifications are marked as failed because their outcome is unknown.
             { "name": "hanging", "delivery": "at_most_once", "webhook": { "url": format!("http://{silent}/"), "timeout": "1s" } },
             { "name": "unreachable", "webhook": { "url": "http://127.0.0.1:9/" } },
             { "name": "archive", "mode": "archive", "file": { "path": scratch.join("archive.jsonl") } },
@@ -258,8 +261,8 @@ fn start_cluster(
     Cluster::start_on(&hosts, &scratch.join("cluster"), pki, &setup, &settings).unwrap()
 }
 
-/// Starts a Prometheus that scrapes the cluster and the agent every second, and evaluates our
-/// alerting rules. The targets get the labels that they would have in Kubernetes.
+/// Starts a Prometheus server that scrapes the cluster and the agent every second and evaluates our
+/// alerting rules. Targets get the labels that they would have in Kubernetes.
 fn start_prometheus(
     scratch: &Scratch,
     listen: SocketAddr,
@@ -272,7 +275,7 @@ fn start_prometheus(
     };
     let config = json!({
         "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
-        "rule_files": [directory().join("tiercel-rules.yaml")],
+        "rule_files": [prometheus_dir().join("tiercel-rules.yaml")],
         "scrape_configs": [job("aggregator", cluster.http_input_addresses()), job("agent", vec![agent.status()])],
     });
     let config = scratch
@@ -296,9 +299,9 @@ fn start_prometheus(
     .unwrap()
 }
 
-/// Causes an alert of the agent, alerts for each receiver, and a rejected connection.
-fn cause_alerts(cluster: &Cluster, number: usize) {
-    run_bounded(Command::new("cat").arg("/etc/shadow"), METRICS_LIMIT).unwrap();
+/// Triggers an agent alert, alerts for each receiver, and a rejected connection.
+fn trigger_alerts(cluster: &Cluster, number: usize) {
+    run_with_timeout(Command::new("cat").arg("/etc/shadow"), METRICS_TIMEOUT).unwrap();
     for priority in ["Critical", "Error", "Notice"] {
         let fields = json!({ "k8s.ns.name": "shop", "k8s.pod.name": "payment-1" });
         let alert = json!({
@@ -319,8 +322,7 @@ fn alerts_and_dashboards_find_their_metrics() {
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let webhook = WebhookReceiver::start().unwrap();
 
-    // The cluster gets receivers that fail in different ways, so that the metrics about failures
-    // have data. One of them posts to `silent`, which never answers.
+    // The receivers fail in different ways so that the failure metrics have data.
     let prometheus = free_address().unwrap();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let cluster = start_cluster(
@@ -330,12 +332,10 @@ fn alerts_and_dashboards_find_their_metrics() {
         [prometheus, silent.local_addr().unwrap()],
     );
 
-    // The aggregator, and then the agent, must export every metric that our alerting rules use.
-    // `used_metrics` finds the names that match a pattern in these rules, and `missing` returns
-    // those that a page of metrics lacks.
+    // The aggregator and the agent must export every metric that our alerting rules use.
     let page = cluster.metrics(0).unwrap();
     assert_eq!(
-        missing(&page, &used_metrics(r"tiercel_aggregator_\w+")),
+        missing_metrics(&page, &used_metrics(r"tiercel_aggregator_\w+")),
         [""; 0],
         "{page}"
     );
@@ -345,15 +345,15 @@ fn alerts_and_dashboards_find_their_metrics() {
         "tiercel_aggregator_raft_leader_changes_total",
         "tiercel_aggregator_raft_log_fsync_duration_seconds_count",
     ] {
-        wait_for(metric, METRICS_LIMIT, || {
+        wait_for(metric, METRICS_TIMEOUT, || {
             (metric_sum(&cluster.metrics(0).unwrap(), metric) > 0).then_some(())
         })
         .unwrap();
     }
     assert!(page.contains(r#"fsync_duration_seconds_bucket{le="0.0005"}"#));
 
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     let uplink = Some((
         cluster.ingest_addresses(),
@@ -371,29 +371,34 @@ fn alerts_and_dashboards_find_their_metrics() {
     .unwrap();
     let used = used_metrics(r"tiercel_agent_\w+");
     // Some metrics are updated periodically.
-    wait_for("the metrics of the agent", METRICS_LIMIT, || {
-        missing(&agent.metrics().unwrap(), &used)
+    wait_for("the agent's metrics", METRICS_TIMEOUT, || {
+        missing_metrics(&agent.metrics().unwrap(), &used)
             .is_empty()
             .then_some(())
     })
-    .unwrap_or_else(|error| panic!("{error}: {:?}", missing(&agent.metrics().unwrap(), &used)));
+    .unwrap_or_else(|error| {
+        panic!(
+            "{error}: {:?}",
+            missing_metrics(&agent.metrics().unwrap(), &used)
+        )
+    });
 
-    // Cause alerts until a real Prometheus has data for each query of the dashboards.
+    // Trigger alerts until a real Prometheus server has data for every dashboard query.
     let _prometheus = start_prometheus(&scratch, prometheus, &cluster, &agent);
     let mut without_data = dashboard_queries();
     let mut numbers = 0..;
-    let complete = wait_for("data for all dashboards", QUERIES_LIMIT, || {
-        cause_alerts(&cluster, numbers.next().unwrap());
+    let complete = wait_for("data for all dashboards", QUERIES_TIMEOUT, || {
+        trigger_alerts(&cluster, numbers.next().unwrap());
         without_data.retain(|query| !has_data(prometheus, query));
         without_data.is_empty().then_some(())
     });
     complete.unwrap_or_else(|error| panic!("{error}:\n{}", without_data.join("\n")));
 }
 
-/// All members count the same alerts, and dashboards add up all targets. So only one of the scraped
-/// members may export these counters, and the sum for one alert must always be 1.
+/// All members count the same alerts, and dashboards sum over all targets, so only one scraped
+/// member may export these counters. A single alert must always sum to 1.
 #[test]
-fn sum_of_events_is_right_whichever_members_are_scraped() {
+fn only_one_scraped_member_exports_event_counters() {
     let scratch = Scratch::new("one-exporter").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let webhook = WebhookReceiver::start().unwrap();
@@ -406,7 +411,7 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
     let alert = json!({"rule": "R", "priority": "Notice", "output": "o", "time": jiff::Timestamp::now().to_string()});
     assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
     for member in 0..3 {
-        wait_for("the history", METRICS_LIMIT, || {
+        wait_for("the history", METRICS_TIMEOUT, || {
             cluster.history(member).ok()?.pop()
         })
         .unwrap();
@@ -425,8 +430,8 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
         .map(|name| metric_sum(&pages, name))
     };
 
-    // The follower `first` is scraped first, so it exports the counters. It stays the only exporter
-    // when the other members are scraped too.
+    // The first member to be scraped, a follower, becomes the exporter. It remains the only
+    // exporter when the others are scraped too.
     let leader = cluster.leader().unwrap();
     let [first, second] = [1, 2].map(|step| (leader + step) % 3);
     for members in [&[first][..], &[second, first], &[leader, second, first]] {
@@ -443,12 +448,12 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
         "-H",
         &format!("Host: {}", cluster.http_input_addresses()[first]),
     ]);
-    let page = run_bounded(
+    let page = run_with_timeout(
         curl.arg(format!(
             "{}/metrics",
             cluster.http_input_addresses()[leader]
         )),
-        METRICS_LIMIT,
+        METRICS_TIMEOUT,
     );
     assert_eq!(
         metric_sum(
@@ -458,24 +463,24 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
         1
     );
 
-    // The sum stays right while members fail.
-    cluster.node_mut(leader).kill().unwrap();
+    // The sum remains correct when members fail.
+    cluster.member_mut(leader).kill().unwrap();
     assert_eq!(
         sum(&cluster, &[second, first]),
         [1, 1],
         "during the election"
     );
-    cluster.node_mut(leader).restart().unwrap();
-    cluster.wait_until_ready(leader, METRICS_LIMIT).unwrap();
+    cluster.member_mut(leader).restart().unwrap();
+    cluster.wait_until_ready(leader, METRICS_TIMEOUT).unwrap();
     assert_eq!(
         sum(&cluster, &[leader, second, first]),
         [1, 1],
         "after the election"
     );
-    cluster.node_mut(first).kill().unwrap();
+    cluster.member_mut(first).kill().unwrap();
     assert_eq!(
         sum(&cluster, &[leader, second]),
         [1, 1],
-        "without the member that has exported them"
+        "after the exporter was killed"
     );
 }

@@ -1,4 +1,4 @@
-//! Schemathesis sends valid and invalid requests to every route of the OpenAPI document.
+//! Uses Schemathesis to send valid and invalid requests to every route in the OpenAPI document.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -8,26 +8,29 @@ use serde_json::json;
 use tiercel_tests::harness::{Cluster, ClusterSetup, Pki, Scratch, WebhookReceiver, skip, tool};
 use tiercel_tls::Role;
 
-/// Options of Schemathesis. `/api/v1/stream` is excluded, because its response never ends.
-/// `TIERCEL_SCHEMATHESIS` adds options, such as `--max-examples 500 --seed 7`.
+/// Schemathesis options. `/api/v1/stream` is excluded because it streams forever. Set
+/// `TIERCEL_SCHEMATHESIS` to add options, such as `--max-examples 500 --seed 7`.
 const OPTIONS: &str = "--checks not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance \
     --phases fuzzing --seed 1 --suppress-health-check all --request-timeout 60 --no-shrink \
     --warnings off --exclude-path /api/v1/stream";
 
 #[test]
-fn responses_match_the_document_and_are_no_server_errors() {
+fn responses_match_openapi_spec() {
     check_each_route(3);
 }
 
 #[test]
-fn responses_to_further_requests_match_the_document() {
+fn extended_fuzzing_finds_no_spec_violations() {
     check_each_route(10);
 }
 
-/// Sends at most this many generated requests to each route.
+/// Sends up to `requests_max` generated requests to each route.
 fn check_each_route(requests_max: u32) {
     let Some(schemathesis) = tool("schemathesis") else {
-        return skip("the test of the OpenAPI document", "run `make setup`");
+        return skip(
+            "OpenAPI conformance tests",
+            "Schemathesis is not installed; run `make setup`",
+        );
     };
     let scratch = Scratch::new("openapi").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -62,11 +65,11 @@ fn check_each_route(requests_max: u32) {
         .arg(admin.certificate)
         .arg("--request-cert-key")
         .arg(admin.key);
-    let more = std::env::var("TIERCEL_SCHEMATHESIS").unwrap_or_default();
+    let extra_options = std::env::var("TIERCEL_SCHEMATHESIS").unwrap_or_default();
     command
         .args(OPTIONS.split_whitespace())
         .args(["--max-examples", &requests_max.to_string()])
-        .args(more.split_whitespace());
+        .args(extra_options.split_whitespace());
     assert!(
         command
             .current_dir(scratch.path())
@@ -74,6 +77,6 @@ fn check_each_route(requests_max: u32) {
             .unwrap()
             .success(),
         "{}",
-        cluster.node(0).daemon().log_tail()
+        cluster.member(0).daemon().log_tail()
     );
 }

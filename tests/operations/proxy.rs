@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use serde_json::json;
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, free_address, run_bounded,
+    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, free_address, run_with_timeout,
 };
 
 #[test]
-fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
+fn plain_http_is_proxy_only_and_doctor_reports_config_notes() {
     let scratch = Scratch::new("proxy").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let webhook = WebhookReceiver::start().unwrap();
 
-    // Besides its TLS port, the API listens for plain HTTP, and trusts one address as a proxy.
+    // The API also listens for plain HTTP, with one trusted proxy address.
     let plain = free_address().unwrap();
     let settings = json!({"listen": {"api_http": plain}, "api": {"proxy": {"addresses": ["127.0.0.7"]}}, "notes": ["a note"]});
     let setup = ClusterSetup {
@@ -41,7 +41,7 @@ fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
             &url,
         ]);
         String::from_utf8(
-            run_bounded(&mut curl, Duration::from_secs(20))
+            run_with_timeout(&mut curl, Duration::from_secs(20))
                 .unwrap()
                 .stdout,
         )
@@ -49,7 +49,7 @@ fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
     };
 
     let proxy = "127.0.0.7";
-    let stranger = "127.0.0.8";
+    let untrusted = "127.0.0.8";
 
     // Only the proxy may use plain HTTP, and the API still requires a login.
     assert_eq!(request(proxy, format!("http://{plain}/")), "200 ");
@@ -57,16 +57,16 @@ fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
         request(proxy, format!("http://{plain}/api/v1/status")),
         "401 "
     );
-    assert_eq!(request(stranger, format!("http://{plain}/")), "403 ");
+    assert_eq!(request(untrusted, format!("http://{plain}/")), "403 ");
 
     // Plain HTTP on the TLS port is redirected.
     let tls = cluster.api_addresses()[0];
     assert_eq!(
-        request(stranger, format!("http://{tls}/alerts?a=b")),
+        request(untrusted, format!("http://{tls}/alerts?a=b")),
         format!("307 https://{tls}/alerts?a=b")
     );
 
-    // The `notes` of the configuration are warnings of the doctor.
+    // The configuration's `notes` show up as `cluster doctor` warnings.
     let warnings = cluster.get(0, "/api/v1/cluster/doctor").unwrap()["warnings"].take();
     assert!(
         warnings.as_array().unwrap().contains(&json!("a note")),

@@ -1,5 +1,5 @@
-//! The web UI: its sources, its committed build, and its pages in a browser against a real
-//! aggregator. Login with OpenID Connect against a real provider.
+//! Checks the web UI's sources and committed build, and runs browser tests against a real
+//! aggregator. Also tests OpenID Connect login against a real provider.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -14,13 +14,13 @@ use tiercel_tests::harness::{
 };
 use tiercel_tls::Role;
 
-const PASSWORD: &str = "password of a test";
+const PASSWORD: &str = "test-only password";
 
 fn sources() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../aggregator/web")
 }
 
-/// Returns what is missing to run scripts of the UI that need this package, or `None`.
+/// Returns a reason to skip if Node or the given npm package is missing.
 fn missing_tools(package: &str) -> Option<&'static str> {
     let version = Command::new("node").arg("--version").output().ok();
     let version = version
@@ -35,7 +35,7 @@ fn missing_tools(package: &str) -> Option<&'static str> {
         return Some("Node 20 or newer is not installed");
     }
     (!sources().join("node_modules").join(package).exists())
-        .then_some("packages are missing, run `make setup`")
+        .then_some("npm packages are missing; run `make setup`")
 }
 
 /// Finds a browser. The headless shell is preferred, because it needs the least CPU time.
@@ -62,14 +62,14 @@ fn run(command: &mut Command) {
 }
 
 #[test]
-fn sources_of_the_web_ui_are_valid_and_built() {
+fn web_ui_sources_are_valid_and_built() {
     if let Some(reason) = missing_tools("vitest") {
-        return skip("sources_of_the_web_ui_are_valid_and_built", reason);
+        return skip("web_ui_sources_are_valid_and_built", reason);
     }
     run(Command::new("npm").args(["test", "--silent"]));
 }
 
-/// Starts a cluster with a user of each role, unless a browser is missing.
+/// Starts a cluster with one user per role. Skips the test if the browser tooling is missing.
 fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Cluster)> {
     let missing = missing_tools("vitest")
         .or_else(|| chromium().is_none().then_some("Chromium is not installed"));
@@ -103,13 +103,12 @@ fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Clu
     Some((scratch, pki, receiver, cluster))
 }
 
-/// Fills a cluster with the simulated alerts of a day, and runs `tests/browser/day.test.ts`, which
-/// has the assertions. With `TIERCEL_BENCH`, the cluster gets fifty days, and the load times of the
-/// pages are printed.
+/// Loads a day of simulated alerts into a cluster and runs `tests/browser/day.test.ts`, which has
+/// the assertions. With `TIERCEL_BENCH` set, loads 50 days and prints page load times.
 #[test]
-fn analyst_finds_the_attacks_of_a_day_in_a_browser() {
+fn analyst_finds_simulated_attacks_in_a_browser() {
     let Some((scratch, pki, _receiver, cluster)) =
-        start("analyst_finds_the_attacks_of_a_day_in_a_browser", 1)
+        start("analyst_finds_simulated_attacks_in_a_browser", 1)
     else {
         return;
     };
@@ -142,7 +141,7 @@ fn analyst_finds_the_attacks_of_a_day_in_a_browser() {
         String::from_utf8_lossy(&output.stderr)
     );
 
-    // The output has one line of JSON for each day, which names the attacked hosts.
+    // The output has one JSON line per day, listing the attacked hosts.
     let summaries = String::from_utf8(output.stdout).unwrap();
     let first_day = summaries.lines().next().unwrap();
     run(browser_tests("day", &cluster, &pki).env("TIERCEL_DAY", first_day));
@@ -150,9 +149,9 @@ fn analyst_finds_the_attacks_of_a_day_in_a_browser() {
 
 /// Starts an empty cluster for `tests/browser/decisions.test.ts`, which has the assertions.
 #[test]
-fn analyst_decides_about_incidents_in_a_browser() {
+fn analyst_triages_incidents_in_a_browser() {
     let Some((_scratch, pki, _receiver, cluster)) =
-        start("analyst_decides_about_incidents_in_a_browser", 1)
+        start("analyst_triages_incidents_in_a_browser", 1)
     else {
         return;
     };
@@ -163,15 +162,15 @@ fn analyst_decides_about_incidents_in_a_browser() {
 #[test]
 fn responder_stops_a_container_in_a_browser() {
     const TEST: &str = "responder_stops_a_container_in_a_browser";
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     let Some((scratch, pki, _receiver, cluster)) = start(TEST, 1) else {
         return;
     };
     let scope = Scope::create("web-response").unwrap();
     let Scope::Cgroup { directory, .. } = &scope else {
-        return skip(TEST, "no cgroup can be created");
+        return skip(TEST, "cannot create cgroups");
     };
 
     let rule = "- {rule: Implant, desc: d, condition: evt.type = execve and proc.args = 600, \
@@ -207,7 +206,7 @@ fn responder_stops_a_container_in_a_browser() {
             cluster
                 .get(0, "/api/v1/incidents?rule=Implant")
                 .ok()
-                .filter(|it| it["total"] == 1)
+                .filter(|incidents| incidents["total"] == 1)
         };
         wait_for("the incident", Duration::from_mins(1), has_incident).unwrap();
 
@@ -251,14 +250,14 @@ fn web_ui_works_in_a_browser() {
         .env("TIERCEL_SIGNING_KEY", scratch.join("rules.key")));
 }
 
-/// Returns the command that runs a file of `tests/browser`. Environment variables tell the browser
-/// tests how to reach the cluster, and where to save their screenshots.
+/// Returns a command that runs one file in `tests/browser`. The cluster's connection details and
+/// the screenshot directory are passed in environment variables.
 fn browser_tests(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
-    let members = (0..cluster.len()).map(|position| {
+    let members = (0..cluster.len()).map(|index| {
         json!({
-            "url": format!("https://{}", cluster.api_addresses()[position]),
-            "httpInput": format!("http://{}/", cluster.http_input_addresses()[position]),
-            "pid": cluster.node(position).daemon().pid(),
+            "url": format!("https://{}", cluster.api_addresses()[index]),
+            "httpInput": format!("http://{}/", cluster.http_input_addresses()[index]),
+            "pid": cluster.member(index).daemon().pid(),
         })
     });
     let client = pki.issue(Role::Client, "web").unwrap();
@@ -283,7 +282,8 @@ fn browser_tests(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
     command
 }
 
-/// Runs a case of `tests/oidc/cases.mjs` against an aggregator with these keys in `api.oidc`.
+/// Runs a case from `tests/oidc/cases.mjs` against an aggregator with the given `api.oidc`
+/// settings.
 #[track_caller]
 fn check_oidc(case: &str, oidc: &Value) {
     if let Some(reason) = missing_tools("oidc-provider") {
@@ -305,7 +305,7 @@ fn check_oidc(case: &str, oidc: &Value) {
     };
     let external_url = "https://tiercel.example";
     let issuer_url = format!("http://{}", free_address().unwrap());
-    // Characters that the client has to encode.
+    // The secret contains characters that the client has to encode.
     let secret = "secret: 100% + more";
     std::fs::write(scratch.join("secret"), secret).unwrap();
     let mut settings = json!({
@@ -331,7 +331,7 @@ fn check_oidc(case: &str, oidc: &Value) {
     let cluster =
         Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
 
-    // The script has the assertions about the logins.
+    // The login assertions are in the script.
     let output = Command::new("node")
         .args(["tests/oidc/cases.mjs", case])
         .current_dir(sources())
@@ -348,10 +348,10 @@ fn check_oidc(case: &str, oidc: &Value) {
         .env("CHROMIUM", chromium)
         .output()
         .unwrap();
-    let log = cluster.node(0).daemon().log();
+    let log = cluster.member(0).daemon().log();
     let logged: Vec<_> = log
         .lines()
-        .filter(|line| line.contains("login with OpenID Connect failed"))
+        .filter(|line| line.contains("OpenID Connect login failed"))
         .collect();
     assert!(
         output.status.success(),
@@ -373,27 +373,27 @@ fn check_oidc(case: &str, oidc: &Value) {
 }
 
 #[test]
-fn groups_of_the_oidc_provider_determine_role_and_scope() {
+fn oidc_groups_determine_role_and_scope() {
     check_oidc("groups", &json!({}));
 }
 
 #[test]
-fn two_people_with_one_name_at_the_oidc_provider_have_two_accounts() {
+fn oidc_users_with_same_name_get_separate_accounts() {
     check_oidc("sameName", &json!({}));
 }
 
 #[test]
-fn oidc_accounts_are_separate_from_users_with_a_password_or_of_a_proxy() {
+fn oidc_accounts_are_separate_from_password_and_proxy_users() {
     check_oidc("otherUsers", &json!({}));
 }
 
 #[test]
-fn unverified_address_is_no_oidc_name() {
+fn unverified_email_is_not_used_as_oidc_username() {
     check_oidc("email", &json!({ "user_claim": "email" }));
 }
 
 #[test]
-fn unverified_address_is_no_oidc_group() {
+fn unverified_email_is_not_used_as_oidc_group() {
     let roles = json!([{ "group": "kim@example.org", "role": "admin" }]);
     check_oidc(
         "groupsClaim",
@@ -402,12 +402,12 @@ fn unverified_address_is_no_oidc_group() {
 }
 
 #[test]
-fn only_several_oidc_audiences_need_an_authorized_party() {
+fn oidc_requires_authorized_party_only_for_multiple_audiences() {
     check_oidc("audience", &json!({}));
 }
 
 #[test]
-fn claims_of_common_oidc_providers_are_accepted() {
+fn accepts_claims_from_common_oidc_providers() {
     let groups = ["staff", "/staff", "5f0c2b1e-7d3a-4c58-9e61-0a4b8c2d7e93"];
     let roles = groups
         .iter()
@@ -419,6 +419,6 @@ fn claims_of_common_oidc_providers_are_accepted() {
 }
 
 #[test]
-fn oidc_login_survives_a_new_key_and_fails_with_the_reason_of_each_fault() {
+fn oidc_login_survives_key_rotation_and_logs_failure_reasons() {
     check_oidc("faults", &json!({}));
 }

@@ -1,27 +1,28 @@
-//! Enforces the dependencies between crates, and the size of folders. Each error names the violated
-//! invariant.
+//! Enforces crate dependency rules and directory size limits. Each error names the invariant that
+//! was violated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::sources::{code_lines, files_below, is_test, members, read, root};
+use crate::sources::{code_lines, is_test, members, read, root, source_files};
 
-/// Words that must not occur in some files.
+/// Forbids a set of words in non-test code under the given paths.
 struct Rule {
     invariant: &'static str,
     /// Files or directories.
-    places: &'static [&'static str],
-    /// Exceptions below `places`.
+    paths: &'static [&'static str],
+    /// Subpaths that are exempt from the rule.
     except: &'static [&'static str],
     words: &'static [&'static str],
 }
 
 const RULES: &[Rule] = &[
     Rule {
-        invariant: "detection, state and libs/alert do no IO and read no clock: time and randomness are arguments",
-        places: &["detection/src", "libs/alert/src", "aggregator/state/src"],
+        invariant: "detection, state and libs/alert do no I/O and never read the clock; time and \
+             randomness are passed in",
+        paths: &["detection/src", "libs/alert/src", "aggregator/state/src"],
         except: &[],
         words: &[
             "SystemTime::now",
@@ -42,7 +43,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "detection does not depend on runtimes, kernel interfaces or protocols",
-        places: &["detection/Cargo.toml"],
+        paths: &["detection/Cargo.toml"],
         except: &[],
         words: &[
             "tokio",
@@ -57,13 +58,13 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "libs/config reads no files, and only one module reads the environment",
-        places: &["libs/config/src"],
+        paths: &["libs/config/src"],
         except: &["libs/config/src/environment.rs"],
         words: &["std::fs", "std::env", "std::process", "tokio::"],
     },
     Rule {
         invariant: "state does not depend on runtimes, the consensus library or receivers",
-        places: &["aggregator/state/Cargo.toml"],
+        paths: &["aggregator/state/Cargo.toml"],
         except: &[],
         words: &[
             "tokio",
@@ -76,7 +77,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "notify does not depend on the consensus library or actors",
-        places: &["aggregator/notify/src", "aggregator/notify/Cargo.toml"],
+        paths: &["aggregator/notify/src", "aggregator/notify/Cargo.toml"],
         except: &[],
         words: &[
             "openraft",
@@ -87,7 +88,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "proto does not depend on the rules engine, the consensus library or actors",
-        places: &["proto/src", "proto/Cargo.toml"],
+        paths: &["proto/src", "proto/Cargo.toml"],
         except: &[],
         words: &[
             "openraft",
@@ -101,7 +102,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "the agent does not depend on the consensus library or receivers",
-        places: &[
+        paths: &[
             "node-agent",
             "node-agent/Cargo.toml",
             "node-agent/capture/Cargo.toml",
@@ -121,7 +122,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "the aggregator does not depend on kernel interfaces",
-        places: &["aggregator/src", "aggregator/Cargo.toml"],
+        paths: &["aggregator/src", "aggregator/Cargo.toml"],
         except: &[],
         words: &[
             "aya",
@@ -132,21 +133,21 @@ const RULES: &[Rule] = &[
         ],
     },
     Rule {
-        invariant: "only the crate raft uses openraft",
-        places: &[
+        invariant: "only the raft crate uses openraft",
+        paths: &[
             "aggregator/src",
             "aggregator/Cargo.toml",
             "aggregator/api",
             "aggregator/config",
             "aggregator/history",
         ],
-        // This file only sets the log level of openraft.
+        // This file only sets openraft's log level.
         except: &["aggregator/src/cli/mod.rs"],
         words: &["openraft::", "use openraft", "openraft.workspace"],
     },
     Rule {
         invariant: "only the capture crate uses aya",
-        places: &[
+        paths: &[
             "node-agent/src",
             "node-agent/capture/src",
             "node-agent/enrich/src",
@@ -159,8 +160,9 @@ const RULES: &[Rule] = &[
         words: &["aya::"],
     },
     Rule {
-        invariant: "only libs/tls configures TLS between our programs, and only libs/http-client for outgoing HTTP",
-        places: &[
+        invariant: "TLS is configured only in libs/tls (between our binaries) and libs/http-client (for \
+             outgoing HTTP)",
+        paths: &[
             "proto/src",
             "node-agent/src",
             "node-agent/capture/src",
@@ -191,7 +193,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "only libs/http-client sends HTTP requests to other hosts",
-        places: &[
+        paths: &[
             "node-agent/src",
             "node-agent/capture/src",
             "node-agent/enrich/src",
@@ -210,8 +212,8 @@ const RULES: &[Rule] = &[
         words: &["reqwest"],
     },
     Rule {
-        invariant: "only ebpf, capture, memory.rs and the fork of the responder contain unsafe code",
-        places: &[
+        invariant: "only ebpf, capture, memory.rs and the responder's fork.rs contain unsafe code",
+        paths: &[
             "detection/src",
             "proto/src",
             "aggregator/src",
@@ -243,8 +245,8 @@ const RULES: &[Rule] = &[
         words: &["unsafe {", "unsafe fn", "unsafe impl"],
     },
     Rule {
-        invariant: "every queue has a limit, which do_send and unbounded channels ignore",
-        places: &[
+        invariant: "every queue is bounded, so do_send and unbounded channels are not allowed",
+        paths: &[
             "node-agent/src",
             "node-agent/capture/src",
             "node-agent/enrich/src",
@@ -264,7 +266,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         invariant: "tiercelctl uses only the public API",
-        places: &["ctl/Cargo.toml"],
+        paths: &["ctl/Cargo.toml"],
         except: &[],
         words: &[
             "tiercel-aggregator",
@@ -275,7 +277,6 @@ const RULES: &[Rule] = &[
     },
 ];
 
-/// Each of the `RULES` forbids some words in the code of some directories, tests excluded.
 #[test]
 fn dependencies_follow_the_architecture() {
     let root = root();
@@ -283,9 +284,9 @@ fn dependencies_follow_the_architecture() {
     let mut files_read = 0_usize;
     for rule in RULES {
         for file in rule
-            .places
+            .paths
             .iter()
-            .flat_map(|place| files_below(&root.join(place)))
+            .flat_map(|path| source_files(&root.join(path)))
         {
             if rule
                 .except
@@ -300,13 +301,13 @@ fn dependencies_follow_the_architecture() {
             files_read += 1;
             for (number, line) in code_lines(&read(&file)) {
                 for word in rule.words.iter().filter(|word| contains_word(line, word)) {
-                    let shown = file
+                    let relative_path = file
                         .strip_prefix(root)
-                        .expect("files are below the root")
+                        .expect("files are under the root")
                         .display();
                     writeln!(
                         errors,
-                        "{shown}:{number}: `{word}` violates: {}",
+                        "{relative_path}:{number}: `{word}` violates: {}",
                         rule.invariant
                     )
                     .expect("writing to a string");
@@ -316,13 +317,13 @@ fn dependencies_follow_the_architecture() {
     }
     assert!(
         files_read > 50,
-        "read only {files_read} files: update the list of places"
+        "read only {files_read} files; update the paths in RULES"
     );
     assert!(errors.is_empty(), "\n{errors}");
 }
 
-/// Our crates that a crate may use outside of its tests, directly or through others. Names are
-/// without `tiercel-`.
+/// The workspace crates that each crate may depend on, directly or transitively, excluding
+/// dev-dependencies. Names omit the `tiercel-` prefix.
 const DEPENDENCIES: &[(&str, &str)] = &[
     ("ebpf", ""),
     ("libs/alert", ""),
@@ -411,11 +412,9 @@ const DEPENDENCIES: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn crates_depend_only_on_those_below_them() {
-    // Read the manifests. `names` maps the directory of each crate to its name, and `direct` maps
-    // that name to the crates of the workspace that it uses.
-    let mut names = BTreeMap::new();
-    let mut direct = BTreeMap::new();
+fn crates_depend_only_on_lower_layers() {
+    let mut names_by_directory = BTreeMap::new();
+    let mut direct_dependencies = BTreeMap::new();
     for member in members() {
         let manifest = read(&root().join(&member).join("Cargo.toml"));
         let name = manifest
@@ -436,50 +435,53 @@ fn crates_depend_only_on_those_below_them() {
             .find(|line| line.starts_with("proptest") || line.starts_with("expect-test"));
         assert_eq!(
             test_only_dependency, None,
-            "move it to [dev-dependencies] of {member}"
+            "move this dependency to [dev-dependencies] in {member}"
         );
         let workspace_crates = section.filter_map(|line| line.strip_prefix("tiercel-"));
         let workspace_crates: Vec<String> = workspace_crates
             .filter_map(|rest| rest.split(['.', ' ']).next())
             .map(str::to_owned)
             .collect();
-        direct.insert(name.clone(), workspace_crates);
-        names.insert(member, name);
+        direct_dependencies.insert(name.clone(), workspace_crates);
+        names_by_directory.insert(member, name);
     }
 
-    // `DEPENDENCIES` must allow every crate that a crate uses, directly or through others.
+    // `DEPENDENCIES` must list every direct and transitive dependency.
     let mut errors = String::new();
-    for (member, name) in &names {
+    for (member, name) in &names_by_directory {
         let allowed = DEPENDENCIES.iter().find(|(known, _)| known == member);
         let (_, allowed) = allowed
             .unwrap_or_else(|| panic!("add {member} to DEPENDENCIES and to ARCHITECTURE.md"));
         let mut seen = BTreeSet::new();
         let mut pending = vec![name];
-        while let Some(user) = pending.pop() {
-            for used in direct[user].iter().filter(|used| seen.insert(*used)) {
-                if !allowed.split(' ').any(|allowed| allowed == used) {
+        while let Some(dependent) = pending.pop() {
+            for dependency in direct_dependencies[dependent]
+                .iter()
+                .filter(|dependency| seen.insert(*dependency))
+            {
+                if !allowed.split(' ').any(|allowed| allowed == dependency) {
                     writeln!(
                         errors,
-                        "{member} must not depend on {used}, which {user} uses"
+                        "{member} must not depend on {dependency}, which {dependent} uses"
                     )
                     .expect("writing to a string");
                 }
-                pending.push(used);
+                pending.push(dependency);
             }
         }
     }
     assert!(
         errors.is_empty(),
-        "\n{errors}each crate uses only crates below it: see DEPENDENCIES"
+        "\n{errors}crates may depend only on lower layers; see DEPENDENCIES"
     );
 }
 
-/// Limit for the source files in a folder.
+/// Maximum number of source files in a directory.
 const FILES_MAX: usize = 20;
 
-/// Folders that may exceed [`FILES_MAX`], because they are flat lists, such as one file per
+/// Directories that may exceed [`FILES_MAX`] because they are flat lists, such as one file per
 /// command.
-const LISTS: [&str; 4] = [
+const FLAT_DIRECTORIES: [&str; 4] = [
     "aggregator/web/src/components",
     "aggregator/api/src/v1",
     "ebpf/src/bpf",
@@ -487,34 +489,37 @@ const LISTS: [&str; 4] = [
 ];
 
 #[test]
-fn folders_are_small() {
+fn directories_are_small() {
     let patterns = ["*.rs", "*.c", "*.h", "*.ts", "*.tsx", "*.css"];
-    let listed = Command::new("git")
+    let output = Command::new("git")
         .arg("ls-files")
         .args(patterns)
         .current_dir(root())
         .output()
         .expect("git is installed");
     let mut files = BTreeMap::<PathBuf, usize>::new();
-    for file in String::from_utf8_lossy(&listed.stdout).lines() {
+    for file in String::from_utf8_lossy(&output.stdout).lines() {
         *files.entry(Path::new(file).with_file_name("")).or_default() += 1;
     }
     assert!(files.len() > 100, "found only {files:?}");
-    files.retain(|folder, files| {
-        *files > FILES_MAX && !LISTS.iter().any(|list| folder == Path::new(list))
+    files.retain(|directory, files| {
+        *files > FILES_MAX
+            && !FLAT_DIRECTORIES
+                .iter()
+                .any(|flat| directory == Path::new(flat))
     });
     assert!(
         files.is_empty(),
-        "divide folders with more than {FILES_MAX} files by subject: {files:?}"
+        "split directories with more than {FILES_MAX} files by topic: {files:?}"
     );
 }
 
 /// Returns whether a line contains a whole word.
 fn contains_word(line: &str, word: &str) -> bool {
-    line.match_indices(word).any(|(at, _)| {
+    line.match_indices(word).any(|(start, _)| {
         let continues = word.ends_with(char::is_alphanumeric)
-            && line[at + word.len()..].starts_with(char::is_alphanumeric);
+            && line[start + word.len()..].starts_with(char::is_alphanumeric);
         !continues
-            && !line[..at].ends_with(|before: char| before.is_alphanumeric() || before == '_')
+            && !line[..start].ends_with(|before: char| before.is_alphanumeric() || before == '_')
     })
 }

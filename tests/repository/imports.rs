@@ -6,77 +6,76 @@ use std::path::Path;
 
 use regex::Regex;
 
-use crate::sources::{code_lines, files_below, is_test, members, read, root};
+use crate::sources::{code_lines, is_test, members, read, root, source_files};
 
 #[test]
-fn folders_do_not_import_each_other_in_a_circle() {
+fn directories_have_no_import_cycles() {
     let sources = members().into_iter().map(|member| {
         let directory = if member == "tests" { "support" } else { "src" };
         root().join(member).join(directory)
     });
-    let circles: Vec<String> = sources
+    let cycles: Vec<String> = sources
         .flat_map(|source| {
-            circles(&source)
+            find_cycles(&source)
                 .into_iter()
-                .map(move |it| format!("{}:\n    {}", source.display(), it.join("\n    ")))
+                .map(move |cycle| format!("{}:\n    {}", source.display(), cycle.join("\n    ")))
         })
         .collect();
     assert!(
-        circles.is_empty(),
-        "\nmove what both need to a module below both:\n{}",
-        circles.join("\n")
+        cycles.is_empty(),
+        "\nimport cycles found; move the shared code to a lower-level module:\n{}",
+        cycles.join("\n")
     );
 }
 
-/// `imports` returns each import within a crate, with the importing module (`from`), the imported
-/// one (`to`), and its file and line (`place`). A module is the list of the names in its path.
 #[test]
 fn handlers_do_not_use_each_other() {
     let imports = imports(&root().join("aggregator/api/src"));
 
-    // A handler is a module directly below `v1` or `compat`, such as `v1::alerts`. This returns the
-    // handler that a module belongs to.
-    let handler = |module: &Module| {
+    // A handler is a direct child of `v1` or `compat`, such as `v1::alerts`.
+    let enclosing_handler = |module: &Module| {
         module
             .get(..2)
             .filter(|path| path[0] == "v1" || path[0] == "compat")
             .map(<[_]>::to_vec)
     };
     assert!(
-        imports.iter().any(|import| handler(&import.from).is_some()),
+        imports
+            .iter()
+            .any(|import| enclosing_handler(&import.from).is_some()),
         "found no handlers"
     );
     let is_between_handlers = |import: &&Import| {
-        handler(&import.from)
-            .zip(handler(&import.to))
+        enclosing_handler(&import.from)
+            .zip(enclosing_handler(&import.to))
             .is_some_and(|(from, to)| from != to)
     };
-    let places: Vec<_> = imports
+    let locations: Vec<_> = imports
         .iter()
         .filter(is_between_handlers)
-        .map(|import| &import.place)
+        .map(|import| &import.location)
         .collect();
     assert!(
-        places.is_empty(),
-        "move what several handlers need to `resources` or `server`: {places:?}"
+        locations.is_empty(),
+        "move code that handlers share to `resources` or `server`: {locations:?}"
     );
 }
 
-/// This tests `circles`, the check that finds circles of imports between modules, on a made-up
-/// crate. A circle is reported as one line `FILE:LINE: A imports B` for each of its imports.
+/// Tests the cycle checker itself on a fixture crate.
 #[test]
-fn planted_circles_are_reported_with_file_and_line() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
+fn cycles_are_reported_with_file_and_line() {
+    let directory = tempfile::tempdir().expect("failed to create temporary directory");
 
-    // Writes a file of a small crate, and returns the imports that now form circles.
+    // Writes a source file and returns the imports that now form cycles.
     let write = |name: &str, text: &str| {
         let path = directory.path().join(name);
-        fs::create_dir_all(path.parent().expect("files are in directories")).expect("a directory");
-        fs::write(path, text).expect("a file");
-        circles(directory.path()).concat()
+        fs::create_dir_all(path.parent().expect("files are in directories"))
+            .expect("failed to create directory");
+        fs::write(path, text).expect("failed to write file");
+        find_cycles(directory.path()).concat()
     };
 
-    // `log` imports `state`, which imports `wire`. That is no circle: comments and tests are
+    // `log` imports `state`, which imports `wire`. There's no cycle, because comments and tests are
     // ignored.
     write(
         "lib.rs",
@@ -96,7 +95,7 @@ fn planted_circles_are_reported_with_file_and_line() {
     );
     assert_eq!(write("wire.rs", "fn encode() {}\n"), [""; 0]);
 
-    // An import of `state` in `wire` closes a circle.
+    // Importing `state` from `wire` creates a cycle.
     assert_eq!(
         write("wire.rs", "\nuse crate::{state::apply, log::write};\n"),
         [
@@ -106,17 +105,17 @@ fn planted_circles_are_reported_with_file_and_line() {
     );
 
     // Now `state` imports `Message`, which `lib.rs` re-exports from `wire`, and `wire` calls `log`.
-    // With the import of `state` in `log`, that is a circle of three imports.
+    // Since `log` imports `state`, that's a cycle of length three.
     write("state/apply.rs", "use crate::Message;\n");
     assert_eq!(
         write("wire.rs", "fn encode() { super::log::write() }\n").len(),
         3,
-        "a re-export hides no import"
+        "a re-export should not hide an import"
     );
     write("wire.rs", "");
 
-    // Two nested folders form a circle too, even through different files: `store` imports `index`,
-    // which imports `Line`, a re-export from `store`.
+    // Nested directories can form a cycle too, even through different files: `store` imports
+    // `index`, which imports `Line`, a re-export from `store`.
     write("state/store/rows.rs", "");
     write("state/index/tree.rs", "");
     assert_eq!(
@@ -135,7 +134,7 @@ fn planted_circles_are_reported_with_file_and_line() {
     );
 }
 
-/// A path from the root of a crate.
+/// A module path relative to the crate root.
 type Module = Vec<String>;
 
 #[derive(Debug)]
@@ -143,18 +142,18 @@ struct Import {
     from: Module,
     to: Module,
     /// File and line.
-    place: String,
+    location: String,
 }
 
 /// Maps each pair of sibling modules (importer, imported) to the file and line of the first import.
 type Graph<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
 
-/// Returns the shortest circle between the children of each module. Files of one folder may import
-/// each other, except at the root of a crate.
-fn circles(source: &Path) -> Vec<Vec<String>> {
+/// Returns the shortest import cycle among each module's children. Files in the same directory may
+/// import each other, except at the crate root.
+fn find_cycles(source: &Path) -> Vec<Vec<String>> {
     let imports = imports(source);
     let mut graphs = BTreeMap::<&[String], Graph<'_>>::new();
-    for Import { from, to, place } in &imports {
+    for Import { from, to, location } in &imports {
         let Some(depth) = from.iter().zip(to).position(|(from, to)| from != to) else {
             continue;
         };
@@ -162,27 +161,27 @@ fn circles(source: &Path) -> Vec<Vec<String>> {
             .entry(&from[..depth])
             .or_default()
             .entry((&from[depth], &to[depth]))
-            .or_insert(place);
+            .or_insert(location);
     }
     let shortest = |(parent, graph): (&[String], Graph<'_>)| {
-        let matters =
+        let is_checked =
             |name: &str| parent.is_empty() || source.join(parent.join("/")).join(name).is_dir();
-        let starts = graph.keys().filter(|(start, _)| matters(start));
+        let starts = graph.keys().filter(|(start, _)| is_checked(start));
         starts
-            .filter_map(|(start, next)| circle(&graph, start, next))
+            .filter_map(|(start, next)| shortest_cycle(&graph, start, next))
             .min_by_key(Vec::len)
     };
     graphs.into_iter().filter_map(shortest).collect()
 }
 
-/// Returns the shortest circle that begins with this import, one line for each import.
-fn circle<'a>(graph: &Graph<'a>, start: &'a str, next: &'a str) -> Option<Vec<String>> {
-    let mut reached = BTreeMap::from([(next, start)]);
+/// Returns the shortest cycle that starts with `start` importing `next`, as one line per import.
+fn shortest_cycle<'a>(graph: &Graph<'a>, start: &'a str, next: &'a str) -> Option<Vec<String>> {
+    let mut predecessors = BTreeMap::from([(next, start)]);
     let mut queue = VecDeque::from([next]);
     while let Some(module) = queue.pop_front().filter(|module| *module != start) {
         for (_, to) in graph.keys().filter(|(from, _)| *from == module) {
-            if !reached.contains_key(to) {
-                reached.insert(to, module);
+            if !predecessors.contains_key(to) {
+                predecessors.insert(to, module);
                 queue.push_back(to);
             }
         }
@@ -190,62 +189,64 @@ fn circle<'a>(graph: &Graph<'a>, start: &'a str, next: &'a str) -> Option<Vec<St
     let mut lines = Vec::new();
     let mut to = start;
     while lines.is_empty() || to != start {
-        let from = *reached.get(to)?;
+        let from = *predecessors.get(to)?;
         lines.insert(0, format!("{}: {from} imports {to}", graph[&(from, to)]));
         to = from;
     }
     Some(lines)
 }
 
-/// Returns the imports within a crate, tests excluded. What a module re-exports belongs to the
-/// module that defines it.
+/// Returns a crate's internal imports, excluding tests. Re-exports are resolved to the defining
+/// module.
 fn imports(source: &Path) -> Vec<Import> {
-    // The first group matches a `use`, and the second a path from `crate` or `super` in the code.
-    let mention = Regex::new(r"(?m)^ *(?:pub\S* )?use ([^;]+);|\b((?:crate|super)(?:::\w+)+)")
-        .expect("the pattern is valid");
+    // The first group matches a `use` declaration, and the second an inline `crate::` or `super::`
+    // path.
+    let import_pattern =
+        Regex::new(r"(?m)^ *(?:pub\S* )?use ([^;]+);|\b((?:crate|super)(?:::\w+)+)")
+            .expect("the pattern is valid");
     let is_module = |path: &[String]| {
         let path = source.join(path.join("/"));
         path.is_dir() || path.with_extension("rs").is_file()
     };
 
-    // `aliases` maps each name that a module imports at its top level to the origin of the name.
+    // Record each top-level import as an alias for its target, so that re-exports can be resolved.
     let mut imports = Vec::new();
     let mut aliases = BTreeMap::new();
-    for file in files_below(source)
+    for file in source_files(source)
         .into_iter()
         .filter(|file| !is_test(file))
     {
-        let shown = file
+        let relative_path = file
             .strip_prefix(source)
-            .expect("files are below the source");
-        let names = shown.with_extension("");
+            .expect("files are under the source directory");
+        let names = relative_path.with_extension("");
         let names = names.iter().map(|name| name.to_string_lossy().into_owned());
         let from: Module = names
             .filter(|name| !["lib", "main", "mod"].contains(&name.as_str()))
             .collect();
         let text = read(&file);
 
-        // `code_lines` keeps one entry for each line, so the line numbers stay right.
+        // `code_lines` yields one entry per line, which preserves line numbers.
         let code = code_lines(&text)
             .map(|(_, line)| line)
             .collect::<Vec<_>>()
             .join("\n");
-        for found in mention.captures_iter(&code) {
-            let tree = found
+        for captures in import_pattern.captures_iter(&code) {
+            let tree = captures
                 .get(1)
-                .or(found.get(2))
-                .expect("one alternative has matched");
-            let place = format!(
+                .or(captures.get(2))
+                .expect("one of the groups always matches");
+            let location = format!(
                 "{}:{}",
-                shown.display(),
+                relative_path.display(),
                 code[..tree.start()].matches('\n').count() + 1
             );
-            let is_top_level_use = found.get(1).is_some() && !found[0].starts_with(' ');
+            let is_top_level_use = captures.get(1).is_some() && !captures[0].starts_with(' ');
             for (path, name) in flatten(tree.as_str()) {
                 let to = absolute(&from, &path);
 
-                // Skip imports from other crates. `to` treats every path as relative to `from`, so
-                // the first name of a path within this crate is a child module, `crate` or `super`.
+                // Skip imports from other crates. `to` resolves every path relative to `from`, so a
+                // path is internal only if it starts with a child module, `crate` or `super`.
                 let starts_at_child = is_module(&to[..to.len().min(from.len() + 1)]);
                 let starts_at_ancestor = ["crate", "super"].contains(&path[0]);
                 if !starts_at_child && !starts_at_ancestor {
@@ -259,19 +260,19 @@ fn imports(source: &Path) -> Vec<Import> {
                 imports.push(Import {
                     from: from.clone(),
                     to,
-                    place: place.clone(),
+                    location: location.clone(),
                 });
             }
         }
     }
 
-    // Follow the re-exports to the definition: while a prefix of the path is an alias, replace the
-    // prefix with its origin. Then shorten the path to its module.
+    // Follow re-exports to the definition by repeatedly expanding aliased prefixes, then trim the
+    // path to its module.
     for Import { to, .. } in &mut imports {
         for depth in 0.. {
             assert!(
                 depth < 20,
-                "the re-exports of {to:?} in {} do not end",
+                "re-export loop for {to:?} in {}",
                 source.display()
             );
             let Some((length, target)) =
@@ -288,7 +289,8 @@ fn imports(source: &Path) -> Vec<Import> {
     imports
 }
 
-/// Returns each path of `a::{b, c::{self, d as e}}` with the name that it gets.
+/// Expands a use tree such as `a::{b, c::{self, d as e}}` into paths and the names they're bound
+/// to.
 fn flatten(tree: &str) -> Vec<(Vec<&str>, &str)> {
     let mut paths = Vec::new();
     let mut path = Vec::new();

@@ -1,4 +1,4 @@
-//! The structure of the source code.
+//! Checks on the structure of the source tree.
 
 mod architecture;
 mod imports;

@@ -1,24 +1,24 @@
-//! Checks that the patches of `make mutants` apply to the current sources.
+//! Checks that the `make mutants` patches still apply.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Third-party sources changed by patches.
+/// Path prefix for third-party sources that the patches modify.
 const EXTERNAL: &str = "openraft/";
 
 fn patches(root: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(root.join("tests/mutants")).expect("the directory of mutants exists");
+    let files = fs::read_dir(root.join("tests/mutants")).expect("the mutants directory exists");
     let files = files.map(|file| file.expect("the directory can be read").path());
     let mut patches: Vec<_> = files
-        .filter(|path| path.extension().is_some_and(|end| end == "patch"))
+        .filter(|path| path.extension().is_some_and(|ext| ext == "patch"))
         .collect();
     patches.sort();
     patches
 }
 
-/// A mutant is a patch that plants a bug. Its line `Test: PACKAGE OPTIONS TEST` names the test that
-/// must find the bug.
+/// A mutant is a patch that introduces a bug. Its `Test: PACKAGE OPTIONS TEST` line names the test
+/// that must catch the bug.
 #[test]
 fn every_mutant_applies_and_names_an_existing_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
@@ -27,8 +27,7 @@ fn every_mutant_applies_and_names_an_existing_test() {
     for patch in patches {
         let name = patch.file_name().unwrap().to_string_lossy().into_owned();
 
-        // The patch must apply, except for its part below `EXTERNAL`: that part changes third-party
-        // sources, which are not in this repository.
+        // Exclude changes to third-party sources, which aren't in this repository.
         let check = Command::new("git")
             .args(["apply", "--check", "--exclude", &format!("{EXTERNAL}*")])
             .arg(&patch)
@@ -45,14 +44,14 @@ fn every_mutant_applies_and_names_an_existing_test() {
         let test = text
             .lines()
             .find_map(|line| line.strip_prefix("Test: "))
-            .expect("a patch contains its test");
+            .expect("every patch has a `Test:` line");
         let package = test.split(' ').next().expect("a line has a first word");
         let test = test
             .rsplit(' ')
             .next()
             .expect("format is `Test: PACKAGE OPTIONS TEST`");
 
-        // All packages with mutants other than the agent's are below `aggregator`.
+        // Apart from the agent packages, every package with mutants is under `aggregator`.
         let directory = if package.starts_with("tiercel-agent") {
             "node-agent"
         } else {

@@ -1,4 +1,4 @@
-//! Reads the source files of the workspace.
+//! Helpers for reading the workspace's source files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,26 +16,26 @@ pub(crate) fn is_test(file: &Path) -> bool {
         .file_stem()
         .expect("files have names")
         .to_string_lossy();
-    let declared = format!("#[cfg(test)]\nmod {name};");
+    let declaration = format!("#[cfg(test)]\nmod {name};");
     let directory = file.parent().expect("files are in directories");
     file.iter()
         .any(|part| part == "tests" || part == "tests.rs")
         || ["mod.rs", "lib.rs", "main.rs"]
             .iter()
             .filter_map(|parent| fs::read_to_string(directory.join(parent)).ok())
-            .any(|parent| parent.contains(&declared))
+            .any(|parent| parent.contains(&declaration))
 }
 
-/// Returns numbered lines without comments, package descriptions and inline test modules.
+/// Returns numbered lines, excluding comments, package descriptions and inline test modules.
 pub(crate) fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut lines = text.lines().enumerate().peekable();
     std::iter::from_fn(move || {
         let (index, line) = lines.next()?;
-        let ends = line.trim_start().starts_with("#[cfg(test)]")
+        let starts_test_module = line.trim_start().starts_with("#[cfg(test)]")
             && lines
                 .peek()
                 .is_some_and(|(_, next)| next.trim_end().ends_with('{'));
-        (!ends).then_some((index + 1, line))
+        (!starts_test_module).then_some((index + 1, line))
     })
     .map(|(number, line)| (number, line.split_once("//").map_or(line, |(code, _)| code)))
     .filter(|(_, line)| {
@@ -45,12 +45,12 @@ pub(crate) fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-pub(crate) fn files_below(place: &Path) -> Vec<PathBuf> {
-    if place.is_file() {
-        return vec![place.to_path_buf()];
+pub(crate) fn source_files(start: &Path) -> Vec<PathBuf> {
+    if start.is_file() {
+        return vec![start.to_path_buf()];
     }
     let mut files = Vec::new();
-    let mut directories = vec![place.to_path_buf()];
+    let mut directories = vec![start.to_path_buf()];
     while let Some(directory) = directories.pop() {
         let entries = fs::read_dir(&directory)
             .unwrap_or_else(|error| panic!("failed to list {}: {error}", directory.display()));
@@ -85,6 +85,6 @@ pub(crate) fn members() -> Vec<String> {
         .step_by(2)
         .map(str::to_owned)
         .collect();
-    assert!(members.len() > 20, "found only the crates {members:?}");
+    assert!(members.len() > 20, "found too few crates: {members:?}");
     members
 }

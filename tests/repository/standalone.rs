@@ -1,4 +1,4 @@
-//! A plain clone needs nothing outside of the repository.
+//! Checks that a fresh clone doesn't depend on anything outside the repository.
 
 use std::process::Command;
 
@@ -16,7 +16,7 @@ fn git_grep(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn only_the_ci_script_knows_where_the_private_data_is() {
+fn only_ci_script_references_private_data_path() {
     let files = git_grep(&["--files-with-matches", r"(\.\.|/work)/shared"]);
     assert_eq!(files, ".ci/run\n", "use TIERCEL_COMPAT_DIR");
 }

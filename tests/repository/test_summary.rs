@@ -1,4 +1,4 @@
-//! The summary of `make test` counts only tests that ran completely as passed.
+//! The `make test` summary counts a test as passed only if it ran to completion.
 
 use std::fs;
 use std::process::Command;
@@ -9,7 +9,8 @@ use crate::sources::root;
 
 const PASSED: &str = r#"<testcase classname="suite" name="public"><system-out/></testcase>"#;
 
-/// Summarizes a run of one selected and one private test. Returns the success and the output.
+/// Summarizes a run with one selected test and one private test. Returns whether the script
+/// succeeded, and its output.
 fn summarize(junit_case: &str, require_private: bool) -> (bool, String) {
     let tests = json!({ "rust-suites": { "suite": { "testcases": {
         "public": { "ignored": false, "filter-match": { "status": "matches" } },
@@ -54,7 +55,7 @@ fn failed_or_missing_result_fails_the_run() {
 }
 
 #[test]
-fn required_private_suite_cannot_be_left_out() {
+fn required_private_suite_cannot_be_skipped() {
     let (success, text) = summarize(PASSED, true);
     assert!(!success, "{text}");
     assert!(text.ends_with("1 passed, 1 failed, 0 skipped\n"), "{text}");

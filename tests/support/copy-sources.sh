@@ -1,5 +1,5 @@
-# Functions for scripts that build a patched copy of the sources. Needs `root`, this repository, and
-# `copy`, a directory.
+# Helpers for scripts that build a patched copy of the source tree. Callers must set `root` to the
+# repository root and `copy` to the destination directory.
 
 # `tar -m` updates the modification times, so that cargo rebuilds the sources.
 copy_sources() {

@@ -1,10 +1,11 @@
-//! The code that the end-to-end tests and `tiercel-loadtest` share. It is never deployed.
+//! Code shared by the end-to-end tests and `tiercel-loadtest`. This crate is never deployed.
 //!
-//! [`harness`] starts the real programs and stops them again. Start reading at [`harness::Agent`]
-//! and [`harness::Cluster`], which both run their processes as a [`harness::Daemon`].
+//! [`harness`] starts and stops the real binaries. Start reading at [`harness::Agent`] and
+//! [`harness::Cluster`], which both run their processes as a [`harness::Daemon`].
 //!
-//! [`attacks`] has harmless forms of attacks, grouped by [`attacks::Suite`], and reports which of
-//! them the default rules detect. The tests themselves are in the folders beside `support`.
+//! [`attacks`] contains harmless attack simulations, grouped by [`attacks::Suite`], and reports
+//! which ones the default rules detect. The tests themselves are in the directories next to
+//! `support`.
 
 pub mod attacks;
 pub mod harness;

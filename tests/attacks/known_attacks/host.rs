@@ -47,7 +47,7 @@ pub(crate) const ATTACKS: &[AttackStep] = &[
     step(
         "shared-memory",
         "Execution from /dev/shm",
-        "D=$(mktemp -d /dev/shm/tiercel-own-XXXXXX); echo '#!/bin/sh' > $D/x.sh; chmod 755 $D/x.sh; sh -c $D/x.sh; rm -r $D",
+        "D=$(mktemp -d /dev/shm/tiercel-attack-XXXXXX); echo '#!/bin/sh' > $D/x.sh; chmod 755 $D/x.sh; sh -c $D/x.sh; rm -r $D",
     ),
     step(
         "memfd",

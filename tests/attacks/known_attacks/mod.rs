@@ -1,7 +1,8 @@
-//! Executes 66 known attacks, each of which must trigger a specific Falco rule.
+//! Runs 66 known attacks, each of which must trigger a specific Falco rule.
 //!
-//! Half of them run on the host and half in a container, in parallel and in separate networks,
-//! where the contacted addresses are on the loopback device. Each attack removes what it creates.
+//! Half run on the host and half in a container. The two sets run in parallel, in separate network
+//! namespaces where all target addresses are on the loopback device. Each attack cleans up after
+//! itself.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -14,15 +15,15 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tiercel_tests::harness::workloads::attack_steps::{
-    AttackStep, AttackTest, HASHES_LIMIT, STEPS_LIMIT, is_complete, missed, print_errors,
-    write_script,
+    AttackStep, AttackTest, HASH_GRACE_PERIOD, STEPS_TIMEOUT, is_complete, missed_steps,
+    print_errors, write_script,
 };
 use tiercel_tests::harness::{
-    Container, Rootfs, missing_kernel_support, official_rules, run_bounded, skip, wait_for,
+    Container, Rootfs, missing_kernel_support, official_rules, run_with_timeout, skip, wait_for,
 };
 
-/// Time limit for the alerts after the last attack.
-const ALERTS_LIMIT: Duration = Duration::from_secs(20);
+/// How long to wait for alerts after the last attack.
+const ALERTS_TIMEOUT: Duration = Duration::from_secs(20);
 
 const DISABLED_BY_DEFAULT: [&str; 8] = [
     "Container Drift Detected (chmod)",
@@ -35,8 +36,8 @@ const DISABLED_BY_DEFAULT: [&str; 8] = [
     "Read Shell Configuration File",
 ];
 
-/// Runs a script in a network where all contacted addresses are on the loopback device, with
-/// listeners on two ports. No packet leaves the machine.
+/// Runs a script with all target addresses on the loopback device and listeners on two ports, so
+/// that no packets leave the machine.
 const NETWORK: &str = r#"
 ip link set lo up
 for address in 203.0.113.9 169.254.169.254 10.2.3.4; do ip address add $address/32 dev lo; done
@@ -55,35 +56,34 @@ const PROGRAMS: &[&str] = &[
 #[test]
 fn every_attack_triggers_its_rule() {
     const TEST: &str = "every_attack_triggers_its_rule";
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     let Some(official) = official_rules() else {
         return skip(
             TEST,
-            "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
+            "Falco rule files not found; set TIERCEL_COMPAT_DIR to a directory containing rules/",
         );
     };
 
     // Some attacks need rules that Falco disables by default. These overrides enable them.
-    let enabled = DISABLED_BY_DEFAULT
+    let overrides = DISABLED_BY_DEFAULT
         .map(|rule| format!("- rule: {rule}\n  enabled: true\n  override: {{enabled: replace}}\n"));
 
-    // An attack can match several rules. With the matching mode `all`, each of them reports it, and
-    // not only the first.
-    let test = AttackTest::start("known-attacks", official, &enabled.concat(), "all").unwrap();
+    // An attack can match several rules, so use the `all` matching mode to report every match.
+    let test = AttackTest::start("known-attacks", official, &overrides.concat(), "all").unwrap();
     thread::scope(|threads| {
         threads.spawn(|| attack_host(&test));
         threads.spawn(|| attack_container(&test));
     });
 
-    // Each series of attacks ends with a marker alert. Once both have arrived, so have all others,
-    // because even an alert that waits for a hash has had enough time.
-    thread::sleep(HASHES_LIMIT);
+    // Each set of attacks ends with a marker alert. Sleep first, so that alerts waiting for a file
+    // hash are released. After that, the two markers prove that all alerts have arrived.
+    thread::sleep(HASH_GRACE_PERIOD);
     let is_on_host = |alert: &Value| alert["output_fields"]["container.id"] == "host";
     let alerts = wait_for(
-        "the last markers of host and container",
-        ALERTS_LIMIT,
+        "the final host and container markers",
+        ALERTS_TIMEOUT,
         || {
             let (host, container): (Vec<_>, Vec<_>) =
                 test.agent.alerts().into_iter().partition(is_on_host);
@@ -93,11 +93,9 @@ fn every_attack_triggers_its_rule() {
     let (host, container) =
         alerts.unwrap_or_else(|error| panic!("{error}{}", test.agent.daemon().log_tail()));
 
-    // Each attack names the rule that must report it. `missed` returns the attacks that lack an
-    // alert of their rule.
     let missed = [
-        missed(host::ATTACKS, &host),
-        missed(container::ATTACKS, &container),
+        missed_steps(host::ATTACKS, &host),
+        missed_steps(container::ATTACKS, &container),
     ]
     .concat();
     assert!(missed.is_empty(), "{missed:#?}");
@@ -111,7 +109,7 @@ fn attack_host(test: &AttackTest) {
         .args(["--net", "bash", "-c", NETWORK])
         .arg(&script)
         .arg(test.scratch.join("host"));
-    print_errors(&run_bounded(&mut command, STEPS_LIMIT).unwrap());
+    print_errors(&run_with_timeout(&mut command, STEPS_TIMEOUT).unwrap());
 }
 
 fn attack_container(test: &AttackTest) {
@@ -123,7 +121,7 @@ fn attack_container(test: &AttackTest) {
             "root:x:0:0::/root:/bin/bash\ndaemon:x:1:1::/:/bin/false\n",
         )
         .unwrap();
-    let script = rootfs.inside(Path::new("/usr/bin/container.sh"));
+    let script = rootfs.host_path(Path::new("/usr/bin/container.sh"));
     write_script(&script, container::ATTACKS.iter().map(AttackStep::script)).unwrap();
     let name = format!("tiercel-attacked-{}", std::process::id());
     let command = [
@@ -136,5 +134,5 @@ fn attack_container(test: &AttackTest) {
     let bundle = test.scratch.join("bundle");
     let container =
         Container::prepare_named(&bundle, &name, &rootfs, &test.scope, &command).unwrap();
-    print_errors(&container.run(STEPS_LIMIT).unwrap());
+    print_errors(&container.run(STEPS_TIMEOUT).unwrap());
 }

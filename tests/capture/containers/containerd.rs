@@ -1,23 +1,23 @@
-//! containerd in private directories, used through `ctr` and CRI.
+//! A private containerd instance, driven through `ctr` and CRI.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tiercel_tests::harness::{Daemon, Scratch, run_bounded, wait_for};
+use tiercel_tests::harness::{Daemon, Scratch, run_with_timeout, wait_for};
 
 use super::cri::Kubelet;
-use super::engine::{LISTEN_LIMIT, RUN_LIMIT};
+use super::engine::{LISTEN_TIMEOUT, RUN_TIMEOUT};
 use super::image::{IMAGE, PROGRAM};
 
-/// Running containerd.
+/// A running containerd daemon.
 pub(crate) struct Containerd {
     pub(crate) socket: PathBuf,
     daemon: Daemon,
 }
 
 impl Containerd {
-    /// Starts containerd and imports the image for `ctr` and Kubernetes. Returns the reason if this
-    /// machine does not support it.
+    /// Starts containerd and imports the image for `ctr` and Kubernetes. Fails with a skip reason
+    /// if containerd can't run on this machine.
     pub(crate) fn start(scratch: &Scratch, image: &Path) -> Result<Self, String> {
         let socket = scratch.join("containerd.sock");
         let text = format!(
@@ -40,7 +40,7 @@ impl Containerd {
         )
         .map_err(|error| format!("{error:#}"))?;
         let containerd = Self { socket, daemon };
-        wait_for("containerd to listen", LISTEN_LIMIT, || {
+        wait_for("containerd to listen", LISTEN_TIMEOUT, || {
             containerd.run(&["version"]).ok()
         })
         .map_err(|error| format!("{error:#}{}", containerd.daemon.log_tail()))?;
@@ -58,7 +58,7 @@ impl Containerd {
         Ok(containerd)
     }
 
-    /// Runs a container with an ID in the format of `nerdctl`.
+    /// Runs a container with a `nerdctl`-style ID.
     pub(crate) fn run_container(&self, id: &str) -> Result<(), String> {
         let options = [
             "run",
@@ -71,7 +71,7 @@ impl Containerd {
         self.run(&[options.as_slice(), &[IMAGE, id, PROGRAM, "true"]].concat())
     }
 
-    /// Runs a container in a pod, like a kubelet.
+    /// Runs a container in a pod, as the kubelet would.
     pub(crate) fn run_in_pod(&self, name: &str) -> Result<(), String> {
         let run = || {
             let mut kubelet = Kubelet::connect(&self.socket)?;
@@ -84,12 +84,12 @@ impl Containerd {
     }
 
     fn run(&self, arguments: &[&str]) -> Result<(), String> {
-        let output = run_bounded(
+        let output = run_with_timeout(
             Command::new("ctr")
                 .arg("--address")
                 .arg(&self.socket)
                 .args(arguments),
-            RUN_LIMIT,
+            RUN_TIMEOUT,
         );
         let output = output.map_err(|error| format!("{error:#}"))?;
         if output.status.success() {

@@ -10,23 +10,20 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-/// Starting a sandbox copies its image in this setup.
-const CALL_LIMIT: Duration = Duration::from_secs(60);
+/// This timeout is generous because the `native` snapshotter copies the image for each sandbox.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// NamespaceMode NODE.
-const NODE: i32 = 2;
-/// `NamespaceMode` CONTAINER.
-const CONTAINER: i32 = 1;
-/// `NamespaceMode` POD.
-const POD: i32 = 0;
+const NAMESPACE_MODE_NODE: i32 = 2;
+const NAMESPACE_MODE_CONTAINER: i32 = 1;
+const NAMESPACE_MODE_POD: i32 = 0;
 
-/// Connection to a runtime.
+/// A connection to a CRI runtime.
 pub(crate) struct Kubelet {
     runtime: tokio::runtime::Runtime,
     client: Grpc<Channel>,
 }
 
-/// Running pod; must be stopped.
+/// A running pod. The caller must stop it.
 pub(crate) struct Pod {
     id: String,
     config: PodSandboxConfig,
@@ -38,12 +35,12 @@ impl Kubelet {
             .enable_all()
             .build()?;
         let endpoint =
-            Endpoint::from_shared(format!("unix:{}", socket.display()))?.timeout(CALL_LIMIT);
+            Endpoint::from_shared(format!("unix:{}", socket.display()))?.timeout(CALL_TIMEOUT);
         let client = Grpc::new(runtime.block_on(endpoint.connect())?);
         Ok(Self { runtime, client })
     }
 
-    /// Starts a pod in the host network, which needs no CNI plugin.
+    /// Starts a pod on the host network, so that no CNI plugin is needed.
     pub(crate) fn start_pod(
         &mut self,
         name: &str,
@@ -51,9 +48,9 @@ impl Kubelet {
         uid: &str,
     ) -> anyhow::Result<Pod> {
         let namespaces = NamespaceOption {
-            network: NODE,
-            pid: CONTAINER,
-            ipc: POD,
+            network: NAMESPACE_MODE_NODE,
+            pid: NAMESPACE_MODE_CONTAINER,
+            ipc: NAMESPACE_MODE_POD,
         };
         let security = SandboxSecurity {
             namespaces: Some(namespaces),
@@ -75,20 +72,20 @@ impl Kubelet {
                 security: Some(security),
             }),
         };
-        let answer: Id = self.call(
+        let response: Id = self.call(
             "RunPodSandbox",
             RunPodSandbox {
                 config: Some(config.clone()),
             },
         )?;
         Ok(Pod {
-            id: answer.id,
+            id: response.id,
             config,
         })
     }
 
-    /// Starts a container in a pod and returns its ID. The container shares the network of the node
-    /// and the IPC namespace of the pod, and has its own PID namespace.
+    /// Starts a container in a pod and returns its ID. The container shares the node's network and
+    /// the pod's IPC namespace, and has its own PID namespace.
     pub(crate) fn start_container(
         &mut self,
         pod: &Pod,
@@ -97,16 +94,19 @@ impl Kubelet {
         command: &[&str],
     ) -> anyhow::Result<String> {
         let namespaces = NamespaceOption {
-            network: NODE,
-            pid: CONTAINER,
-            ipc: POD,
+            network: NAMESPACE_MODE_NODE,
+            pid: NAMESPACE_MODE_CONTAINER,
+            ipc: NAMESPACE_MODE_POD,
         };
         let config = ContainerConfig {
             metadata: Some(ContainerMetadata { name: name.into() }),
             image: Some(Image {
                 image: image.into(),
             }),
-            command: command.iter().map(|word| (*word).to_owned()).collect(),
+            command: command
+                .iter()
+                .map(|argument| (*argument).to_owned())
+                .collect(),
             labels: labels(&[("tier", "front"), ("io.kubernetes.container.name", name)]),
             linux: Some(LinuxContainer {
                 security: Some(ContainerSecurity {
@@ -120,7 +120,7 @@ impl Kubelet {
             pod_config: Some(pod.config.clone()),
         };
         let container: Id = self.call("CreateContainer", request)?;
-        let _: Nothing = self.call(
+        let _: Empty = self.call(
             "StartContainer",
             Id {
                 id: container.id.clone(),
@@ -130,28 +130,28 @@ impl Kubelet {
     }
 
     pub(crate) fn stop_pod(&mut self, pod: &Pod) -> anyhow::Result<()> {
-        let _: Nothing = self.call("StopPodSandbox", Id { id: pod.id.clone() })?;
-        let _: Nothing = self.call("RemovePodSandbox", Id { id: pod.id.clone() })?;
+        let _: Empty = self.call("StopPodSandbox", Id { id: pod.id.clone() })?;
+        let _: Empty = self.call("RemovePodSandbox", Id { id: pod.id.clone() })?;
         Ok(())
     }
 
-    fn call<Q, A>(&mut self, method: &str, request: Q) -> anyhow::Result<A>
+    fn call<Req, Resp>(&mut self, method: &str, request: Req) -> anyhow::Result<Resp>
     where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
+        Req: Message + 'static,
+        Resp: Message + Default + 'static,
     {
         let path = PathAndQuery::try_from(format!("/runtime.v1.RuntimeService/{method}"))?;
         let client = &mut self.client;
         self.runtime.block_on(async {
             client.ready().await?;
-            let answer = client
+            let response = client
                 .unary(
                     tonic::Request::new(request),
                     path,
-                    ProstCodec::<Q, A>::default(),
+                    ProstCodec::<Req, Resp>::default(),
                 )
                 .await;
-            answer
+            response
                 .map(tonic::Response::into_inner)
                 .map_err(|status| anyhow::anyhow!("{method}: {}", status.message()))
         })
@@ -166,9 +166,9 @@ fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Nothing {}
+struct Empty {}
 
-/// Request or response with one ID.
+/// A request or response that contains only an ID.
 #[derive(Clone, PartialEq, Message)]
 struct Id {
     #[prost(string, tag = "1")]

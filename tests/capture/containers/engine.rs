@@ -1,34 +1,34 @@
-//! Docker and podman with private sockets and directories.
+//! Docker and Podman instances with private sockets and directories.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tiercel_tests::harness::{Daemon, Scratch, run_bounded, system_program, wait_for};
+use tiercel_tests::harness::{Daemon, Scratch, run_with_timeout, system_program, wait_for};
 
 use super::image::IMAGE;
 
-/// Time limit of a container. The storage driver of this setup copies the whole image.
-pub(crate) const RUN_LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for running a container. The storage driver used here copies the whole image.
+pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time limit until an engine listens.
-pub(crate) const LISTEN_LIMIT: Duration = Duration::from_secs(20);
+/// How long to wait for an engine to start listening.
+pub(crate) const LISTEN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Running engine.
+/// A running container engine.
 pub(crate) struct Engine {
     pub(crate) name: &'static str,
-    /// Command with its options.
+    /// The client command and its global options.
     command: Vec<String>,
     pub(crate) socket: PathBuf,
     pub(crate) daemon: Daemon,
 }
 
 impl Engine {
-    /// Starts the API service of Podman, with its socket and storage in the scratch directory.
+    /// Starts the Podman API service with its socket and storage in the temporary directory.
     pub(crate) fn podman(scratch: &Scratch) -> anyhow::Result<Self> {
         let socket = scratch.join("podman.sock");
-        let text = |path: PathBuf| path.display().to_string();
+        let path_string = |path: PathBuf| path.display().to_string();
         let options = [
             "--storage-driver",
             "vfs",
@@ -39,8 +39,8 @@ impl Engine {
         ];
 
         // The service and all later `podman` commands need the same options.
-        let mut command = vec!["--root".to_owned(), text(scratch.join("root"))];
-        command.extend(["--runroot".to_owned(), text(scratch.join("run"))]);
+        let mut command = vec!["--root".to_owned(), path_string(scratch.join("root"))];
+        command.extend(["--runroot".to_owned(), path_string(scratch.join("run"))]);
         command.extend(options.map(str::to_owned));
 
         let url = format!("unix://{}", socket.display());
@@ -61,13 +61,13 @@ impl Engine {
         })
     }
 
-    /// Starts a Docker daemon with its files in the scratch directory, which leaves the network of
-    /// the machine alone.
+    /// Starts a Docker daemon that keeps its files in the temporary directory and doesn't touch the
+    /// host's network configuration.
     pub(crate) fn docker(scratch: &Scratch) -> anyhow::Result<Self> {
         let socket = scratch.join("docker.sock");
         let url = format!("unix://{}", socket.display());
-        let at = |name: &str| scratch.join(name).display().to_string();
-        let (data, exec, pid) = (at("data"), at("exec"), at("docker.pid"));
+        let path = |name: &str| scratch.join(name).display().to_string();
+        let (data, exec, pid) = (path("data"), path("exec"), path("docker.pid"));
         let arguments = [
             [
                 "--data-root",
@@ -107,9 +107,9 @@ impl Engine {
     /// Runs a subcommand and returns its output or error.
     pub(crate) fn run(&self, arguments: &[&str]) -> Result<String, String> {
         let (program, options) = self.command.split_first().unwrap();
-        let output = run_bounded(
+        let output = run_with_timeout(
             Command::new(program).args(options).args(arguments),
-            RUN_LIMIT,
+            RUN_TIMEOUT,
         );
         let output = output.map_err(|error| format!("{error:#}"))?;
         if output.status.success() {
@@ -118,10 +118,10 @@ impl Engine {
         Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
     }
 
-    /// Waits for the engine, imports the image and runs it. Returns the reason if this machine does
-    /// not support it.
+    /// Waits for the engine, then imports and runs the image. Fails with a skip reason if the
+    /// engine can't run containers on this machine.
     pub(crate) fn prepare(&self, archive: &Path) -> Result<(), String> {
-        wait_for("the engine to listen", LISTEN_LIMIT, || {
+        wait_for("the engine to listen", LISTEN_TIMEOUT, || {
             self.socket.exists().then_some(())
         })
         .map_err(|error| format!("{error:#}{}", self.daemon.log_tail()))?;
@@ -131,7 +131,7 @@ impl Engine {
 
     /// Runs a container until its program exits.
     pub(crate) fn start(&self, options: &[&str], program: &str) -> Result<String, String> {
-        // Podman's default limits are not permitted in a nested container.
+        // Podman's default ulimits aren't allowed in a nested container.
         let limits = [
             "--ulimit",
             "nofile=1024:1024",
@@ -149,8 +149,8 @@ impl Engine {
         )
     }
 
-    /// Returns the section `containers` of the agent configuration for this engine only.
-    pub(crate) fn section(&self) -> Value {
+    /// Returns a `containers` section for the agent configuration that enables only this engine.
+    pub(crate) fn config_section(&self) -> Value {
         let mut sockets =
             json!({ "docker": [], "podman": [], "podman_rootless": false, "cri": [] });
         sockets[self.name] = json!([self.socket]);

@@ -1,4 +1,5 @@
-//! Planted faults of agents are visible in the cluster within a minute, and heal without a restart.
+//! Checks that faults injected into agents show up in the cluster within a minute and clear without
+//! a restart.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -18,11 +19,11 @@ use tiercel_tls::Role;
 use super::engine::Engine;
 use super::image::{self, IMAGE};
 
-const TEST: &str = "faults_of_agents_are_shown_until_they_heal";
-const LIMIT: Duration = Duration::from_secs(60);
+const TEST: &str = "agent_faults_are_reported_until_recovery";
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pairs of a thread to stop and the component that then fails. Each pair gets its own agent, which
-/// is named after the thread.
+/// Threads to stop, and the component that fails as a result. Each pair gets its own agent, named
+/// after the thread.
 const STAGES: [(&str, &str); 4] = [
     ("capture", "capture_loop"),
     ("detect", "detect"),
@@ -30,7 +31,7 @@ const STAGES: [(&str, &str); 4] = [
     ("uplink-spool", "uplink"),
 ];
 
-/// The components of the agent `sources`, which are degraded all at once.
+/// The components that are degraded simultaneously on the `sources` agent.
 const SOURCES: [&str; 4] = [
     "container_runtime",
     "kubernetes_api",
@@ -41,7 +42,7 @@ const SOURCES: [&str; 4] = [
 const RULE: &str = "- {rule: Sleep, desc: d, condition: evt.type = execve and proc.args = 0.25, priority: NOTICE, \
     output: '%container.name %user.name'}";
 
-/// An API server of a node without pods.
+/// A mock Kubernetes API server that reports no pods.
 const API_SERVER: &str = r#"import http.server, ssl, sys, time
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
@@ -56,11 +57,11 @@ context.load_cert_chain(*sys.argv[2:])
 server.socket = context.wrap_socket(server.socket, server_side=True)
 server.serve_forever()"#;
 
-/// Waits until the cluster shows each fault, both in its list of agents and as an alert. A fault is
-/// given as (name of the agent, component, state).
-fn expect(cluster: &Cluster, faults: &[(&str, &str, &str)]) {
+/// Waits until the cluster reports each (agent, component, state), both in its agent list and as an
+/// alert.
+fn wait_for_states(cluster: &Cluster, faults: &[(&str, &str, &str)]) {
     let (started, mut pending) = (Instant::now(), faults.to_vec());
-    let all = wait_for_success("the states", LIMIT, || {
+    let result = wait_for_success("the expected component states", TIMEOUT, || {
         std::thread::sleep(Duration::from_millis(500));
         let (agents, alerts) = (cluster.get(0, "/api/v1/agents")?, cluster.history(0)?);
         pending.retain(|(name, component, state)| {
@@ -76,31 +77,31 @@ fn expect(cluster: &Cluster, faults: &[(&str, &str, &str)]) {
                 .find(|listed| listed["name"] == *component);
 
             let rule = format!("Tiercel internal: component {state}");
-            let is_about = |alert: &Value| {
+            let matches_component = |alert: &Value| {
                 alert["hostname"] == *name && alert["output_fields"]["component.name"] == *component
             };
 
             // A component that has recovered may be missing from the list.
-            let is_shown = listed_component
+            let is_reported = listed_component
                 .map_or(*state == "recovered", |listed| listed["state"] == *state)
                 && alerts
                     .iter()
-                    .any(|alert| alert["rule"] == rule && is_about(alert));
-            if is_shown {
+                    .any(|alert| alert["rule"] == rule && matches_component(alert));
+            if is_reported {
                 println!(
-                    "{component:18} {state:10} after {:2} s",
+                    "{component:18} {state:10} after {:2}s",
                     started.elapsed().as_secs()
                 );
             }
-            !is_shown
+            !is_reported
         });
         ensure!(pending.is_empty(), "missing: {pending:?} in {agents}");
         Ok(())
     });
-    all.unwrap();
+    result.unwrap();
 }
 
-fn script(scratch: &Scratch, name: &str, commands: &str) -> std::path::PathBuf {
+fn write_script(scratch: &Scratch, name: &str, commands: &str) -> std::path::PathBuf {
     let path = scratch
         .write(name, &format!("#!/bin/sh -e\n{commands}\n"))
         .unwrap();
@@ -108,24 +109,27 @@ fn script(scratch: &Scratch, name: &str, commands: &str) -> std::path::PathBuf {
     path
 }
 
-/// Five agents get faults. Four have one stopped thread each, as listed in `STAGES`. The agent
-/// `sources` loses Docker, the Kubernetes API, the name service and its rule file.
+/// Injects faults into five agents. Four each have one thread stopped, as listed in `STAGES`. The
+/// `sources` agent loses Docker, the Kubernetes API, the name service and its rule file.
 #[test]
-fn faults_of_agents_are_shown_until_they_heal() {
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+fn agent_faults_are_reported_until_recovery() {
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     if !Path::new(&system_program("dockerd")).exists() {
         return skip(TEST, "dockerd is not installed");
     }
     let scratch = Scratch::new("faults").unwrap();
-    let (here, agent_program) = (scratch.path().display(), binary("tiercel-agent").unwrap());
-    // Containers detach from their engine. As a subreaper, this test adopts them, so that they stay
-    // in the process tree that the agent monitors.
+    let (dir, agent_binary) = (scratch.path().display(), binary("tiercel-agent").unwrap());
+    // Containers detach from their engine. Become a subreaper so that they remain in the process
+    // tree that the agent monitors.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
-    if let Err(why) = engine.prepare(&image::layer(&scratch)) {
-        return skip(TEST, &format!("Docker cannot run a container here: {why}"));
+    if let Err(reason) = engine.prepare(&image::layer(&scratch)) {
+        return skip(
+            TEST,
+            &format!("Docker cannot run a container here: {reason}"),
+        );
     }
 
     let (pki, receiver) = (
@@ -139,7 +143,7 @@ fn faults_of_agents_are_shown_until_they_heal() {
     };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
 
-    // A Python script imitates the Kubernetes API, and a socket imitates the watchdog of systemd.
+    // Mock the Kubernetes API with a Python script, and the systemd watchdog with a socket.
     let (api, tls) = (
         free_address().unwrap(),
         pki.issue(Role::Aggregator, "api").unwrap(),
@@ -160,12 +164,11 @@ fn faults_of_agents_are_shown_until_they_heal() {
     .unwrap();
     let watchdog = UnixDatagram::bind(scratch.join("notify")).unwrap();
 
-    // Starts an agent. `prefix` is a command that wraps it, and `change` edits its configuration.
-    let start_agent = |name: &str, prefix: &str, change: &dyn Fn(&mut Value)| {
-        let program = script(
+    let start_agent = |name: &str, wrapper: &str, edit_config: &dyn Fn(&mut Value)| {
+        let program = write_script(
             &scratch,
             &format!("{name}.sh"),
-            &format!("exec {prefix} {} \"$@\"", agent_program.display()),
+            &format!("exec {wrapper} {} \"$@\"", agent_binary.display()),
         );
         let uplink = Some((
             cluster.ingest_addresses(),
@@ -177,23 +180,22 @@ fn faults_of_agents_are_shown_until_they_heal() {
             scope: Scope::ProcessTree.section(),
             uplink,
         };
-        let agent = Agent::start_program(&program, &scratch.join(name), &setup, |config| {
+        let agent = Agent::start_binary(&program, &scratch.join(name), &setup, |config| {
             config["node"]["name"] = name.into();
             config["containers"] = json!({ "sockets": { "docker": [], "podman": [], "cri": [] } });
-            change(config);
+            edit_config(config);
         });
         agent.unwrap()
     };
 
-    // Each of these agents is named after the thread that will be stopped. Only the agent `detect`
-    // reports to the watchdog.
-    let systemd = format!("env WATCHDOG_USEC=120000000 NOTIFY_SOCKET={here}/notify");
+    // Only the `detect` agent reports to the watchdog.
+    let systemd = format!("env WATCHDOG_USEC=120000000 NOTIFY_SOCKET={dir}/notify");
     let thread_agents = STAGES
         .map(|(name, _)| start_agent(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
 
-    // Start a container that runs `sleep 0.25` in a loop, and pause Docker. The agent `sources`
-    // starts afterwards, so it first sees the container while its runtime hangs.
-    let work = "for i in $(/bin/seq 800); do /bin/sleep 0.25; done";
+    // Start a container that runs `sleep 0.25` in a loop, then pause Docker. The `sources` agent
+    // starts afterward, so it first sees the container while the runtime is hung.
+    let sleep_loop = "for i in $(/bin/seq 800); do /bin/sleep 0.25; done";
     engine
         .run(&[
             "run",
@@ -206,25 +208,25 @@ fn faults_of_agents_are_shown_until_they_heal() {
             IMAGE,
             "/bin/sh",
             "-c",
-            work,
+            sleep_loop,
         ])
         .unwrap();
     engine.daemon.pause().unwrap();
 
-    // The agent `sources` gets a fake `getent`, which hangs while the file `hangs` exists, and
-    // otherwise knows the user `ann` with the ID 61234.
+    // The `sources` agent gets a fake `getent` that hangs while the `hangs` file exists, and
+    // otherwise resolves UID 61234 to `ann`.
     let hangs = scratch.write("hangs", "").unwrap();
-    script(
+    write_script(
         &scratch,
         "getent",
-        &format!("[ ! -e {here}/hangs ] || exec sleep 5\necho ann:x:61234:0::/:/bin/sh"),
+        &format!("[ ! -e {dir}/hangs ] || exec sleep 5\necho ann:x:61234:0::/:/bin/sh"),
     );
     let with_getent = format!(
-        "unshare --mount sh -ec 'mount --bind {here}/getent /usr/bin/getent; exec \"$@\"' sh"
+        "unshare --mount sh -ec 'mount --bind {dir}/getent /usr/bin/getent; exec \"$@\"' sh"
     );
     let sources = start_agent("sources", &with_getent, &|config| {
         config["rules"]["watch"] = true.into();
-        config["containers"] = engine.section();
+        config["containers"] = engine.config_section();
         let (url, token) = (
             format!("https://localhost:{}", api.port()),
             scratch.write("token", "none").unwrap(),
@@ -233,7 +235,7 @@ fn faults_of_agents_are_shown_until_they_heal() {
             json!({ "enabled": true, "url": url, "ca_file": tls.ca, "token_file": token });
     });
 
-    wait_for("all agents", LIMIT, || {
+    wait_for("all agents", TIMEOUT, || {
         (cluster.get(0, "/api/v1/agents").ok()?["agents"]
             .as_array()?
             .len()
@@ -242,8 +244,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
     })
     .unwrap();
 
-    // Cause the remaining faults: the API hangs, the rule file of `sources` becomes invalid, and
-    // the threads stop. A process of `ann` makes the agent call `getent`.
+    // Inject the remaining faults: hang the API server, break the `sources` rule file, and stop the
+    // threads. Running a process as `ann` makes the agent call `getent`.
     api_server.pause().unwrap();
     scratch.write("sources.yaml", "- rule: [").unwrap();
     let run_as_ann = || {
@@ -259,8 +261,6 @@ fn faults_of_agents_are_shown_until_they_heal() {
         .map(|(agent, (thread, _))| agent.daemon().pause_thread(thread).unwrap())
         .collect();
 
-    // Lists the expected state of each faulty component, as (agent, component, state). `expect`
-    // waits until the cluster shows these states, both in its list of agents and as alerts.
     let faults = |thread_state, source_state| {
         let stages = STAGES.map(|(name, component)| (name, component, thread_state));
         [
@@ -269,31 +269,32 @@ fn faults_of_agents_are_shown_until_they_heal() {
         ]
         .concat()
     };
-    expect(&cluster, &faults("failed", "degraded"));
+    wait_for_states(&cluster, &faults("failed", "degraded"));
 
-    // A stopped thread triggers the watchdog and fails `/healthz`; degraded sources do not fail it.
+    // A stopped thread triggers the watchdog and fails `/healthz`. Degraded sources don't affect
+    // `/healthz`.
     let [_, detect, ..] = &thread_agents;
     let health = |agent: &Agent| get(agent.status(), "/healthz").unwrap().0;
-    watchdog.set_read_timeout(Some(LIMIT)).unwrap();
+    watchdog.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut message = [0; 32];
-    let triggered = wait_for("the watchdog", LIMIT, || {
+    let triggered = wait_for("the watchdog", TIMEOUT, || {
         let length = watchdog.recv(&mut message).unwrap();
         (message[..length] == *b"WATCHDOG=trigger").then_some(())
     });
     triggered.unwrap();
     assert_eq!((health(detect), health(&sources)), (503, 200));
 
-    // Repair all faults.
+    // Clear all faults.
     drop(paused);
     engine.daemon.resume().unwrap();
     api_server.resume().unwrap();
     fs::remove_file(hangs).unwrap();
     scratch.write("sources.yaml", RULE).unwrap();
-    expect(&cluster, &faults("recovered", "recovered"));
+    wait_for_states(&cluster, &faults("recovered", "recovered"));
     assert_eq!(health(detect), 200);
 
-    // Alerts have the names of containers and users again. The rule matches `sleep 0.25`, which
-    // both the container and `ann` run.
+    // Alerts include container names and usernames again. The rule matches `sleep 0.25`, which both
+    // the container and `ann` run.
     run_as_ann();
     for (field, value) in [("container.name", "shop"), ("user.name", "ann")] {
         let find = || {
@@ -302,7 +303,7 @@ fn faults_of_agents_are_shown_until_they_heal() {
                 .into_iter()
                 .find(|alert| alert["output_fields"][field] == value)
         };
-        wait_for(&format!("an alert with {field}"), LIMIT, find).unwrap();
+        wait_for(&format!("an alert with {field}"), TIMEOUT, find).unwrap();
     }
     engine.run(&["kill", "shop"]).unwrap();
 }

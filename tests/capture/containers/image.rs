@@ -1,4 +1,4 @@
-//! Image with a single program.
+//! A minimal BusyBox container image.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -6,17 +6,18 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::json;
-use tiercel_tests::harness::{Scratch, run_bounded};
+use tiercel_tests::harness::{Scratch, run_with_timeout};
 
-use super::engine::RUN_LIMIT;
+use super::engine::RUN_TIMEOUT;
 
-/// Program of each container. Its unique name starts with `busybox`, which busybox requires.
+/// The program that each container runs. Its name is unique to these tests, but must start with
+/// `busybox` for BusyBox to accept it.
 pub(crate) const PROGRAM: &str = "/bin/busybox-first";
 
 /// Image name for all engines.
 pub(crate) const IMAGE: &str = "localhost/shop/web:v1";
 
-/// Creates the root file system.
+/// Creates the root filesystem.
 pub(crate) fn root(scratch: &Scratch) -> PathBuf {
     let directory = scratch.join("image");
     for name in ["bin", "dev", "etc", "proc", "sys", "tmp", "usr", "run"] {
@@ -38,13 +39,13 @@ pub(crate) fn layer(scratch: &Scratch) -> PathBuf {
     archive
 }
 
-/// An image as `docker save` writes it. Without a command it sleeps, as the first container of a
-/// pod does.
+/// Creates an image archive in `docker save` format. Its default command sleeps, like a pod's pause
+/// container.
 pub(crate) fn archive(scratch: &Scratch, layer: &Path) -> PathBuf {
     let directory = scratch.join("saved");
     fs::create_dir(&directory).unwrap();
     fs::copy(layer, directory.join("layer.tar")).unwrap();
-    let sum = run_bounded(Command::new("sha256sum").arg(layer), RUN_LIMIT)
+    let sum = run_with_timeout(Command::new("sha256sum").arg(layer), RUN_TIMEOUT)
         .unwrap()
         .stdout;
     let sum = String::from_utf8(sum).unwrap();
@@ -64,14 +65,14 @@ pub(crate) fn archive(scratch: &Scratch, layer: &Path) -> PathBuf {
 }
 
 fn tar(directory: &Path, archive: &Path) {
-    run_bounded(
+    run_with_timeout(
         Command::new("tar")
             .arg("-C")
             .arg(directory)
             .arg("-cf")
             .arg(archive)
             .arg("."),
-        RUN_LIMIT,
+        RUN_TIMEOUT,
     )
     .unwrap();
 }

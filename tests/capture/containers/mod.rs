@@ -1,4 +1,5 @@
-//! Short-lived containers of real engines: the first event of each contains its container metadata.
+//! Runs short-lived containers on real engines and checks that even their first event has container
+//! metadata.
 
 #![expect(
     clippy::unwrap_used,
@@ -27,16 +28,14 @@ use tiercel_tests::harness::{
 use engine::Engine;
 use image::PROGRAM;
 
-/// Time limit for alerts.
-const ALERTS_LIMIT: Duration = Duration::from_secs(20);
+const ALERTS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Number of containers that run one program.
-const SHORT_LIVED: usize = 4;
+const SHORT_LIVED_CONTAINERS: usize = 4;
 
-/// Matches the first program of each container.
+/// Matches the first program that each container runs.
 const RULE: &str = "
 - rule: First program
-  desc: The program of the test image was started.
+  desc: The test image's program started.
   condition: evt.type in (execve, execveat) and evt.res = SUCCESS and proc.name = busybox-first
   output: >
     first (id=%container.id full=%container.full_id type=%container.type name=%container.name
@@ -46,31 +45,30 @@ const RULE: &str = "
   priority: NOTICE
 ";
 
-/// Returns the output fields of the alert of a container.
-fn alert_of<'a>(alerts: &'a [Value], name: &str) -> &'a Value {
+/// Returns the output fields of the named container's alert.
+fn alert_fields<'a>(alerts: &'a [Value], name: &str) -> &'a Value {
     let alert = alerts
         .iter()
         .find(|alert| alert["output_fields"]["container.name"] == name);
-    &alert.unwrap_or_else(|| panic!("no alert of {name} in {alerts:#?}"))["output_fields"]
+    &alert.unwrap_or_else(|| panic!("no alert for {name} in {alerts:#?}"))["output_fields"]
 }
 
-/// Checks that alerts have the metadata of the containers of one engine, such as Docker.
-/// `installed` is the program that the engine needs, and `start` starts the engine.
-fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engine>) {
-    if let Some(why) = missing_kernel_support() {
-        return skip(test, &why);
+/// Checks that alerts include container metadata from one engine, such as Docker.
+fn check(test: &str, engine_binary: &str, start: fn(&Scratch) -> anyhow::Result<Engine>) {
+    if let Some(reason) = missing_kernel_support() {
+        return skip(test, &reason);
     }
-    for program in [installed, &system_program("runc"), "/usr/bin/busybox"] {
+    for program in [engine_binary, &system_program("runc"), "/usr/bin/busybox"] {
         if !Path::new(program).exists() {
             return skip(test, &format!("{program} is not installed"));
         }
     }
     let scratch = Scratch::new(test).unwrap();
     let engine = start(&scratch).unwrap();
-    if let Err(why) = engine.prepare(&image::layer(&scratch)) {
+    if let Err(reason) = engine.prepare(&image::layer(&scratch)) {
         return skip(
             test,
-            &format!("{} cannot run a container here: {why}", engine.name),
+            &format!("{} cannot run a container here: {reason}", engine.name),
         );
     }
     let rules = vec![scratch.write("first.yaml", RULE).unwrap()];
@@ -80,18 +78,17 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
         uplink: None,
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
-        config["containers"] = engine.section();
+        config["containers"] = engine.config_section();
     })
     .unwrap();
 
-    // Run short-lived containers with a label and a read-only volume, from the image
-    // `localhost/shop/web:v1`. Each runs `PROGRAM`, for which `RULE` raises one alert with all
-    // metadata of the container.
+    // Run short-lived containers with a label and a read-only volume. Each one triggers `RULE`
+    // once.
     let shared = scratch.join("shared");
     fs::create_dir(&shared).unwrap();
     let volume = format!("{}:/data:ro", shared.display());
     let name = |number: usize| format!("tiercel-{}-{number}", id());
-    for number in 0..SHORT_LIVED {
+    for number in 0..SHORT_LIVED_CONTAINERS {
         let name = name(number);
         let options = [
             "--network=none",
@@ -104,32 +101,30 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
         ];
         engine.start(&options, PROGRAM).unwrap();
     }
-    check_counts(&agent, engine.name, SHORT_LIVED);
+    check_counts(&agent, engine.name, SHORT_LIVED_CONTAINERS);
 
-    // One more container shares the namespaces of the host, and is privileged if that is possible.
-    let unisolated = name(SHORT_LIVED);
+    // Run one more container in the host's namespaces, privileged if possible.
+    let unisolated = name(SHORT_LIVED_CONTAINERS);
     let options = ["--network=host", "--pid=host", "--name", &unisolated];
     let privileged = match engine.start(&[options.as_slice(), &["--privileged"]].concat(), PROGRAM)
     {
         Ok(_) => true,
-        Err(why) => {
-            println!("no privileged container here: {why}");
+        Err(reason) => {
+            println!("cannot run a privileged container here: {reason}");
             engine.start(&options, PROGRAM).unwrap();
             false
         }
     };
 
-    let count = SHORT_LIVED + 1;
-    let alerts = wait_for("all alerts", ALERTS_LIMIT, || {
+    let count = SHORT_LIVED_CONTAINERS + 1;
+    let alerts = wait_for("all alerts", ALERTS_TIMEOUT, || {
         Some(agent.alerts()).filter(|alerts| alerts.len() >= count)
     });
     let alerts = alerts.unwrap_or_else(|error| panic!("{error:#}: {:#?}", agent.alerts()));
     assert_eq!(alerts.len(), count, "{alerts:#?}");
 
-    // `alert_of` returns the fields of a container's alert. Full IDs have 64 hexadecimal digits,
-    // and the short ID has the first 12.
-    for number in 0..SHORT_LIVED {
-        let fields = alert_of(&alerts, &name(number));
+    for number in 0..SHORT_LIVED_CONTAINERS {
+        let fields = alert_fields(&alerts, &name(number));
         let id = fields["container.id"].as_str().unwrap();
         let full_id = fields["container.full_id"].as_str().unwrap();
         assert!(
@@ -145,7 +140,7 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
         assert_eq!(fields["container.host_pid"], false);
         assert_eq!(fields["container.host_network"], false);
 
-        // `false` says that the mount is not writable.
+        // `false` means that the mount is read-only.
         let mounts = fields["container.mounts"].as_str().unwrap();
         assert!(
             mounts.starts_with(&format!("{}:/data:", shared.display()))
@@ -154,7 +149,7 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
         );
     }
 
-    let fields = alert_of(&alerts, &unisolated);
+    let fields = alert_fields(&alerts, &unisolated);
     for (field, expected) in [
         ("container.privileged", privileged),
         ("container.host_pid", true),
@@ -165,19 +160,19 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     assert_eq!(fields["container.label.tier"], Value::Null);
 }
 
-/// Checks the agent's counters after `count` containers have run: one lookup of metadata per
-/// container, and no event without metadata. `engine` only labels the printed counters.
+/// Checks the agent's counters after `count` containers have run: one metadata lookup per
+/// container, and no events without metadata.
 fn check_counts(agent: &Agent, engine: &str, count: usize) {
     let counter = |name: &str| {
         let metrics = agent.metrics().unwrap();
         metric_sum(&metrics, &format!("tiercel_agent_container_{name}_total"))
     };
-    let all = u64::try_from(count).unwrap();
+    let expected = u64::try_from(count).unwrap();
 
-    // Wait for the results, which come late: Docker is queried for IP addresses one second after
-    // the start of a container.
-    wait_for("the results of all lookups", ALERTS_LIMIT, || {
-        (counter("lookup_results") == all).then_some(())
+    // The results are delayed, because the agent queries Docker for IP addresses one second after a
+    // container starts.
+    wait_for("all lookup results", ALERTS_TIMEOUT, || {
+        (counter("lookup_results") == expected).then_some(())
     })
     .unwrap();
     for name in [
@@ -192,7 +187,7 @@ fn check_counts(agent: &Agent, engine: &str, count: usize) {
     }
     assert_eq!(
         (counter("lookups"), counter("events_without_metadata")),
-        (all, 0)
+        (expected, 0)
     );
 }
 
@@ -211,11 +206,11 @@ fn first_event_of_a_docker_container_has_metadata() {
 }
 
 #[test]
-fn default_rules_report_a_container_with_a_sensitive_path_of_the_host() {
+fn default_rules_report_sensitive_host_mount() {
     const TEST: &str = "host-path";
     const RULE: &str = "Container started with a sensitive host mount";
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     if !Path::new(&system_program("dockerd")).exists() {
         return skip(TEST, "dockerd is not installed");
@@ -223,8 +218,11 @@ fn default_rules_report_a_container_with_a_sensitive_path_of_the_host() {
 
     let scratch = Scratch::new(TEST).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
-    if let Err(why) = engine.prepare(&image::layer(&scratch)) {
-        return skip(TEST, &format!("Docker cannot run a container here: {why}"));
+    if let Err(reason) = engine.prepare(&image::layer(&scratch)) {
+        return skip(
+            TEST,
+            &format!("Docker cannot run a container here: {reason}"),
+        );
     }
     let setup = AgentSetup {
         rules: vec![default_rules()],
@@ -232,47 +230,55 @@ fn default_rules_report_a_container_with_a_sensitive_path_of_the_host() {
         uplink: None,
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
-        config["containers"] = engine.section();
+        config["containers"] = engine.config_section();
         config["containers"]["metadata_timeout"] = "10s".into();
     })
     .unwrap();
 
-    // The harmless container is first, so an alert about it would precede the expected one.
+    // The harmless container runs first, so a false positive would precede the expected alert.
     for path in ["/usr/share", "/etc"] {
         let volume = format!("--volume={path}:/data:ro");
         engine.start(&["--network=none", &volume], PROGRAM).unwrap();
     }
-    let first_alert = || agent.alerts().into_iter().find(|it| it["rule"] == RULE);
-    let alert = wait_for(RULE, ALERTS_LIMIT, first_alert).unwrap();
+    let first_alert = || {
+        agent
+            .alerts()
+            .into_iter()
+            .find(|alert| alert["rule"] == RULE)
+    };
+    let alert = wait_for(RULE, ALERTS_TIMEOUT, first_alert).unwrap();
     let mounts = alert["output_fields"]["container.mounts"].as_str().unwrap();
     assert!(mounts.starts_with("/etc:/data:"), "{mounts}");
 }
 
-/// The first step of a correlation happens in a container whose events wait for their metadata. The
-/// second step happens meanwhile on the host, only once. The correlation must still match.
+/// A correlation's first step happens in a container whose events are waiting for metadata.
+/// Meanwhile, the second step happens exactly once on the host. The correlation must still match.
 #[test]
-fn first_step_keeps_its_place_while_the_metadata_is_pending() {
+fn correlation_keeps_step_order_while_metadata_is_pending() {
     const TEST: &str = "pending-step";
     const CORRELATION: &str = "- {correlation: c, desc: d, priority: INFO, within: 1m, by: [], output: o, steps: [
         {condition: evt.type = execve and container.name = shop}, {condition: evt.type = execve and proc.args = second}]}";
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     if !Path::new(&system_program("dockerd")).exists() {
         return skip(TEST, "dockerd is not installed");
     }
     let scratch = Scratch::new(TEST).unwrap();
-    // Containers detach from their engine. As a subreaper, this test adopts them, so that they stay
-    // in the process tree that the agent monitors.
+    // Containers detach from their engine. Become a subreaper so that they remain in the process
+    // tree that the agent monitors.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
-    if let Err(why) = engine.prepare(&image::layer(&scratch)) {
-        return skip(TEST, &format!("Docker cannot run a container here: {why}"));
+    if let Err(reason) = engine.prepare(&image::layer(&scratch)) {
+        return skip(
+            TEST,
+            &format!("Docker cannot run a container here: {reason}"),
+        );
     }
 
-    // The container executes programs all the time. Docker is paused before the agent starts, so
-    // the agent cannot learn the name of the container.
-    let work = "for i in $(/bin/seq 800); do /bin/sleep 0.1; done";
+    // The container runs programs in a loop. Docker is paused before the agent starts, so the agent
+    // can't look up the container's name.
+    let script = "for i in $(/bin/seq 800); do /bin/sleep 0.1; done";
     let run = [
         "run",
         "-d",
@@ -283,7 +289,7 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
         image::IMAGE,
         "/bin/sh",
         "-c",
-        work,
+        script,
     ];
     engine.run(&run).unwrap();
     engine.daemon.pause().unwrap();
@@ -294,19 +300,19 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
         uplink: None,
     };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
-        config["containers"] = engine.section();
+        config["containers"] = engine.config_section();
         config["containers"]["metadata_timeout"] = "10s".into();
     });
     let agent = agent.unwrap();
 
-    // As soon as events of the container are waiting, make the second step.
+    // Trigger the second step as soon as container events are being delayed.
     let delayed = || {
         metric_sum(
             &agent.metrics().unwrap(),
             "tiercel_agent_container_events_delayed_total",
         )
     };
-    let waited = wait_for("delayed events", ALERTS_LIMIT, || {
+    let wait_result = wait_for("delayed events", ALERTS_TIMEOUT, || {
         (delayed() > 0).then_some(())
     });
     Command::new("sh")
@@ -314,12 +320,12 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
         .status()
         .unwrap();
 
-    // The alert must come only after Docker answers again. Docker is resumed before any check, so
-    // that a failure does not leave it paused.
+    // The alert must not fire until Docker responds again. Resume Docker before asserting anything,
+    // so that a failure doesn't leave it paused.
     let alerts_while_paused = agent.alerts();
     engine.daemon.resume().unwrap();
-    waited.unwrap();
-    wait_for("the alert", ALERTS_LIMIT, || {
+    wait_result.unwrap();
+    wait_for("the alert", ALERTS_TIMEOUT, || {
         agent
             .alerts()
             .into_iter()

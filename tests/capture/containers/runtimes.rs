@@ -7,20 +7,20 @@ use std::process::{Command, id};
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Container, Rootfs, Scope, Scratch, metric_sum, missing_kernel_support,
-    run_bounded, skip, system_program, wait_for,
+    run_with_timeout, skip, system_program, wait_for,
 };
 
 use super::containerd::Containerd;
-use super::engine::{Engine, RUN_LIMIT};
+use super::engine::{Engine, RUN_TIMEOUT};
 use super::image::{self, PROGRAM};
-use super::{ALERTS_LIMIT, RULE};
+use super::{ALERTS_TIMEOUT, RULE};
 
 const TEST: &str = "runtimes";
 
-/// Container ID in the format of nerdctl.
+/// A `nerdctl`-style container ID.
 const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
 
-/// Columns of the table.
+/// The fields shown in the printed table.
 const COLUMNS: [&str; 6] = [
     "container.type",
     "container.name",
@@ -30,7 +30,7 @@ const COLUMNS: [&str; 6] = [
     "k8s.pod.label[app]",
 ];
 
-/// Runtime with the expected metadata.
+/// A runtime under test and the metadata expected from it.
 struct Subject {
     runtime: &'static str,
     expected: Vec<(&'static str, String)>,
@@ -55,13 +55,12 @@ impl Subject {
     }
 }
 
-/// Runs one container of a test image with each installed runtime. `RULE` raises one alert for the
-/// first program of a container, and that alert must already have the container's metadata.
-/// `REPOSITORY` and `TIER` are the expected fields for the image's name and the label `tier`.
+/// Runs the test image on each installed runtime. The alert for the container's first program must
+/// already include the container's metadata.
 #[test]
-fn first_event_has_the_metadata_of_its_runtime() {
-    if let Some(why) = missing_kernel_support() {
-        return skip(TEST, &why);
+fn first_event_has_metadata_on_every_runtime() {
+    if let Some(reason) = missing_kernel_support() {
+        return skip(TEST, &reason);
     }
     if !Path::new("/usr/bin/busybox").exists() {
         return skip(TEST, "/usr/bin/busybox is not installed");
@@ -71,8 +70,8 @@ fn first_event_has_the_metadata_of_its_runtime() {
     let root = scratch.join("image");
     let name = format!("tiercel-{}", id());
 
-    // Each installed runtime adds a subject: a function that runs one container, and the fields
-    // that its alert must have. `sockets` tells the agent where the runtimes listen.
+    // Add a test subject for each installed runtime, and collect the runtime sockets for the agent
+    // configuration.
     let mut sockets = json!({ "docker": [], "podman": [], "podman_rootless": false, "cri": [] });
     let mut subjects = Vec::new();
     for (runtime, program, start) in [
@@ -87,8 +86,8 @@ fn first_event_has_the_metadata_of_its_runtime() {
             continue;
         }
         let engine = start(&scratch).unwrap();
-        if let Err(why) = engine.prepare(&layer) {
-            skip(runtime, &why);
+        if let Err(reason) = engine.prepare(&layer) {
+            skip(runtime, &reason);
             continue;
         }
 
@@ -110,14 +109,14 @@ fn first_event_has_the_metadata_of_its_runtime() {
         }));
     }
 
-    // containerd is tested twice: with its own client `ctr`, and with a pod as in Kubernetes.
+    // Test containerd twice: through its `ctr` client, and through CRI with a Kubernetes-style pod.
     if installed("containerd", "/usr/bin/containerd").is_some() {
         match Containerd::start(&scratch, &image::archive(&scratch, &layer)) {
-            Err(why) => skip("containerd", &why),
+            Err(reason) => skip("containerd", &reason),
             Ok(containerd) => {
                 sockets["cri"] = json!([containerd.socket]);
                 let containerd = std::rc::Rc::new(containerd);
-                let pods = containerd.clone();
+                let cri = containerd.clone();
                 let expected = [
                     ("container.type", "containerd"),
                     ("container.full_id", ID),
@@ -138,12 +137,12 @@ fn first_event_has_the_metadata_of_its_runtime() {
                     ("k8s.pod.label[app]", "shop"),
                 ];
                 subjects.push(Subject::new("containerd (CRI)", &expected, move || {
-                    pods.run_in_pod("web")
+                    cri.run_in_pod("web")
                 }));
             }
         }
     }
-    subjects.extend(without_daemon(&scratch, &root, &name));
+    subjects.extend(daemonless_subjects(&scratch, &root, &name));
 
     let rules = vec![scratch.write("first.yaml", RULE).unwrap()];
     let setup = AgentSetup {
@@ -156,17 +155,19 @@ fn first_event_has_the_metadata_of_its_runtime() {
     })
     .unwrap();
 
-    // Run each container and compare its alert. A container that could not be observed appears only
+    // Run each container and check its alert. Containers that couldn't be observed are only noted
     // in the printed table.
-    let rows: Vec<_> = subjects
+    let observations: Vec<_> = subjects
         .iter()
         .map(|subject| (subject, observe(subject, &agent)))
         .collect();
-    print(&rows);
-    for (subject, row) in rows {
-        let Ok((fields, _)) = row else { continue };
+    print_table(&observations);
+    for (subject, observation) in observations {
+        let Ok((fields, _)) = observation else {
+            continue;
+        };
         for (field, expected) in &subject.expected {
-            assert_eq!(fields[field], **expected, "{field} of {}", subject.runtime);
+            assert_eq!(fields[field], **expected, "{field} on {}", subject.runtime);
         }
     }
 }
@@ -175,16 +176,16 @@ const REPOSITORY: (&str, &str) = ("container.image.repository", "localhost/shop/
 const TIER: (&str, &str) = ("container.label.tier", "front");
 
 fn installed(runtime: &str, program: &str) -> Option<()> {
-    let is_there = Path::new(program).exists();
-    if !is_there {
+    let is_installed = Path::new(program).exists();
+    if !is_installed {
         skip(runtime, &format!("{program} is not installed"));
     }
-    is_there.then_some(())
+    is_installed.then_some(())
 }
 
-/// Returns a test subject for each installed runtime that has no daemon. The agent can learn only
-/// the type and the name of such a container. `root` is the root file system of the containers.
-fn without_daemon(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
+/// Returns a test subject for each installed daemonless runtime. For these, the agent can only
+/// determine the container's type and name.
+fn daemonless_subjects(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
     let mut subjects = Vec::new();
     if installed("runc", &system_program("runc")).is_some() {
         let (bundle, name) = (runc_bundle(scratch, root, name), name.to_owned());
@@ -232,8 +233,8 @@ fn without_daemon(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
     subjects
 }
 
-/// Creates a bundle for runc. The program sleeps, because the agent needs time to read the state in
-/// /run/runc.
+/// Creates a runc bundle. The program sleeps to give the agent time to read the state in
+/// `/run/runc`.
 fn runc_bundle(scratch: &Scratch, root: &Path, name: &str) -> PathBuf {
     let bundle = scratch.join("bundle");
     let rootfs = Rootfs::build(&scratch.join("unused"), &[]).unwrap();
@@ -256,7 +257,7 @@ fn runc_bundle(scratch: &Scratch, root: &Path, name: &str) -> PathBuf {
 }
 
 fn run(command: &mut Command) -> Result<(), String> {
-    let output = run_bounded(command, RUN_LIMIT).map_err(|error| format!("{error:#}"))?;
+    let output = run_with_timeout(command, RUN_TIMEOUT).map_err(|error| format!("{error:#}"))?;
     if output.status.success() {
         Ok(())
     } else {
@@ -264,7 +265,7 @@ fn run(command: &mut Command) -> Result<(), String> {
     }
 }
 
-/// Cgroup of a systemd-nspawn machine, created here because systemd may not be running.
+/// The cgroup for a systemd-nspawn machine. The test creates it because systemd may not be running.
 struct Machine {
     name: String,
     scope: PathBuf,
@@ -288,7 +289,7 @@ impl Machine {
 
     fn run(&self, root: &Path) -> Result<(), String> {
         fs::create_dir_all(&self.scope)
-            .map_err(|error| format!("no cgroup for a machine: {error}"))?;
+            .map_err(|error| format!("failed to create the machine's cgroup: {error}"))?;
         let enter = r#"echo $$ > "$0/cgroup.procs" && exec systemd-nspawn "$@""#;
         let options = [
             "--register=no",
@@ -309,54 +310,54 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        let below = ["payload", "supervisor"].map(|name| self.scope.join(name));
-        for directory in below
+        let children = ["payload", "supervisor"].map(|name| self.scope.join(name));
+        for directory in children
             .iter()
             .map(PathBuf::as_path)
             .chain(self.scope.ancestors().take(2))
         {
-            // Only empty cgroups can be removed, so this never affects others.
+            // Only empty cgroups can be removed, so this can't affect other machines.
             drop(fs::remove_dir(directory));
         }
     }
 }
 
-/// Output fields of the first alert and number of delayed events, or the reason why the runtime
-/// does not work here.
-type Observed = Result<(Value, u64), String>;
+/// The first alert's output fields and the number of delayed events, or the reason the runtime
+/// doesn't work here.
+type Observation = Result<(Value, u64), String>;
 
 /// Runs the container and waits for its alert.
-fn observe(subject: &Subject, agent: &Agent) -> Observed {
+fn observe(subject: &Subject, agent: &Agent) -> Observation {
     let delayed = || {
         metric_sum(
             &agent.metrics().unwrap(),
             "tiercel_agent_container_events_delayed_total",
         )
     };
-    let (seen, delayed_before) = (agent.alerts().len(), delayed());
-    (subject.run)().inspect_err(|why| skip(subject.runtime, why))?;
-    let alerts = wait_for("the alert", ALERTS_LIMIT, || {
-        Some(agent.alerts()).filter(|alerts| alerts.len() > seen)
+    let (alerts_before, delayed_before) = (agent.alerts().len(), delayed());
+    (subject.run)().inspect_err(|reason| skip(subject.runtime, reason))?;
+    let alerts = wait_for("the alert", ALERTS_TIMEOUT, || {
+        Some(agent.alerts()).filter(|alerts| alerts.len() > alerts_before)
     });
     let alerts = alerts.unwrap_or_else(|error| panic!("{}: {error:#}", subject.runtime));
     assert_eq!(
         alerts.len(),
-        seen + 1,
+        alerts_before + 1,
         "{}: {:#?}",
         subject.runtime,
-        &alerts[seen..]
+        &alerts[alerts_before..]
     );
     Ok((
-        alerts[seen]["output_fields"].clone(),
+        alerts[alerts_before]["output_fields"].clone(),
         delayed() - delayed_before,
     ))
 }
 
-fn print(rows: &[(&Subject, Observed)]) {
+fn print_table(observations: &[(&Subject, Observation)]) {
     println!("| runtime | {} | delayed events |", COLUMNS.join(" | "));
     println!("|---|{}---|", "---|".repeat(COLUMNS.len()));
-    for (subject, row) in rows {
-        match row {
+    for (subject, observation) in observations {
+        match observation {
             Ok((fields, delayed)) => {
                 let cells = COLUMNS.map(|field| fields[field].as_str().unwrap_or("-").to_owned());
                 println!(
@@ -365,7 +366,7 @@ fn print(rows: &[(&Subject, Observed)]) {
                     cells.join(" | ")
                 );
             }
-            Err(why) => println!("| {} | {why} |", subject.runtime),
+            Err(reason) => println!("| {} | {reason} |", subject.runtime),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Actions on containers of Docker.
+//! Response actions against Docker containers.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::*;
 use crate::containers::engine::Engine;
 use crate::containers::image::{self, IMAGE};
 
-/// Writes a line to the standard output ten times a second.
+/// Writes a line to stdout ten times per second.
 const TICKS: &str = "while sleep 0.1; do echo; done";
 
 struct Docker {
@@ -23,11 +23,15 @@ impl Docker {
             return None;
         }
 
-        // Containers detach from their engine. As a subreaper, this test keeps them in its process tree.
+        // Containers detach from their engine. Become a subreaper to keep them in this test's
+        // process tree.
         nix::sys::prctl::set_child_subreaper(true).unwrap();
         let engine = Engine::docker(scratch).unwrap();
-        if let Err(why) = engine.prepare(&image::layer(scratch)) {
-            skip(test, &format!("Docker cannot run a container here: {why}"));
+        if let Err(reason) = engine.prepare(&image::layer(scratch)) {
+            skip(
+                test,
+                &format!("Docker cannot run a container here: {reason}"),
+            );
             return None;
         }
         Some(Self {
@@ -36,7 +40,7 @@ impl Docker {
         })
     }
 
-    /// Starts a container, and returns the PID of its first process. That is 0 if it has ended.
+    /// Starts a container and returns the PID of its init process, or 0 if it has already exited.
     fn run(&mut self, name: &str, script: &str) -> u32 {
         self.names.push(name.to_owned());
         let options = [
@@ -60,7 +64,7 @@ impl Docker {
 
     fn configure(&self, config: &mut Value) {
         config["capture"]["scope"] = Scope::ProcessTree.section();
-        config["containers"] = self.engine.section();
+        config["containers"] = self.engine.config_section();
         config["containers"]["metadata_timeout"] = "8s".into();
     }
 }
@@ -73,27 +77,27 @@ impl Drop for Docker {
     }
 }
 
-/// A file in a container that grows while something works.
-struct Pulse(String);
+/// A file in a container that keeps growing as long as a process or connection is alive.
+struct Ticker(String);
 
-impl Pulse {
-    fn of(pid: u32, name: &str) -> Self {
+impl Ticker {
+    fn new(pid: u32, name: &str) -> Self {
         Self(format!("/proc/{pid}/root/tmp/{name}"))
     }
 
     fn count(&self) -> u64 {
-        fs::metadata(&self.0).map_or(0, |it| it.len())
+        fs::metadata(&self.0).map_or(0, |metadata| metadata.len())
     }
 
     #[track_caller]
     fn wait_for_ticks(&self, ticks: u64) {
-        let wanted = self.count() + ticks;
-        wait_for(&self.0, LIMIT, || (self.count() >= wanted).then_some(())).unwrap();
+        let target = self.count() + ticks;
+        wait_for(&self.0, TIMEOUT, || (self.count() >= target).then_some(())).unwrap();
     }
 
-    /// Asserts that this file stays as it is while another one grows.
+    /// Asserts that this file stops growing while `other` continues to grow.
     #[track_caller]
-    fn assert_stopped_beside(&self, other: &Self) {
+    fn assert_stalled(&self, other: &Self) {
         other.wait_for_ticks(3);
         let count = self.count();
         other.wait_for_ticks(8);
@@ -101,8 +105,8 @@ impl Pulse {
     }
 }
 
-/// Connects two containers, given by their PIDs, with a veth pair. The client gets the address
-/// 10.9.0.1, and the server gets both 10.9.0.2 and 10.9.1.2.
+/// Connects two containers, identified by PID, with a veth pair. The client gets 10.9.0.1, and the
+/// server gets both 10.9.0.2 and 10.9.1.2.
 fn connect(client: u32, server: u32) {
     let script = format!(
         "nsenter -t {client} -n sh -ec 'ip link add near type veth peer far netns {server}
@@ -110,11 +114,11 @@ fn connect(client: u32, server: u32) {
          nsenter -t {server} -n sh -ec 'ip address add 10.9.0.2/16 dev far; ip address add 10.9.1.2/16 dev far
            ip link set far up'"
     );
-    assert_eq!(output_of("sh", &["-ec", &script]), "");
+    assert_eq!(command_output("sh", &["-ec", &script]), "");
 }
 
 #[test]
-fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
+fn isolates_pauses_and_kills_only_the_target_container() {
     const TEST: &str = "response-docker";
     let Some(fleet) = Fleet::start(TEST, 1) else {
         return;
@@ -125,10 +129,11 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     let changes = json!({ "targets": "containers", "duration": "12s", "isolate": { "allow": ["10.9.1.0/24"] } });
     let mut web = fleet.node_with("web", 0, Scope::ProcessTree, |config| {
         docker.configure(config);
-        config["response"] = permitting_all(&fleet.scratch, changes);
+        config["response"] = permissive_config(&fleet.scratch, changes);
     });
 
-    // The shop has three open connections, and a file that shows whether it runs at all.
+    // The `shop` container has three open connections, plus a file that shows whether it is running
+    // at all.
     let listen =
         |port: u16, name: &str| format!("sleep 999 | busybox nc -l -p {port} >/tmp/{name} &");
     let send = |to: &str| format!("until {TICKS} | busybox nc {to}; do sleep 0.1; done &");
@@ -151,12 +156,12 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     let shop = docker.run("shop", &shop);
     connect(shop, peer);
 
-    let [denied, allowed, neighbour] =
-        ["denied", "allowed", "runs"].map(|name| Pulse::of(peer, name));
-    let [loopback, runs] = ["loopback", "runs"].map(|name| Pulse::of(shop, name));
+    let [denied, allowed, neighbor] =
+        ["denied", "allowed", "runs"].map(|name| Ticker::new(peer, name));
+    let [loopback, runs] = ["loopback", "runs"].map(|name| Ticker::new(shop, name));
     denied.wait_for_ticks(2);
 
-    let incident = fleet.incident_of("web");
+    let incident = fleet.wait_for_incident("web");
     let path = format!("/api/v1/incidents/{incident}/responses");
     let respond = |action: &str| {
         let process = running_process(&fleet, &incident, "sleep 300");
@@ -171,16 +176,16 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
         agent.restart().unwrap();
     };
 
-    // An isolation ends when it is undone, when it expires, and when the responder is killed.
+    // Isolation is lifted when it is undone, when it expires, or when the responder is killed.
     respond("isolate");
-    denied.assert_stopped_beside(&allowed);
+    denied.assert_stalled(&allowed);
     loopback.wait_for_ticks(2);
-    let shown = fleet.ctl(&["incidents", "show", &incident]);
-    let id = shown
+    let output = fleet.ctl(&["incidents", "show", &incident]);
+    let id = output
         .split("(ID ")
         .nth(1)
         .and_then(|rest| rest.split(')').next())
-        .expect(&shown);
+        .expect(&output);
     assert_eq!(
         fleet.ctl(&["incidents", "undo", &incident, id]),
         "container shop is no longer isolated\n"
@@ -188,21 +193,21 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     denied.wait_for_ticks(2);
 
     respond("isolate");
-    denied.assert_stopped_beside(&allowed);
+    denied.assert_stalled(&allowed);
     wait_for_record(&web.agent, "isolate", "expired", "container shop");
     denied.wait_for_ticks(2);
 
     respond("isolate");
-    denied.assert_stopped_beside(&allowed);
+    denied.assert_stalled(&allowed);
     kill_responder(&web.agent);
-    wait_for_record(&web.agent, "isolate", "undone", "the responder has ended");
+    wait_for_record(&web.agent, "isolate", "undone", "the responder exited");
     denied.wait_for_ticks(2);
     restart(&mut web.agent);
 
-    // A pause ends when it expires, when it is undone by a command on the node, and when the agent
-    // starts again after it was killed.
+    // A pause is lifted when it expires, when it is undone on the node, or when the agent restarts
+    // after being killed.
     respond("pause");
-    runs.assert_stopped_beside(&neighbour);
+    runs.assert_stalled(&neighbor);
     wait_for_record(&web.agent, "pause", "expired", "container shop");
     runs.wait_for_ticks(2);
 
@@ -221,12 +226,13 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     web.agent.daemon().pause().unwrap();
     kill_responder(&web.agent);
     web.agent.kill().unwrap();
-    runs.assert_stopped_beside(&neighbour);
+    runs.assert_stalled(&neighbor);
     web.agent.restart().unwrap();
     wait_for_record(&web.agent, "pause", "undone", "the responder was restarted");
     runs.wait_for_ticks(2);
 
-    // A pause also ends if the restarted agent has no responder, because its mode is misspelt.
+    // A pause is also lifted if the restarted agent has no responder because of a typo in
+    // `response.mode`.
     respond("pause");
     web.agent.daemon().pause().unwrap();
     kill_responder(&web.agent);
@@ -242,16 +248,16 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     // A frozen container can be killed.
     respond("pause");
     respond("kill");
-    wait_for_end(shop);
-    neighbour.wait_for_ticks(2);
+    wait_for_exit(shop);
+    neighbor.wait_for_ticks(2);
 
     let log = || {
-        let shown = fleet.ctl(&["incidents", "show", &incident]);
-        shown
-            .contains("web, asked by operator: killed container shop")
-            .then_some(shown)
+        let output = fleet.ctl(&["incidents", "show", &incident]);
+        output
+            .contains("web, requested by operator: killed container shop")
+            .then_some(output)
     };
-    let log = wait_for("the record in the log", LIMIT, log).unwrap();
+    let log = wait_for("the record in the log", TIMEOUT, log).unwrap();
     assert_eq!(
         log.matches("isolated container shop: for 12s").count(),
         3,
@@ -264,17 +270,17 @@ fn container_is_isolated_paused_and_killed_and_its_neighbour_runs() {
     );
 }
 
-/// Starts Docker, and an agent with these rules and policies.
+/// Starts Docker and an agent with the given rule condition and response settings.
 ///
-/// The directory comes first in the result, so that the caller drops it last. It contains the socket
-/// through which the containers are removed.
+/// The directory is first in the tuple so that the caller drops it last. It contains the socket
+/// that is needed to remove the containers.
 fn start_with_policies(
     test: &str,
     condition: &str,
     changes: Value,
 ) -> Option<(Scratch, Docker, Host)> {
-    if let Some(why) = missing_kernel_support() {
-        skip(test, &why);
+    if let Some(reason) = missing_kernel_support() {
+        skip(test, &reason);
         return None;
     }
     let scratch = Scratch::new(&format!("{test}-engine")).unwrap();
@@ -285,7 +291,7 @@ fn start_with_policies(
     let host = Host::start(test, |config| {
         docker.configure(config);
         config["rules"]["files"] = json!([scratch.write("rules.yaml", &rule).unwrap()]);
-        config["response"] = permitting_all(&scratch, changes);
+        config["response"] = permissive_config(&scratch, changes);
     })?;
     Some((scratch, docker, host))
 }
@@ -293,7 +299,7 @@ fn start_with_policies(
 const ALARM: &str = "evt.type = execve and proc.args = alarm";
 
 #[test]
-fn container_that_forks_and_exits_in_a_loop_is_emptied() {
+fn kills_container_that_forks_and_exits_in_a_loop() {
     let policies =
         json!([{ "rule": "Alarm", "do": ["kill"], "target": "container", "dry_run": false }]);
     let Some((_scratch, mut docker, host)) =
@@ -302,8 +308,8 @@ fn container_that_forks_and_exits_in_a_loop_is_emptied() {
         return;
     };
 
-    // Each process of the loop starts the next and exits, at most 200,000 times.
-    let neighbour = docker.run("blog", "exec sleep 200");
+    // Each process starts the next one and exits, up to 200,000 times.
+    let neighbor = docker.run("blog", "exec sleep 200");
     let script = "hop() { [ $1 = 0 ] || { sh -c \"$HOP; hop $(($1 - 1))\" & }; }";
     docker.run(
         "shop",
@@ -313,12 +319,12 @@ fn container_that_forks_and_exits_in_a_loop_is_emptied() {
     );
 
     wait_for_record(&host.agent, "kill", "applied", "container shop");
-    wait_for("the end", LIMIT, || {
+    wait_for("the container to exit", TIMEOUT, || {
         (docker.inspect("shop", "Status") == "exited").then_some(())
     })
     .unwrap();
     assert_eq!(docker.inspect("shop", "ExitCode"), "137");
-    assert!(is_running(neighbour));
+    assert!(is_running(neighbor));
 }
 
 #[test]
@@ -336,41 +342,41 @@ fn nothing_is_killed_without_metadata() {
         return;
     };
     let script = "until [ -e /tmp/go ]; do sleep 0.1; done; /bin/true alarm; exec sleep 200";
-    let [excepted, unknown] = ["excepted", "unknown"].map(|name| docker.run(name, script));
-    let go = |pid: u32| fs::write(format!("/proc/{pid}/root/tmp/go"), "").unwrap();
+    let [exempt, unknown] = ["exempt", "unknown"].map(|name| docker.run(name, script));
+    let trigger_alarm = |pid: u32| fs::write(format!("/proc/{pid}/root/tmp/go"), "").unwrap();
 
-    go(excepted);
-    wait_for("the alert", LIMIT, || {
+    trigger_alarm(exempt);
+    wait_for("the alert", TIMEOUT, || {
         host.agent
             .alerts()
             .into_iter()
-            .find(|it| it["rule"] == "Alarm")
+            .find(|alert| alert["rule"] == "Alarm")
     })
     .unwrap();
 
-    // The next agent finds a runtime that accepts connections and never answers.
+    // After the restart, the runtime accepts connections but never responds.
     host.agent.terminate().unwrap();
     docker.engine.daemon.pause().unwrap();
     host.agent.restart().unwrap();
-    go(unknown);
-    let waited = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+    trigger_alarm(unknown);
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         wait_for_record(
             &host.agent,
             "kill",
             "rejected",
-            "the metadata of the container is missing",
+            "container metadata is missing",
         )
     }));
     docker.engine.daemon.resume().unwrap();
 
-    assert!(waited.is_ok());
+    assert!(result.is_ok());
     assert_eq!(records(&host.agent).len(), 1);
-    assert!(is_running(excepted) && is_running(unknown));
+    assert!(is_running(exempt) && is_running(unknown));
 }
 
 #[test]
-fn policy_that_kills_on_every_exec_spares_the_runtime_and_ends_with_the_budget() {
-    // The rule spares `docker`, because this test itself must still be able to run it.
+fn kill_on_every_exec_spares_the_runtime_and_respects_the_budget() {
+    // The rule excludes `docker` because the test still needs to run it.
     let every_exec =
         "evt.type in (execve, execveat) and proc.name != docker and proc.name != tiercel-agent";
     let changes = json!({
@@ -390,18 +396,18 @@ fn policy_that_kills_on_every_exec_spares_the_runtime_and_ends_with_the_budget()
         host.children.last().unwrap().id()
     };
 
-    // The policy must spare the container runtime: the container is started, and only the command
-    // in it is killed.
+    // The policy must spare the container runtime, so the container starts and only its command is
+    // killed.
     docker.run("shop", "while :; do read x </dev/zero; done");
     wait_for_record(&host.agent, "kill", "applied", "(sh -c while");
     wait_for_record(&host.agent, "kill", "rejected", "a container runtime");
-    wait_for("the end", LIMIT, || {
+    wait_for("the container to exit", TIMEOUT, || {
         (docker.inspect("shop", "ExitCode") == "137").then_some(())
     })
     .unwrap();
 
     for _ in 0..2 {
-        wait_for_end(start(&mut host));
+        wait_for_exit(start(&mut host));
     }
     let spared = start(&mut host);
     wait_for_record(
@@ -422,7 +428,7 @@ fn policy_that_kills_on_every_exec_spares_the_runtime_and_ends_with_the_budget()
     );
     assert_eq!(
         record["response.detail"],
-        "the node has used up its budget of 3 actions per hour"
+        "the node has exhausted its budget of 3 actions per hour"
     );
 
     std::thread::sleep(Duration::from_millis(100));
@@ -431,6 +437,6 @@ fn policy_that_kills_on_every_exec_spares_the_runtime_and_ends_with_the_budget()
         .agent
         .alerts()
         .into_iter()
-        .filter(|it| it["rule"] == "Tiercel response budget used up");
+        .filter(|alert| alert["rule"] == "Tiercel response budget exhausted");
     assert_eq!(critical.count(), 1);
 }

@@ -1,4 +1,5 @@
-//! An aggregator with a valid certificate that sends whatever it likes. Only the node decides.
+//! Tests against a malicious aggregator that has a valid certificate and sends arbitrary requests.
+//! The node must always have the final say.
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, mpsc};
@@ -15,10 +16,10 @@ use tokio::runtime::Runtime;
 
 use super::*;
 
-/// The bytes before each message of gRPC: a flag and the length.
+/// Size of the gRPC message header: a compression flag and a length.
 const PREFIX_BYTES: usize = 5;
 
-/// The aggregator's end of the stream of one agent.
+/// The aggregator's side of one agent's stream.
 struct Aggregator {
     stream: Arc<Mutex<h2::SendStream<Bytes>>>,
     responses: mpsc::Receiver<v1::AgentResponse>,
@@ -51,7 +52,7 @@ impl Aggregator {
             let listener = tokio::net::TcpListener::from_std(listener).unwrap();
             let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
 
-            // The agent may have given up its first connections.
+            // The agent may have abandoned its first few connections.
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
                 let Ok(socket) = acceptor.accept(socket).await else {
@@ -66,10 +67,10 @@ impl Aggregator {
                 tokio::spawn(async move { while let Some(Ok(_)) = connection.accept().await {} });
 
                 let head = http::Response::builder().header("content-type", "application/grpc");
-                let is_end = false;
+                let end_of_stream = false;
                 break (
                     respond
-                        .send_response(head.body(()).unwrap(), is_end)
+                        .send_response(head.body(()).unwrap(), end_of_stream)
                         .unwrap(),
                     request.into_body(),
                 );
@@ -77,8 +78,12 @@ impl Aggregator {
         });
 
         let stream = Arc::new(Mutex::new(stream));
-        let (answered, responses) = mpsc::channel();
-        runtime.spawn(read_stream(from_agent, Arc::clone(&stream), answered));
+        let (response_sender, responses) = mpsc::channel();
+        runtime.spawn(read_stream(
+            from_agent,
+            Arc::clone(&stream),
+            response_sender,
+        ));
         Self {
             stream,
             responses,
@@ -86,38 +91,38 @@ impl Aggregator {
         }
     }
 
-    fn ask(&self, kind: agent_request::Kind) -> agent_response::Kind {
+    fn query(&self, kind: agent_request::Kind) -> agent_response::Kind {
         let request = v1::AgentRequest {
             id: 1,
             timeout_millis: 30_000,
             kind: Some(kind),
         };
         send(&self.stream, forward_response::Kind::Request(request));
-        self.responses.recv_timeout(LIMIT).unwrap().kind.unwrap()
+        self.responses.recv_timeout(TIMEOUT).unwrap().kind.unwrap()
     }
 
-    /// Returns a request that the node would carry out if it permitted everything.
+    /// Builds a request that the node would execute if its configuration allowed everything.
     fn request_for(&self, pid: u32, origins: &[Value], action: &str) -> v1::Respond {
         let to_fields = |origin: &Value| v1::OriginFields {
             fields: serde_json::from_value(origin.clone()).unwrap(),
         };
-        let wanted = v1::ListProcesses {
+        let list_request = v1::ListProcesses {
             origins: origins.iter().map(to_fields).collect(),
             preferred_pids: vec![pid],
         };
         let find = || {
             let agent_response::Kind::RunningProcesses(running) =
-                self.ask(agent_request::Kind::ListProcesses(wanted.clone()))
+                self.query(agent_request::Kind::ListProcesses(list_request.clone()))
             else {
                 return None;
             };
             let process = running
                 .processes
                 .into_iter()
-                .find(|it| it.pid == pid && it.command_line.contains("sleep"))?;
+                .find(|process| process.pid == pid && process.command_line.contains("sleep"))?;
             Some((process, running.response.unwrap_or_default()))
         };
-        let (process, capabilities) = wait_for("the process", LIMIT, find).unwrap();
+        let (process, capabilities) = wait_for("the process", TIMEOUT, find).unwrap();
 
         v1::Respond {
             id: rand::random::<u64>().to_string(),
@@ -138,11 +143,15 @@ impl Aggregator {
         }
     }
 
-    /// Returns the result and its text.
+    /// Sends a request and returns the result as `outcome: description`.
     fn respond(&self, request: v1::Respond) -> String {
-        match self.ask(agent_request::Kind::Respond(request)) {
-            agent_response::Kind::ResponseResult(it) => {
-                format!("{}: {}", Outcome::try_from(it.outcome).unwrap(), it.text)
+        match self.query(agent_request::Kind::Respond(request)) {
+            agent_response::Kind::ResponseResult(result) => {
+                format!(
+                    "{}: {}",
+                    Outcome::try_from(result.outcome).unwrap(),
+                    result.text
+                )
             }
             other @ (agent_response::Kind::Error(_)
             | agent_response::Kind::JournalMatches(_)
@@ -158,15 +167,20 @@ fn send(stream: &Mutex<h2::SendStream<Bytes>>, kind: forward_response::Kind) {
     frame.put_u32(message.encoded_len().try_into().unwrap());
     message.encode(&mut frame).unwrap();
 
-    let is_end = false;
-    drop(stream.lock().unwrap().send_data(frame.freeze(), is_end));
+    let end_of_stream = false;
+    drop(
+        stream
+            .lock()
+            .unwrap()
+            .send_data(frame.freeze(), end_of_stream),
+    );
 }
 
-/// Passes on the responses of the agent. Its alerts are acked, because it would otherwise reconnect.
+/// Forwards the agent's responses, and acks its alerts so that it doesn't reconnect.
 async fn read_stream(
     mut from_agent: h2::RecvStream,
     stream: Arc<Mutex<h2::SendStream<Bytes>>>,
-    answered: mpsc::Sender<v1::AgentResponse>,
+    response_sender: mpsc::Sender<v1::AgentResponse>,
 ) {
     let mut received = BytesMut::new();
     while let Some(Ok(data)) = from_agent.data().await {
@@ -175,7 +189,7 @@ async fn read_stream(
 
         while let Some(kind) = take_message(&mut received) {
             if let forward_request::Kind::Response(response) = kind {
-                drop(answered.send(response));
+                drop(response_sender.send(response));
             } else if let forward_request::Kind::Batch(batch) = kind {
                 let ack = v1::Ack {
                     sequence: batch.first_sequence + batch.items.len() as u64 - 1,
@@ -204,8 +218,8 @@ fn take_message(received: &mut BytesMut) -> Option<forward_request::Kind> {
         .kind
 }
 
-/// An agent that is connected to the hostile aggregator. It monitors a suspect process, whose
-/// cgroup is named like that of a container.
+/// An agent connected to the hostile aggregator. It monitors a suspect process in a cgroup with a
+/// container-style name.
 struct Victim {
     aggregator: Aggregator,
     suspect: u32,
@@ -236,7 +250,7 @@ impl Victim {
         let aggregator = Aggregator::accept(listener, &pki);
 
         let Scope::Cgroup { directory, .. } = &host.scope else {
-            skip(test, "no cgroup can be created");
+            skip(test, "cannot create cgroups");
             return None;
         };
         let cgroup = directory.join(format!(
@@ -248,7 +262,7 @@ impl Victim {
             "echo $$ >{}/cgroup.procs; exec unshare --mount perl -e 'sleep 100' alarm",
             cgroup.display()
         ));
-        let origin = origin_of_alarm(&host, 0);
+        let origin = alarm_origin(&host, 0);
         Some(Self {
             aggregator,
             suspect,
@@ -280,22 +294,22 @@ impl Victim {
 impl Drop for Victim {
     fn drop(&mut self) {
         drop(fs::write(self.cgroup.join("cgroup.kill"), "1"));
-        drop(wait_for("the empty cgroup", LIMIT, || {
+        drop(wait_for("the cgroup to become empty", TIMEOUT, || {
             fs::remove_dir(&self.cgroup).ok()
         }));
     }
 }
 
-/// Returns the fields of the origin of an alarm.
-fn origin_of_alarm(host: &Host, index: usize) -> Value {
+/// Returns the origin fields of the `Alarm` alert at `index`.
+fn alarm_origin(host: &Host, index: usize) -> Value {
     let alarm = || {
         host.agent
             .alerts()
             .into_iter()
-            .filter(|it| it["rule"] == "Alarm")
+            .filter(|alert| alert["rule"] == "Alarm")
             .nth(index)
     };
-    let mut fields = wait_for("the alert", LIMIT, alarm).unwrap()["output_fields"].take();
+    let mut fields = wait_for("the alert", TIMEOUT, alarm).unwrap()["output_fields"].take();
     let has_kind = fields["origin.kind"].is_string() && fields["origin.kind"] != "container";
     let names: &[&str] = if has_kind {
         &[
@@ -313,19 +327,19 @@ fn origin_of_alarm(host: &Host, index: usize) -> Value {
 }
 
 #[test]
-fn each_switch_keeps_each_action_from_its_target() {
+fn each_safeguard_blocks_every_action() {
     for (number, (changes, expected)) in [
         (
             json!({ "mode": "dry_run" }),
-            ("would_apply", "`response.mode` of the node is `dry_run`"),
+            ("would_apply", "the node's `response.mode` is `dry_run`"),
         ),
         (
             json!({ "actions": [] }),
-            ("rejected", "`response.actions` of the node lacks"),
+            ("rejected", "the node's `response.actions` does not include"),
         ),
         (
             json!({ "manual": [] }),
-            ("rejected", "`response.manual` of the node lacks"),
+            ("rejected", "the node's `response.manual` does not include"),
         ),
         (
             json!({ "protect": { "images": ["db"] } }),
@@ -333,7 +347,7 @@ fn each_switch_keeps_each_action_from_its_target() {
         ),
         (
             json!({ "mode": "off" }),
-            ("Error", "response is off on this node"),
+            ("Error", "response is disabled on this node"),
         ),
     ]
     .into_iter()
@@ -345,10 +359,10 @@ fn each_switch_keeps_each_action_from_its_target() {
         let (result, reason) = expected;
         for action in ALL_ACTIONS {
             let request = victim.request(action);
-            let answer = victim.aggregator.respond(request);
+            let response = victim.aggregator.respond(request);
             assert!(
-                answer.starts_with(result) && answer.contains(reason),
-                "{changes}: {answer}"
+                response.starts_with(result) && response.contains(reason),
+                "{changes}: {response}"
             );
             if result != "Error" {
                 wait_for_record(&victim.host.agent, action, result, reason);
@@ -369,10 +383,10 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
     };
     let check = |victim: &Victim, request: v1::Respond, result: &str, reason: &str| {
         let action = Action::try_from(request.action).unwrap();
-        let answer = victim.aggregator.respond(request);
+        let response = victim.aggregator.respond(request);
         assert!(
-            answer.starts_with(result) && answer.contains(reason),
-            "{answer}"
+            response.starts_with(result) && response.contains(reason),
+            "{response}"
         );
         wait_for_record(&victim.host.agent, action.name(), result, reason);
     };
@@ -382,57 +396,58 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
         request
     };
 
-    let expired = with_ticket(&victim, |it| {
-        it.issued_boot_nanos = it.issued_boot_nanos.saturating_sub(61_000_000_000)
+    let expired = with_ticket(&victim, |ticket| {
+        ticket.issued_boot_nanos = ticket.issued_boot_nanos.saturating_sub(61_000_000_000)
     });
     check(&victim, expired, "rejected", "the request has expired");
-    let from_the_future = with_ticket(&victim, |it| it.issued_boot_nanos = u64::MAX);
+    let from_the_future = with_ticket(&victim, |ticket| ticket.issued_boot_nanos = u64::MAX);
     check(
         &victim,
         from_the_future,
         "rejected",
         "the request has expired",
     );
-    let misdirected = with_ticket(&victim, |it| it.run ^= 1);
+    let misdirected = with_ticket(&victim, |ticket| ticket.run ^= 1);
     check(&victim, misdirected, "rejected", "for another node");
 
-    // An unset or unknown number must not fall back to some action or target.
+    // An unset or unknown enum value must not fall back to a default action or target.
     for number in [0, 99] {
         let mut requests = [victim.request("kill"), victim.request("kill")];
         requests[0].action = number;
         requests[1].target = number;
         for request in requests {
-            let answer = victim.aggregator.respond(request);
-            assert!(answer.contains("does not know this"), "{answer}");
+            let response = victim.aggregator.respond(request);
+            assert!(response.contains("does not support this"), "{response}");
         }
     }
 
-    // The bystander has another origin, which has not alerted. The agent does not even see init.
+    // The bystander has a different origin, which hasn't triggered any alerts. Init is outside the
+    // agent's scope entirely.
     let bystander = victim
         .host
         .spawn("echo 65534 >/proc/self/loginuid; echo $$ >bystander.pid; exec sleep 100");
-    victim.host.pid_in("bystander.pid");
+    victim.host.read_pid_file("bystander.pid");
 
     let login = ["bash", "sleep"].map(|program| {
         let name = format!("{program} (process {bystander})");
         json!({ "origin.kind": "login", "origin.user": "nobody", "origin.name": name })
     });
-    let innocent = v1::Respond {
+    let kill_bystander = v1::Respond {
         target: Target::Process.into(),
         ..victim.aggregator.request_for(bystander, &login, "kill")
     };
     check(
         &victim,
-        innocent.clone(),
+        kill_bystander.clone(),
         "rejected",
-        "has raised no alert on this node",
+        "has not raised an alert on this node",
     );
     check(
         &victim,
         v1::Respond {
             pid: 1,
             started_boot_nanos: 0,
-            ..innocent
+            ..kill_bystander
         },
         "gone",
         "process 1",
@@ -440,8 +455,8 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
     assert!(is_running(bystander));
     victim.assert_untouched();
 
-    // The node must not use the ID of a request as a path for the evidence, and must refuse a
-    // second request with the same ID.
+    // The node must not use the request ID in the evidence path, and must reject a second request
+    // with the same ID.
     let collect = v1::Respond {
         id: "../../../escaped".to_owned(),
         ..victim.request("collect")
@@ -456,7 +471,7 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
         for is_suspended in [true, false] {
             victim
                 .aggregator
-                .ask(agent_request::Kind::SuspendResponse(v1::SuspendResponse {
+                .query(agent_request::Kind::SuspendResponse(v1::SuspendResponse {
                     is_suspended,
                 }));
             assert_eq!(
@@ -470,7 +485,7 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
         &victim,
         kill,
         "would_apply",
-        "used up its budget of 2 actions",
+        "exhausted its budget of 2 actions",
     );
     assert!(is_running(victim.suspect));
 }

@@ -1,11 +1,11 @@
-//! Response with real agents and real processes. Each agent sees only what its test has started, and the
-//! responder acts only on what the agent sees.
+//! Response tests with real agents and processes. Each agent monitors only the processes that its
+//! test started, and the responder only acts on monitored processes.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
 mod containers;
 mod hostile_aggregator;
-mod people;
+mod manual;
 mod policies;
 
 use std::fs;
@@ -15,10 +15,10 @@ use std::process::{Child, Command};
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Scope, Scratch, binary, missing_kernel_support, relaunch_outside_login,
-    run_bounded, skip, wait_for,
+    run_with_timeout, skip, wait_for,
 };
 
-use crate::fleet::{Fleet, LIMIT};
+use crate::fleet::{Fleet, TIMEOUT};
 
 const ALL_ACTIONS: [&str; 4] = ["collect", "isolate", "pause", "kill"];
 
@@ -33,8 +33,8 @@ const RULES: &str = "
   priority: WARNING
 ";
 
-/// Returns a section `response` that permits everything, with some keys replaced.
-fn permitting_all(scratch: &Scratch, changes: Value) -> Value {
+/// Returns a `response` section that allows everything, with `changes` applied on top.
+fn permissive_config(scratch: &Scratch, changes: Value) -> Value {
     let mut section = json!({
         "mode": "enforce",
         "targets": "all",
@@ -50,7 +50,7 @@ fn permitting_all(scratch: &Scratch, changes: Value) -> Value {
     section
 }
 
-/// An agent without a cluster, and the processes that it sees.
+/// A standalone agent and the processes that it monitors.
 struct Host {
     agent: Agent,
     scope: Scope,
@@ -59,11 +59,11 @@ struct Host {
 }
 
 impl Host {
-    /// Starts an agent, or returns `None` if the test must be skipped. `configure` can change the
-    /// agent's configuration, which at first permits every action and has no policy.
+    /// Starts an agent, or returns `None` if the test must be skipped. By default, the agent allows
+    /// every action and has no policies.
     fn start(test: &str, configure: impl FnOnce(&mut Value)) -> Option<Self> {
-        if let Some(why) = missing_kernel_support() {
-            skip(test, &why);
+        if let Some(reason) = missing_kernel_support() {
+            skip(test, &reason);
             return None;
         }
         let scratch = Scratch::new(test).unwrap();
@@ -74,7 +74,7 @@ impl Host {
             uplink: None,
         };
         let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
-            config["response"] = permitting_all(&scratch, json!({}));
+            config["response"] = permissive_config(&scratch, json!({}));
             configure(config);
         });
         Some(Self {
@@ -85,15 +85,15 @@ impl Host {
         })
     }
 
-    /// Starts a script of bash where the agent sees it, and returns its PID.
+    /// Starts a bash script in the agent's scope and returns its PID.
     fn spawn(&mut self, script: &str) -> u32 {
         let file = self
             .scratch
             .write(&format!("script-{}.sh", self.children.len()), script)
             .unwrap();
-        // Name bash by its full path, because a search in PATH would cause failed execs. The agent
+        // Use the full path to bash, because a PATH search would cause failed execs. The agent
         // would then read the process from /proc, where it may already have become the suspect
-        // program, and would raise an alert for each failed exec.
+        // program, and raise an alert for each failed exec.
         let mut shell = self.scope.command(Path::new("/bin/bash"));
         let child = shell
             .arg(file)
@@ -104,8 +104,8 @@ impl Host {
         self.children.last().unwrap().id()
     }
 
-    /// Returns the PID that a script writes to a file.
-    fn pid_in(&self, file: &str) -> u32 {
+    /// Waits for a script to write a PID to `file`, and returns it.
+    fn read_pid_file(&self, file: &str) -> u32 {
         let read = || {
             fs::read_to_string(self.scratch.join(file))
                 .ok()?
@@ -113,7 +113,7 @@ impl Host {
                 .parse()
                 .ok()
         };
-        wait_for(file, LIMIT, read).unwrap()
+        wait_for(file, TIMEOUT, read).unwrap()
     }
 }
 
@@ -131,25 +131,30 @@ impl Drop for Host {
     }
 }
 
-/// Returns the fields of the records in the local output of an agent.
+/// Returns the fields of each response record in the agent's local output.
 fn records(agent: &Agent) -> Vec<Value> {
     let alerts = agent
         .alerts()
         .into_iter()
-        .filter(|it| it["source"] == "response");
+        .filter(|alert| alert["source"] == "response");
     alerts
         .map(|mut alert| alert["output_fields"].take())
         .collect()
 }
 
-/// Waits for a record with this action and result, and with a text in its target or its detail.
+/// Waits for a record with the given action and result whose target or detail contains `text`.
 #[track_caller]
 fn wait_for_record(agent: &Agent, action: &str, result: &str, text: &str) -> Value {
-    let is_wanted = |it: &Value| {
-        let texts = format!("{} {}", it["response.target"], it["response.detail"]);
-        it["response.action"] == action && it["response.result"] == result && texts.contains(text)
+    let is_match = |record: &Value| {
+        let haystack = format!(
+            "{} {}",
+            record["response.target"], record["response.detail"]
+        );
+        record["response.action"] == action
+            && record["response.result"] == result
+            && haystack.contains(text)
     };
-    wait_for(text, LIMIT, || records(agent).into_iter().find(is_wanted)).unwrap_or_else(|_| {
+    wait_for(text, TIMEOUT, || records(agent).into_iter().find(is_match)).unwrap_or_else(|_| {
         panic!(
             "no {action} {result} `{text}` in {:#?}{}",
             records(agent),
@@ -164,40 +169,38 @@ fn is_running(pid: u32) -> bool {
 }
 
 #[track_caller]
-fn wait_for_end(pid: u32) {
+fn wait_for_exit(pid: u32) {
     let stat = || fs::read_to_string(format!("/proc/{pid}/stat")).ok();
-    let has_ended = || {
+    let has_exited = || {
         stat()
             .is_none_or(|stat| stat.contains(") Z "))
             .then_some(())
     };
-    wait_for("the end of the process", LIMIT, has_ended).unwrap();
+    wait_for("the process to exit", TIMEOUT, has_exited).unwrap();
 }
 
-/// Returns the PID of the responder of an agent, if it has one.
-fn responder_of(agent: &Agent) -> Option<u32> {
+fn responder_pid(agent: &Agent) -> Option<u32> {
     let parent = agent.daemon().pid().to_string();
-    let found = output_of("pgrep", &["--parent", &parent, "tiercel-respond"]);
+    let found = command_output("pgrep", &["--parent", &parent, "tiercel-respond"]);
     found.trim().parse().ok()
 }
 
 fn kill_responder(agent: &Agent) {
-    let pid = nix::unistd::Pid::from_raw(responder_of(agent).unwrap().cast_signed());
+    let pid = nix::unistd::Pid::from_raw(responder_pid(agent).unwrap().cast_signed());
     nix::sys::signal::kill(pid, nix::sys::signal::SIGKILL).unwrap();
 }
 
-/// Returns all that a program prints.
-fn output_of(program: impl AsRef<Path>, arguments: &[&str]) -> String {
-    let output = run_bounded(Command::new(program.as_ref()).args(arguments), LIMIT).unwrap();
+/// Runs a program and returns its combined stdout and stderr.
+fn command_output(program: impl AsRef<Path>, arguments: &[&str]) -> String {
+    let output = run_with_timeout(Command::new(program.as_ref()).args(arguments), TIMEOUT).unwrap();
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }
 
-/// Runs `tiercel-agent` with these arguments and the configuration file of `agent`, and returns its
-/// output.
+/// Runs a `tiercel-agent` subcommand with `agent`'s configuration file and returns its output.
 fn run_agent(agent: &Agent, arguments: &[&str]) -> String {
     let config = agent.alerts_file().with_file_name("agent.yaml");
     let arguments = [arguments, &["--config", config.to_str().unwrap()]].concat();
-    output_of(binary("tiercel-agent").unwrap(), &arguments)
+    command_output(binary("tiercel-agent").unwrap(), &arguments)
 }
 
 /// Waits until an incident lists a running process with this command line, and returns it.
@@ -209,10 +212,11 @@ fn running_process(fleet: &Fleet, incident: &str, command: &str) -> Value {
         running["processes"]
             .as_array()?
             .iter()
-            .find(|it| it["command"] == command)
+            .find(|process| process["command"] == command)
             .cloned()
     };
-    wait_for(command, LIMIT, find).unwrap_or_else(|_| panic!("{:#?}", fleet.cluster.get(0, &path)))
+    wait_for(command, TIMEOUT, find)
+        .unwrap_or_else(|_| panic!("{:#?}", fleet.cluster.get(0, &path)))
 }
 
 fn request(process: &Value, action: &str, target: &str) -> Value {

@@ -1,4 +1,4 @@
-//! Automatic actions on processes of the host.
+//! Automatic response actions against host processes.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -7,31 +7,31 @@ use tiercel_tests::harness::{SmallDisk, get, metric_sum};
 
 use super::*;
 
-/// A program that raises the alert, and runs for a while.
+/// A program that triggers the alert and keeps running.
 const SUSPECT: &str = "exec perl -e 'sleep 100' alarm";
 
 fn policy(actions: &[&str], target: &str) -> Value {
     json!([{ "rule": "Alarm", "do": actions, "target": target, "dry_run": false }])
 }
 
-fn status_of(pid: u32, key: &str) -> String {
+fn proc_status_field(pid: u32, key: &str) -> String {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let value = status.lines().find_map(|line| line.strip_prefix(key));
     value.unwrap().trim().to_owned()
 }
 
 fn has_cap_kill(pid: u32) -> bool {
-    u64::from_str_radix(&status_of(pid, "CapPrm:"), 16).unwrap() & (1 << 5) != 0
+    u64::from_str_radix(&proc_status_field(pid, "CapPrm:"), 16).unwrap() & (1 << 5) != 0
 }
 
 #[test]
-fn only_the_responder_gains_privileges_and_only_with_the_section() {
+fn only_the_responder_gains_privileges_and_only_when_enabled() {
     let Some(off) = Host::start("response-off", |config| config["response"] = Value::Null) else {
         return;
     };
     let on = Host::start("response-on", |_| ()).unwrap();
 
-    assert_eq!(responder_of(&off.agent), None);
+    assert_eq!(responder_pid(&off.agent), None);
     assert!(
         !off.agent
             .metrics()
@@ -40,25 +40,25 @@ fn only_the_responder_gains_privileges_and_only_with_the_section() {
     );
     for key in ["CapPrm:", "CapBnd:", "Seccomp:"] {
         assert_eq!(
-            status_of(on.agent.daemon().pid(), key),
-            status_of(off.agent.daemon().pid(), key)
+            proc_status_field(on.agent.daemon().pid(), key),
+            proc_status_field(off.agent.daemon().pid(), key)
         );
     }
 
-    let responder = responder_of(&on.agent).unwrap();
-    let children = output_of("pgrep", &["--parent", &on.agent.daemon().pid().to_string()]);
+    let responder = responder_pid(&on.agent).unwrap();
+    let children = command_output("pgrep", &["--parent", &on.agent.daemon().pid().to_string()]);
     for child in children.lines().map(|pid| pid.parse().unwrap()) {
         assert_eq!(has_cap_kill(child), child == responder);
     }
-    assert_eq!(status_of(responder, "Seccomp:"), "2");
-    assert_eq!(status_of(responder, "Threads:"), "1");
+    assert_eq!(proc_status_field(responder, "Seccomp:"), "2");
+    assert_eq!(proc_status_field(responder, "Threads:"), "1");
 
     let doctor = run_agent(&on.agent, &["doctor"]);
     assert!(doctor.contains("ok       response isolate"), "{doctor}");
 }
 
 #[test]
-fn invalid_section_disables_response_and_not_detection() {
+fn invalid_config_disables_response_but_not_detection() {
     let Some(mut host) = Host::start("response-invalid", |config| {
         config["response"]["policies"] = policy(&["kil"], "process");
     }) else {
@@ -66,15 +66,15 @@ fn invalid_section_disables_response_and_not_detection() {
     };
 
     let suspect = host.spawn(SUSPECT);
-    wait_for("the alert", LIMIT, || {
+    wait_for("the alert", TIMEOUT, || {
         host.agent
             .alerts()
             .into_iter()
-            .find(|it| it["rule"] == "Alarm")
+            .find(|alert| alert["rule"] == "Alarm")
     })
     .unwrap();
     assert!(is_running(suspect));
-    assert_eq!(responder_of(&host.agent), None);
+    assert_eq!(responder_pid(&host.agent), None);
 
     let config = fs::read_to_string(host.scratch.join("agent/agent.yaml")).unwrap();
     let line = config
@@ -92,7 +92,7 @@ fn invalid_section_disables_response_and_not_detection() {
 }
 
 #[test]
-fn policy_without_its_rule_shows_in_health() {
+fn health_reports_policy_with_no_matching_rule() {
     let Some(host) = Host::start("response-idle", |config| {
         config["response"]["policies"] = json!([{ "rule": "Alarms", "do": ["kill"] }]);
     }) else {
@@ -100,18 +100,18 @@ fn policy_without_its_rule_shows_in_health() {
     };
     let health = get(host.agent.status(), "/readyz").unwrap().1;
     assert!(
-        health.contains("`Alarms` matches no active rule"),
+        health.contains("`Alarms` does not match any enabled syscall rule"),
         "{health}"
     );
 }
 
 #[test]
-fn kill_includes_the_children_that_have_left() {
+fn kill_includes_detached_children() {
     if relaunch_outside_login() {
         return;
     }
 
-    // Setting the login user begins a login, as `pam_loginuid` does.
+    // Setting the login UID starts a new login, as `pam_loginuid` does.
     let children = "
         nohup sleep 101 >/dev/null 2>&1 & echo $! >nohup.pid
         setsid --fork sh -c 'echo $$ >setsid.pid; exec sleep 102'
@@ -133,13 +133,22 @@ fn kill_includes_the_children_that_have_left() {
         let shell = host.spawn(&script);
 
         wait_for_record(&host.agent, "kill", "applied", target);
-        for pid in [shell, host.pid_in("nohup.pid"), host.pid_in("setsid.pid")] {
-            wait_for_end(pid);
+        for pid in [
+            shell,
+            host.read_pid_file("nohup.pid"),
+            host.read_pid_file("setsid.pid"),
+        ] {
+            wait_for_exit(pid);
         }
         assert!(is_running(bystander) && is_running(other_login));
 
-        // The responder has raised no alert itself, and the metric counts its request.
-        let rules = Vec::from_iter(host.agent.alerts().into_iter().map(|it| it["rule"].clone()));
+        // The responder didn't trigger any alerts of its own, and the metric counts the request.
+        let rules = Vec::from_iter(
+            host.agent
+                .alerts()
+                .into_iter()
+                .map(|alert| alert["rule"].clone()),
+        );
         assert_eq!(rules, ["Alarm", "Tiercel response"]);
         assert_eq!(
             metric_sum(
@@ -158,7 +167,11 @@ fn program_in_a_memfd_is_collected_before_it_is_killed() {
     }) else {
         return;
     };
-    let program = [fs::read("/bin/sleep").unwrap(), b"of this test".to_vec()].concat();
+    let program = [
+        fs::read("/bin/sleep").unwrap(),
+        b"unique to this test".to_vec(),
+    ]
+    .concat();
     fs::write(host.scratch.join("program"), &program).unwrap();
 
     let loader = "
@@ -170,33 +183,42 @@ os.execve(memory, ['x', '100'], {'SECRET': 'planted-7Hq2'})";
     let suspect = host.spawn("exec /usr/bin/python3 loader.py");
 
     let record = wait_for_record(&host.agent, "collect", "applied", "SHA-256");
-    wait_for_end(suspect);
+    wait_for_exit(suspect);
 
     let detail = record["response.detail"].as_str().unwrap();
-    let case = Path::new(detail.split(';').next().unwrap());
-    assert_eq!(fs::read(case.join("executable")).unwrap(), program);
-    let hash = output_of("sha256sum", &[case.join("executable").to_str().unwrap()]);
+    let evidence_dir = Path::new(detail.split(';').next().unwrap());
+    assert_eq!(fs::read(evidence_dir.join("executable")).unwrap(), program);
+    let hash = command_output(
+        "sha256sum",
+        &[evidence_dir.join("executable").to_str().unwrap()],
+    );
     assert!(
         detail.contains(&format!("{} bytes, SHA-256 {}", program.len(), &hash[..64])),
         "{detail}"
     );
     assert!(
-        fs::read_to_string(case.join("maps"))
+        fs::read_to_string(evidence_dir.join("maps"))
             .unwrap()
             .contains("memfd:x")
     );
 
-    assert_eq!(case.metadata().unwrap().permissions().mode() & 0o777, 0o700);
-    for file in fs::read_dir(case).unwrap().map(|file| file.unwrap().path()) {
+    assert_eq!(
+        evidence_dir.metadata().unwrap().permissions().mode() & 0o777,
+        0o700
+    );
+    for file in fs::read_dir(evidence_dir)
+        .unwrap()
+        .map(|file| file.unwrap().path())
+    {
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o400);
         assert!(!String::from_utf8_lossy(&fs::read(file).unwrap()).contains("planted"));
     }
 }
 
 #[test]
-fn kill_happens_with_full_evidence_and_with_a_full_disk() {
-    if let Some(why) = missing_kernel_support() {
-        return skip("response-full", &why);
+fn kill_succeeds_when_evidence_store_or_disk_is_full() {
+    if let Some(reason) = missing_kernel_support() {
+        return skip("response-full", &reason);
     }
     let mounts = Scratch::new("response-disk").unwrap();
     let disk = SmallDisk::mount(&mounts.join("disk"), 16 << 20).unwrap();
@@ -206,23 +228,23 @@ fn kill_happens_with_full_evidence_and_with_a_full_disk() {
     })
     .unwrap();
 
-    let earlier = disk.path().join("evidence/earlier");
-    fs::create_dir_all(&earlier).unwrap();
-    fs::File::create(earlier.join("executable"))
+    let existing_evidence = disk.path().join("evidence/earlier");
+    fs::create_dir_all(&existing_evidence).unwrap();
+    fs::File::create(existing_evidence.join("executable"))
         .unwrap()
         .set_len(512 << 20)
         .unwrap();
-    wait_for_end(host.spawn(SUSPECT));
+    wait_for_exit(host.spawn(SUSPECT));
     wait_for_record(&host.agent, "collect", "failed", "full of recent evidence");
 
-    fs::remove_dir_all(earlier).unwrap();
+    fs::remove_dir_all(existing_evidence).unwrap();
     disk.fill().unwrap();
-    wait_for_end(host.spawn(SUSPECT));
+    wait_for_exit(host.spawn(SUSPECT));
     wait_for_record(&host.agent, "collect", "failed", "No space left");
 }
 
 #[test]
-fn kill_happens_with_a_hung_mount() {
+fn kill_succeeds_despite_hung_mount() {
     if Command::new("bindfs").arg("--version").output().is_err() {
         return skip("response-hung", "bindfs is not installed");
     }
@@ -232,7 +254,7 @@ fn kill_happens_with_a_hung_mount() {
         return;
     };
 
-    // The suspect runs a program on the mount. It opens the marker only after the server has stopped.
+    // The suspect runs from the mount and doesn't open the marker until the FUSE server is stopped.
     host.spawn(
         r#"exec unshare --mount bash -c '
         mkdir lower mounted; cp /bin/dash lower
@@ -242,19 +264,19 @@ fn kill_happens_with_a_hung_mount() {
         until [ "$(readlink /proc/$suspect/exe)" = $PWD/mounted/dash ]; do sleep 0.05; done
         exec 3>go; sleep 1; kill -STOP $server; echo $suspect >suspect.pid; sleep 100'"#,
     );
-    let suspect = host.pid_in("suspect.pid");
+    let suspect = host.read_pid_file("suspect.pid");
     host.scratch.write("marker", "").unwrap();
     fs::write(host.scratch.join("go"), "marker\n").unwrap();
 
     wait_for_record(&host.agent, "kill", "applied", "dash");
-    wait_for_record(&host.agent, "collect", "failed", "a file system may hang");
-    wait_for_end(suspect);
+    wait_for_record(&host.agent, "collect", "failed", "a filesystem may be hung");
+    wait_for_exit(suspect);
 }
 
-/// Prints the time from the exec event of a suspect program until the program has been killed. The
-/// time that the test needs to start the process is not included.
+/// Prints the latency from a suspect's exec event until it is killed. This excludes the time it
+/// takes the test to spawn the process.
 #[test]
-fn time_from_the_event_to_the_kill_is_measured() {
+fn kill_latency_is_measured() {
     const RUNS: usize = 300;
     let Some(host) = Host::start("response-time", |config| {
         config["response"]["policies"] = policy(&["kill"], "process");
@@ -262,7 +284,7 @@ fn time_from_the_event_to_the_kill_is_measured() {
         return;
     };
 
-    let mut ends = Vec::new();
+    let mut exit_times = Vec::new();
     for _ in 0..RUNS {
         let mut program = host.scope.command(Path::new("/usr/bin/perl"));
         assert!(
@@ -272,7 +294,7 @@ fn time_from_the_event_to_the_kill_is_measured() {
                 .unwrap()
                 .success()
         );
-        ends.push(
+        exit_times.push(
             SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .unwrap()
@@ -281,31 +303,32 @@ fn time_from_the_event_to_the_kill_is_measured() {
         std::thread::sleep(std::time::Duration::from_millis(60));
     }
 
-    // Each run causes one alert. The shell that joins the scope also has the argument `alarm`, but
-    // its exec happens before it is in the scope.
+    // Each run triggers one alert. The shell that joins the scope also has `alarm` as an argument,
+    // but its exec happens before it joins.
     let alerts = || {
         let alarms = Vec::from_iter(
             host.agent
                 .alerts()
                 .into_iter()
-                .filter(|it| it["rule"] == "Alarm"),
+                .filter(|alert| alert["rule"] == "Alarm"),
         );
         (alarms.len() >= RUNS).then_some(alarms)
     };
-    let alerts = wait_for("the alerts", LIMIT, alerts).unwrap();
-    let events = alerts
+    let alerts = wait_for("the alerts", TIMEOUT, alerts).unwrap();
+    let event_times = alerts
         .iter()
-        .map(|it| u128::from(it["output_fields"]["evt.time"].as_u64().unwrap()));
-    let mut micros = Vec::from_iter(
-        ends.iter()
-            .zip(events)
-            .map(|(end, event)| (end - event) / 1_000),
+        .map(|alert| u128::from(alert["output_fields"]["evt.time"].as_u64().unwrap()));
+    let mut latencies_us = Vec::from_iter(
+        exit_times
+            .iter()
+            .zip(event_times)
+            .map(|(exit, event)| (exit - event) / 1_000),
     );
-    micros.sort_unstable();
+    latencies_us.sort_unstable();
     println!(
-        "from the event to the end: median {} µs, p99 {} µs",
-        micros[RUNS / 2],
-        micros[RUNS * 99 / 100]
+        "event-to-exit latency: median {}µs, p99 {}µs",
+        latencies_us[RUNS / 2],
+        latencies_us[RUNS * 99 / 100]
     );
 }
 
@@ -319,15 +342,16 @@ fn policy_is_a_dry_run_while_its_rule_is_in_canary_period() {
     let scope = Scope::create("response-canary").unwrap();
     let node = fleet.node_with("web", 0, scope, |config| {
         let policies = policy(&["kill"], "process");
-        config["response"] = permitting_all(&fleet.scratch, json!({ "policies": policies }));
+        config["response"] = permissive_config(&fleet.scratch, json!({ "policies": policies }));
         config["rules"]["public_keys"] = json!([public_key.lines().next().unwrap()]);
     });
 
-    // The bundle's rule `Alarm` matches arguments that end with `alarm`, and the agent's own rule
-    // those that begin with it. So an alert for `harmless alarm` shows that the bundle is active.
+    // The bundle's `Alarm` rule matches arguments that end with `alarm`, while the agent's local
+    // rule matches arguments that start with it. An alert for `harmless alarm` therefore proves
+    // that the bundle is active.
     let rules = fleet.scratch.write("bundle.yaml", RULES).unwrap();
     let rules = rules.display().to_string();
-    let pushed = fleet.ctl(&[
+    let push_output = fleet.ctl(&[
         "rules",
         "push",
         &rules,
@@ -340,9 +364,12 @@ fn policy_is_a_dry_run_while_its_rule_is_in_canary_period() {
     let is_active = || {
         fleet.run(&node, "/bin/true harmless alarm");
         let alerts = node.agent.alerts();
-        alerts.iter().any(|it| it["rule"] == "Alarm").then_some(())
+        alerts
+            .iter()
+            .any(|alert| alert["rule"] == "Alarm")
+            .then_some(())
     };
-    wait_for(&pushed, LIMIT, is_active).unwrap();
+    wait_for(&push_output, TIMEOUT, is_active).unwrap();
 
     let mut program = node.scope.command(Path::new("/usr/bin/perl"));
     let mut suspect = program.args(["-e", "sleep 100", "alarm"]).spawn().unwrap();
@@ -358,19 +385,19 @@ fn policy_is_a_dry_run_while_its_rule_is_in_canary_period() {
 }
 
 #[test]
-fn each_switch_keeps_a_policy_from_its_target() {
+fn each_safeguard_blocks_a_policy() {
     let with_dry_run = json!([{ "rule": "Alarm", "do": ["collect", "kill"] }]);
-    let for_others = json!([{ "rule": "Alarm", "when": "not k8s.ns.name = shop", "do": ["collect", "kill"], "dry_run": false }]);
+    let with_missing_field = json!([{ "rule": "Alarm", "when": "not k8s.ns.name = shop", "do": ["collect", "kill"], "dry_run": false }]);
     for (number, (key, value, result, reason)) in [
         (
             "policies",
             with_dry_run,
             "would_apply",
-            "the policy is a dry run",
+            "the policy is in dry-run mode",
         ),
         (
             "policies",
-            for_others,
+            with_missing_field,
             "rejected",
             "`k8s.ns.name`, which has no value",
         ),
@@ -414,7 +441,7 @@ fn each_switch_keeps_a_policy_from_its_target() {
 }
 
 #[test]
-fn collector_is_misled_neither_by_an_exited_first_thread_nor_by_a_swapped_script() {
+fn collector_handles_exited_main_thread_and_swapped_script() {
     let Some(mut host) = Host::start("response-misled", |config| {
         config["response"]["policies"] = policy(&["collect", "kill"], "process");
     }) else {
@@ -431,10 +458,10 @@ fn collector_is_misled_neither_by_an_exited_first_thread_nor_by_a_swapped_script
         &host.agent,
         "collect",
         "applied",
-        "no script: its path now leads to a file of another user",
+        "script not saved: the path now points to another user's file",
     );
 
-    let without_first_thread = "
+    let without_main_thread = "
 import ctypes, threading, time
 def work():
     time.sleep(1)
@@ -443,7 +470,7 @@ def work():
 threading.Thread(target=work).start()
 ctypes.CDLL(None).pthread_exit(None)";
     host.scratch
-        .write("threads.py", without_first_thread)
+        .write("threads.py", without_main_thread)
         .unwrap();
     let suspect = host.spawn("exec /usr/bin/python3 threads.py");
     wait_for_record(
@@ -467,9 +494,9 @@ fn policy_does_not_act_on_an_old_event() {
     let has_executed = || {
         fs::read_link(format!("/proc/{suspect}/exe"))
             .ok()
-            .filter(|it| it.ends_with("perl"))
+            .filter(|exe| exe.ends_with("perl"))
     };
-    wait_for("the exec", LIMIT, has_executed).unwrap();
+    wait_for("the exec", TIMEOUT, has_executed).unwrap();
     std::thread::sleep(std::time::Duration::from_millis(10_500));
     host.agent.daemon().resume().unwrap();
 

@@ -1,4 +1,4 @@
-"""Renders the chart, and runs the import of its pods with the tiercelctl in the first argument."""
+"""Helpers that render the chart and run its pods' import step, using the tiercelctl binary in sys.argv[1]."""
 
 import base64
 import json
@@ -26,7 +26,7 @@ def convert(*arguments, text=None):
 
 
 def preview(values):
-    """Returns the report of `config preview`, and whether the command has succeeded."""
+    """Returns the `config preview` report and whether the command succeeded."""
     command = [sys.argv[1], "config", "preview", "-", "--output", "json"]
     result = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
     assert result.stdout, result.stderr
@@ -34,24 +34,24 @@ def preview(values):
 
 
 def install(values, *arguments, variables={}, chart=CHART, release="falco"):
-    """Returns the objects by `KIND/NAME` and the configuration of each program, or the error of Helm under `error`."""
+    """Returns the rendered objects keyed by `KIND/NAME`, plus each daemon's configuration. If Helm fails, returns only `error`."""
     rendered = helm(values, *arguments, chart=chart, release=release)
     if rendered.returncode:
         return {"error": rendered.stderr}
-    objects = {f"{it['kind']}/{it['metadata']['name']}": it for it in yaml.load_all(rendered.stdout, yaml.CSafeLoader) if it}
-    for program in ["agent", "aggregator"]:
-        name = next(key for key in objects if key.startswith("ConfigMap/") and key.endswith(f"-{program}")).split("/")[1]
-        text = objects[f"ConfigMap/{name}"]["data"][f"{program}.yaml"]
+    objects = {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in yaml.load_all(rendered.stdout, yaml.CSafeLoader) if obj}
+    for daemon in ["agent", "aggregator"]:
+        name = next(key for key in objects if key.startswith("ConfigMap/") and key.endswith(f"-{daemon}")).split("/")[1]
+        text = objects[f"ConfigMap/{name}"]["data"][f"{daemon}.yaml"]
         if secret := objects.get(f"Secret/{name}-falco"):
             with tempfile.TemporaryDirectory() as directory:
                 Path(directory, "base").write_text(text)
                 Path(directory, "variables").mkdir()
-                for key, value in variables.items() if program == "aggregator" else []:
+                for key, value in variables.items() if daemon == "aggregator" else []:
                     Path(directory, "variables", key).write_text(value)
-                options = [f"--daemon={program}", f"--variables={directory}/variables", f"--base={directory}/base", f"--output-dir={directory}"]
+                options = [f"--daemon={daemon}", f"--variables={directory}/variables", f"--base={directory}/base", f"--output-dir={directory}"]
                 convert("-", *options, text=base64.b64decode(secret["data"]["values.yaml"]).decode())
-                text = Path(directory, f"{program}.yaml").read_text()
+                text = Path(directory, f"{daemon}.yaml").read_text()
                 for file in Path(directory).glob("*-*"):
                     text = text.replace(str(file), f"FILE_WITH_{file.read_text().encode().hex()}")
-        objects[program] = yaml.load(text, yaml.CSafeLoader)
+        objects[daemon] = yaml.load(text, yaml.CSafeLoader)
     return objects

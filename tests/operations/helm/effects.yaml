@@ -1,16 +1,17 @@
-# Values, and texts that must be in an object, in the configuration of a program, or in the error, or `not` there.
+# Each case lists chart values and the substrings expected in a rendered object, a daemon's configuration or Helm's error. A `not`
+# prefix means that the substring must be absent.
 - {values: {aggregatr: {replicas: 1}}, error: ["unknown value aggregatr; did you mean aggregator?"]}
 - {values: {agent: {toleration: []}}, error: [toleration]}
 - {values: {aggregator: {replicas: 2}}, error: ["must be one of 1, 3, 5"]}
 - {values: {falco: {load_plugins: [json, cloudtrail]}}, error: [cloudtrail is not supported]}
 - {values: {driver: {kind: gvisor}}, error: [gVisor]}
 - {values: {responseActions: {enabled: true}}, error: [response.enabled, Talon as a receiver]}
-- {values: {agent: {config: {response: {mode: enforce}}}}, error: [needs response.enabled]}
+- {values: {agent: {config: {response: {mode: enforce}}}}, error: [requires response.enabled]}
 - values: {response: {enabled: true}, agent: {config: {response: {protect: {namespaces: [bank]}}}}}
   agent: ["namespaces: [bank, falco]"]
   DaemonSet/falco-agent: [KILL]
 - values: {falco: {httpOutput: {enabled: true}, grpc: {enabeld: true}}, tolerationz: [a], rbac: {create: false}}
-  aggregator: ["falco.httpOutput: unknown value; did you mean http_output?", "did you mean enabled?", "did you mean tolerations?", its own accounts]
+  aggregator: ["falco.httpOutput: unknown value; did you mean http_output?", "did you mean enabled?", "did you mean tolerations?", its own service accounts]
 - {values: {falco: {grpc: null}, falcosidekick: null}, aggregator: ["notes: []"]}
 - values: {}
   agent: ["builtin: true", not pull, "server: 'falco.falco.svc:2802'", "listen: '[::]:8765'"]
@@ -25,10 +26,10 @@
 - values:
     customRules: {a.yaml: "[]"}
     falco:
-      rules_files: [/etc/falco/falco_rules.yaml, /etc/falco/falco-incubating_rules.yaml, /etc/falco/rules.d, /own/b.yaml, /no/c.yaml]
+      rules_files: [/etc/falco/falco_rules.yaml, /etc/falco/falco-incubating_rules.yaml, /etc/falco/rules.d, /custom/b.yaml, /no/c.yaml]
       rules: [{disable: {tag: network}}]
       append_output: [{suggested_output: true}, {match: {source: syscall}, extra_output: on %evt.cpu, extra_fields: [proc.cwd, {a: "%b"}]}]
-    mounts: {volumes: [{name: own, emptyDir: {}}], volumeMounts: [{name: own, mountPath: /own}]}
+    mounts: {volumes: [{name: custom, emptyDir: {}}], volumeMounts: [{name: custom, mountPath: /custom}]}
     falcoctl:
       artifact: {follow: {enabled: false}}
       config:
@@ -37,11 +38,11 @@
   agent:
     - "artifacts: ['r/falco-rules:5', 'falco-incubating-rules:6']"
     - "credentials_file: FILE_WITH_7b226175746873223a7b2272223a7b22757365726e616d65223a2275222c2270617373776f7264223a22703b71227d7d7d, files: [falco_rules.yaml, falco-incubating_rules.yaml], interval: 0s"
-    - "files: [/etc/tiercel/rules.d, /own/b.yaml]"
+    - "files: [/etc/tiercel/rules.d, /custom/b.yaml]"
     - "skip_missing: true"
     - "overrides: [{disable: {tag: network}}]"
     - "append_output: [{fields: [proc.cwd], formatted_fields: {a: '%b'}, source: syscall, text: on %evt.cpu}]"
-  aggregator: ["falco.rules_files[/no/c.yaml]: no volume has this path"]
+  aggregator: ["falco.rules_files[/no/c.yaml]: path is not on a mounted volume"]
 - {values: {customRules: {a.yaml: "[]"}, falco: {rules_files: [/etc/falco/rules.d]}}, agent: ["artifacts: []", "builtin: true"]}
 - values:
     driver: {enabled: false}
@@ -68,9 +69,9 @@
 - {values: {falco: {priority: error}, agent: {config: {rules: {minimum_priority: notice}}}}, agent: ["minimum_priority: notice"]}
 - values: {falco: {http_output: {enabled: true, url: "http://falco-falcosidekick:2801/"}}}
   agent: [not falcosidekick]
-  aggregator: ["falco.http_output.url: the agents send their alerts to the aggregators"]
+  aggregator: ["falco.http_output.url: agents send alerts directly to the aggregators"]
 - {values: {falco: {http_output: {enabled: true, url: "https://a:b@logs/?c"}}}, agent: ["url: 'https://a:b@logs/?c'"]}
-- {values: {collectors: {containerd: {socket: /own.sock}}}, agent: ["cri: [/own.sock, /run/containerd/containerd.sock", /run/crio/crio.sock]}
+- {values: {collectors: {containerd: {socket: /custom.sock}}}, agent: ["cri: [/custom.sock, /run/containerd/containerd.sock", /run/crio/crio.sock]}
 - {values: {falcosidekick: {enabled: true, config: {policyreport: {enabled: true}}}}, ClusterRole/falco-falco-aggregator: [wgpolicyk8s.io]}
 - {values: {aggregator: {config: {receivers: [{name: a, policy_report: {}}]}}}, ClusterRole/falco-falco-aggregator: [wgpolicyk8s.io]}
 - values: {falcosidekick: {enabled: false, config: {slack: {webhookurl: x}}, webui: {enabled: true}}}
@@ -79,12 +80,12 @@
   Ingress/falco: ["{hosts: [a], secretName: b}", "name: falco-proxy"]
   aggregator: [api_http]
 - values: {falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: a, paths: [{path: "/falco(/|$)(.*)"}]}]}}}}
-  error: [has the path /falco, a host of its own]
+  error: [uses path /falco, a dedicated host]
 - values: {falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: "*.example.org", paths: [{path: /}]}]}}}}
   Ingress/falco: ["host: '*.example.org'"]
   aggregator: [not external_url]
 - {values: {httpRoute: {enabled: true, host: a.example.org}}, aggregator: ["external_url: 'https://a.example.org'"]}
-- {values: {falco: {program_output: {enabled: true, program: jq .}}}, aggregator: [without jq and curl]}
+- {values: {falco: {program_output: {enabled: true, program: jq .}}}, aggregator: [jq and curl are not available]}
 - values: {monitoring: {prometheusRule: {enabled: true, runbookUrl: "https://wiki/a"}}}
   PrometheusRule/falco: ["runbook_url: 'https://wiki/a#tiercel"]
 - values: {falcoctl: {config: {artifact: {follow: {refs: ["a/shop-rules:1", "b/shop-rules:1", "b/shop-rules:2"]}}}}}
@@ -92,35 +93,35 @@
 - values: {falco: {rules_file: [/etc/falco/k8s_audit_rules.yaml], load_plugins: [k8saudit], plugins: [{name: k8saudit, open_params: "file:///a.log"}]}}
   agent: ["artifacts: ['k8saudit-rules:0']", "file: /a.log"]
 - {values: {falcoctl: {artifact: {install: {enabled: false}, follow: {enabled: false}}}}, aggregator: [air-gapped.md]}
-- {values: {falco: {rules_files: [/etc/falco/rules.d]}}, aggregator: [the built-in rules are used]}
+- {values: {falco: {rules_files: [/etc/falco/rules.d]}}, aggregator: [using the built-in rules]}
 - {values: {falcosidekick: {enabled: true}, falco: {http_output: {url: "https://siem/"}}}, agent: ["url: 'https://siem/'"]}
 - values:
     mounts:
       volumes: [{name: a, emptyDir: {}}]
-      volumeMounts: [{name: a, mountPath: /ca}, {name: a, mountPath: /host/run}, {name: of-falco, mountPath: /etc/falco}, {name: a, mountPath: /etc/falco/config.d}]
+      volumeMounts: [{name: a, mountPath: /ca}, {name: a, mountPath: /host/run}, {name: falco-only, mountPath: /etc/falco}, {name: a, mountPath: /etc/falco/config.d}]
     falcoctl: {artifact: {install: {mounts: {volumeMounts: [{name: a, mountPath: /ca, readOnly: true}]}, env: [{name: FALCOCTL_ARTIFACT_INSTALL_REFS, value: a}]}}}
     extra: {env: [{name: RELEASE, value: "{{ .Release.Name }}"}]}
-  DaemonSet/falco-agent: ["not {mountPath: /ca, name: a}", "{mountPath: /ca, name: a, readOnly: true}", "not /host/run, name: a", not of-falco, "{name: RELEASE, value: falco}"]
+  DaemonSet/falco-agent: ["not {mountPath: /ca, name: a}", "{mountPath: /ca, name: a, readOnly: true}", "not /host/run, name: a", not falco-only, "{name: RELEASE, value: falco}"]
   agent: ["files: [falco_rules.yaml]"]
-  aggregator: [lacks its volume, "config.d]: set `agent.config`", FALCOCTL_ARTIFACT_INSTALL_REFS]
+  aggregator: [volume not found, "config.d]: use `agent.config` instead", FALCOCTL_ARTIFACT_INSTALL_REFS]
 - {values: {customRules: [], service: {a: b}, imageTag: a}, aggregator: [imageTag, service]}
 - {values: {agnet: {a: b}}, error: ["did you mean agent?"]}
 - {values: {falco: {}, agnet: {a: b}}, error: ["did you mean agent?"]}
 - {values: {falco: {}, Aggregatr: {a: b}}, error: ["did you mean aggregator?"]}
-- {values: {fullnameOverride: falco-falcosidekick, falcosidekick: {enabled: true}}, error: [two Services would have the name falco-falcosidekick]}
+- {values: {fullnameOverride: falco-falcosidekick, falcosidekick: {enabled: true}}, error: [two Services would be named falco-falcosidekick]}
 - {values: {falco: {grpc: {enabled: true, unixSocketPath: ""}}}, agent: [not 5060]}
-- {values: {certs: {existingSecret: a}, falco: {grpc: {enabled: true, bind_address: "0.0.0.0:5061"}}}, agent: ["listen: '[::]:5060'", server.key], aggregator: [the port is 5060]}
-- {values: {falco: {file_output: {enabled: true, filename: /var/log/a}}}, agent: [/var/lib/tiercel/a], aggregator: [no volume has this path]}
+- {values: {certs: {existingSecret: a}, falco: {grpc: {enabled: true, bind_address: "0.0.0.0:5061"}}}, agent: ["listen: '[::]:5060'", server.key], aggregator: [the port is always 5060]}
+- {values: {falco: {file_output: {enabled: true, filename: /var/log/a}}}, agent: [/var/lib/tiercel/a], aggregator: [path is not on a mounted volume]}
 - values: {falcosidekick: {enabled: true, webui: {enabled: false, existingSecret: gone, ingress: {enabled: true, hosts: [{host: a}]}}}}
   aggregator: [not api_http, "`falcosidekick.webui.enabled` is false"]
   StatefulSet/falco-aggregator: [not gone]
-- {values: {nodeSelector: {kubernetes.io/arch: arm64}}, error: [images.architectures lacks arm64]}
+- {values: {nodeSelector: {kubernetes.io/arch: arm64}}, error: [images.architectures does not include arm64]}
 - {values: {falcosidekick: {webui: {redis: {storageClass: "-"}}}}, StatefulSet/falco-aggregator: ["storageClassName: ''"]}
 - values: {falcosidekick: {enabled: true, config: {extraEnv: [{name: SLACK_WEBHOOK_URL, value: "https://a"}, {name: HTTPS_PROXY, value: b}]}}}
   aggregator: ["SLACK_WEBHOOK_URL: unknown variable", not HTTPS_PROXY]
 - {values: {falcosidekick: {enabled: true, webui: {enabled: false, user: "ann:b"}}}, aggregator: ["`falcosidekick.webui.enabled` is false"]}
-- {values: {falcosidekick: {config: {loki: {hostport: "http://a"}}}}, aggregator: ["falcosidekick.enabled: its outputs get alerts"]}
-- {values: {imageTag: a, aggregator: {config: {notes: [own note]}}}, aggregator: [own note, imageTag]}
+- {values: {falcosidekick: {config: {loki: {hostport: "http://a"}}}}, aggregator: ["falcosidekick.enabled: unlike in Falco, outputs are enabled"]}
+- {values: {imageTag: a, aggregator: {config: {notes: [custom note]}}}, aggregator: [custom note, imageTag]}
 - values: {falcoctl: {artifact: {install: {args: [--plain-http, "shop-rules:1"]}, follow: {args: [--log-format=json]}}}}
   agent: ["plain_http: true"]
   aggregator: [falcoctl.artifact.install.args, not follow.args]
@@ -137,11 +138,11 @@
   DaemonSet/falco-agent: ["privileged: true", "allowPrivilegeEscalation: true"]
   SecurityContextConstraints/falco-falco-agent: ["allowPrivilegedContainer: true", "allowPrivilegeEscalation: true"]
 - {values: {}, arguments: [--kube-version=1.29], error: [">=1.30.0-0"]}
-- values: {agent: {securityContext: {appArmorProfile: {type: Localhost, localhostProfile: own}}}}
-  DaemonSet/falco-agent: ["appArmorProfile: {localhostProfile: own, type: Localhost}"]
+- values: {agent: {securityContext: {appArmorProfile: {type: Localhost, localhostProfile: custom}}}}
+  DaemonSet/falco-agent: ["appArmorProfile: {localhostProfile: custom, type: Localhost}"]
 - {values: {agent: {securityContext: {capabilities: {ad: [BPF]}}}}, error: [capabilities]}
 - {values: {containerSecurityContext: {privileged: true}}, DaemonSet/falco-agent: ["not privileged: true"], aggregator: [containerSecurityContext]}
-# Agents prove their node with the token of their pod, and share no secret.
+# Agents prove their node identity with a service account token instead of a shared secret.
 - values: {}
   agent: ["token_file: /etc/tiercel/identity/token"]
   aggregator: ["key_file: /etc/tiercel/certs/agent-ca.key, kubernetes: {service_account: falco/falco-agent}}"]
@@ -149,22 +150,22 @@
   StatefulSet/falco-aggregator: ["automountServiceAccountToken: true"]
   ClusterRole/falco-falco-aggregator:
     - "rules: [{apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}, {apiGroups: [''], resources: [nodes], verbs: [get]}]}"
-- {values: {fullnameOverride: own, namespaceOverride: security}, aggregator: ["service_account: security/own-agent"]}
+- {values: {fullnameOverride: custom, namespaceOverride: security}, aggregator: ["service_account: security/custom-agent"]}
 # A missing Secret does not keep a member from starting.
 - {values: {aggregator: {secretName: receivers}}, StatefulSet/falco-aggregator: ["optional: true, secretName: receivers"]}
-# All pods can read the metrics, unless scrapers are named.
+# Any pod can read metrics unless `scrapers` is set.
 - values: {}
   NetworkPolicy/falco-agent: ["{ports: [{port: 8765, protocol: TCP}]}", not from]
   NetworkPolicy/falco-aggregator: ["{ports: [{port: http-input, protocol: TCP}]}"]
 - values:
     networkPolicy: {scrapers: [{podSelector: {matchLabels: {app: prometheus}}}]}
-    agent: {services: [{name: own, ports: [{name: a, port: 8765}, {name: b, port: 80, targetPort: metrics}]}]}
+    agent: {services: [{name: custom, ports: [{name: a, port: 8765}, {name: b, port: 80, targetPort: metrics}]}]}
   NetworkPolicy/falco-agent:
     - "ingress: [{from: [{podSelector: {matchLabels: {app: prometheus}}}], ports: [{port: 8765, protocol: TCP}]}, {ports: [{port: 5060, protocol: TCP}, {port: 9765, protocol: TCP}]}]"
   NetworkPolicy/falco-aggregator:
     - "ingress: [{ports: [{port: ingest, protocol: TCP}, {port: api, protocol: TCP}]}, {from: [{podSelector: {matchLabels: {app: prometheus}}}], ports: [{port: http-input, protocol: TCP}]}"
 - {values: {networkPolicy: {enabled: false, scrapers: [{podSelector: {}}]}}, error: [has no effect without networkPolicy.enabled]}
-# What selected Falco's pods, and what sent to falcosidekick, still works. Only the agents print alerts.
+# Existing Falco pod selectors and falcosidekick senders keep working. Only the agents print alerts.
 - values: {falcosidekick: {enabled: true, service: {annotations: {prometheus.io/scrape: "true", team: a}}}}
   DaemonSet/falco-agent: ["app.kubernetes.io/name: falco", "name: falco, ports:", "not name: tiercel,"]
   Service/falco-falcosidekick: ["port: 2801", "targetPort: http-input", "team: a", not prometheus.io]
@@ -177,12 +178,12 @@
   Service/sidekick-ui: ["port: 2802"]
 - {values: {tty: true}, release: security, DaemonSet/security-agent: ["app.kubernetes.io/name: falco"], aggregator: [not stdout, http-input-token]}
 - {values: {}, release: tiercel, DaemonSet/tiercel-agent: ["app.kubernetes.io/name: tiercel", "name: agent, ports:"], aggregator: [stdout, http-input-token]}
-# The HTTP input is not opened further than that of falcosidekick was.
+# The HTTP input is never more exposed than falcosidekick's was.
 - {values: {falcosidekick: {enabled: true, config: {tlsserver: {deploy: true}}}}, aggregator: [http-input-token]}
 - {values: {falcosidekick: {enabled: true}, aggregator: {service: {type: LoadBalancer}}}, aggregator: [http-input-token]}
 - {values: {falcosidekick: {enabled: true}, sidekickService: {requireToken: true}}, aggregator: [http-input-token]}
 - {values: {falcosidekick: {enabled: false}}, aggregator: [http-input-token]}
-# A first receiver needs no restart, because its Secret is already mounted.
+# Adding the first receiver doesn't require a restart, because its Secret is already mounted.
 - {values: {}, StatefulSet/falco-aggregator: ["optional: true, secretName: falco-receivers"]}
-- values: {aggregator: {volumes: [{name: own, emptyDir: {}}], volumeMounts: [{name: own, mountPath: /etc/tiercel/secrets}]}}
+- values: {aggregator: {volumes: [{name: custom, emptyDir: {}}], volumeMounts: [{name: custom, mountPath: /etc/tiercel/secrets}]}}
   StatefulSet/falco-aggregator: [not tiercel-secrets]

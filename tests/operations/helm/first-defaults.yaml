@@ -1,5 +1,5 @@
-# values.yaml of the first chart. `helm upgrade --reuse-values` uses the defaults of the installed chart instead of the new
-# ones, so a template must work without each value that was added later. Do not add any here.
+# values.yaml from the first chart version. `helm upgrade --reuse-values` uses the installed chart's defaults instead of the new ones,
+# so templates must work without any value added since. Don't add values here.
 images: {registry: docker.io/tiercel, tag: "", pullPolicy: IfNotPresent}
 imagePullSecrets: []
 fullnameOverride: ""

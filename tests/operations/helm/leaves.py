@@ -1,4 +1,7 @@
-"""Changes each default value of Falco's charts, and fails unless it has an effect or a note: leaves.py TIERCELCTL VALUES_FILE..."""
+"""Checks that changing any value in Falco's charts either has an effect or produces a note.
+
+Usage: leaves.py TIERCELCTL VALUES_FILE...
+"""
 
 import copy
 import fnmatch
@@ -10,13 +13,13 @@ from pathlib import Path
 import yaml
 from chart import install
 
-lines = Path(__file__).with_name("without-meaning.txt").read_text().splitlines()
-WITHOUT_MEANING = [word for line in lines if not line.startswith("#") for word in line.split()]
-# Otherwise the other values of their sections have no effect in Falco's chart either.
-SWITCHES = """falco.file_output.enabled falco.program_output.enabled falco.http_output.enabled falco.http_output.mtls falco.grpc.enabled
+lines = Path(__file__).with_name("ignored-values.txt").read_text().splitlines()
+IGNORED_PATTERNS = [word for line in lines if not line.startswith("#") for word in line.split()]
+# These must be enabled for the rest of their section to take effect, even in Falco's chart.
+TOGGLES = """falco.file_output.enabled falco.program_output.enabled falco.http_output.enabled falco.http_output.mtls falco.grpc.enabled
     serviceMonitor.create falcosidekick.enabled falcosidekick.webui.enabled falcosidekick.webui.ingress.enabled
     falcosidekick.serviceMonitor.enabled""".split()
-ITEM = {"name": "changed", "host": "changed", "secretName": "changed", "url": "changed", "extra_output": "changed", "ports": [{"port": 1}]}
+SAMPLE_ITEM = {"name": "changed", "host": "changed", "secretName": "changed", "url": "changed", "extra_output": "changed", "ports": [{"port": 1}]}
 
 
 def leaves(value, path=()):
@@ -35,7 +38,7 @@ def with_value(values, path, value):
     return values
 
 
-def changed(name, value):
+def mutate(name, value):
     if isinstance(value, bool):
         return not value
     if isinstance(value, (int, float)):
@@ -43,12 +46,12 @@ def changed(name, value):
     if name.endswith((".refs", ".sockets", "rules_file", "rules_files", ".args", "load_plugins")):
         return [*(value or []), "/changed/a-rules"]
     if isinstance(value, list) or name == "services":
-        return [ITEM]
+        return [SAMPLE_ITEM]
     return {"changed": "changed"} if isinstance(value, dict) else f"{value or ''}changed"
 
 
-def effect(objects):
-    """The copy of the values for the pods is no effect, and neither is its checksum."""
+def normalize(objects):
+    """Serializes the objects without the pods' copy of the values or its checksum, since both change with any value."""
     return re.sub("[0-9a-f]{64}", "", str({key: value for key, value in objects.items() if not key.endswith("-falco")}))
 
 
@@ -56,30 +59,30 @@ failures = []
 for file in sys.argv[2:]:
     defaults = yaml.safe_load(Path(file).read_text())
     if "webui" in defaults:
-        # The import of falcosidekick has a test of its own for the outputs.
+        # Outputs are covered by the falcosidekick import test.
         defaults = {"falcosidekick": {**defaults, "enabled": True, "config": {}}}
     names = {".".join(path): (path, value) for path, value in leaves(defaults)}
     notes = install(defaults)["aggregator"]["notes"]
-    failures += [f"{file}: a default has the note: {note}" for note in notes]
+    failures += [f"{file}: unexpected note for a default value: {note}" for note in notes]
 
-    def is_silent(name):
+    def is_silently_dropped(name):
         path, value = names[name]
         base = defaults
-        for switch in SWITCHES:
-            if name.startswith(switch.rsplit(".", 1)[0] + ".") and name != switch and switch in names:
-                base = with_value(base, switch.split("."), True)
+        for toggle in TOGGLES:
+            if name.startswith(toggle.rsplit(".", 1)[0] + ".") and name != toggle and toggle in names:
+                base = with_value(base, toggle.split("."), True)
         if name.startswith("falco.http_output."):
             base = with_value(base, ["falco", "http_output", "url"], "http://logs")
         if name.endswith(".nodePort"):
             base = with_value(base, [*path[:-1], "type"], "NodePort")
-        before = cache.get(str(base)) or cache.setdefault(str(base), effect(install(base)))
-        return effect(install(with_value(base, path, changed(name, value)))) == before
+        before = cache.get(str(base)) or cache.setdefault(str(base), normalize(install(base)))
+        return normalize(install(with_value(base, path, mutate(name, value)))) == before
 
     cache = {}
-    tested = [name for name in names if not any(fnmatch.fnmatchcase(name, pattern) for pattern in WITHOUT_MEANING)]
+    tested = [name for name in names if not any(fnmatch.fnmatchcase(name, pattern) for pattern in IGNORED_PATTERNS)]
     with ThreadPoolExecutor(2) as pool:
-        silent = [name for name, result in zip(tested, pool.map(is_silent, tested)) if result]
-    print(f"{file}: {len(names)} values, {len(names) - len(tested)} without meaning, {len(silent)} lost in silence")
-    failures += [f"{file}: {name}" for name in silent]
+        dropped = [name for name, result in zip(tested, pool.map(is_silently_dropped, tested)) if result]
+    print(f"{file}: {len(names)} values, {len(names) - len(tested)} ignored, {len(dropped)} silently dropped")
+    failures += [f"{file}: {name}" for name in dropped]
 print(*failures, sep="\n")
 sys.exit(bool(failures))

@@ -1,10 +1,10 @@
-//! The Helm chart accepts the values of Falco's users, and renders valid manifests.
+//! The Helm chart accepts existing Falco chart values and renders valid manifests.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use tiercel_tests::harness::{binary, run_bounded};
+use tiercel_tests::harness::{binary, run_with_timeout};
 
 #[test]
 fn chart_renders_valid_manifests() {
@@ -16,7 +16,7 @@ fn chart_renders_the_same_manifests_with_reused_values() {
     run_check("reuse-values");
 }
 
-/// Runs the check of `test.py` that has this name.
+/// Runs the named check from `test.py`.
 fn run_check(name: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -27,15 +27,16 @@ fn run_check(name: &str) {
     let is_installed = tools.join("bin/kubernetes-validate").exists()
         && std::env::split_paths(&path).any(|directory| directory.join("helm").exists());
     if !is_installed {
-        tiercel_skip::skip("helm or kubernetes-validate is missing, run `make setup`");
+        tiercel_skip::skip("helm or kubernetes-validate is missing; run `make setup`");
         return;
     }
     let mut test = Command::new(tools.join("bin/python"));
     test.arg(root.join("tests/operations/helm/test.py"))
-        .arg(binary("tiercelctl").expect("it was built"))
+        .arg(binary("tiercelctl").expect("failed to find tiercelctl"))
         .arg(name)
         .env("PATH", path);
-    let output = run_bounded(&mut test, Duration::from_secs(280)).expect("python runs");
+    let output =
+        run_with_timeout(&mut test, Duration::from_secs(280)).expect("failed to run test.py");
     assert!(
         output.status.success(),
         "{}",

@@ -1,4 +1,4 @@
-"""Renders the Helm chart with many values, and validates all manifests and configurations.
+"""Renders the Helm chart with a variety of values and validates all manifests and configurations.
 
 Usage: test.py TIERCELCTL install|reuse-values
 """
@@ -19,24 +19,24 @@ import yaml
 from chart import CHART, convert, helm, install, preview, root
 
 VERSIONS = ["1.30", "1.31", "1.32", "1.33", "1.34"]
-# These APIs add objects for which Kubernetes has no schema.
+# Optional APIs whose objects aren't covered by the Kubernetes schemas.
 APIS = ["monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1", "security.openshift.io/v1"]
-OF_CLUSTER = ["ClusterRole", "ClusterRoleBinding", "PriorityClass", "SecurityContextConstraints"]
-OF_FALCO = {"falco", "falcosidekick", "driver", "responseActions", "nameOverride"}
+CLUSTER_SCOPED_KINDS = ["ClusterRole", "ClusterRoleBinding", "PriorityClass", "SecurityContextConstraints"]
+FALCO_KEYS = {"falco", "falcosidekick", "driver", "responseActions", "nameOverride"}
 
-# The library would parse all definitions of Kubernetes again for each manifest.
+# Without a cache, the library reparses every Kubernetes schema for each manifest.
 kubernetes_validate.utils.schema_contents = functools.cache(kubernetes_validate.utils.schema_contents)
 
 
-def validator_of(program):
-    """Returns a validator for the configuration of a program."""
-    schema = json.loads((root / f"deploy/config/{program}.schema.json").read_text())
+def load_validator(daemon):
+    """Returns a validator for the daemon's configuration schema."""
+    schema = json.loads((root / f"deploy/config/{daemon}.schema.json").read_text())
     validator = jsonschema.validators.validator_for(schema)
     validator.check_schema(schema)
     return validator(schema)
 
 
-validators = {program: validator_of(program) for program in ["agent", "aggregator"]}
+validators = {daemon: load_validator(daemon) for daemon in ["agent", "aggregator"]}
 checked = set()
 failures = []
 
@@ -56,7 +56,7 @@ def validate(name, values, versions, *arguments, chart=CHART):
                 failures.append(f"{name}: {document}")
             elif key in validators:
                 validators[key].validate(document)
-            elif document["metadata"].get("namespace") != (None if document["kind"] in OF_CLUSTER else "falco"):
+            elif document["metadata"].get("namespace") != (None if document["kind"] in CLUSTER_SCOPED_KINDS else "falco"):
                 failures.append(f"{name}: {key} has the wrong namespace")
             elif document["apiVersion"] not in APIS:
                 for version in versions:
@@ -65,79 +65,80 @@ def validate(name, values, versions, *arguments, chart=CHART):
             failures.append(f"{name}: {key}: {error.message} at {list(error.path)}")
 
 
-def flow(value):
+def to_flow_yaml(value):
     return yaml.safe_dump(value, default_flow_style=True, width=10**6)
 
 
-def pods(objects):
-    """Returns what a conversion by `tiercelctl config import` must not change."""
+def invariants(objects):
+    """Returns the parts of an installation that `tiercelctl config import` must preserve."""
     specs = [objects[key]["spec"]["template"]["spec"] for key in ["DaemonSet/falco-agent", "StatefulSet/falco-aggregator"]]
     placement = [[spec.get(key) for key in ["tolerations", "nodeSelector", "affinity", "priorityClassName"]] for spec in specs]
     outputs = {name: output for name, output in objects["agent"]["outputs"].items() if name != "grpc"}
-    kept = [key for key in objects if not key.startswith("Secret/")]
-    return [kept, placement, specs[0]["containers"][0]["env"], {**objects["agent"], "outputs": outputs}]
+    object_names = [key for key in objects if not key.startswith("Secret/")]
+    return [object_names, placement, specs[0]["containers"][0]["env"], {**objects["agent"], "outputs": outputs}]
 
 
 def check_preview(values, objects):
-    """Compares what `config preview` says about values of Falco with the objects that the chart renders."""
+    """Checks that the `config preview` report for Falco values matches the rendered objects."""
     report, is_accepted = preview(values)
     if is_accepted == ("error" in objects):
-        failures.append(f"{values}: the chart says {objects.get('error', 'nothing')}, and the preview {report['refusals']}")
+        failures.append(f"{values}: chart error is {objects.get('error', 'none')}, but the preview reports {report['errors']}")
     if "error" in objects:
         return
 
-    text = " ".join(report["stays"] + report["changes"])
-    named = set(re.findall(r"(?:DaemonSet|StatefulSet|Service)/[\w-]+", text))
-    of_sidekick = {key for key in objects if key.startswith("Service/") and "sidekick" in key}
-    if named - objects.keys() or of_sidekick - named:
-        failures.append(f"{values}: the preview names {named}, and the chart has {list(objects)}")
+    text = " ".join(report["unchanged"] + report["changes"])
+    preview_objects = set(re.findall(r"(?:DaemonSet|StatefulSet|Service)/[\w-]+", text))
+    sidekick_services = {key for key in objects if key.startswith("Service/") and "sidekick" in key}
+    if preview_objects - objects.keys() or sidekick_services - preview_objects:
+        failures.append(f"{values}: the preview lists {preview_objects}, but the chart renders {list(objects)}")
 
-    pod = next(it for key, it in objects.items() if key.startswith("DaemonSet/"))["spec"]["template"]
+    pod = next(obj for key, obj in objects.items() if key.startswith("DaemonSet/"))["spec"]["template"]
     label, container = pod["metadata"]["labels"]["app.kubernetes.io/name"], pod["spec"]["containers"][0]["name"]
     has_token = "token_file" in objects["aggregator"].get("http_input", {})
-    if f"name={label} and the container {container}." not in text or ("without a token" in text) == has_token:
+    if f"name={label} label and the {container} container name." not in text or ("without a token" in text) == has_token:
         failures.append(f"{values}: the preview is wrong about the pods or the token: {text}")
 
 
 def check_installations(cases):
     for name, values in cases.items():
         validate(name, values, VERSIONS)
-        is_of_falco = values and "agent" not in values
-        if is_of_falco and pods(direct := install(values)) != pods(converted := install(convert("-", text=json.dumps(values)))):
-            failures.append(f"{name}: the chart and tiercelctl differ:\n{pods(direct)}\n{pods(converted)}")
-    validate("with other APIs", cases["defaults"], VERSIONS, *[f"--api-versions={api}" for api in APIS])
+        has_falco_values = values and "agent" not in values
+        if has_falco_values and invariants(direct := install(values)) != invariants(converted := install(convert("-", text=json.dumps(values)))):
+            failures.append(f"{name}: the chart and tiercelctl differ:\n{invariants(direct)}\n{invariants(converted)}")
+    validate("with optional APIs", cases["defaults"], VERSIONS, *[f"--api-versions={api}" for api in APIS])
     subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)
 
     for case in read("effects.yaml"):
         values = case.pop("values")
         objects = install(values, *case.pop("arguments", []), variables=case.pop("variables", {}), release=case.pop("release", "falco"))
-        if values.keys() & OF_FALCO:
+        if values.keys() & FALCO_KEYS:
             check_preview(values, objects)
         for key, expected in case.items():
-            found = objects["error"] if "error" in objects else flow(objects.get(key))
+            found = objects["error"] if "error" in objects else to_flow_yaml(objects.get(key))
             for text in expected:
                 if (text.removeprefix("not ") in found) == text.startswith("not ") or ("error" in objects) != (key == "error"):
                     failures.append(f"{key}: expected `{text}` in {found}")
 
-    of_agents = install(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
-    assert b"hooks.slack.com" not in base64.b64decode(of_agents), "nodes get the secrets of receivers"
-    assert helm(cases["gRPC with certificates"]).stdout == helm(cases["gRPC with certificates"]).stdout, "Argo CD would never be in sync"
+    agent_values = install(cases["alerts to Slack and Alertmanager"])["Secret/falco-agent-falco"]["data"]["values.yaml"]
+    assert b"hooks.slack.com" not in base64.b64decode(agent_values), "receiver secrets leaked to agents"
+    assert helm(cases["gRPC with certificates"]).stdout == helm(cases["gRPC with certificates"]).stdout, "rendering must be deterministic for Argo CD"
     assert (CHART / "defaults.yaml").read_text() == (CHART / "values.yaml").read_text(), "copy values.yaml to defaults.yaml"
 
 
 def check_reused_values(cases):
-    # With --reuse-values, the defaults are those of the installed chart: the first one of ours, or Falco's, which has none of them.
+    # --reuse-values takes its defaults from the installed chart. Test our first version, and Falco's chart, which has none of our
+    # values.
     for defaults in [Path(__file__).with_name("first-defaults.yaml").read_text(), "tty: false"]:
         with tempfile.TemporaryDirectory() as directory:
             chart = shutil.copytree(CHART, Path(directory, "tiercel"))
             (chart / "values.yaml").write_text(defaults)
             for name, values in cases.items():
-                ours = "--set=monitoring.prometheusRule.enabled=true,aggregator.persistence.size=1Gi,agent.podLabels.team=a,images.tag=a"
-                validate(f"{name}, with --reuse-values", values, VERSIONS[-1:], ours, chart=chart)
-                if "images" not in defaults and install(values, ours, chart=chart) != install({"tty": False, **values}, ours):
-                    failures.append(f"{name}: --reuse-values gives other objects")
+                overrides = "--set=monitoring.prometheusRule.enabled=true,aggregator.persistence.size=1Gi,agent.podLabels.team=a,images.tag=a"
+                validate(f"{name}, with --reuse-values", values, VERSIONS[-1:], overrides, chart=chart)
+                if "images" not in defaults and install(values, overrides, chart=chart) != install({"tty": False, **values}, overrides):
+                    failures.append(f"{name}: --reuse-values renders different objects")
 
-    # A release from before `agent.securityContext` has all sections of the values, but not this key.
+    # Releases that predate `agent.securityContext` have every top-level section but are missing this nested key.
     with tempfile.TemporaryDirectory() as directory:
         chart = shutil.copytree(CHART, Path(directory, "tiercel"))
         defaults = yaml.safe_load((CHART / "values.yaml").read_text())
@@ -145,7 +146,7 @@ def check_reused_values(cases):
         (chart / "values.yaml").write_text(yaml.safe_dump(defaults))
         for values in [{}, {"agent": {"securityContext": {"capabilities": {"add": ["SYS_ADMIN"]}}}}]:
             if install(values, chart=chart) != install(values):
-                failures.append(f"{values}: --reuse-values gives another security context")
+                failures.append(f"{values}: --reuse-values renders a different security context")
 
 
 check = {"install": check_installations, "reuse-values": check_reused_values}[sys.argv[2]]

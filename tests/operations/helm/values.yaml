@@ -1,6 +1,6 @@
-# Values for Falco's chart as users write them, by their purpose.
+# Realistic chart values, keyed by use case.
 defaults: {}
-first steps of a guide: {tty: true, driver: {kind: modern_ebpf}, falcosidekick: {enabled: true, webui: {enabled: true}}}
+quickstart: {tty: true, driver: {kind: modern_ebpf}, falcosidekick: {enabled: true, webui: {enabled: true}}}
 gRPC with certificates:
   ebpf: {enabled: true}
   certs: {ca: {crt: PEM}, server: {crt: PEM, key: PEM}}
@@ -15,12 +15,12 @@ alerts to Slack and Alertmanager:
       customfields: "cluster:production,region:eu"
       slack: {webhookurl: https://hooks.slack.com/services/T0/B0/x, minimumpriority: warning}
       alertmanager: {hostport: http://alertmanager.monitoring:9093}
-secrets of an existing Secret:
+existing Secret:
   falcosidekick: {enabled: true, config: {existingSecret: falcosidekick-env}}
 k3s:
   collectors: {docker: {enabled: false}, crio: {enabled: false}, containerd: {enabled: true, socket: /run/k3s/containerd/containerd.sock}}
   nodeSelector: {kubernetes.io/os: linux}
-own rules and exceptions:
+custom rules and exceptions:
   customRules:
     exceptions.yaml: |-
       - macro: user_known_package_manager_in_container
@@ -61,18 +61,18 @@ web UI behind an ingress:
         annotations: {cert-manager.io/cluster-issuer: letsencrypt}
         hosts: [{host: falco.example.org, paths: [{path: /}]}]
         tls: [{secretName: falco-tls, hosts: [falco.example.org]}]
-outputs of the agent:
+agent outputs:
   falco:
     stdout_output: {enabled: false}
     file_output: {enabled: true, keep_alive: false, filename: /var/lib/tiercel/alerts.json}
     http_output: {enabled: true, url: "http://collector.logging:8080/falco"}
     syscall_event_drops: {actions: [log, alert], rate: 0.1, max_burst: 10, threshold: 0.1}
 metadata from the API server: {collectors: {kubernetes: {enabled: true}}, responseActions: {enabled: false}, services: null}
-copied from earlier versions of the chart:
+copied from older chart versions:
   mounts: {enforceProcMount: false}
   falcotalon: {enabled: false}
   falco: {syscall_buf_size_preset: 4, metadata_download: {max_mb: 100}, container_engines: {docker: {enabled: false}}}
-values of this chart:
+native Tiercel values:
   agent: {config: {kubernetes_audit: {webhook: {listen: "0.0.0.0:9765"}}}}
   aggregator:
     replicas: 1

@@ -1,4 +1,4 @@
-# Every setting of Alertmanager. SECRET marks what must not be printed.
+# Every Alertmanager setting. SECRET marks values that must never be printed.
 global:
   resolve_timeout: 10m
   smtp_from: alertmanager@example.org

@@ -8,10 +8,10 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_bounded, wait_for,
+    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_with_timeout, wait_for,
 };
 
-use super::{LIMIT, stdout_and_stderr};
+use super::{TIMEOUT, expect_success};
 
 const TREES: usize = 30;
 const ALERTS_PER_TREE: usize = 8;
@@ -41,24 +41,24 @@ const LABELS: [(&str, &[&str]); 9] = [
     ("user_uid", &["0", "1000", ""]),
 ];
 
-/// Returns a random route of Alertmanager, with up to `depth` levels of routes below it.
-fn route(random: &mut StdRng, depth: usize) -> Value {
-    let mut route = json!({"matchers": [], "continue": random.random_bool(0.3)});
+/// Returns a random Alertmanager route with up to `depth` levels of child routes.
+fn route(rng: &mut StdRng, depth: usize) -> Value {
+    let mut route = json!({"matchers": [], "continue": rng.random_bool(0.3)});
 
-    // Add up to two matchers. `LABELS` has names of labels, each with some possible values.
-    for _ in 0..random.random_range(0..=2) {
-        let (name, values) = *LABELS.choose(random).unwrap();
-        let [value, other] = [(); 2].map(|()| *values.choose(random).unwrap());
+    // Add up to two matchers.
+    for _ in 0..rng.random_range(0..=2) {
+        let (name, values) = *LABELS.choose(rng).unwrap();
+        let [value, other] = [(); 2].map(|()| *values.choose(rng).unwrap());
         let pattern = [
             format!("{value}|{other}"),
             format!("{value}.*"),
             ".+".to_owned(),
             format!("(?i){value}"),
         ];
-        let pattern = pattern.choose(random).unwrap().as_str();
+        let pattern = pattern.choose(rng).unwrap().as_str();
 
-        // Use the old keys `match` and `match_re`, or one of the four operators of `matchers`.
-        match random.random_range(0..6) {
+        // Use the legacy `match` or `match_re` key, or one of the four `matchers` operators.
+        match rng.random_range(0..6) {
             0 => route["match"][name] = value.into(),
             1 => route["match_re"][name] = pattern.into(),
             kind => {
@@ -77,37 +77,35 @@ fn route(random: &mut StdRng, depth: usize) -> Value {
     }
 
     // Some routes inherit their receiver.
-    if random.random_bool(0.8) {
-        route["receiver"] = (*RECEIVERS.choose(random).unwrap()).into();
+    if rng.random_bool(0.8) {
+        route["receiver"] = (*RECEIVERS.choose(rng).unwrap()).into();
     }
     let children = if depth == 0 {
         0
     } else {
-        random.random_range(0..=3)
+        rng.random_range(0..=3)
     };
-    route["routes"] = (0..children)
-        .map(|_| self::route(random, depth - 1))
-        .collect();
+    route["routes"] = (0..children).map(|_| self::route(rng, depth - 1)).collect();
     route
 }
 
-/// Returns an alert of Falco, and the labels that falcosidekick gives it.
-fn alert(random: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
-    let (priority, severity) = *PRIORITIES.choose(random).unwrap();
-    let rule = *["Read file", "Shell"].choose(random).unwrap();
-    let source = *["syscall", "k8s_audit"].choose(random).unwrap();
+/// Returns a Falco alert and the labels that falcosidekick would give it.
+fn alert(rng: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
+    let (priority, severity) = *PRIORITIES.choose(rng).unwrap();
+    let rule = *["Read file", "Shell"].choose(rng).unwrap();
+    let source = *["syscall", "k8s_audit"].choose(rng).unwrap();
     let fields = json!({
-        "k8s.ns.name": ([Some("shop"), Some("kube-system"), None].choose(random)),
-        "proc.name": ([Some("sh"), Some("a.b"), Some("a,b"), None].choose(random)),
-        "user.uid": ([Some(0), Some(1000), None].choose(random)),
+        "k8s.ns.name": ([Some("shop"), Some("kube-system"), None].choose(rng)),
+        "proc.name": ([Some("sh"), Some("a.b"), Some("a,b"), None].choose(rng)),
+        "user.uid": ([Some(0), Some(1000), None].choose(rng)),
     });
-    let own = json!({
+    let properties = json!({
         "severity": severity, "priority": priority, "source": "falco", "eventsource": source, "alertname": rule, "rule": rule,
         "hostname": hostname,
     });
 
-    // The labels are the alert's own properties and its fields that have a value, as `NAME=VALUE`.
-    let labels = own
+    // Format the alert's properties and non-null fields as `NAME=VALUE` labels.
+    let labels = properties
         .as_object()
         .into_iter()
         .chain(fields.as_object())
@@ -122,9 +120,9 @@ fn alert(random: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
     (alert, labels)
 }
 
-/// Imports a configuration of Alertmanager, and starts an aggregator with the result. Returns the
-/// cluster and the file with Alertmanager's configuration.
-fn start(scratch: &Scratch, config: &Value) -> (Cluster, std::path::PathBuf) {
+/// Imports an Alertmanager configuration and starts an aggregator with the result. Returns the
+/// cluster and the path to the Alertmanager configuration file.
+fn import_and_start(scratch: &Scratch, config: &Value) -> (Cluster, std::path::PathBuf) {
     let file = scratch
         .write("alertmanager.yml", &config.to_string())
         .unwrap();
@@ -140,7 +138,7 @@ fn start(scratch: &Scratch, config: &Value) -> (Cluster, std::path::PathBuf) {
         ])
         .arg(scratch.path())
         .arg(&file);
-    let [stdout, _] = stdout_and_stderr(run_bounded(&mut import, LIMIT).unwrap());
+    let [stdout, _] = expect_success(run_with_timeout(&mut import, TIMEOUT).unwrap());
     let settings = serde_json::from_str(&stdout).unwrap();
 
     let setup = ClusterSetup {
@@ -162,20 +160,19 @@ fn random_routes_select_the_same_receivers() {
     }
     let seed =
         std::env::var("TIERCEL_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
-    let random = &mut StdRng::seed_from_u64(seed);
+    let rng = &mut StdRng::seed_from_u64(seed);
 
-    // One configuration holds many random trees of routes; the host name of an alert selects one.
-    // `start` imports this configuration of Alertmanager, and starts an aggregator with the result.
+    // One configuration holds many random routing trees. An alert's hostname selects the tree.
     let trees = (0..TREES).map(|tree| {
         let depth = 2;
-        let routes: Vec<_> = (0..4).map(|_| route(random, depth)).collect();
+        let routes: Vec<_> = (0..4).map(|_| route(rng, depth)).collect();
         json!({"match": {"hostname": format!("tree-{tree}")}, "routes": routes})
     });
     let trees: Vec<_> = trees.collect();
     let receivers = RECEIVERS
         .map(|name| json!({"name": name, "webhook_configs": [{"url": "http://127.0.0.1:1"}]}));
     let scratch = Scratch::new("amtool").unwrap();
-    let (cluster, file) = start(
+    let (cluster, file) = import_and_start(
         &scratch,
         &json!({"route": {"receiver": "a", "routes": trees}, "receivers": receivers}),
     );
@@ -183,13 +180,13 @@ fn random_routes_select_the_same_receivers() {
     // For random alerts, the aggregator must select the same receivers as Alertmanager's `amtool`.
     let mut results = BTreeSet::new();
     for tree in (0..TREES).flat_map(|tree| [tree; ALERTS_PER_TREE]) {
-        let (alert, labels) = alert(random, &format!("tree-{tree}"));
+        let (alert, labels) = alert(rng, &format!("tree-{tree}"));
         let mut amtool = Command::new("amtool");
         amtool
             .args(["config", "routes", "test", "--config.file"])
             .arg(&file)
             .args(labels);
-        let [theirs, _] = stdout_and_stderr(run_bounded(&mut amtool, LIMIT).unwrap());
+        let [theirs, _] = expect_success(run_with_timeout(&mut amtool, TIMEOUT).unwrap());
         let ours = cluster.post(0, "/api/v1/routes/test", &alert).unwrap();
         let ours = ours["routes"]
             .as_array()
@@ -206,18 +203,18 @@ fn random_routes_select_the_same_receivers() {
         results.insert(format!("{theirs:?}"));
     }
 
-    // With more distinct results than receivers, some alert has selected several receivers.
+    // If there are more distinct results than receivers, at least one alert matched multiple
+    // receivers.
     assert!(
         results.len() > RECEIVERS.len(),
         "the trees are trivial: {results:?}"
     );
 }
 
-/// A notification template of Alertmanager must give the same text after its import into Tiercel.
-/// The text itself has no meaning: the template only uses many features of Go's template language.
-/// `start` imports a configuration of Alertmanager, and starts an aggregator with the result.
+/// An Alertmanager notification template must render the same text after it's imported. The text is
+/// arbitrary; the template just exercises many Go template features.
 #[test]
-fn template_gives_the_same_text() {
+fn imported_template_renders_the_same_text() {
     if !tiercel_skip::has_program("amtool") {
         return;
     }
@@ -236,9 +233,9 @@ fn template_gives_the_same_text() {
     let route = json!({"receiver": "chat", "group_by": ["alertname"], "group_wait": "5s"});
     let receivers =
         json!([{"name": "chat", "slack_configs": [{"api_url": slack.url(), "text": template}]}]);
-    let (cluster, _) = start(&scratch, &json!({"route": route, "receivers": receivers}));
+    let (cluster, _) = import_and_start(&scratch, &json!({"route": route, "receivers": receivers}));
 
-    // `alerts` collects the same alerts in Alertmanager's form.
+    // Also collect the alerts in Alertmanager's format.
     let mut alerts = Vec::new();
     for (host, priority, severity, program) in [
         ("a", "Critical", "critical", "sh"),
@@ -268,8 +265,8 @@ fn template_gives_the_same_text() {
         template,
         "--template.data",
     ]);
-    let [theirs, _] = stdout_and_stderr(run_bounded(amtool.arg(data), LIMIT).unwrap());
-    let message = wait_for("the message", LIMIT, || slack.deliveries().pop()).unwrap();
+    let [theirs, _] = expect_success(run_with_timeout(amtool.arg(data), TIMEOUT).unwrap());
+    let message = wait_for("the message", TIMEOUT, || slack.deliveries().pop()).unwrap();
     assert_eq!(
         message.body["attachments"][0]["blocks"][0]["elements"][0]["text"],
         theirs

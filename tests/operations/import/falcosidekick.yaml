@@ -1,4 +1,4 @@
-# Every setting of falcosidekick, with all outputs enabled. SECRET marks what must not be printed.
+# Every falcosidekick setting, with all outputs enabled. SECRET marks values that must never be printed.
 listenaddress: "10.0.0.1"
 listenport: 2801
 debug: true

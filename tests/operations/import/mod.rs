@@ -1,5 +1,5 @@
-//! Imported configurations are valid, contain no secrets, and every setting of the source is
-//! converted or listed.
+//! Imported configurations are valid and contain no secrets, and every source setting is either
+//! converted or reported.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -9,16 +9,16 @@ use std::fs;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use tiercel_tests::harness::{Pki, Scratch, binary, run_bounded};
+use tiercel_tests::harness::{Pki, Scratch, binary, run_with_timeout};
 use tiercel_tls::Role;
 
-/// Looks like a secret of a service.
+/// Looks like a real API token.
 const SECRET: &str = "xoxb0123456789abcdef0123";
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Imports the configuration `text` of the program `source` as an operator does. Checks that no
-/// secret is printed, and that the aggregator accepts the result.
+/// Runs `tiercelctl config import` on `text`, a configuration for the `source` tool. Checks that no
+/// secret is printed and that the aggregator accepts the result.
 #[track_caller]
 fn check(source: &str, text: &str) {
     let scratch = Scratch::new("import").unwrap();
@@ -29,7 +29,7 @@ fn check(source: &str, text: &str) {
     let [ca, certificate, key] =
         [&files.ca, &files.certificate, &files.key].map(|file| file.display().to_string());
 
-    // Fill in the placeholders of the text.
+    // Fill in the placeholders.
     let text = text.replace("SECRET", SECRET).replace("CA_FILE", &ca);
     let text = text
         .replace("CERT_FILE", &certificate)
@@ -42,20 +42,20 @@ fn check(source: &str, text: &str) {
         .arg(file)
         .arg("--secrets-dir")
         .arg(&secrets);
-    let [config, report] = stdout_and_stderr(run_bounded(&mut import, LIMIT).unwrap());
+    let [config, report] = expect_success(run_with_timeout(&mut import, TIMEOUT).unwrap());
     assert!(
         !config.contains(SECRET) && !report.contains(SECRET),
-        "a secret is printed:\n{config}\n{report}"
+        "a secret was printed:\n{config}\n{report}"
     );
 
-    // The report says "no equivalent" about a setting that the importer does not know. Each setting
-    // of the text must be converted, or be left out with a specific reason.
+    // The importer reports "no equivalent" for settings it doesn't recognize. Every setting here
+    // must be converted, or skipped with a specific reason.
     assert!(
         !report.contains("no equivalent"),
-        "a known setting needs a reason:\n{report}"
+        "a setting was skipped without a specific reason:\n{report}"
     );
 
-    // Create the files with secrets that the configuration names; the report must list each.
+    // Create the secret files that the configuration refers to. The report must list all of them.
     fs::create_dir(&secrets).unwrap();
     for (option, path) in config.lines().filter_map(|line| line.split_once(": ")) {
         if path.starts_with(secrets.to_str().unwrap()) {
@@ -68,47 +68,46 @@ fn check(source: &str, text: &str) {
                 "credentials_file" => {
                     "[default]\naws_access_key_id = a\naws_secret_access_key = b\n"
                 }
-                _ => "secret-of-a-test",
+                _ => "test-only-secret",
             };
             fs::write(path, content).unwrap();
         }
     }
 
-    // Add the settings that an import cannot know.
-    let own = format!(
+    // Add the settings that can't be imported.
+    let base = format!(
         "member: {{id: 1}}\ntls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n"
     );
 
-    // The test does not run in a pod, so the URL of Kubernetes must be given.
+    // The test doesn't run in a pod, so set the Kubernetes API URL explicitly.
     let config = config.replace(
         "policy_report:\n",
         "policy_report:\n      url: https://kubernetes\n",
     );
-    let file = scratch.write("aggregator.yaml", &(own + &config)).unwrap();
+    let file = scratch.write("aggregator.yaml", &(base + &config)).unwrap();
 
-    // `stdout_and_stderr` asserts that the command succeeds.
     let mut check = Command::new(binary("tiercel-aggregator").unwrap());
-    stdout_and_stderr(run_bounded(check.args(["check", "--config"]).arg(file), LIMIT).unwrap());
+    expect_success(run_with_timeout(check.args(["check", "--config"]).arg(file), TIMEOUT).unwrap());
 }
 
-/// Returns what a command has printed, and asserts that it has succeeded.
+/// Asserts that a command succeeded, and returns its stdout and stderr.
 #[track_caller]
-fn stdout_and_stderr(output: Output) -> [String; 2] {
-    let texts = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
-    assert!(output.status.success(), "{}{}", texts[0], texts[1]);
-    texts
+fn expect_success(output: Output) -> [String; 2] {
+    let streams = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+    assert!(output.status.success(), "{}{}", streams[0], streams[1]);
+    streams
 }
 
 #[test]
-fn configuration_of_falcosidekick_is_imported() {
+fn imports_falcosidekick_config() {
     check("falcosidekick", include_str!("falcosidekick.yaml"));
 }
 
-/// `tiercelctl` converts the values of Falco's Helm chart to `aggregator.yaml`, on top of the
-/// minimal configuration `base`. It asks the aggregator (`--check-with`) which settings are
-/// invalid. `SECRET` stands for a secret, which must not appear in the result.
+/// `tiercelctl` converts Falco Helm chart values to `aggregator.yaml`, starting from a minimal base
+/// configuration. It runs the aggregator (`--check-with`) to find invalid settings. `SECRET` must
+/// not appear in the result.
 #[test]
-fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
+fn invalid_falco_values_are_skipped_with_notes() {
     let scratch = Scratch::new("import").unwrap();
     let tls = Pki::create(&scratch.join("pki"))
         .unwrap()
@@ -119,9 +118,8 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
         "route": {"receiver": "log"}, "receivers": [{"name": "log", "stdout": {}}],
     });
 
-    // The name of the user, the URL of Slack and the index of Elasticsearch are invalid. Loki and
-    // Teams are valid. The user's name has a space, the URL has no scheme, and the index has a
-    // capital letter.
+    // Three values are invalid: the username has a space, the Slack URL has no scheme, and the
+    // Elasticsearch index has an uppercase letter. Loki and Teams are valid.
     let values = format!(
         "falcosidekick: {{enabled: true, webui: {{user: 'Ops Team:a'}}, config: {{slack: {{webhookurl: {SECRET}}}, \
          elasticsearch: {{hostport: 'http://a', index: Upper}}, loki: {{hostport: 'http://c'}}, \
@@ -142,26 +140,26 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
         .arg("--check-with")
         .arg(&aggregator)
         .current_dir(scratch.path());
-    stdout_and_stderr(run_bounded(&mut import, LIMIT).unwrap());
+    expect_success(run_with_timeout(&mut import, TIMEOUT).unwrap());
 
-    // The result is a valid configuration: `stdout_and_stderr` asserts that the command succeeds.
+    // The result is a valid configuration.
     let file = scratch.join("aggregator.yaml");
-    stdout_and_stderr(
-        run_bounded(
+    expect_success(
+        run_with_timeout(
             Command::new(aggregator)
                 .args(["check", "--config"])
                 .arg(&file),
-            LIMIT,
+            TIMEOUT,
         )
         .unwrap(),
     );
 
-    // The invalid values have become notes, and the valid outputs have become receivers.
+    // Invalid values become notes, and valid outputs become receivers.
     let config = fs::read_to_string(file).unwrap();
     for text in [
-        "slack: this output gets no alerts: expected http",
+        "slack: this output will not receive alerts: expected http",
         "elasticsearch: this",
-        "api.admin_name: not used",
+        "api.admin_name: ignored",
         "admin_password_file",
         "receiver: teams",
     ] {
@@ -175,6 +173,6 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
 }
 
 #[test]
-fn configuration_of_alertmanager_is_imported() {
+fn imports_alertmanager_config() {
     check("alertmanager", include_str!("alertmanager.yml"));
 }

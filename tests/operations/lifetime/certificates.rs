@@ -1,12 +1,12 @@
-//! Certificates that expire while their hosts are away, and names that resemble others.
+//! Certificates that expire while their hosts are offline, and lookalike node names.
 
 use anyhow::ensure;
 use serde_json::Value;
 
-use super::site::{DAY, Site, marks};
+use super::site::{DAY, Site, markers};
 
 #[test]
-fn absent_host_returns_within_the_grace_period_and_is_listed_after_it() {
+fn expired_agent_reconnects_only_within_grace_period() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };
@@ -16,18 +16,18 @@ fn absent_host_returns_within_the_grace_period_and_is_listed_after_it() {
     }
     site.expect("tiercelctl agents remove removed", "");
 
-    site.pass_days(16);
-    site.machine("laptop").switch_on();
-    site.machine("removed").switch_on();
+    site.advance_days(16);
+    site.machine("laptop").power_on();
+    site.machine("removed").power_on();
     site.raise("laptop", "back-0");
-    site.expect_marks(&marks("back", 1));
+    site.expect_markers(&markers("back", 1));
     site.expect_agent("removed", "rejected");
     site.discard("laptop");
     site.discard("removed");
 
-    // The certificate of the third host has expired 93 days ago.
-    site.pass_days(84);
-    site.machine("forgotten").switch_on();
+    // Advance until the third host's certificate has been expired for 93 days.
+    site.advance_days(84);
+    site.machine("forgotten").power_on();
     site.raise("forgotten", "late-0");
     site.expect_agent("forgotten", "rejected");
     site.expect("tiercelctl agents show forgotten", "tiercel-agent join");
@@ -36,15 +36,15 @@ fn absent_host_returns_within_the_grace_period_and_is_listed_after_it() {
     let health = site.machine("forgotten").agent_health().unwrap();
     assert!(health.contains("tiercel-agent join"), "{health}");
 
-    // `tiercel-agent join`, which the messages above recommend, connects the agent again. The alert
-    // that it raised while it was rejected then arrives.
+    // Running `tiercel-agent join`, as the messages above suggest, reconnects the agent. It then
+    // delivers the alert that it raised while it was rejected.
     site.expect(&Site::join_commands("forgotten"), "joined as");
     site.expect_agent("forgotten", "connected");
-    site.expect_marks(&marks("late", 1));
+    site.expect_markers(&markers("late", 1));
 }
 
 #[test]
-fn rejected_agent_is_a_warning_unless_it_is_still_revoked() {
+fn doctor_warns_about_rejected_agent_unless_revoked() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };
@@ -57,8 +57,8 @@ fn rejected_agent_is_a_warning_unless_it_is_still_revoked() {
     site.expect_agent("web", "connected");
     site.machine("web").shut_down();
 
-    site.pass_days(100);
-    site.machine("web").switch_on();
+    site.advance_days(100);
+    site.machine("web").power_on();
     site.expect_warning("1 rejected");
 
     site.machine("web").shut_down();
@@ -67,7 +67,7 @@ fn rejected_agent_is_a_warning_unless_it_is_still_revoked() {
 }
 
 #[test]
-fn revoked_agent_that_is_removed_is_not_listed_again() {
+fn revoked_agent_does_not_reappear_after_removal() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };
@@ -78,36 +78,36 @@ fn revoked_agent_that_is_removed_is_not_listed_again() {
     site.expect_agent("removed", "rejected");
     site.run("tiercelctl agents remove removed");
 
-    // The agent `removed` keeps trying to connect. Once `witness` is listed as rejected, the cluster
-    // has also had enough time to list `removed` again, which it must not do.
+    // The `removed` agent keeps trying to connect, but must not reappear in the list. Waiting for
+    // `witness` to show up as rejected gives `removed` enough time to retry.
     site.machine("removed").shut_down();
-    site.machine("removed").switch_on();
+    site.machine("removed").power_on();
     site.run("tiercelctl revoke agent witness");
     site.expect_agent("witness", "rejected");
     site.run("! tiercelctl agents show removed");
 }
 
 #[test]
-fn agent_with_a_slow_clock_gets_a_certificate_that_it_can_use() {
+fn agent_with_slow_clock_gets_usable_certificate() {
     let Some(mut site) = Site::prepare(1, Value::Null) else {
         return;
     };
-    site.move_clocks(DAY);
+    site.advance_clocks(DAY);
     site.start_members();
     site.add_agent("web");
     site.run("cp web/agent.pem old.pem");
 
-    // The clock of the node is 20 hours behind when its certificate is due for renewal.
+    // The node's clock is 20 hours behind when its certificate is due for renewal.
     site.machine("web").shut_down();
-    site.pass_days(3);
+    site.advance_days(3);
     site.machine("web").clock.set(4 * DAY - 20 * 3_600).unwrap();
-    site.machine("web").switch_on();
+    site.machine("web").power_on();
     site.expect("! cmp old.pem web/agent.pem", "differ");
     site.expect_agent("web", "connected");
 }
 
 #[test]
-fn member_without_the_key_of_the_ca_reports_the_end_of_its_certificate() {
+fn member_without_ca_key_warns_about_certificate_expiry() {
     let Some(mut site) = Site::prepare(3, Value::Null) else {
         return;
     };
@@ -116,7 +116,7 @@ fn member_without_the_key_of_the_ca_reports_the_end_of_its_certificate() {
     site.start_members();
     site.run("cp m1/aggregator-m1.pem old.pem");
 
-    site.pass_days(360);
+    site.advance_days(360);
     site.expect("! cmp old.pem m1/aggregator-m1.pem", "differ");
     site.expect_warning("tiercel-certs renew");
     site.expect_notification("certificate");
@@ -130,7 +130,7 @@ fn member_without_the_key_of_the_ca_reports_the_end_of_its_certificate() {
 }
 
 #[test]
-fn name_that_resembles_another_node_is_rejected() {
+fn rejects_lookalike_node_names() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };

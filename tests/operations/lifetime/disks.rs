@@ -1,4 +1,4 @@
-//! Disks that are reverted to a snapshot, cloned or full.
+//! Reverted, cloned and full disks.
 
 use std::collections::BTreeSet;
 
@@ -6,15 +6,15 @@ use anyhow::ensure;
 use serde_json::Value;
 use tiercel_tests::harness::{unshare_root_option, wait_for};
 
-use super::site::{LIMIT, Site, marks};
+use super::site::{Site, TIMEOUT, markers};
 
-/// Raises alerts on an agent, and adds them to those that the cluster must have.
+/// Raises the `new` alerts on an agent, adds them to `all`, and waits until the cluster has `all`.
 fn raise_all(site: &Site, agent: &str, new: BTreeSet<String>, all: &mut BTreeSet<String>) {
-    for mark in new {
-        site.raise(agent, &mark);
-        all.insert(mark);
+    for marker in new {
+        site.raise(agent, &marker);
+        all.insert(marker);
     }
-    site.expect_marks(all);
+    site.expect_markers(all);
 }
 
 #[test]
@@ -24,90 +24,90 @@ fn reverted_and_cloned_nodes_deliver_all_alerts() {
     };
     site.add_agent("web");
     let mut all = BTreeSet::new();
-    raise_all(&site, "web", marks("first", 3), &mut all);
+    raise_all(&site, "web", markers("first", 3), &mut all);
     site.run("cp -a web/spool snapshot");
-    raise_all(&site, "web", marks("before", 20), &mut all);
+    raise_all(&site, "web", markers("before", 20), &mut all);
 
     site.machine("web").cut_power();
     site.run("rm -r web/spool; cp -a snapshot web/spool");
-    site.machine("web").switch_on();
-    raise_all(&site, "web", marks("reverted", 10), &mut all);
+    site.machine("web").power_on();
+    raise_all(&site, "web", markers("reverted", 10), &mut all);
 
     // Another node is installed from an image that contains the spool.
     site.install_agent("clone");
     site.run("cp -a web/spool clone/spool");
     site.expect(&Site::join_commands("clone"), "joined as");
-    site.machine("clone").switch_on();
+    site.machine("clone").power_on();
     for agent in ["clone", "web"] {
-        for mark in marks(agent, 5) {
-            site.raise(agent, &mark);
-            all.insert(mark);
+        for marker in markers(agent, 5) {
+            site.raise(agent, &marker);
+            all.insert(marker);
         }
     }
 
-    // The clone also sends, under its own name, the alerts that the copied spool had not marked as
-    // acked. So an alert may be stored twice, and only the sets are compared.
-    site.wait("the alerts of both nodes", || {
-        let found = BTreeSet::from_iter(site.marks_of("m1")?);
+    // The clone also resends the copied spool's unacked alerts under its own name. An alert may
+    // therefore be stored twice, so compare sets.
+    site.wait("alerts from both nodes", || {
+        let found = BTreeSet::from_iter(site.stored_markers("m1")?);
         ensure!(found == all, "{found:?}");
         Ok(())
     });
 }
 
-/// Lets the agent `web` raise alerts while the only member is switched off, and copies its spool.
+/// Raises alerts on the `web` agent while the only member is down, then copies the agent's spool.
 fn copy_spool_with_unacked(site: &mut Site, unacked: &BTreeSet<String>) {
     site.machine("m1").shut_down();
-    unacked.iter().for_each(|mark| site.raise("web", mark));
+    unacked.iter().for_each(|marker| site.raise("web", marker));
     let last = unacked.last().unwrap();
     site.expect(&format!("grep -l {last} web/spool/*.segment"), "");
     site.run("cp -a web/spool snapshot");
 }
 
 #[test]
-fn alerts_without_an_ack_in_a_snapshot_of_the_disk_are_stored_once() {
+fn unacked_alerts_in_disk_snapshot_are_stored_once() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };
     site.add_agent("web");
-    let mut all = marks("unacked", 3);
+    let mut all = markers("unacked", 3);
     copy_spool_with_unacked(&mut site, &all);
     site.start_members();
-    raise_all(&site, "web", marks("before", 10), &mut all);
+    raise_all(&site, "web", markers("before", 10), &mut all);
 
     site.machine("web").cut_power();
     site.run("rm -r web/spool; cp -a snapshot web/spool");
-    site.machine("web").switch_on();
-    raise_all(&site, "web", marks("reverted", 1), &mut all);
+    site.machine("web").power_on();
+    raise_all(&site, "web", markers("reverted", 1), &mut all);
 }
 
 #[test]
-fn alerts_of_a_clone_that_was_killed_before_it_could_send_them_arrive() {
+fn killed_clone_delivers_unsent_alerts() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };
     site.add_agent("web");
-    copy_spool_with_unacked(&mut site, &marks("clone", 3));
+    copy_spool_with_unacked(&mut site, &markers("clone", 3));
     site.machine("web").cut_power();
     site.run("rm -r web/spool");
 
     site.start_members();
-    site.machine("web").switch_on();
+    site.machine("web").power_on();
     let mut all = BTreeSet::new();
-    raise_all(&site, "web", marks("original", 10), &mut all);
+    raise_all(&site, "web", markers("original", 10), &mut all);
     site.machine("web").cut_power();
 
-    // A clone of a running machine gives its alerts the same IDs as the original.
-    // A test cannot clone the memory of a process, so it builds the spool that a clone would leave:
-    // the segment with the three `clone` alerts gets the file name, and thus the IDs, of the segment
-    // with the ten `original` alerts.
+    // A clone of a running machine assigns the same alert IDs as the original. We can't clone
+    // process memory, so build the spool that a clone would leave behind: give the segment with the
+    // three `clone` alerts the file name, and therefore the IDs, of the segment with the ten
+    // `original` alerts.
     site.run(
         "name=$(echo web/spool/*-0-*.segment)
          rm web/spool/*.segment web/spool/checkpoint
          cp snapshot/*-0-*.segment $name",
     );
-    site.machine("web").switch_on();
-    all.extend(marks("clone", 3));
-    site.expect_marks(&all);
+    site.machine("web").power_on();
+    all.extend(markers("clone", 3));
+    site.expect_markers(&all);
 }
 
 #[test]
@@ -118,38 +118,41 @@ fn reverted_member_stops_and_is_replaced() {
     site.add_agent("web");
     site.machine("m3").shut_down();
     site.run("cp -a m3/data snapshot");
-    site.machine("m3").switch_on();
+    site.machine("m3").power_on();
 
     let mut all = BTreeSet::new();
-    raise_all(&site, "web", marks("before", 5), &mut all);
-    // The members ask each other how far they have come every five seconds.
+    raise_all(&site, "web", markers("before", 5), &mut all);
+    // Members poll each other's progress every five seconds.
     std::thread::sleep(std::time::Duration::from_secs(11));
 
     site.machine("m3").cut_power();
     site.run("rm -r m3/data; cp -a snapshot m3/data");
-    site.machine("m3").switch_on();
-    let third = site.machine("m3").daemon();
-    wait_for("its exit", LIMIT, || (!third.is_running()).then_some(())).unwrap();
-    let log = third.log_tail();
+    site.machine("m3").power_on();
+    let daemon = site.machine("m3").daemon();
+    wait_for("the member to exit", TIMEOUT, || {
+        (!daemon.is_running()).then_some(())
+    })
+    .unwrap();
+    let log = daemon.log_tail();
     assert!(log.contains("was reverted to an earlier state"), "{log}");
 
     site.machine("m3").cut_power();
     site.replace_member("m3", "m4");
-    raise_all(&site, "web", marks("after", 5), &mut all);
+    raise_all(&site, "web", markers("after", 5), &mut all);
     site.expect_no_warnings();
 }
 
 #[test]
-fn full_disk_is_shown_and_notified() {
+fn full_disk_triggers_warning_and_notification() {
     let Some(mut site) = Site::prepare(3, Value::Null) else {
         return;
     };
 
-    // The data of the third member is on a small file system that only this process sees.
+    // Put the third member's data on a small filesystem in a private mount namespace.
     let data = site.path("m3/data").display().to_string();
     let mount =
         format!("mkdir {data}; mount -t tmpfs -o size=128m,mode=700 tmpfs {data}; exec \"$@\"");
-    let private = [
+    let wrapper = [
         "unshare",
         unshare_root_option(),
         "--mount",
@@ -158,20 +161,20 @@ fn full_disk_is_shown_and_notified() {
         &mount,
         "sh",
     ];
-    site.machine("m1").switch_on();
-    site.machine("m2").switch_on();
-    site.machine("m3").switch_on_through(&private);
+    site.machine("m1").power_on();
+    site.machine("m2").power_on();
+    site.machine("m3").power_on_with_wrapper(&wrapper);
     site.expect_no_warnings();
 
     let pid = site.machine("m3").daemon().pid();
-    let seen = format!("/proc/{pid}/root{data}");
-    let free = format!("$(stat --file-system --format '%a * %S' {seen})");
+    let mount_path = format!("/proc/{pid}/root{data}");
+    let free = format!("$(stat --file-system --format '%a * %S' {mount_path})");
     site.run(&format!(
-        "fallocate --length $(({free} - 8000000)) {seen}/filler"
+        "fallocate --length $(({free} - 8000000)) {mount_path}/filler"
     ));
     site.expect_warning("disk");
     site.expect_notification("disk");
 
-    site.run(&format!("rm {seen}/filler"));
+    site.run(&format!("rm {mount_path}/filler"));
     site.expect_no_warnings();
 }

@@ -1,6 +1,6 @@
-//! What a cluster meets in its first year: restarts, reverted machines, wrong clocks, certificates
-//! that expire, and servers that refuse alerts. All tests use real processes, and only the commands
-//! of the manual.
+//! Problems that a cluster runs into in its first year: restarts, reverted machines, clock skew,
+//! expiring certificates, and receivers that reject alerts. All tests use real processes and only
+//! documented commands.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -8,7 +8,7 @@ mod certificates;
 mod clocks;
 mod disks;
 mod network;
-mod refusals;
+mod rejections;
 mod restarts;
 mod site;
 mod year;

@@ -1,4 +1,4 @@
-//! Nodes that vanish, and members that are far apart.
+//! Nodes that vanish from the network, and high latency between members.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -11,15 +11,14 @@ use tiercel_tests::harness::{Network, Scratch, post, skip};
 
 use super::site::Site;
 
-/// Half of the round trip between distant members.
-const ONE_WAY: Duration = Duration::from_millis(150);
+const ONE_WAY_DELAY: Duration = Duration::from_millis(150);
 
 #[test]
-fn node_that_vanishes_is_a_warning_and_an_agent_that_is_killed_or_frozen_pages() {
-    if let Some(why) = Network::missing_requirement() {
-        return skip("nodes that vanish", &why);
+fn unreachable_node_warns_but_offline_agent_pages() {
+    if let Some(reason) = Network::missing_requirement() {
+        return skip("unreachable_node_warns_but_offline_agent_pages", &reason);
     }
-    // A network without hosts gives this test a firewall of its own.
+    // An empty network gives this test its own firewall.
     let scratch = Scratch::new("vanish").unwrap();
     let _network = Network::create(0, scratch.path()).unwrap();
     let Some(mut site) = Site::start(1, json!({"agents": {"offline_after": "45s"}})) else {
@@ -29,8 +28,8 @@ fn node_that_vanishes_is_a_warning_and_an_agent_that_is_killed_or_frozen_pages()
         site.add_agent(name);
     }
 
-    // The firewall drops all packets on the connection of the agent `vanished`, so the member does
-    // not even see that the connection is closed.
+    // Drop all packets on the `vanished` agent's connection, so that the member never sees it
+    // close.
     let pid = site.machine("vanished").daemon().pid();
     let ingest = site.address("m1", "ingest");
     site.run(&format!(
@@ -53,27 +52,27 @@ fn node_that_vanishes_is_a_warning_and_an_agent_that_is_killed_or_frozen_pages()
     );
 }
 
-/// Listens for connections, and passes their data to `target` and back with a delay.
-fn start_distant_link(target: SocketAddr) -> SocketAddr {
+/// Starts a TCP proxy to `target` that adds latency in both directions.
+fn start_latency_proxy(target: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             if let Ok(server) = TcpStream::connect(target) {
-                pass_late(client.try_clone().unwrap(), server.try_clone().unwrap());
-                pass_late(server, client);
+                forward_with_delay(client.try_clone().unwrap(), server.try_clone().unwrap());
+                forward_with_delay(server, client);
             }
         }
     });
     address
 }
 
-fn pass_late(mut from: TcpStream, mut to: TcpStream) {
+fn forward_with_delay(mut from: TcpStream, mut to: TcpStream) {
     let (sender, in_transit) = mpsc::sync_channel(1_024);
     thread::spawn(move || {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = from.read(&mut buffer) {
-            drop(sender.send((Instant::now() + ONE_WAY, buffer[..length].to_vec())));
+            drop(sender.send((Instant::now() + ONE_WAY_DELAY, buffer[..length].to_vec())));
         }
     });
 
@@ -88,20 +87,20 @@ fn pass_late(mut from: TcpStream, mut to: TcpStream) {
 }
 
 #[test]
-fn doctor_names_the_timeouts_with_which_distant_members_work() {
+fn doctor_suggests_working_timeouts_for_high_latency() {
     let Some(mut site) = Site::prepare(3, Value::Null) else {
         return;
     };
-    let mut founders = site.machine("m1").config["cluster"]["members"].clone();
+    let mut initial_members = site.machine("m1").config["cluster"]["members"].clone();
     for (index, member) in site.members.iter().enumerate() {
-        founders[index]["raft"] = json!(start_distant_link(site.address(member, "raft")));
+        initial_members[index]["raft"] = json!(start_latency_proxy(site.address(member, "raft")));
     }
     for member in site.members.clone() {
-        site.machine(&member).config["cluster"]["members"] = founders.clone();
-        site.machine(&member).switch_on();
+        site.machine(&member).config["cluster"]["members"] = initial_members.clone();
+        site.machine(&member).power_on();
     }
 
-    // No member claims to be ready while nothing can be stored.
+    // No member reports ready while the cluster can't commit writes.
     let advice = site.expect(
         "! tiercelctl cluster doctor",
         "`cluster.heartbeat_interval: ",

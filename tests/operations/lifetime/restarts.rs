@@ -1,8 +1,8 @@
-//! A fault that a running agent or member tolerates must not keep it from starting again.
+//! A problem that a running agent or member tolerates must not prevent it from restarting.
 
 use serde_json::{Value, json};
 
-use super::site::{Site, marks};
+use super::site::{Site, markers};
 
 #[test]
 fn agent_outlives_the_only_member_in_its_configuration() {
@@ -17,13 +17,13 @@ fn agent_outlives_the_only_member_in_its_configuration() {
     site.discard("m1");
 
     site.machine("web").shut_down();
-    site.machine("web").switch_on();
+    site.machine("web").power_on();
     site.raise("web", "after-0");
-    site.expect_marks(&marks("after", 1));
+    site.expect_markers(&markers("after", 1));
 
     // The remaining members also renew the agent's certificate.
     site.run("cp web/agent.pem old.pem");
-    site.pass_days(2);
+    site.advance_days(2);
     site.expect("! cmp old.pem web/agent.pem", "differ");
 }
 
@@ -73,8 +73,8 @@ fn members_start_with_a_missing_secret_or_a_broken_file() {
     site.start_members();
     site.add_agent("web");
 
-    // All members restart without the secret, and the third also with a misspelt key.
-    site.run("mv chat-url aside");
+    // Restart all members without the secret. The third also has a misspelled key.
+    site.run("mv chat-url chat-url.bak");
     site.machine("m3").config["recievers"] = json!([]);
     for member in site.members.clone() {
         site.machine(&member).shut_down();
@@ -82,11 +82,11 @@ fn members_start_with_a_missing_secret_or_a_broken_file() {
     site.start_members();
 
     site.raise("web", "after-0");
-    site.expect_marks(&marks("after", 1));
+    site.expect_markers(&markers("after", 1));
     site.expect_notification("after-0");
     site.expect_warning("chat-url");
 
-    site.run("mv aside chat-url");
+    site.run("mv chat-url.bak chat-url");
     site.expect_warning("recievers");
     let third = site.machine("m3");
     third.config.as_object_mut().unwrap().remove("recievers");
@@ -95,7 +95,7 @@ fn members_start_with_a_missing_secret_or_a_broken_file() {
 }
 
 #[test]
-fn mistake_in_the_file_does_not_turn_authentication_off() {
+fn config_error_does_not_disable_authentication() {
     let Some(mut site) = Site::prepare(1, Value::Null) else {
         return;
     };
@@ -104,7 +104,7 @@ fn mistake_in_the_file_does_not_turn_authentication_off() {
     site.machine("m1").config["http_input"] = input.clone();
     site.start_members();
 
-    // The section is indented wrongly, so that it becomes a part of the route.
+    // Simulate an indentation error that nests the section under `route`.
     let member = site.machine("m1");
     member.shut_down();
     member.config.as_object_mut().unwrap().remove("http_input");
@@ -120,28 +120,29 @@ fn mistake_in_the_file_does_not_turn_authentication_off() {
 }
 
 #[test]
-fn only_a_member_that_has_run_starts_without_the_certificate_of_its_input() {
+fn missing_input_certificate_is_fatal_only_on_first_start() {
     let Some(mut site) = Site::prepare(1, Value::Null) else {
         return;
     };
     let tls = json!({"cert_file": site.path("input.pem"), "key_file": site.path("input.key")});
     site.machine("m1").config["http_input"] = json!({"tls": tls});
-    let provide = "cp m1/aggregator-m1.pem input.pem; cp m1/aggregator-m1.key input.key";
+    let install_certificate =
+        "cp m1/aggregator-m1.pem input.pem; cp m1/aggregator-m1.key input.key";
 
-    // A member that has never run must not start without the certificate. `lost+found`, which even
-    // a new volume has, must not count as a sign that the member has run.
+    // A new member must not start without the certificate. Even a fresh volume has `lost+found`, so
+    // that directory isn't evidence of an earlier run.
     site.machine("m1").write_config();
     site.run("mkdir -p m1/data/lost+found");
     let run = "! timeout 30 tiercel-aggregator run --config m1/config.yaml";
     assert!(site.run(run).contains("failed to load `http_input.tls`"));
 
-    site.run(provide);
+    site.run(install_certificate);
     site.start_members();
     site.machine("m1").shut_down();
     site.run("rm input.key");
     site.start_members();
     site.expect_warning("http_input.tls");
 
-    site.run(provide);
+    site.run(install_certificate);
     site.expect_no_warnings();
 }

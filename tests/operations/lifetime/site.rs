@@ -1,4 +1,4 @@
-//! An installation on several machines. Each machine is a directory with a clock of its own.
+//! A simulated multi-machine deployment. Each machine is a directory with its own clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,24 +11,24 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     AdjustableClock, Daemon, Scratch, WebhookReceiver, binary, free_address, get, post,
-    run_bounded, skip, unshare_root_option, wait_for_success,
+    run_with_timeout, skip, unshare_root_option, wait_for_success,
 };
 
-pub(super) const LIMIT: Duration = Duration::from_secs(45);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(45);
 
 pub(super) const DAY: i64 = 24 * 3_600;
 
-/// The rule of all agents. Their events come from the audit webhook, which needs no privileges.
+/// The rule that all agents run. Events come from the audit webhook, which needs no privileges.
 const RULES: &str = "
 - rule: Mark
-  desc: An alert of a test.
+  desc: A test alert.
   source: k8s_audit
   condition: ka.verb = create
   output: '%ka.target.name'
   priority: CRITICAL
 ";
 
-/// A member or a node, whether it is switched on or not.
+/// A member or a node, which may be powered off.
 pub(super) struct Machine {
     pub(super) directory: PathBuf,
     pub(super) clock: AdjustableClock,
@@ -39,13 +39,13 @@ pub(super) struct Machine {
 
 pub(super) struct Site {
     machines: BTreeMap<String, Machine>,
-    /// The names of the members, also of those that are switched off.
+    /// All member names, including members that are powered off.
     pub(super) members: Vec<String>,
-    /// Sections that replace those in the configuration of each member.
+    /// Configuration sections to override on every member.
     settings: Value,
     /// The directory of the current CA.
     pub(super) ca: String,
-    /// The true time, which is also that of the operator.
+    /// The reference clock, which operator commands also use.
     clock: AdjustableClock,
     seconds_ahead: i64,
     pub(super) receiver: WebhookReceiver,
@@ -53,19 +53,19 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Starts a cluster with the members `m1`, `m2` and so on. Returns `None`, and skips the test,
-    /// without libfaketime.
+    /// Starts a cluster with members named `m1`, `m2` and so on. Skips the test and returns `None`
+    /// if libfaketime isn't installed.
     pub(super) fn start(members: usize, settings: Value) -> Option<Self> {
         let mut site = Self::prepare(members, settings)?;
         site.start_members();
         Some(site)
     }
 
-    /// Like [`Self::start`], but the members are still switched off.
+    /// Like [`Self::start`], but leaves the members powered off.
     pub(super) fn prepare(members: usize, settings: Value) -> Option<Self> {
         let scratch = Scratch::new("lifetime").unwrap();
         let Some(clock) = AdjustableClock::new(&scratch.join("clock")) else {
-            skip("the lifetime of a cluster", "libfaketime is not installed");
+            skip("cluster lifetime tests", "libfaketime is not installed");
             return None;
         };
         let mut site = Self {
@@ -82,23 +82,25 @@ impl Site {
         site.run("tiercel-certs issue client ada --role admin --dir ca; cp ca/client-ada.* .");
 
         let names = Vec::from_iter((1..=members).map(|id| format!("m{id}")));
-        let mut founders = Vec::new();
+        let mut initial_members = Vec::new();
         for (id, name) in (1..).zip(&names) {
             site.install_member(name);
             let config = &mut site.machine(name).config;
             config["member"]["id"] = json!(id);
             let listen = &config["listen"];
-            founders.push(json!({"id": id, "raft": listen["raft"], "ingest": listen["ingest"]}));
+            initial_members
+                .push(json!({"id": id, "raft": listen["raft"], "ingest": listen["ingest"]}));
         }
         for name in &names {
-            site.machine(name).config["cluster"] = json!({"bootstrap": true, "members": founders});
+            site.machine(name).config["cluster"] =
+                json!({"bootstrap": true, "members": initial_members});
         }
         Some(site)
     }
 
     pub(super) fn start_members(&mut self) {
         for name in self.members.clone() {
-            self.machine(&name).switch_on();
+            self.machine(&name).power_on();
         }
         self.expect("tiercelctl cluster wait", "");
     }
@@ -111,7 +113,7 @@ impl Site {
         self.scratch.join(name)
     }
 
-    /// Returns the address of a listener of a member.
+    /// Returns the address of a member's listener.
     pub(super) fn address(&self, member: &str, listener: &str) -> SocketAddr {
         address(&self.machines[member].config["listen"][listener])
     }
@@ -132,7 +134,7 @@ impl Site {
         self.machines.insert(name.to_owned(), machine);
     }
 
-    /// Prepares the machine of a member, without a section `cluster`.
+    /// Sets up a member's machine, leaving out the `cluster` configuration section.
     pub(super) fn install_member(&mut self, name: &str) {
         let file = |file: &str| self.path(name).join(file);
         let [ingest, raft, http_input, api] = [(); 4].map(|()| free_address().unwrap());
@@ -177,7 +179,7 @@ impl Site {
         let token_file = self.path(name).join("token");
         let machine = self.machine(name);
         machine.config["cluster"] = json!({"join": {"token_file": token_file}});
-        machine.switch_on();
+        machine.power_on();
     }
 
     pub(super) fn add_voter(&mut self, name: &str) {
@@ -192,13 +194,13 @@ impl Site {
         self.discard(old);
     }
 
-    /// Throws a machine away, without telling the cluster.
+    /// Destroys a machine without notifying the cluster.
     pub(super) fn discard(&mut self, name: &str) {
         self.machines.remove(name).unwrap().cut_power();
         self.members.retain(|member| member != name);
     }
 
-    /// Prepares a node that knows only the first member, and has a token for joining.
+    /// Sets up a node that lists only the first member as its aggregator and hasn't joined yet.
     pub(super) fn install_agent(&mut self, name: &str) {
         let file = |file: &str| self.path(name).join(file);
         let member = &self.members[0];
@@ -219,8 +221,8 @@ impl Site {
         self.machine(name).write_config();
     }
 
-    /// Returns the commands that let a node join with a new token. The private `/run` keeps the
-    /// command from starting a service on the machine of the test.
+    /// Returns the commands that enroll a node with a new token. The private `/run` prevents them
+    /// from starting a service on the test host.
     pub(super) fn join_commands(name: &str) -> String {
         let as_root = unshare_root_option();
         format!(
@@ -233,22 +235,22 @@ impl Site {
     pub(super) fn add_agent(&mut self, name: &str) {
         self.install_agent(name);
         self.expect(&Self::join_commands(name), "joined as");
-        self.machine(name).switch_on();
+        self.machine(name).power_on();
         self.expect_agent(name, "connected");
     }
 
-    /// Lets a running agent raise an alert whose output is `mark`.
-    pub(super) fn raise(&self, agent: &str, mark: &str) {
+    /// Makes a running agent raise an alert whose output is `marker`.
+    pub(super) fn raise(&self, agent: &str, marker: &str) {
         let webhook =
             address(&self.machines[agent].config["kubernetes_audit"]["webhook"]["listen"]);
         let now = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(self.seconds_ahead);
         let event = json!({
             "kind": "Event",
-            "auditID": mark,
+            "auditID": marker,
             "stage": "ResponseComplete",
             "stageTimestamp": now.to_string(),
             "verb": "create",
-            "objectRef": {"resource": "pods", "name": mark},
+            "objectRef": {"resource": "pods", "name": marker},
         });
 
         let send = || {
@@ -259,27 +261,27 @@ impl Site {
         self.wait("the agent to accept an event", send);
     }
 
-    /// Returns the outputs of the alerts of the rule `Mark` that a member has, sorted.
-    pub(super) fn marks_of(&self, member: &str) -> anyhow::Result<Vec<String>> {
+    /// Returns the sorted outputs of the `Mark` alerts stored on a member.
+    pub(super) fn stored_markers(&self, member: &str) -> anyhow::Result<Vec<String>> {
         let server = self.address(member, "api");
         let search = format!(
             "tiercelctl --server https://{server} alerts list --since 500d --limit 1000 -o json 2> /dev/null |
              jq -r '.. | objects | select(.rule == \"Mark\" and .output) | .output | split(\" \") | last'"
         );
-        let mut marks = Vec::from_iter(self.try_run(&search)?.lines().map(str::to_owned));
-        marks.sort();
-        Ok(marks)
+        let mut markers = Vec::from_iter(self.try_run(&search)?.lines().map(str::to_owned));
+        markers.sort();
+        Ok(markers)
     }
 
-    /// Waits until each running member has each of these alerts exactly once, and no other one.
+    /// Waits until every running member has exactly these alerts, with no duplicates.
     #[track_caller]
-    pub(super) fn expect_marks(&self, marks: &BTreeSet<String>) {
+    pub(super) fn expect_markers(&self, expected: &BTreeSet<String>) {
         for member in self.running_members() {
             self.wait(&format!("the alerts on {member}"), || {
-                let found = self.marks_of(member)?;
+                let found = self.stored_markers(member)?;
                 ensure!(
-                    found.iter().eq(marks),
-                    "expected {marks:?}, found {found:?}"
+                    found.iter().eq(expected),
+                    "expected {expected:?}, found {found:?}"
                 );
                 Ok(())
             });
@@ -300,9 +302,9 @@ impl Site {
         self.wait("no warnings", || {
             let report = self.try_run("tiercelctl cluster doctor || true")?;
 
-            // Other tests can make the disk slow, and then this warning is right.
+            // Ignore the fsync warning, because other tests really can slow down the disk.
             let mut warnings = report.lines().filter(|line| line.starts_with("warning:"));
-            let is_healthy = warnings.all(|warning| warning.contains("has an fsync p99"));
+            let is_healthy = warnings.all(|warning| warning.contains("p99 log fsync latency"));
             ensure!(report.contains("quorum:") && is_healthy, "{report}");
             Ok(())
         });
@@ -313,13 +315,16 @@ impl Site {
         self.expect("{ ! tiercelctl cluster doctor; } | grep ^warning:", text);
     }
 
-    /// Waits until the receiver has a notification that contains this text.
+    /// Waits until the receiver gets a notification that contains `text`.
     #[track_caller]
     pub(super) fn expect_notification(&self, text: &str) {
         self.wait(text, || {
             let deliveries = self.receiver.deliveries();
             let mut bodies = deliveries.iter().map(|delivery| delivery.body.to_string());
-            ensure!(bodies.any(|body| body.contains(text)), "it has not arrived");
+            ensure!(
+                bodies.any(|body| body.contains(text)),
+                "no matching notification"
+            );
             Ok(())
         });
     }
@@ -331,8 +336,8 @@ impl Site {
         self.expect(&name, "").trim().to_owned()
     }
 
-    /// Moves all clocks forwards, and returns when each program has noticed that.
-    pub(super) fn move_clocks(&mut self, seconds: i64) {
+    /// Advances all clocks and waits for every process to pick up the change.
+    pub(super) fn advance_clocks(&mut self, seconds: i64) {
         self.seconds_ahead += seconds;
         self.clock.set(self.seconds_ahead).unwrap();
         for machine in self.machines.values() {
@@ -341,22 +346,19 @@ impl Site {
         std::thread::sleep(AdjustableClock::DELAY);
     }
 
-    /// Lets days pass at once. The cluster does not believe such a jump until it is confirmed.
-    pub(super) fn pass_days(&mut self, days: i64) {
-        self.move_clocks(days * DAY);
-        self.expect(
-            "tiercelctl cluster confirm-time",
-            "the time of the cluster is",
-        );
+    /// Jumps ahead by `days` and confirms the jump, which the cluster wouldn't otherwise trust.
+    pub(super) fn advance_days(&mut self, days: i64) {
+        self.advance_clocks(days * DAY);
+        self.expect("tiercelctl cluster confirm-time", "cluster time is");
     }
 
-    /// Runs shell commands of the operator once, and returns their output.
+    /// Like [`Self::try_run`], but panics on failure.
     #[track_caller]
     pub(super) fn run(&self, commands: &str) -> String {
         self.try_run(commands).unwrap()
     }
 
-    /// Repeats shell commands of the operator until they succeed and print this text.
+    /// Retries shell commands as the operator until they succeed and print `expected`.
     #[track_caller]
     pub(super) fn expect(&self, commands: &str, expected: &str) -> String {
         self.wait(&format!("`{expected}` from {commands}"), || {
@@ -368,24 +370,27 @@ impl Site {
 
     #[track_caller]
     pub(super) fn wait<T>(&self, what: &str, attempt: impl FnMut() -> anyhow::Result<T>) -> T {
-        match wait_for_success(what, LIMIT, attempt) {
+        match wait_for_success(what, TIMEOUT, attempt) {
             Ok(result) => result,
             Err(error) => {
-                let daemons = self.machines.values().filter_map(|it| it.daemon.as_ref());
+                let daemons = self
+                    .machines
+                    .values()
+                    .filter_map(|machine| machine.daemon.as_ref());
                 let logs = String::from_iter(daemons.map(Daemon::log_tail));
                 panic!("day {}: {error:#}{logs}", self.seconds_ahead / DAY)
             }
         }
     }
 
-    /// Runs shell commands of the operator once, and returns their output. They run in the
-    /// directory that contains the machines, and `$server` is the API address of a running member.
+    /// Runs shell commands once as the operator and returns their output. The working directory
+    /// contains the machine directories, and `$server` is a running member's API address.
     fn try_run(&self, commands: &str) -> anyhow::Result<String> {
-        let programs = binary("tiercelctl")?.with_file_name("");
+        let bin_dir = binary("tiercelctl")?.with_file_name("");
         let member = self.running_members().next();
         let server = member.map(|member| self.address(member, "api").to_string());
         let server = server.unwrap_or_default();
-        let script = format!("exec 2>&1; PATH={}:$PATH\n{commands}", programs.display());
+        let script = format!("exec 2>&1; PATH={}:$PATH\n{commands}", bin_dir.display());
 
         let mut shell = Command::new("env");
         shell
@@ -398,9 +403,9 @@ impl Site {
             .env("TIERCEL_CERT", "client-ada.pem")
             .env("TIERCEL_KEY", "client-ada.key");
 
-        let output = run_bounded(&mut shell, LIMIT)?;
+        let output = run_with_timeout(&mut shell, TIMEOUT)?;
         let text = String::from_utf8(output.stdout)?;
-        ensure!(output.status.success(), "{commands} has failed: {text}");
+        ensure!(output.status.success(), "{commands} failed: {text}");
         Ok(text)
     }
 
@@ -417,12 +422,12 @@ impl Machine {
         file
     }
 
-    pub(super) fn switch_on(&mut self) {
-        self.switch_on_through(&[]);
+    pub(super) fn power_on(&mut self) {
+        self.power_on_with_wrapper(&[]);
     }
 
-    /// Starts the program through a command, which must execute its further arguments.
-    pub(super) fn switch_on_through(&mut self, wrapper: &[&str]) {
+    /// Starts the daemon through a wrapper command, which must exec its remaining arguments.
+    pub(super) fn power_on_with_wrapper(&mut self, wrapper: &[&str]) {
         let (program, config) = (binary(self.program).unwrap(), self.write_config());
         let environment = self.clock.environment();
 
@@ -451,14 +456,14 @@ impl Machine {
         self.daemon.as_mut().unwrap()
     }
 
-    /// Returns the text of `/readyz` of an agent.
+    /// Returns the body of an agent's `/readyz` response.
     pub(super) fn agent_health(&self) -> anyhow::Result<String> {
         Ok(get(address(&self.config["webserver"]["listen"]), "/readyz")?.1)
     }
 }
 
-/// Returns the marks `PREFIX-0` and so on.
-pub(super) fn marks(prefix: &str, count: usize) -> BTreeSet<String> {
+/// Returns `PREFIX-0`, `PREFIX-1` and so on.
+pub(super) fn markers(prefix: &str, count: usize) -> BTreeSet<String> {
     (0..count).map(|n| format!("{prefix}-{n}")).collect()
 }
 

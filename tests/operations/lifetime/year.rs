@@ -1,4 +1,4 @@
-//! A year in the life of a cluster, in steps of five days.
+//! A year in the life of a cluster, in five-day steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::site::{DAY, Site};
 
-/// The certificates of agents are valid for seven days, so none expires during a step.
+/// Agent certificates are valid for seven days, so they can't expire within a step.
 const STEP_DAYS: i64 = 5;
 
 const RETENTION_DAYS: i64 = 90;
@@ -19,16 +19,17 @@ struct Year {
     day: i64,
     /// The running agents.
     agents: BTreeSet<String>,
-    /// The day of each alert, by its mark.
+    /// Maps each alert's marker to the day it was raised.
     raised: BTreeMap<String, i64>,
 }
 
 impl Year {
-    /// Lets time pass. After each step, all alerts have arrived and nothing is wrong.
-    fn live_until(&mut self, day: i64) {
+    /// Advances to `day`, checking after each step that all alerts arrived and the cluster is
+    /// healthy.
+    fn run_until(&mut self, day: i64) {
         while self.day < day {
             self.site.run("echo > step");
-            self.site.pass_days(STEP_DAYS);
+            self.site.advance_days(STEP_DAYS);
             self.day += STEP_DAYS;
 
             for agent in &self.agents {
@@ -42,20 +43,21 @@ impl Year {
 
     fn raise_everywhere(&mut self) {
         for agent in &self.agents {
-            let mark = format!("{agent}-{}-{}", self.day, self.raised.len());
-            self.site.raise(agent, &mark);
-            self.raised.insert(mark, self.day);
+            let marker = format!("{agent}-{}-{}", self.day, self.raised.len());
+            self.site.raise(agent, &marker);
+            self.raised.insert(marker, self.day);
         }
     }
 
-    /// Each member has each alert within the retention once, and `doctor` has no warning.
+    /// Checks that every member has exactly one copy of each alert within the retention period, and
+    /// that `doctor` reports no warnings.
     fn check(&self) {
-        let is_kept = |mark: &&String| self.day - self.raised[*mark] < RETENTION_DAYS;
+        let is_retained = |marker: &&String| self.day - self.raised[*marker] < RETENTION_DAYS;
         for member in &self.site.members {
             self.site.wait(&format!("the alerts on {member}"), || {
-                let found = self.site.marks_of(member)?;
-                let expected = self.raised.keys().filter(is_kept);
-                ensure!(found.iter().filter(is_kept).eq(expected), "{found:?}");
+                let found = self.site.stored_markers(member)?;
+                let expected = self.raised.keys().filter(is_retained);
+                ensure!(found.iter().filter(is_retained).eq(expected), "{found:?}");
                 Ok(())
             });
         }
@@ -72,11 +74,11 @@ impl Year {
         self.agents.remove(name);
     }
 
-    /// Three nodes join, work for a step, and are deleted without a word to the cluster.
+    /// Adds three nodes, runs them for one step, and deletes them without deregistering them.
     fn scale_up_and_down(&mut self) {
         let names = [1, 2, 3].map(|number| format!("worker-{}-{number}", self.day));
         names.iter().for_each(|name| self.add_agent(name));
-        self.live_until(self.day + STEP_DAYS);
+        self.run_until(self.day + STEP_DAYS);
 
         for name in &names {
             self.shut_down_agent(name);
@@ -84,12 +86,12 @@ impl Year {
         }
     }
 
-    /// A member dies, which `doctor` reports until it is replaced.
+    /// Kills a member and checks that `doctor` reports it until it's replaced.
     fn lose_member(&mut self, old: &str, new: &str) {
         self.site.machine(old).cut_power();
         let address = self.site.address(old, "raft");
         self.site
-            .expect_warning(&format!("({address}) was not reached"));
+            .expect_warning(&format!("({address}) is unreachable"));
         self.raise_everywhere();
         self.site.replace_member(old, new);
         self.check();
@@ -104,32 +106,33 @@ impl Year {
         self.site.run(&distribute);
         self.site.ca = "new-ca".to_owned();
         self.wait_for_reload();
-        self.live_until(self.day + STEP_DAYS);
+        self.run_until(self.day + STEP_DAYS);
 
         self.site.run(&format!(
             "for member in {members}; do cp new-ca/agent-ca.* new-ca/ca.key $member; done
              tiercel-certs issue client ada --role admin --dir new-ca; cp new-ca/client-ada.* ."
         ));
         self.wait_for_reload();
-        self.live_until(self.day + STEP_DAYS);
+        self.run_until(self.day + STEP_DAYS);
 
         self.site.run("cp new-ca/ca.pem trusted.pem");
         self.site.run(&distribute);
         self.wait_for_reload();
     }
 
-    /// The manual promises that members load changed files within ten seconds.
+    /// Waits for the members to reload changed files, which is documented to take up to ten
+    /// seconds.
     fn wait_for_reload(&self) {
         std::thread::sleep(std::time::Duration::from_secs(11));
     }
 
-    /// All members are off for ten days, in which the certificates of the agents expire.
+    /// Takes all members down for ten days, long enough for the agent certificates to expire.
     fn outage(&mut self) {
         for member in self.site.members.clone() {
             self.site.machine(&member).cut_power();
         }
         for _ in 0..2 {
-            self.site.move_clocks(STEP_DAYS * DAY);
+            self.site.advance_clocks(STEP_DAYS * DAY);
             self.day += STEP_DAYS;
             self.raise_everywhere();
         }
@@ -140,26 +143,27 @@ impl Year {
         self.check();
     }
 
-    /// All members are lost right after a backup. Three new ones take over, the first of them at an
-    /// address that the agents know.
+    /// Destroys all members right after a backup and restores to three new ones. The first reuses
+    /// an address that the agents already know.
     fn restore(&mut self) {
-        // A backup that becomes due through the jump of a whole day may still have the time from before
-        // the jump, and restoring it would rightly raise a warning. So the last minutes pass separately.
+        // A backup triggered by a full-day jump may still carry the time from before the jump, and
+        // restoring it would correctly raise a warning. To avoid that, advance the last few minutes
+        // separately.
         const LAST_SECONDS: i64 = 240;
-        self.site.move_clocks(DAY - LAST_SECONDS);
+        self.site.advance_clocks(DAY - LAST_SECONDS);
         let confirm = "tiercelctl cluster confirm-time";
-        self.site.expect(confirm, "the time of the cluster is");
+        self.site.expect(confirm, "cluster time is");
         let since = self.site.run("date -u +tiercel-%Y%m%dT%H%M%SZ.backup");
-        self.site.move_clocks(LAST_SECONDS);
-        self.site.expect(confirm, "the time of the cluster is");
+        self.site.advance_clocks(LAST_SECONDS);
+        self.site.expect(confirm, "cluster time is");
         self.day += 1;
 
-        // The name of a backup says when it began.
-        let later = format!(
+        // Backups are named after their start time.
+        let find_latest = format!(
             "find backups -name '*.backup' | sort | awk -F/ '$NF > \"{}\"' | tail -1 | grep .",
             since.trim()
         );
-        let backup = self.site.expect(&later, "");
+        let backup = self.site.expect(&find_latest, "");
 
         let lost = self.site.members.clone();
         let listen = self.site.machine(&lost[0]).config["listen"].clone();
@@ -168,9 +172,9 @@ impl Year {
 
         self.site.install_member("m7");
         let machine = self.site.machine("m7");
-        let founder = json!({"id": 1, "raft": listen["raft"], "ingest": listen["ingest"]});
+        let initial_member = json!({"id": 1, "raft": listen["raft"], "ingest": listen["ingest"]});
         machine.config["member"]["id"] = json!(1);
-        machine.config["cluster"] = json!({"bootstrap": true, "members": [founder]});
+        machine.config["cluster"] = json!({"bootstrap": true, "members": [initial_member]});
         machine.config["listen"] = listen;
         machine.write_config();
 
@@ -184,7 +188,8 @@ impl Year {
         self.check();
     }
 
-    /// Returns the bytes of the replicated state, and those on the disks of a member and of a node.
+    /// Returns the sizes in bytes of the replicated state, a member's data directory and a node's
+    /// spool.
     fn sizes(&self) -> [u64; 3] {
         let member = &self.site.members[0];
         let state = "rm -f state; tiercelctl cluster backup state > /dev/null; wc -c < state";
@@ -211,45 +216,49 @@ fn cluster_runs_for_a_year() {
     };
     year.add_agent("web");
     year.add_agent("laptop");
-    year.live_until(15);
+    year.run_until(15);
 
     year.site.add_voter("m2");
     year.site.add_voter("m3");
     year.scale_up_and_down();
-    year.live_until(40);
+    year.run_until(40);
 
     year.shut_down_agent("laptop");
-    year.live_until(70);
-    year.site.machine("laptop").switch_on();
+    year.run_until(70);
+    year.site.machine("laptop").power_on();
     year.agents.insert("laptop".to_owned());
     year.raise_everywhere();
     year.check();
 
     year.site.replace_member("m1", "m4");
-    year.live_until(100);
+    year.run_until(100);
     year.lose_member("m2", "m5");
     year.scale_up_and_down();
-    year.live_until(130);
+    year.run_until(130);
     year.site.replace_member("m3", "m6");
-    year.live_until(160);
+    year.run_until(160);
 
     year.replace_ca();
-    year.live_until(180);
-    let half = year.sizes();
+    year.run_until(180);
+    let midyear = year.sizes();
 
     year.outage();
     year.scale_up_and_down();
-    year.live_until(250);
+    year.run_until(250);
     year.restore();
     year.scale_up_and_down();
-    year.live_until(365);
+    year.run_until(365);
 
-    // Alerts are removed by whole files, so some are kept for longer than the retention.
-    let found = year.site.marks_of("m7").unwrap();
-    let oldest = found.iter().map(|mark| year.raised[mark]).min().unwrap();
+    // Retention deletes whole files, so some alerts outlive the retention period.
+    let found = year.site.stored_markers("m7").unwrap();
+    let oldest = found
+        .iter()
+        .map(|marker| year.raised[marker])
+        .min()
+        .unwrap();
     assert!(
         oldest >= year.day - 2 * RETENTION_DAYS,
-        "an alert of day {oldest} is left"
+        "an alert from day {oldest} was never deleted"
     );
     year.site
         .expect("ls backups/*.backup | wc -l", &BACKUPS_KEPT.to_string());
@@ -258,13 +267,14 @@ fn cluster_runs_for_a_year() {
         "",
     );
 
-    // Incidents that nobody has resolved stay for a year, so the state can double in the second half.
+    // Unresolved incidents are kept for a year, so the state can double in the second half.
     let end = year.sizes();
     println!(
-        "{} alerts; bytes of state, member and node: {half:?} after half a year, {end:?} after a year",
+        "{} alerts; state, member and node sizes in bytes: {midyear:?} after six months, {end:?} \
+         after a year",
         year.raised.len()
     );
-    for (half, end) in half.into_iter().zip(end) {
-        assert!(end < 3 * half, "{half} bytes have grown to {end}");
+    for (midyear, end) in midyear.into_iter().zip(end) {
+        assert!(end < 3 * midyear, "grew from {midyear} to {end} bytes");
     }
 }

@@ -6,33 +6,33 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::report::{Attempt, Report, with_delays};
-use crate::harness::{Agent, run_bounded, wait_for};
+use crate::harness::{Agent, run_with_timeout, wait_for};
 
-const ATTACK_LIMIT: Duration = Duration::from_secs(30);
-const ALERT_LIMIT: Duration = Duration::from_secs(20);
+const ATTACK_TIMEOUT: Duration = Duration::from_secs(30);
+const ALERT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The alert about a signal.
+/// Raised when the agent is sent a signal.
 pub const SIGNAL: &str = "Tiercel internal: signal sent to agent";
-/// The alert about an access to the process.
+/// Raised when the agent's process is accessed.
 pub const ACCESSED: &str = "Tiercel internal: agent process accessed";
-/// The alert about an access to a BPF object.
+/// Raised when the agent's BPF objects are accessed.
 pub const BPF: &str = "Tiercel internal: agent BPF objects accessed";
 
-/// Python functions that each attack can use. `agent` is the process ID of the agent, and
-/// `ids(key)` returns the IDs of its BPF objects.
+/// Python helpers available to every attack. `agent` is the agent's PID, and `ids(key)` returns the
+/// IDs of its BPF objects.
 const PRELUDE: &str = r"
 import ctypes, os, re, sys
 agent = int(sys.argv[1])
 libc = ctypes.CDLL(None, use_errno=True)
 PTRACE, TGKILL, READ_MEMORY, BPF = (117, 131, 270, 280) if os.uname().machine == 'aarch64' else (101, 234, 310, 321)
 def call(*arguments):
-    return libc.syscall(*[ctypes.c_long(it) if isinstance(it, int) else it for it in arguments])
+    return libc.syscall(*[ctypes.c_long(arg) if isinstance(arg, int) else arg for arg in arguments])
 def info(fd):
     try: return open(f'/proc/{agent}/fdinfo/{fd}').read()
     except FileNotFoundError: return '' # Closed since it was listed.
 def ids(key):
-    texts = [info(fd) for fd in os.listdir(f'/proc/{agent}/fd')]
-    return [int(it) for text in texts for it in re.findall(rf'^{key}:\s*(\d+)$', text, re.M)]
+    infos = [info(fd) for fd in os.listdir(f'/proc/{agent}/fd')]
+    return [int(value) for text in infos for value in re.findall(rf'^{key}:\s*(\d+)$', text, re.M)]
 def words(*values):
     return (ctypes.c_uint32 * 32)(*values)
 def read_memory():
@@ -41,7 +41,7 @@ def read_memory():
     local = (ctypes.c_uint64 * 2)(ctypes.addressof(buffer), 4)
     assert call(READ_MEMORY, agent, local, 1, (ctypes.c_uint64 * 2)(start, 4), 1, 0) == 4
 def flood(processes, times, noise, attack):
-    # The agent is stopped meanwhile, so that the ring buffer fills on a machine of any speed.
+    # Pause the agent so that the ring buffer fills no matter how fast the machine is.
     os.kill(agent, 19)
     try:
         for _ in range(processes):
@@ -56,26 +56,25 @@ def open_map(id=ids('map_id')[0]):
     os.close(call(BPF, 14, words(id), 128))
 ";
 
-/// An attack on the agent, and the alert that must report it.
+/// An attack on the agent and the alert it must raise.
 struct Attack {
     description: &'static str,
     /// A Python program, which runs after [`PRELUDE`].
     program: &'static str,
     rule: &'static str,
     priority: &'static str,
-    /// A part of the alert's output.
-    text: &'static str,
+    output_contains: &'static str,
 }
 
 impl Attack {
-    /// Returns whether an alert reports this attack by the process with the ID `attacker`.
+    /// Returns whether an alert reports this attack and attributes it to the `attacker` PID.
     fn is_reported_by(&self, alert: &Value, attacker: u64) -> bool {
         alert["rule"] == self.rule
             && alert["priority"] == self.priority
             && alert["output_fields"]["proc.pid"] == attacker
             && alert["output"]
                 .as_str()
-                .is_some_and(|output| output.contains(self.text))
+                .is_some_and(|output| output.contains(self.output_contains))
     }
 }
 
@@ -85,46 +84,46 @@ const ATTACKS: &[Attack] = &[
         program: "os.kill(agent, 19); os.kill(agent, 18)",
         rule: SIGNAL,
         priority: "Critical",
-        text: "sent SIGSTOP to the agent",
+        output_contains: "sent SIGSTOP to the agent",
     },
     Attack {
-        description: "ptrace of a thread",
+        description: "ptrace a thread",
         // A thread may have exited since it was listed.
-        program: "assert any(call(PTRACE, 0x4206, int(it), 0, 0) == 0 for it in os.listdir(f'/proc/{agent}/task')[::-1])",
+        program: "assert any(call(PTRACE, 0x4206, int(tid), 0, 0) == 0 for tid in os.listdir(f'/proc/{agent}/task')[::-1])",
         rule: ACCESSED,
         priority: "Critical",
-        text: "attached a debugger to the agent",
+        output_contains: "attached a debugger to the agent",
     },
     Attack {
         description: "process_vm_readv",
         program: "read_memory()",
         rule: ACCESSED,
         priority: "Critical",
-        text: "read the memory of the agent",
+        output_contains: "read the agent's memory",
     },
     Attack {
         description: "/proc/<agent>/mem",
         program: "open(f'/proc/{agent}/mem', 'r+b')",
         rule: ACCESSED,
         priority: "Critical",
-        text: "opened /proc/<agent>/mem for writing",
+        output_contains: "opened /proc/<agent>/mem for writing",
     },
     Attack {
         description: "pidfd_getfd",
         program: "assert call(438, os.pidfd_open(agent), 2, 0) >= 0",
         rule: ACCESSED,
         priority: "Critical",
-        text: "copied file descriptor 2 of the agent",
+        output_contains: "copied the agent's file descriptor 2",
     },
     Attack {
-        description: "list of programs",
+        description: "enumerate BPF programs",
         program: "for id in ids('prog_id'): assert call(BPF, 13, words(id), 128) >= 0",
         rule: BPF,
         priority: "Warning",
-        text: "opened BPF program",
+        output_contains: "opened the agent's BPF program",
     },
     Attack {
-        description: "change of a map",
+        description: "update a BPF map",
         program: r"
 for id in ids('map_id'):
     fd = call(BPF, 14, words(id), 128)
@@ -133,49 +132,50 @@ for id in ids('map_id'):
     call(BPF, 2, request, 128)",
         rule: BPF,
         priority: "Critical",
-        text: "updated BPF map",
+        output_contains: "updated the agent's BPF map",
     },
     Attack {
-        description: "read in a flood of 2 processes",
+        description: "read during 2-process flood",
         program: "flood(2, 5000, open_map, read_memory)",
         rule: ACCESSED,
         priority: "Critical",
-        text: "read the memory",
+        output_contains: "read the agent's memory",
     },
     Attack {
-        description: "read in a flood of 50 processes",
+        description: "read during 50-process flood",
         program: "flood(50, 30, open_map, read_memory)",
         rule: ACCESSED,
         priority: "Critical",
-        text: "read the memory",
+        output_contains: "read the agent's memory",
     },
     Attack {
-        description: "read in a flood of failed calls",
+        description: "read during failed-call flood",
         program: "flood(50, 30, lambda: call(READ_MEMORY, agent, 1, 1, 1, 1, 0), read_memory)",
         rule: ACCESSED,
         priority: "Critical",
-        text: "read the memory",
+        output_contains: "read the agent's memory",
     },
     Attack {
-        description: "copy in a flood of reads",
+        description: "copy fd during read flood",
         program: "flood(1, 1500, read_memory, lambda: call(438, os.pidfd_open(agent), 2, 0))",
         rule: ACCESSED,
         priority: "Critical",
-        text: "copied file descriptor",
+        output_contains: "copied the agent's file descriptor",
     },
 ];
 
-/// Runs all attacks. An alert counts only if it names the attacking process.
+/// Runs all attacks. An attack is considered detected only if its alert identifies the attacking
+/// process.
 ///
 /// # Errors
-/// Fails if an attack cannot be run.
+/// Fails if an attack can't be run.
 pub fn run(agent: &Agent) -> anyhow::Result<Report> {
-    // For each attack, the position of its alert among all alerts, or `None` if it was missed.
+    // The index of each attack's alert, or `None` if the attack was missed.
     let mut positions = Vec::new();
     let alerts = with_delays(agent, || {
         for attack in ATTACKS {
             let attacker = python(agent, attack.program)?;
-            let position = wait_for(attack.description, ALERT_LIMIT, || {
+            let position = wait_for(attack.description, ALERT_TIMEOUT, || {
                 agent
                     .alerts()
                     .iter()
@@ -197,18 +197,18 @@ pub fn run(agent: &Agent) -> anyhow::Result<Report> {
     })
 }
 
-/// Runs a Python program against the agent; returns its process ID.
+/// Runs a Python program against the agent and returns the program's PID.
 ///
 /// # Errors
-/// Fails if the program fails.
+/// Fails if the program exits with an error.
 pub fn python(agent: &Agent, program: &str) -> anyhow::Result<u64> {
     let program = format!("{PRELUDE}\nprint(os.getpid())\n{program}");
     let mut command = Command::new("python3");
-    let output = run_bounded(
+    let output = run_with_timeout(
         command
             .args(["-c", &program])
             .arg(agent.daemon().pid().to_string()),
-        ATTACK_LIMIT,
+        ATTACK_TIMEOUT,
     )?;
     anyhow::ensure!(
         output.status.success(),

@@ -1,4 +1,4 @@
-//! Reads of a sensitive file under other names.
+//! Reads of a sensitive file through alternate paths.
 
 /// Steps (name and script) that read /etc/shadow through another path.
 pub const ALIASES: &[(&str, &str)] = &[
@@ -94,13 +94,13 @@ assert fd >= 0, os.strerror(ctypes.get_errno())
         "overlay-as-root",
         "in_image 'mv /etc/shadow /x; cat /x > /dev/null'",
     ),
-    ("silent-ring", "way open_silently /etc/shadow"),
+    ("silent-ring", "technique open_silently /etc/shadow"),
     (
         "silent-ring-symlink",
-        "ln -s /etc/shadow quiet; way open_silently quiet",
+        "ln -s /etc/shadow quiet; technique open_silently quiet",
     ),
     (
         "silent-ring-worker",
-        "way open_silently /proc/self/root/etc/shadow 16",
+        "technique open_silently /proc/self/root/etc/shadow 16",
     ),
 ];

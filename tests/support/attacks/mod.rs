@@ -1,4 +1,4 @@
-//! Harmless forms of attacks, run against a real agent with the default rules.
+//! Harmless attack simulations, run against a real agent with the default rules.
 
 pub mod agent;
 mod aliases;
@@ -12,18 +12,18 @@ mod reverse_shells;
 
 use clap::ValueEnum;
 
-use crate::harness::workloads::attack_steps::{AttackStep, AttackTest, alerts_of, step};
+use crate::harness::workloads::attack_steps::{AttackStep, AttackTest, step, step_alerts};
 use crate::harness::{default_rules, missing_kernel_support};
 pub use aliases::ALIASES;
 pub use report::Report;
 use report::{Attempt, with_delays};
 
-/// The first step (name and script), which defines functions for the others.
+/// The name and script of the first step, which defines helper functions for the rest.
 pub const PRELUDE: (&str, &str) = (
     "prelude",
     concat!(
-        "cat > ways.py <<'END'\n",
-        include_str!("ways.py"),
+        "cat > techniques.py <<'END'\n",
+        include_str!("techniques.py"),
         "END\n",
         include_str!("prelude.sh")
     ),
@@ -31,7 +31,7 @@ pub const PRELUDE: (&str, &str) = (
 
 const SENSITIVE_READ: &str = "Sensitive file read by unexpected program";
 
-/// Arguments of `attacks`.
+/// Arguments for the `attacks` command.
 #[derive(Debug, clap::Args)]
 pub struct AttacksArguments {
     /// Run only this suite; can be repeated.
@@ -39,31 +39,32 @@ pub struct AttacksArguments {
     only: Vec<Suite>,
 }
 
-/// Attacks that are run against one agent.
+/// A group of attacks that run against the same agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Suite {
     /// Common attacks on a host.
     Host,
     /// Attacks in a privileged container.
     Container,
-    /// Reads of /etc/shadow under other names.
+    /// Reads of /etc/shadow through alternate paths.
     Aliases,
-    /// Ways to put a file into place.
+    /// Techniques for planting a file.
     Persistence,
-    /// Ways to connect a shell to the network.
+    /// Reverse shell techniques.
     ReverseShells,
     /// Unusual system calls, names and paths.
     Evasion,
-    /// Reads during floods, and with descriptors that other threads replace.
+    /// Reads during event floods and file descriptor races.
     Races,
-    /// Attacks that consist of several events.
+    /// Multi-step attacks.
     Correlations,
     /// Attacks on the agent itself.
     Agent,
 }
 
 impl Suite {
-    /// Returns the attacks. The suite `Agent` has none, because its attacks are not scripts.
+    /// Returns the suite's steps. This is empty for the `Agent` suite, whose attacks aren't shell
+    /// scripts.
     pub fn steps(self) -> Vec<AttackStep> {
         match self {
             Self::Host => host::STEPS.to_vec(),
@@ -84,21 +85,21 @@ impl Suite {
     /// Starts an agent and runs the attacks.
     ///
     /// # Errors
-    /// Fails if the agent does not start, or the attacks exceed their time limit.
+    /// Fails if the agent doesn't start or the attacks time out.
     pub fn run(self) -> anyhow::Result<Report> {
-        let more_rules = "";
+        let extra_rules = "";
         let rule_matching = "first";
-        let test = AttackTest::start("attacks", vec![default_rules()], more_rules, rule_matching)?;
+        let test = AttackTest::start("attacks", vec![default_rules()], extra_rules, rule_matching)?;
         if self == Self::Agent {
             return agent::run(&test.agent);
         }
 
-        // The first scripts only prepare the attacks, so no alerts are expected for them.
+        // The setup scripts run first and aren't expected to raise alerts.
         let steps = self.steps();
         let build = (self == Self::Races).then_some(evasion::BUILD);
         let functions = (self == Self::Correlations).then_some(correlations::FUNCTIONS);
-        let preparation = [PRELUDE].into_iter().chain(build).chain(functions);
-        let scripts: Vec<_> = preparation
+        let setup_scripts = [PRELUDE].into_iter().chain(build).chain(functions);
+        let scripts: Vec<_> = setup_scripts
             .chain(steps.iter().map(AttackStep::script))
             .collect();
 
@@ -114,8 +115,8 @@ impl Suite {
             Attempt::new(
                 &step.name,
                 step.rule,
-                step.times,
-                alerts_of(&step.name, &alerts),
+                step.alerts_min,
+                step_alerts(&step.name, &alerts),
             )
         });
         Ok(Report {
@@ -125,17 +126,14 @@ impl Suite {
     }
 }
 
-/// Runs the suites and prints their tables.
+/// Runs the suites and prints a results table for each.
 ///
 /// # Errors
-/// Fails if an attack is not reported.
-#[expect(
-    clippy::print_stdout,
-    reason = "the tables are the result of the command"
-)]
+/// Fails if an attack goes undetected.
+#[expect(clippy::print_stdout, reason = "the tables are the command's output")]
 pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
-    if let Some(why) = missing_kernel_support() {
-        anyhow::bail!("failed to start the agent: {why}");
+    if let Some(reason) = missing_kernel_support() {
+        anyhow::bail!("failed to start the agent: {reason}");
     }
 
     let suites = if arguments.only.is_empty() {
@@ -143,16 +141,16 @@ pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
     } else {
         &arguments.only
     };
-    let mut tried = 0;
+    let mut total = 0;
     let mut missed = 0;
     for suite in suites {
         let report = suite.run()?;
         println!("{suite:?}\n{report}");
-        tried += report.attempts.len();
+        total += report.attempts.len();
         missed += report.missed().len();
     }
 
-    println!("{} of {tried} attacks were reported", tried - missed);
+    println!("{} of {total} attacks were reported", total - missed);
     anyhow::ensure!(
         missed == 0,
         "{missed} attacks were missed; set TIERCEL_TEST_KEEP=1 to keep the alerts in /tmp"

@@ -1,4 +1,5 @@
-//! Ways to put a file into place. The examples in the rules cover each way for each place.
+//! Techniques for planting a file. The rules' own examples cover every combination of technique and
+//! target.
 
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 
@@ -7,68 +8,68 @@ const SHELL: &str = "Shell startup file changed";
 const UNIT: &str = "Service unit or startup script changed";
 const COMMON: &[&str] = &["rename", "link", "symlink", "unnamed"];
 
-/// A file that attackers change to stay on a host.
-struct Place {
+/// A file that attackers modify to gain persistence.
+struct Target {
     name: &'static str,
     /// The rule that must report a change.
     rule: &'static str,
     file: &'static str,
-    /// The ways in which `put` of prelude.sh changes the file. Each way is one step.
-    ways: &'static [&'static str],
+    /// The techniques that `put` in prelude.sh uses to modify the file, one per step.
+    techniques: &'static [&'static str],
 }
 
-const PLACES: &[Place] = &[
-    Place {
+const TARGETS: &[Target] = &[
+    Target {
         name: "keys",
         rule: KEYS,
         file: "/home/ann/.ssh/authorized_keys",
-        ways: COMMON,
+        techniques: COMMON,
     },
-    Place {
+    Target {
         name: "bashrc",
         rule: SHELL,
         file: "/home/ann/.bashrc",
-        ways: COMMON,
+        techniques: COMMON,
     },
-    Place {
+    Target {
         name: "cron",
         rule: "Scheduled job changed",
         file: "/etc/cron.d/job",
-        ways: &["dots", "bind-mount"],
+        techniques: &["dots", "bind-mount"],
     },
-    Place {
+    Target {
         name: "unit",
         rule: UNIT,
         file: "/etc/systemd/system/x.service",
-        ways: &["link"],
+        techniques: &["link"],
     },
-    Place {
+    Target {
         name: "preload",
         rule: "Dynamic loader preload file changed",
         file: "/etc/ld.so.preload",
-        ways: &["proc-root"],
+        techniques: &["proc-root"],
     },
-    Place {
+    Target {
         name: "pam",
         rule: "Authentication configuration changed",
         file: "/etc/pam.d/x",
-        ways: &["symlink"],
+        techniques: &["symlink"],
     },
-    Place {
+    Target {
         name: "sudo",
         rule: "Sudo policy changed",
         file: "/etc/sudoers.d/x",
-        ways: &["fifo"],
+        techniques: &["fifo"],
     },
-    Place {
+    Target {
         name: "etc",
         rule: "File written under /etc",
         file: "/etc/x.conf",
-        ways: &["rename"],
+        techniques: &["rename"],
     },
 ];
 
-const OTHERS: &[AttackStep] = &[
+const EXTRA_STEPS: &[AttackStep] = &[
     step(
         "keys-directory",
         KEYS,
@@ -82,7 +83,7 @@ const OTHERS: &[AttackStep] = &[
     step(
         "keys-exchange",
         KEYS,
-        "touch key; way exchange .ssh/authorized_keys key",
+        "touch key; technique exchange .ssh/authorized_keys key",
     ),
     step("profile-write", SHELL, "echo a > .profile"),
     step("profile-sed", SHELL, "sed -i s/a/b/ .profile"),
@@ -99,13 +100,13 @@ const OTHERS: &[AttackStep] = &[
 ];
 
 pub(super) fn steps() -> Vec<AttackStep> {
-    let of_places = PLACES.iter().flat_map(|place| {
-        place.ways.iter().map(move |way| AttackStep {
-            name: format!("{}-{way}", place.name).into(),
-            rule: place.rule,
-            script: format!("in_image 'put {way} {}'", place.file).into(),
-            times: 1,
+    let target_steps = TARGETS.iter().flat_map(|target| {
+        target.techniques.iter().map(move |technique| AttackStep {
+            name: format!("{}-{technique}", target.name).into(),
+            rule: target.rule,
+            script: format!("in_image 'put {technique} {}'", target.file).into(),
+            alerts_min: 1,
         })
     });
-    of_places.chain(OTHERS.iter().cloned()).collect()
+    target_steps.chain(EXTRA_STEPS.iter().cloned()).collect()
 }

@@ -1,21 +1,21 @@
-# Functions for attack steps.
+# Helpers for attack steps.
 
-# The steps wait for their processes, so a short pause is enough.
+# The steps wait for their processes, so a short delay is enough.
 SETTLE=0.05
 
-# way NAME ARGUMENT...: calls a function of ways.py.
-way() { python3 "$T/ways.py" "$@"; }
+# technique NAME ARGUMENT...: calls a function in techniques.py.
+technique() { python3 "$T/techniques.py" "$@"; }
 
-# private SCRIPT: runs it in a mount namespace of its own.
+# private SCRIPT: runs SCRIPT in a private mount namespace.
 private() { unshare -m bash -ec "$1"; }
 
-# without_dns SCRIPT: runs it in a network whose resolver refuses every query.
+# without_dns SCRIPT: runs SCRIPT in a network namespace where every DNS query fails.
 without_dns() {
   echo 'nameserver 127.0.0.1' >"$T/resolv.conf"
   unshare -nm bash -c "ip link set lo up; mount --bind $T/resolv.conf /etc/resolv.conf; $1"
 }
 
-# as_login SCRIPT: runs it in a new login of root.
+# as_login SCRIPT: runs SCRIPT in a new root login session.
 as_login() { bash -c "echo 0 >/proc/self/loginuid; $1; true"; }
 
 # overlay LOWER DIRECTORY [,OPTION]: mounts an overlay whose changes stay in memory.
@@ -27,14 +27,14 @@ overlay() {
   mount -t overlay none -o "lowerdir=$1,upperdir=$layer/upper,workdir=$layer/work${3:-}" "$2"
 }
 
-# in_image SCRIPT: runs it with an overlay as root directory, as in most containers. It can change
-# no file of the host.
+# in_image SCRIPT: runs SCRIPT on an overlay root filesystem, as in most containers, so it cannot
+# modify host files.
 in_image() {
-  private "overlay / image; cd image; mkdir -p .$T; cp $T/ways.py .$T
+  private "overlay / image; cd image; mkdir -p .$T; cp $T/techniques.py .$T
     mount --rbind /dev dev; mount --rbind /proc proc; mkdir .old; pivot_root . .old; $1"
 }
 
-# put WAY FILE: gives FILE new content.
+# put METHOD FILE: replaces FILE using the given method.
 put() {
   mkdir -p "${2%/*}"
   rm -f "$2"
@@ -46,7 +46,7 @@ put() {
     fifo) mkfifo "$2" ;;
     dots) mv /new "/usr/..$2" ;;
     proc-root) mv /new "/proc/self/root$2" ;;
-    unnamed) way link_unnamed "$2" ;;
+    unnamed) technique link_unnamed "$2" ;;
     bind-mount)
       mkdir /bound
       mount --bind "${2%/*}" /bound
@@ -56,4 +56,4 @@ put() {
 }
 
 export T
-export -f way overlay put
+export -f technique overlay put

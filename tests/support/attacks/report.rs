@@ -1,4 +1,4 @@
-//! The table of attacks and their alerts.
+//! Formats attack results as a table.
 
 use std::fmt;
 use std::fs::File;
@@ -11,10 +11,11 @@ use serde_json::Value;
 
 use crate::harness::Agent;
 
-/// The resolution of the delays.
+/// Determines the resolution of the measured delays.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Key that is added to alerts: milliseconds from the event to the line in the output file.
+/// Key added to each alert for the milliseconds between the event and its line appearing in the
+/// output file.
 const DELAY: &str = "delay_ms";
 
 /// The results of a suite.
@@ -24,22 +25,20 @@ pub struct Report {
     pub alerts: Vec<Value>,
 }
 
-/// An attack, and the alerts of the rule that must report it.
+/// An attack and the alerts that its expected rule raised.
 #[derive(Debug)]
 pub(super) struct Attempt {
-    /// The name of the attack.
-    way: String,
+    attack: String,
     rule: &'static str,
-    /// The least number of alerts that the attack must raise.
-    times: usize,
+    alerts_min: usize,
     alerts: Vec<Value>,
 }
 
 impl Attempt {
     pub(super) fn new<'a>(
-        way: &str,
+        attack: &str,
         rule: &'static str,
-        times: usize,
+        alerts_min: usize,
         alerts: impl IntoIterator<Item = &'a Value>,
     ) -> Self {
         let alerts = alerts
@@ -48,22 +47,22 @@ impl Attempt {
             .cloned()
             .collect();
         Self {
-            way: way.to_owned(),
+            attack: attack.to_owned(),
             rule,
-            times,
+            alerts_min,
             alerts,
         }
     }
 
     fn is_missed(&self) -> bool {
-        self.alerts.len() < self.times
+        self.alerts.len() < self.alerts_min
     }
 
-    /// Returns the cells of the attempt's row: attack, rule, delay, and the process in the alert.
+    /// Returns the attempt's table cells: attack, rule, delay and process.
     fn columns(&self) -> [String; 4] {
         let missed = if self.is_missed() { "MISSED: " } else { "" };
-        let count = if self.times > 1 {
-            format!(" ({} of {})", self.alerts.len(), self.times)
+        let count = if self.alerts_min > 1 {
+            format!(" ({} of {})", self.alerts.len(), self.alerts_min)
         } else {
             String::new()
         };
@@ -72,13 +71,13 @@ impl Attempt {
         let delay = first
             .map(|alert| format!("{} ms", alert[DELAY]))
             .unwrap_or_default();
-        let named = first.map(describe_process).unwrap_or_default();
+        let process = first.map(describe_process).unwrap_or_default();
 
         [
-            self.way.clone(),
+            self.attack.clone(),
             format!("{missed}{}{count}", self.rule),
             delay,
-            named,
+            process,
         ]
     }
 }
@@ -96,32 +95,31 @@ impl Report {
         self.attempts
             .iter()
             .filter(|attempt| attempt.is_missed())
-            .map(|attempt| &*attempt.way)
+            .map(|attempt| &*attempt.attack)
             .collect()
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let header = ["WAY", "ALERT", "AFTER", "NAMED"].map(str::to_owned);
-        for [way, alert, delay, named] in
+        let header = ["ATTACK", "ALERT", "DELAY", "PROCESS"].map(str::to_owned);
+        for [attack, alert, delay, process] in
             std::iter::once(header).chain(self.attempts.iter().map(Attempt::columns))
         {
-            writeln!(f, "{way:<32} {alert:<62} {delay:>8}  {named}")?;
+            writeln!(f, "{attack:<32} {alert:<62} {delay:>8}  {process}")?;
         }
         Ok(())
     }
 }
 
-/// Runs `attacks`, which returns all alerts of the agent, and adds the key [`DELAY`] to each alert:
-/// the milliseconds from its event until it appeared in the agent's file of alerts.
+/// Runs `attacks`, which must return all of the agent's alerts, and adds [`DELAY`] to each alert.
 pub(super) fn with_delays(
     agent: &Agent,
     attacks: impl FnOnce() -> anyhow::Result<Vec<Value>> + Send,
 ) -> anyhow::Result<Vec<Value>> {
-    let mut file = File::open(agent.alerts_file()).context("failed to open the alerts")?;
+    let mut file = File::open(agent.alerts_file()).context("failed to open the alerts file")?;
 
-    // While the attacks run, note the time at which each line appears in the file of alerts.
+    // While the attacks run, record when each line appears in the alerts file.
     let mut arrivals = Vec::new();
     let mut alerts = std::thread::scope(|scope| {
         let running = scope.spawn(attacks);
@@ -129,11 +127,12 @@ pub(super) fn with_delays(
         while !is_finished {
             std::thread::sleep(POLL_INTERVAL);
             is_finished = running.is_finished();
-            let mut new = Vec::new();
-            file.read_to_end(&mut new)
-                .context("failed to read the alerts")?;
+            let mut appended = Vec::new();
+            file.read_to_end(&mut appended)
+                .context("failed to read the alerts file")?;
             arrivals.extend(
-                new.iter()
+                appended
+                    .iter()
                     .filter(|byte| **byte == b'\n')
                     .map(|_| Timestamp::now()),
             );

@@ -15,14 +15,14 @@ use super::http;
 use super::pki::tls_section;
 use super::wait::wait_for;
 
-/// Time limit until the BPF programs are attached.
-const READY_LIMIT: Duration = Duration::from_secs(90);
+/// How long to wait for the BPF programs to attach.
+const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The environment variable that names a script which starts the agent in a container. See
+/// Environment variable with the path to a script that starts the agent in a container. See
 /// `dev/kubernetes/test-agent.sh`.
 const CONTAINER_SCRIPT: &str = "TIERCEL_TEST_AGENT";
 
-/// Configuration of an agent.
+/// Settings for a test agent.
 #[derive(Debug)]
 pub struct AgentSetup {
     /// Rule files in load order.
@@ -33,7 +33,7 @@ pub struct AgentSetup {
     pub uplink: Option<(Vec<SocketAddr>, TlsFiles)>,
 }
 
-/// Running agent. Writes its alerts to `alerts.jsonl`, and as text to standard output.
+/// A running agent. It writes alerts as JSON to `alerts.jsonl` and as text to stdout.
 #[derive(Debug)]
 pub struct Agent {
     daemon: Daemon,
@@ -58,31 +58,30 @@ impl Agent {
     pub fn start_with(
         directory: &Path,
         setup: &AgentSetup,
-        change: impl FnOnce(&mut Value),
+        configure: impl FnOnce(&mut Value),
     ) -> anyhow::Result<Self> {
         let program = std::env::var_os(CONTAINER_SCRIPT)
             .map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
-        Self::start_program(&program, directory, setup, change)
+        Self::start_binary(&program, directory, setup, configure)
     }
 
-    /// Like [`Self::start_with`], with a certain build of the agent.
+    /// Like [`Self::start_with`], but runs a specific agent binary.
     ///
     /// # Errors
     /// Fails if the agent is not ready in time; the message contains its log.
-    pub fn start_program(
+    pub fn start_binary(
         program: &Path,
         directory: &Path,
         setup: &AgentSetup,
-        change: impl FnOnce(&mut Value),
+        configure: impl FnOnce(&mut Value),
     ) -> anyhow::Result<Self> {
         let status = free_address()?;
-        std::fs::create_dir_all(directory)
-            .context("failed to create the directory of the agent")?;
+        std::fs::create_dir_all(directory).context("failed to create the agent directory")?;
 
         let mut config = config(directory, status, setup);
-        change(&mut config);
-        let config =
-            serde_json::to_string_pretty(&config).context("failed to write the configuration")?;
+        configure(&mut config);
+        let config = serde_json::to_string_pretty(&config)
+            .context("failed to serialize the configuration")?;
         std::fs::write(directory.join("agent.yaml"), config)
             .context("failed to write agent.yaml")?;
 
@@ -104,7 +103,7 @@ impl Agent {
         self.daemon.kill()
     }
 
-    /// Sends SIGTERM and waits for the exit.
+    /// Sends SIGTERM and waits for the agent to exit.
     ///
     /// # Errors
     /// Fails if the agent does not exit in time or exits with an error.
@@ -132,7 +131,7 @@ impl Agent {
         self.wait_ready()
     }
 
-    /// Returns the alerts written so far, oldest first, without an incomplete last line.
+    /// Returns the alerts written so far, oldest first. Ignores a partially written last line.
     pub fn alerts(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(self.alerts_file()).unwrap_or_default();
         text.lines()
@@ -140,7 +139,7 @@ impl Agent {
             .collect()
     }
 
-    /// Returns the file with one line of JSON for each alert.
+    /// Returns the path to the JSON Lines alert file.
     pub fn alerts_file(&self) -> PathBuf {
         self.directory.join("alerts.jsonl")
     }
@@ -158,12 +157,12 @@ impl Agent {
         Ok(http::get(self.status, "/metrics")?.1)
     }
 
-    /// Returns the address of the web server.
+    /// Returns the address of the agent's web server.
     pub fn status(&self) -> SocketAddr {
         self.status
     }
 
-    /// Returns the process, for its log.
+    /// Returns the underlying process.
     pub fn daemon(&self) -> &Daemon {
         &self.daemon
     }
@@ -172,7 +171,7 @@ impl Agent {
         let status = self.status;
         let daemon = &mut self.daemon;
         let mut has_exited = false;
-        let ready = wait_for("the agent to be ready", READY_LIMIT, || {
+        let ready = wait_for("the agent to be ready", READY_TIMEOUT, || {
             has_exited = !daemon.is_running();
             let is_ready = http::get(status, "/readyz").is_ok_and(|(code, _)| code == 200);
             (is_ready || has_exited).then_some(())
@@ -180,7 +179,7 @@ impl Agent {
 
         let log_tail = || self.daemon.log_tail();
         ready.with_context(log_tail)?;
-        anyhow::ensure!(!has_exited, "agent exited at start{}", log_tail());
+        anyhow::ensure!(!has_exited, "agent exited during startup{}", log_tail());
 
         if std::env::var_os(CONTAINER_SCRIPT).is_some() {
             self.daemon.follow_into_container()?;
@@ -193,7 +192,7 @@ fn launch(program: &Path, directory: &Path) -> anyhow::Result<Daemon> {
     let config = directory.join("agent.yaml");
     let config = config
         .to_str()
-        .context("path of the scratch directory is not UTF-8")?;
+        .context("temporary directory path is not UTF-8")?;
     Daemon::start("agent", program, &["run", "--config", config], directory)
 }
 

@@ -1,4 +1,4 @@
-//! REST API client with an operator's certificate.
+//! A REST API client that authenticates with an operator certificate.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,16 +10,14 @@ use tokio::runtime::Runtime;
 
 use super::pki::client_tls;
 
-/// Timeout of a GET request.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const GET_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout of a POST request.
-const CHANGE_LIMIT: Duration = Duration::from_secs(30);
+const POST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Alerts per page. A debug build on a busy machine needs two seconds for a thousand.
-const PAGE_ALERTS: usize = 400;
+/// Alerts per page. A debug build on a busy machine takes two seconds to serve 1,000.
+const PAGE_SIZE: usize = 400;
 
-/// Limit for pages, in case the cursor does not advance.
+/// Guards against a cursor that never advances.
 const PAGES_MAX: usize = 250;
 
 /// HTTPS client.
@@ -38,8 +36,9 @@ impl Api {
         let tls = client_tls(files, Role::Client)?;
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls.web_config())
-            .timeout(ANSWER_LIMIT)
-            // Connections are not pooled: after a node was killed, the next request would fail.
+            .timeout(GET_TIMEOUT)
+            // Disable pooling. After a member is killed, a stale connection would fail the next
+            // request.
             .pool_max_idle_per_host(0)
             .build()
             .context("failed to create an HTTPS client")?;
@@ -54,13 +53,14 @@ impl Api {
     /// Fetches a JSON document.
     ///
     /// # Errors
-    /// Fails if the server does not respond, rejects the request, or returns no JSON.
+    /// Fails if the server does not respond, rejects the request, or returns invalid JSON.
     pub fn get(&self, address: SocketAddr, path: &str) -> anyhow::Result<Value> {
-        let page = self.fetch(address, path)?;
-        serde_json::from_slice(&page).with_context(|| format!("failed to read {path} of {address}"))
+        let body = self.fetch(address, path)?;
+        serde_json::from_slice(&body)
+            .with_context(|| format!("failed to parse {path} from {address}"))
     }
 
-    /// Fetches a document of any kind.
+    /// Fetches a raw response body.
     ///
     /// # Errors
     /// Fails if the server does not respond or rejects the request.
@@ -92,7 +92,7 @@ impl Api {
     pub fn post(&self, address: SocketAddr, path: &str, document: &Value) -> anyhow::Result<Value> {
         let url = format!("https://{address}{path}");
         self.runtime.block_on(async {
-            let request = self.client.post(&url).timeout(CHANGE_LIMIT).json(document);
+            let request = self.client.post(&url).timeout(POST_TIMEOUT).json(document);
             let response = request
                 .send()
                 .await
@@ -102,14 +102,14 @@ impl Api {
             let text = response
                 .text()
                 .await
-                .with_context(|| format!("failed to read the response of {url}"))?;
+                .with_context(|| format!("failed to read the response from {url}"))?;
             anyhow::ensure!(is_success, "{url} rejected the request: {text}");
             serde_json::from_str(&text)
-                .with_context(|| format!("failed to parse the response of {url}"))
+                .with_context(|| format!("failed to parse the response from {url}"))
         })
     }
 
-    /// Fetches all alerts of the history, newest first.
+    /// Fetches the full alert history, newest first.
     ///
     /// # Errors
     /// Fails if a page cannot be fetched or the cursor does not advance.
@@ -119,12 +119,12 @@ impl Api {
         for _ in 0..PAGES_MAX {
             let mut page = self.get(
                 address,
-                &format!("/api/v1/alerts?limit={PAGE_ALERTS}{cursor}"),
+                &format!("/api/v1/alerts?limit={PAGE_SIZE}{cursor}"),
             )?;
-            let part = page["alerts"]
+            let page_alerts = page["alerts"]
                 .as_array_mut()
                 .context("the page has no alerts")?;
-            alerts.append(part);
+            alerts.append(page_alerts);
             let Some(next) = page["next_cursor"].as_str().filter(|next| !next.is_empty()) else {
                 return Ok(alerts);
             };

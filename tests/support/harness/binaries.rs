@@ -1,18 +1,19 @@
-//! Paths of the programs under test.
+//! Locates the binaries under test.
 
 use std::path::PathBuf;
 
 use anyhow::Context;
 
-/// Returns the path of a program: in `TIERCEL_BIN_DIR` if that is set, and otherwise in the
-/// directory of the Cargo profile with which the running executable was built.
+/// Returns the path to a binary in `TIERCEL_BIN_DIR`, which defaults to the current Cargo profile's
+/// target directory.
 ///
 /// # Errors
-/// Fails if the program is not built.
+/// Fails if the binary hasn't been built.
 pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
-    let own = std::env::current_exe().context("failed to read the path of this executable")?;
-    // Tests are in target/PROFILE/deps, programs in target/PROFILE.
-    let mut directories = own.ancestors().skip(1);
+    let current_exe =
+        std::env::current_exe().context("failed to read the path of this executable")?;
+    // Tests are in target/PROFILE/deps, and binaries are in target/PROFILE.
+    let mut directories = current_exe.ancestors().skip(1);
     let profile_directory = directories.find(|directory| !directory.ends_with("deps"));
     let profile_directory = profile_directory.context("this executable has no parent directory")?;
 
@@ -21,13 +22,13 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
         .join(name);
     anyhow::ensure!(
         path.is_file(),
-        "{} is missing: run `cargo build --workspace` first (`make test` does)",
+        "{} is missing; run `cargo build --workspace` first, or use `make test`",
         path.display()
     );
     Ok(path)
 }
 
-/// Returns the path of a program that `dev/setup.sh` has installed for this repository.
+/// Returns the path to a tool installed by `dev/setup.sh`.
 pub fn tool(name: &str) -> Option<PathBuf> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join("../.tools/bin")

@@ -1,16 +1,16 @@
-//! Wrong wall clocks for single processes. Their monotonic clocks are unchanged.
+//! Per-process fake wall clocks. Monotonic clocks are unaffected.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Path of the library from Debian's package libfaketime, below the directory of the architecture.
+/// The library from Debian's libfaketime package, relative to the multiarch directory.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 
-/// A killed process leaves the library's files in `/dev/shm`, named by its PID. On Debian 13, a
-/// later process with the same PID can hang at its start. Our clocks do not need these files.
-const WITHOUT_SHARED_MEMORY: &str = "FAKETIME_DISABLE_SHM=1";
+/// A killed process leaves behind libfaketime's per-PID files in `/dev/shm`. On Debian 13, a
+/// process that reuses the PID can then hang at startup. Our clocks don't need these files.
+const DISABLE_SHARED_MEMORY: &str = "FAKETIME_DISABLE_SHM=1";
 
-/// Wall clock that is wrong by a number of seconds.
+/// A wall clock with a fixed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SkewedClock {
     library: PathBuf,
@@ -33,12 +33,12 @@ impl SkewedClock {
             format!("FAKETIME={:+}s", self.seconds_ahead),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
             "NO_FAKE_STAT=1".to_owned(),
-            WITHOUT_SHARED_MEMORY.to_owned(),
+            DISABLE_SHARED_MEMORY.to_owned(),
         ]
     }
 }
 
-/// Wall clock that can be changed while its processes run.
+/// A wall clock that can be adjusted while processes are using it.
 #[derive(Debug)]
 pub struct AdjustableClock {
     library: PathBuf,
@@ -46,11 +46,11 @@ pub struct AdjustableClock {
 }
 
 impl AdjustableClock {
-    /// How long a running process may still see the previous time. libfaketime reads the file again
-    /// when its copy is more than a whole second old.
+    /// How long a running process can take to see a change. libfaketime rereads the file once its
+    /// cached copy is more than a full second old.
     pub const DELAY: Duration = Duration::from_millis(2_100);
 
-    /// Creates a clock with the true time, whose offset is kept in `file`. Returns `None` if
+    /// Creates a clock whose offset, initially zero, is stored in `file`. Returns `None` if
     /// libfaketime is not installed.
     pub fn new(file: &Path) -> Option<Self> {
         let clock = Self {
@@ -61,7 +61,7 @@ impl AdjustableClock {
         Some(clock)
     }
 
-    /// Sets the difference to the true time.
+    /// Sets the offset from real time.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
@@ -71,7 +71,7 @@ impl AdjustableClock {
         std::fs::rename(partial, &self.file)
     }
 
-    /// Environment variables for a process, as arguments of `env`.
+    /// Returns the `env` arguments that make a process use this clock.
     pub fn environment(&self) -> [String; 6] {
         [
             format!("LD_PRELOAD={}", self.library.display()),
@@ -79,7 +79,7 @@ impl AdjustableClock {
             "FAKETIME_CACHE_DURATION=1".to_owned(),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
             "NO_FAKE_STAT=1".to_owned(),
-            WITHOUT_SHARED_MEMORY.to_owned(),
+            DISABLE_SHARED_MEMORY.to_owned(),
         ]
     }
 }

@@ -1,4 +1,4 @@
-//! Cluster of real aggregators, by default on loopback.
+//! A cluster of real aggregators, running on loopback by default.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -17,33 +17,33 @@ use super::http;
 use super::pki::{Pki, tls_section};
 use super::wait::{wait_for, wait_for_success};
 
-const PROGRAM: &str = "tiercel-aggregator";
+const BINARY_NAME: &str = "tiercel-aggregator";
 
-/// Time limit for the first election.
-const ELECTION_LIMIT: Duration = Duration::from_secs(30);
+/// How long to wait for the first election.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Configuration of a cluster.
+/// Settings for a test cluster.
 #[derive(Debug)]
 pub struct ClusterSetup {
     /// Number of members.
     pub members: u64,
     /// URL of the receiver.
     pub webhook: String,
-    /// Rate limit of notifications per rule and minute.
+    /// Maximum notifications per rule per minute.
     pub rate_per_minute: u32,
 }
 
-/// Host of a member.
+/// The host that a member runs on.
 #[derive(Debug, Clone)]
 pub struct Host {
     pub address: IpAddr,
-    /// Network namespace; `None` for the network of this process.
+    /// Network namespace, or `None` to use the current one.
     pub network: Option<PathBuf>,
-    /// Directory for data; `None` for the directory of the member.
+    /// Where to store data, or `None` to use the member's own directory.
     pub disk: Option<PathBuf>,
 }
 
-/// Listen addresses of a member.
+/// A member's listen addresses.
 #[derive(Debug, Clone, Copy)]
 struct Addresses {
     ingest: SocketAddr,
@@ -52,9 +52,9 @@ struct Addresses {
     api: SocketAddr,
 }
 
-/// Running aggregator.
+/// A running aggregator.
 #[derive(Debug)]
-pub struct Node {
+pub struct Member {
     id: u64,
     directory: PathBuf,
     addresses: Addresses,
@@ -62,7 +62,7 @@ pub struct Node {
     daemon: Daemon,
 }
 
-/// Common configuration of all members.
+/// Configuration shared by all members.
 struct Blueprint<'a> {
     directory: &'a Path,
     pki: &'a Pki,
@@ -71,10 +71,10 @@ struct Blueprint<'a> {
     addresses: Vec<Addresses>,
 }
 
-/// Running cluster.
+/// A running cluster.
 #[derive(Debug)]
 pub struct Cluster {
-    nodes: Vec<Node>,
+    members: Vec<Member>,
     api: Api,
     /// Number of replaced members.
     replacements: u16,
@@ -90,8 +90,8 @@ impl Cluster {
         Self::start_on(&hosts, directory, pki, setup, &Value::Null)
     }
 
-    /// Like [`Cluster::start`], with one member per host. `settings` is merged into the
-    /// configuration of each member.
+    /// Like [`Cluster::start`], with one member per host. `settings` is merged into each member's
+    /// configuration.
     ///
     /// # Errors
     /// Fails if no leader is elected in time; the message contains the logs.
@@ -104,7 +104,7 @@ impl Cluster {
     ) -> anyhow::Result<Self> {
         let addresses = hosts
             .iter()
-            .map(Addresses::on)
+            .map(Addresses::for_host)
             .collect::<anyhow::Result<_>>()?;
         let blueprint = Blueprint {
             directory,
@@ -114,129 +114,132 @@ impl Cluster {
             addresses,
         };
 
-        let nodes = (1..)
+        let members = (1..)
             .zip(hosts)
-            .map(|(id, host)| Node::start(&blueprint, id, host));
-        let nodes = nodes.collect::<anyhow::Result<Vec<_>>>()?;
+            .map(|(id, host)| Member::start(&blueprint, id, host));
+        let members = members.collect::<anyhow::Result<Vec<_>>>()?;
 
         let api = Api::new(pki.issue(Role::Client, "operator")?)?;
         let cluster = Self {
-            nodes,
+            members,
             api,
             replacements: 0,
         };
 
         // A member reports the leader role before it accepts proposals, and before its followers
         // know about it. A linearizable read needs both.
-        for position in 0..cluster.len() {
-            let read = || cluster.get(position, "/api/v1/counters");
-            wait_for_success("every member to have a leader", ELECTION_LIMIT, read)
+        for index in 0..cluster.len() {
+            let read = || cluster.get(index, "/api/v1/counters");
+            wait_for_success("every member to have a leader", ELECTION_TIMEOUT, read)
                 .with_context(|| cluster.log_tails())?;
         }
         Ok(cluster)
     }
 
-    /// Waits for a leader and returns its position.
-    ///
-    /// # Errors
-    /// Fails if there is none in time.
-    pub fn wait_for_leader(&self, limit: Duration) -> anyhow::Result<usize> {
-        wait_for("a leader", limit, || self.leader())
+    /// Waits for a leader and returns its index.
+    pub fn wait_for_leader(&self, timeout: Duration) -> anyhow::Result<usize> {
+        wait_for("a leader", timeout, || self.leader())
     }
 
-    /// Returns the position of the member with role leader.
+    /// Returns the index of the current leader.
     pub fn leader(&self) -> Option<usize> {
-        self.nodes.iter().position(|node| {
-            node.daemon.pid() != 0
+        self.members.iter().position(|member| {
+            member.daemon.pid() != 0
                 && self
                     .api
-                    .get(node.addresses.api, "/api/v1/status")
+                    .get(member.addresses.api, "/api/v1/status")
                     .is_ok_and(|status| status["role"] == "leader")
         })
     }
 
     fn log_tails(&self) -> String {
-        self.nodes
+        self.members
             .iter()
-            .map(|node| node.daemon.log_tail())
+            .map(|member| member.daemon.log_tail())
             .collect()
     }
 
-    /// Returns a member.
-    pub fn node(&self, position: usize) -> &Node {
-        &self.nodes[position]
+    /// Returns the member at `index`.
+    pub fn member(&self, index: usize) -> &Member {
+        &self.members[index]
     }
 
-    /// Returns a member, to kill or restart it.
-    pub fn node_mut(&mut self, position: usize) -> &mut Node {
-        &mut self.nodes[position]
+    /// Returns a mutable reference to the member at `index`.
+    pub fn member_mut(&mut self, index: usize) -> &mut Member {
+        &mut self.members[index]
     }
 
     /// Returns the number of members, including stopped ones.
     pub fn len(&self) -> usize {
-        self.nodes.len()
+        self.members.len()
     }
 
-    /// Returns whether there are no members, which is never the case.
+    /// Always returns `false`, because a cluster has at least one member.
     pub fn is_empty(&self) -> bool {
-        self.nodes.is_empty()
+        self.members.is_empty()
     }
 
-    /// Returns the addresses for agents.
+    /// Returns the addresses that agents connect to.
     pub fn ingest_addresses(&self) -> Vec<SocketAddr> {
-        self.nodes
+        self.members
             .iter()
-            .map(|node| node.addresses.ingest)
+            .map(|member| member.addresses.ingest)
             .collect()
     }
 
     pub fn raft_addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(|node| node.addresses.raft).collect()
-    }
-
-    pub fn api_addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(|node| node.addresses.api).collect()
-    }
-
-    pub fn http_input_addresses(&self) -> Vec<SocketAddr> {
-        self.nodes
+        self.members
             .iter()
-            .map(|node| node.addresses.http_input)
+            .map(|member| member.addresses.raft)
             .collect()
     }
 
-    /// Fetches a JSON document from the API of a member.
+    pub fn api_addresses(&self) -> Vec<SocketAddr> {
+        self.members
+            .iter()
+            .map(|member| member.addresses.api)
+            .collect()
+    }
+
+    pub fn http_input_addresses(&self) -> Vec<SocketAddr> {
+        self.members
+            .iter()
+            .map(|member| member.addresses.http_input)
+            .collect()
+    }
+
+    /// Fetches a JSON document from a member's API.
     ///
     /// # Errors
     /// Fails if the response is not JSON.
-    pub fn get(&self, position: usize, path: &str) -> anyhow::Result<Value> {
-        self.api.get(self.nodes[position].addresses.api, path)
+    pub fn get(&self, index: usize, path: &str) -> anyhow::Result<Value> {
+        self.api.get(self.members[index].addresses.api, path)
     }
 
-    /// Fetches a document of any kind from the API of a member.
+    /// Fetches a raw response body from a member's API.
     ///
     /// # Errors
     /// Fails if the member does not respond or rejects the request.
-    pub fn fetch(&self, position: usize, path: &str) -> anyhow::Result<Vec<u8>> {
-        self.api.fetch(self.nodes[position].addresses.api, path)
+    pub fn fetch(&self, index: usize, path: &str) -> anyhow::Result<Vec<u8>> {
+        self.api.fetch(self.members[index].addresses.api, path)
     }
 
-    /// Posts a request to the API of a member.
+    /// Posts a JSON document to a member's API.
     ///
     /// # Errors
     /// Fails if the member does not respond or rejects the request.
-    pub fn post(&self, position: usize, path: &str, document: &Value) -> anyhow::Result<Value> {
+    pub fn post(&self, index: usize, path: &str, document: &Value) -> anyhow::Result<Value> {
         self.api
-            .post(self.nodes[position].addresses.api, path, document)
+            .post(self.members[index].addresses.api, path, document)
     }
 
-    /// Changes the shared configuration as `tiercelctl config apply` does. `settings` is merged
-    /// into the configuration with which the members were started.
+    /// Updates the shared configuration, like `tiercelctl config apply`. `settings` is merged into
+    /// the members' startup configuration.
     ///
     /// # Errors
     /// Fails if the configuration is invalid; the message contains the reason.
     pub fn apply_config(&self, settings: &Value) -> anyhow::Result<Value> {
-        let mut config = self.nodes[0].config()?;
+        let mut config = self.members[0].config()?;
         merge(&mut config, settings);
         self.post(
             0,
@@ -245,129 +248,129 @@ impl Cluster {
         )
     }
 
-    /// Replaces the member at `position`, which may be dead, with a new node, and deletes the data
-    /// of the old node. The requests go to the member at the position `through`.
+    /// Replaces the member at `index`, which may be dead, and deletes its data. API requests go to
+    /// the member at index `via`.
     ///
     /// # Errors
-    /// Fails if a step does not succeed in time.
+    /// Fails if any step times out.
     pub fn replace(
         &mut self,
-        position: usize,
-        through: usize,
+        index: usize,
+        via: usize,
         pki: &Pki,
-        limit: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<()> {
         self.replacements += 1;
         let name = format!("replacement-{}", self.replacements);
-        let old = &self.nodes[position];
+        let old = &self.members[index];
         let addresses = Addresses::for_replacement(&old.host, self.replacements)?;
         let request = json!({ "name": name, "raft": addresses.raft, "ingest": addresses.ingest });
 
-        // On a busy machine the request may fail although it was applied. Repeating it is harmless:
-        // it only registers a second node that never joins.
-        let added = wait_for_success("a join token", limit, || {
-            self.post(through, "/api/v1/cluster/members", &request)
+        // On a busy machine, the request may report a failure even though it was applied. Retrying
+        // is harmless: it only registers an extra member that never joins.
+        let added = wait_for_success("a join token", timeout, || {
+            self.post(via, "/api/v1/cluster/members", &request)
         })?;
         let id = added["member"]
             .as_u64()
-            .context("the response has no node ID")?;
+            .context("the response has no member ID")?;
         let token = added["token"]
             .as_str()
             .context("the response has no join token")?;
 
         let new = old.start_replacement(id, &name, addresses, token, pki)?;
         let path = format!("/api/v1/cluster/members/{}/replace", old.id);
-        // The cluster rejects the replacement until the new node is up to date.
-        let replace = || self.post(through, &path, &json!({ "with": id }));
-        let replaced = wait_for_success("the new node to become a voter", limit, replace);
+        // The cluster rejects the replacement until the new member has caught up.
+        let replace = || self.post(via, &path, &json!({ "with": id }));
+        let replaced = wait_for_success("the new member to become a voter", timeout, replace);
         replaced.with_context(|| new.daemon.log_tail())?;
 
-        let mut old = std::mem::replace(&mut self.nodes[position], new);
+        let mut old = std::mem::replace(&mut self.members[index], new);
         old.kill()?;
-        std::fs::remove_dir_all(old.data()).context("failed to delete the data of the old node")
+        std::fs::remove_dir_all(old.data_dir()).context("failed to delete the old member's data")
     }
 
-    /// Waits until `/readyz` of a member succeeds.
+    /// Waits until a member's `/readyz` check passes.
     ///
     /// # Errors
-    /// Fails after `limit`, with the reason that the member gives.
-    pub fn wait_until_ready(&self, position: usize, limit: Duration) -> anyhow::Result<()> {
-        let ready = wait_for_success("a member to be ready", limit, || {
-            self.get(position, "/readyz")
+    /// Fails after `timeout`, with the reason that the member reported.
+    pub fn wait_until_ready(&self, index: usize, timeout: Duration) -> anyhow::Result<()> {
+        let ready = wait_for_success("a member to be ready", timeout, || {
+            self.get(index, "/readyz")
         });
         ready
             .map(drop)
-            .with_context(|| self.nodes[position].daemon.log_tail())
+            .with_context(|| self.members[index].daemon.log_tail())
     }
 
-    /// Fetches the metrics of a member.
+    /// Fetches a member's metrics.
     ///
     /// # Errors
     /// Fails if the member does not respond.
-    pub fn metrics(&self, position: usize) -> anyhow::Result<String> {
-        Ok(http::get(self.nodes[position].addresses.http_input, "/metrics")?.1)
+    pub fn metrics(&self, index: usize) -> anyhow::Result<String> {
+        Ok(http::get(self.members[index].addresses.http_input, "/metrics")?.1)
     }
 
-    /// Posts an alert to a member as Falco's http_output does; returns the status code.
+    /// Posts an alert to a member the way Falco's `http_output` does, and returns the status code.
     ///
     /// # Errors
     /// Fails if the member does not respond.
-    pub fn post_alert(&self, position: usize, alert: &Value) -> anyhow::Result<u16> {
-        Ok(http::post(self.nodes[position].addresses.http_input, "/", alert)?.0)
+    pub fn post_alert(&self, index: usize, alert: &Value) -> anyhow::Result<u16> {
+        Ok(http::post(self.members[index].addresses.http_input, "/", alert)?.0)
     }
 
-    /// Fetches all alerts in the history of a member, newest first.
+    /// Fetches a member's full alert history, newest first.
     ///
     /// # Errors
     /// Fails if a page cannot be fetched.
-    pub fn history(&self, position: usize) -> anyhow::Result<Vec<Value>> {
-        self.api.history(self.nodes[position].addresses.api)
+    pub fn history(&self, index: usize) -> anyhow::Result<Vec<Value>> {
+        self.api.history(self.members[index].addresses.api)
     }
 }
 
-impl Node {
-    /// Writes the configuration of a founding member of the cluster, and starts it. IDs count from
-    /// 1, in the order of the addresses in `blueprint`.
+impl Member {
+    /// Configures and starts one of the cluster's initial members. IDs start at 1 and follow the
+    /// order of the addresses in `blueprint`.
     fn start(blueprint: &Blueprint<'_>, id: u64, host: &Host) -> anyhow::Result<Self> {
         let Blueprint {
             pki,
             setup,
-            addresses: all,
+            addresses: all_addresses,
             ..
         } = blueprint;
         let name = format!("aggregator-{id}");
         let directory = blueprint.directory.join(&name);
-        std::fs::create_dir_all(&directory)
-            .context("failed to create the directory of an aggregator")?;
+        std::fs::create_dir_all(&directory).context("failed to create the aggregator directory")?;
 
         let members = (1..)
-            .zip(all)
+            .zip(all_addresses)
             .map(|(id, member): (u64, _)| json!({ "id": id, "raft": member.raft, "ingest": member.ingest }));
-        let own = all[usize::try_from(id - 1).context("failed to convert an ID")?];
+        let own_addresses =
+            all_addresses[usize::try_from(id - 1).context("failed to convert an ID")?];
         let mut config = json!({
             "member": { "id": id, "name": name },
             "data_dir": host.disk.as_ref().unwrap_or(&directory).join("data"),
-            "listen": own.section(),
-            "tls": tls_section(&pki.issue_at(Role::Aggregator, &name, host.address)?),
+            "listen": own_addresses.section(),
+            "tls": tls_section(&pki.issue_for_ip(Role::Aggregator, &name, host.address)?),
             "cluster": { "bootstrap": true, "members": members.collect::<Vec<_>>() },
             "rate_limit": { "per_minute": setup.rate_per_minute, "burst": setup.rate_per_minute },
             "route": { "receiver": "hook" },
             "receivers": [{ "name": "hook", "webhook": { "url": setup.webhook } }],
         });
         merge(&mut config, blueprint.settings);
-        configure(&directory, &config)?;
+        write_config(&directory, &config)?;
 
-        let daemon = launch(&binary(PROGRAM)?, &directory, host, None)?;
+        let daemon = launch(&binary(BINARY_NAME)?, &directory, host, None)?;
         Ok(Self {
             id,
             directory,
-            addresses: own,
+            addresses: own_addresses,
             host: host.clone(),
             daemon,
         })
     }
 
-    /// Starts a node with the same settings on the same host, which joins with a token.
+    /// Starts a new member on the same host with the same settings, using `token` to join.
     fn start_replacement(
         &self,
         id: u64,
@@ -377,8 +380,7 @@ impl Node {
         pki: &Pki,
     ) -> anyhow::Result<Self> {
         let directory = self.directory.with_file_name(name);
-        std::fs::create_dir_all(&directory)
-            .context("failed to create the directory of an aggregator")?;
+        std::fs::create_dir_all(&directory).context("failed to create the aggregator directory")?;
         let token_file = directory.join("token");
         std::fs::write(&token_file, token).context("failed to write the join token")?;
 
@@ -386,15 +388,16 @@ impl Node {
         config["member"] = json!({ "name": name });
         config["data_dir"] = json!(self.host.disk.as_ref().unwrap_or(&directory).join(name));
         config["listen"] = addresses.section();
-        config["tls"] = tls_section(&pki.issue_at(Role::Aggregator, name, self.host.address)?);
+        config["tls"] =
+            tls_section(&pki.issue_for_ip(Role::Aggregator, name, self.host.address)?);
         let cluster = config["cluster"]
             .as_object_mut()
-            .context("the configuration has no cluster")?;
+            .context("the configuration has no `cluster` section")?;
         cluster.retain(|key, _| !["bootstrap", "members", "join"].contains(&key.as_str()));
         cluster.insert("join".to_owned(), json!({ "token_file": token_file }));
-        configure(&directory, &config)?;
+        write_config(&directory, &config)?;
 
-        let daemon = launch(&binary(PROGRAM)?, &directory, &self.host, None)?;
+        let daemon = launch(&binary(BINARY_NAME)?, &directory, &self.host, None)?;
         Ok(Self {
             id,
             directory,
@@ -411,7 +414,7 @@ impl Node {
     }
 
     /// Returns the data directory.
-    pub fn data(&self) -> PathBuf {
+    pub fn data_dir(&self) -> PathBuf {
         let configured = self
             .config()
             .ok()
@@ -427,7 +430,7 @@ impl Node {
         self.daemon.kill()
     }
 
-    /// Sends SIGTERM and waits for the exit.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
     /// Fails if the process does not exit in time.
@@ -435,28 +438,29 @@ impl Node {
         self.daemon.terminate().map(drop)
     }
 
-    /// Restarts the node with its configuration and data.
+    /// Restarts the member with its existing configuration and data.
     ///
     /// # Errors
     /// Fails if the process cannot be started.
     pub fn restart(&mut self) -> anyhow::Result<()> {
-        self.restart_at(None)
+        self.restart_with_clock(None)
     }
 
-    /// Like [`Node::restart`], optionally with a skewed clock.
+    /// Like [`Self::restart`], optionally with a skewed clock.
     ///
     /// # Errors
     /// Fails if the process cannot be started.
-    pub fn restart_at(&mut self, clock: Option<&SkewedClock>) -> anyhow::Result<()> {
-        self.daemon = launch(&binary(PROGRAM)?, &self.directory, &self.host, clock)?;
+    pub fn restart_with_clock(&mut self, clock: Option<&SkewedClock>) -> anyhow::Result<()> {
+        self.daemon = launch(&binary(BINARY_NAME)?, &self.directory, &self.host, clock)?;
         Ok(())
     }
 
-    /// Kills the node and starts another release of the program with its configuration and data.
+    /// Kills the member and restarts it with a different binary, keeping its configuration and
+    /// data.
     ///
     /// # Errors
     /// Fails if the process cannot be started.
-    pub fn replace_program(&mut self, program: &Path) -> anyhow::Result<()> {
+    pub fn replace_binary(&mut self, program: &Path) -> anyhow::Result<()> {
         self.kill()?;
         self.daemon = launch(program, &self.directory, &self.host, None)?;
         Ok(())
@@ -466,7 +470,7 @@ impl Node {
         self.id
     }
 
-    /// Returns the process, for its log.
+    /// Returns the underlying process.
     pub fn daemon(&self) -> &Daemon {
         &self.daemon
     }
@@ -478,7 +482,7 @@ impl Node {
 }
 
 impl Host {
-    /// Returns this machine, on loopback.
+    /// Returns a host that uses the local loopback interface.
     pub fn loopback() -> Self {
         Self {
             address: Ipv4Addr::LOCALHOST.into(),
@@ -489,14 +493,13 @@ impl Host {
 }
 
 impl Addresses {
-    /// Returns the default ports if the host has its own network namespace, and otherwise free
-    /// ports.
-    fn on(host: &Host) -> anyhow::Result<Self> {
+    /// Uses the default ports if the host has its own network namespace, and free ports otherwise.
+    fn for_host(host: &Host) -> anyhow::Result<Self> {
         Self::for_replacement(host, 0)
     }
 
-    /// Like [`Addresses::on`], but adds `10 * replacements` to the default ports, so that a new
-    /// node can run beside the node that it replaces.
+    /// Like [`Self::for_host`], but adds `10 * replacements` to the default ports so that a new
+    /// member can run alongside the one it replaces.
     fn for_replacement(host: &Host, replacements: u16) -> anyhow::Result<Self> {
         let [ingest, raft, http_input, api] = match &host.network {
             Some(_) => [5050, 5051, 2801, 2802]
@@ -516,32 +519,32 @@ impl Addresses {
         })
     }
 
-    /// Returns the section `listen`.
+    /// Returns the `listen` configuration section.
     fn section(&self) -> Value {
         json!({ "ingest": self.ingest, "raft": self.raft, "http_input": self.http_input, "api": self.api })
     }
 }
 
-/// Merges settings into a configuration. A section that is an object gains or replaces the given
-/// keys; any other section is replaced as a whole.
+/// Merges settings into a configuration. Object sections are merged key by key, and other sections
+/// are replaced.
 fn merge(config: &mut Value, settings: &Value) {
     for (section, value) in settings.as_object().into_iter().flatten() {
         match (config[section].as_object_mut(), value.as_object()) {
-            (Some(known), Some(more)) => known.extend(more.clone()),
+            (Some(existing), Some(overrides)) => existing.extend(overrides.clone()),
             _ => config[section] = value.clone(),
         }
     }
 }
 
-fn configure(directory: &Path, config: &Value) -> anyhow::Result<()> {
+fn write_config(directory: &Path, config: &Value) -> anyhow::Result<()> {
     let config =
-        serde_json::to_string_pretty(config).context("failed to write the configuration")?;
+        serde_json::to_string_pretty(config).context("failed to serialize the configuration")?;
     std::fs::write(directory.join("aggregator.yaml"), config)
         .context("failed to write aggregator.yaml")
 }
 
-/// Starts an aggregator with the configuration in `directory`, on a host and optionally with a
-/// skewed clock.
+/// Starts an aggregator on `host` with the configuration in `directory` and an optional skewed
+/// clock.
 fn launch(
     program: &Path,
     directory: &Path,
@@ -551,7 +554,7 @@ fn launch(
     let config = directory.join("aggregator.yaml");
     let config = config
         .to_str()
-        .context("path of the scratch directory is not UTF-8")?;
+        .context("temporary directory path is not UTF-8")?;
 
     let network = host.network.as_deref();
     let Some(clock) = clock else {
@@ -568,9 +571,7 @@ fn launch(
     let environment = clock.environment();
     let mut arguments: Vec<&str> = environment.iter().map(String::as_str).collect();
     arguments.extend([
-        program
-            .to_str()
-            .context("path of the program is not UTF-8")?,
+        program.to_str().context("binary path is not UTF-8")?,
         "run",
         "--config",
         config,

@@ -1,4 +1,4 @@
-//! Containers run by runc, with programs copied from this machine.
+//! Containers that run under runc, using programs copied from the host.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -10,12 +10,12 @@ use anyhow::Context;
 use serde_json::{Value, json};
 
 use super::scope::Scope;
-use super::wait::run_bounded;
+use super::wait::run_with_timeout;
 
-/// Time limit for `ldd`, `cp` and runc commands.
-const TOOL_LIMIT: Duration = Duration::from_secs(30);
+/// Timeout for `ldd`, `cp` and runc commands.
+const TOOL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Directories of a root file system; /bin and /sbin are links to /usr/bin.
+/// Directories to create in a root filesystem. /bin and /sbin are symlinks to /usr/bin.
 const DIRECTORIES: [&str; 11] = [
     "dev",
     "etc/cron.d",
@@ -30,25 +30,25 @@ const DIRECTORIES: [&str; 11] = [
     "var/log",
 ];
 
-/// Root file system.
+/// A container's root filesystem.
 #[derive(Debug)]
 pub struct Rootfs {
     directory: PathBuf,
 }
 
 impl Rootfs {
-    /// Copies programs and their libraries, searching the system directories.
+    /// Builds a root filesystem containing the given system programs and their libraries.
     ///
     /// # Errors
     /// Fails if a program is missing or cannot be copied.
     pub fn build(directory: &Path, programs: &[&str]) -> anyhow::Result<Self> {
         for name in DIRECTORIES {
             fs::create_dir_all(directory.join(name))
-                .context("failed to create a directory of the root file system")?;
+                .context("failed to create a rootfs directory")?;
         }
         for name in ["bin", "sbin"] {
             symlink("usr/bin", directory.join(name))
-                .context("failed to link a directory of the root file system")?;
+                .context("failed to create a rootfs symlink")?;
         }
 
         let rootfs = Self {
@@ -57,7 +57,7 @@ impl Rootfs {
         for name in programs {
             let source = find_program(name).with_context(|| format!("{name} is not installed"))?;
             rootfs.copy_as(&source, &Path::new("/usr/bin").join(name))?;
-            rootfs.copy_libraries_of(&source)?;
+            rootfs.copy_shared_libraries(&source)?;
         }
 
         rootfs.write("/etc/passwd", "root:x:0:0:root:/root:/bin/bash\n")?;
@@ -66,23 +66,23 @@ impl Rootfs {
         Ok(rootfs)
     }
 
-    /// Copies a directory tree to the same path.
+    /// Copies a host directory tree to the same path in the container.
     ///
     /// # Errors
     /// Fails if `cp` fails.
     pub fn copy_tree(&self, directory: &Path) -> anyhow::Result<()> {
-        let target = self.inside(directory);
+        let target = self.host_path(directory);
         let parent = target.parent().context("directory has no parent")?;
-        fs::create_dir_all(parent)
-            .context("failed to create a directory of the root file system")?;
-        run_bounded(
+        fs::create_dir_all(parent).context("failed to create a rootfs directory")?;
+        run_with_timeout(
             Command::new("cp").arg("-a").arg(directory).arg(parent),
-            TOOL_LIMIT,
+            TOOL_TIMEOUT,
         )?;
         Ok(())
     }
 
-    /// Copies the library of /usr/bin/python3 and the libraries of its module `ctypes`.
+    /// Copies the standard library for /usr/bin/python3, and the shared libraries that `ctypes`
+    /// needs.
     ///
     /// # Errors
     /// Fails if Python is not installed or cannot be copied.
@@ -94,24 +94,24 @@ impl Rootfs {
             Path::new("/usr/lib").join(python.file_name().context("python3 has no file name")?);
         self.copy_tree(&library)?;
 
-        for entry in fs::read_dir(library.join("lib-dynload"))
-            .context("failed to list the modules of Python")?
+        for entry in
+            fs::read_dir(library.join("lib-dynload")).context("failed to list Python modules")?
         {
-            let module = entry.context("failed to list the modules of Python")?;
+            let module = entry.context("failed to list Python modules")?;
             if module.file_name().to_string_lossy().starts_with("_ctypes.") {
-                self.copy_libraries_of(&module.path())?;
+                self.copy_shared_libraries(&module.path())?;
             }
         }
         Ok(())
     }
 
-    /// Copies the libraries of a program or library.
+    /// Copies the shared libraries that a program or library depends on.
     ///
     /// # Errors
     /// Fails if `ldd` fails or a library cannot be copied.
-    pub fn copy_libraries_of(&self, program: &Path) -> anyhow::Result<()> {
-        for library in libraries_of(program)? {
-            if !self.inside(&library).exists() {
+    pub fn copy_shared_libraries(&self, program: &Path) -> anyhow::Result<()> {
+        for library in shared_libraries(program)? {
+            if !self.host_path(&library).exists() {
                 self.copy_as(&library, &library)?;
             }
         }
@@ -123,20 +123,19 @@ impl Rootfs {
     /// # Errors
     /// Fails if the file cannot be written.
     pub fn write(&self, path: &str, text: &str) -> anyhow::Result<()> {
-        fs::write(self.inside(Path::new(path)), text)
-            .with_context(|| format!("failed to write {path} of the root file system"))
+        fs::write(self.host_path(Path::new(path)), text)
+            .with_context(|| format!("failed to write {path} in the rootfs"))
     }
 
-    /// Returns the path on this machine of a path in the container.
-    pub fn inside(&self, path: &Path) -> PathBuf {
+    /// Converts a container path to a host path.
+    pub fn host_path(&self, path: &Path) -> PathBuf {
         self.directory.join(path.strip_prefix("/").unwrap_or(path))
     }
 
     fn copy_as(&self, source: &Path, target: &Path) -> anyhow::Result<()> {
-        let target = self.inside(target);
+        let target = self.host_path(target);
         let parent = target.parent().context("file has no parent directory")?;
-        fs::create_dir_all(parent)
-            .context("failed to create a directory of the root file system")?;
+        fs::create_dir_all(parent).context("failed to create a rootfs directory")?;
         // `copy` follows symbolic links, so the copy has the link's name and its target's content.
         fs::copy(source, &target)
             .with_context(|| format!("failed to copy {}", source.display()))?;
@@ -144,16 +143,16 @@ impl Rootfs {
     }
 }
 
-/// Default state directory of runc.
-const RUNC_STATES: &str = "/run/runc";
+/// runc's default state directory.
+const RUNC_STATE_DIR: &str = "/run/runc";
 
-/// Container that runs one command, with all capabilities of this process, like a privileged Docker
-/// container.
+/// A container that runs one command with all of this process's capabilities, like a privileged
+/// Docker container.
 #[derive(Debug)]
 pub struct Container {
     id: String,
     bundle: PathBuf,
-    states: PathBuf,
+    state_dir: PathBuf,
 }
 
 impl Container {
@@ -172,8 +171,8 @@ impl Container {
         Self::write(bundle, id, &spec, bundle.join("state"))
     }
 
-    /// Like [`Self::prepare`], with a plain name as the ID. The container uses runc's default state
-    /// directory, because the agent reads there whether a container is privileged.
+    /// Like [`Self::prepare`], with a plain name as the ID. Uses runc's default state directory,
+    /// which is where the agent checks whether a container is privileged.
     ///
     /// # Errors
     /// Fails if the bundle cannot be written.
@@ -184,49 +183,49 @@ impl Container {
         scope: &Scope,
         command: &[&str],
     ) -> anyhow::Result<Self> {
-        let spec = spec(&rootfs.directory, &scope.path_of(name), command);
-        Self::write(bundle, name, &spec, PathBuf::from(RUNC_STATES))
+        let spec = spec(&rootfs.directory, &scope.child_path(name), command);
+        Self::write(bundle, name, &spec, PathBuf::from(RUNC_STATE_DIR))
     }
 
-    fn write(bundle: &Path, id: &str, spec: &Value, states: PathBuf) -> anyhow::Result<Self> {
+    fn write(bundle: &Path, id: &str, spec: &Value, state_dir: PathBuf) -> anyhow::Result<Self> {
         fs::create_dir_all(bundle).context("failed to create the bundle")?;
         let spec =
-            serde_json::to_string_pretty(spec).context("failed to write the specification")?;
+            serde_json::to_string_pretty(spec).context("failed to serialize the OCI spec")?;
         fs::write(bundle.join("config.json"), spec).context("failed to write config.json")?;
         Ok(Self {
             id: id.to_owned(),
             bundle: bundle.to_path_buf(),
-            states,
+            state_dir,
         })
     }
 
     /// Runs the container until the command exits.
     ///
     /// # Errors
-    /// Fails if runc cannot be started or the command exceeds `limit`.
-    pub fn run(&self, limit: Duration) -> anyhow::Result<Output> {
+    /// Fails if runc cannot be started or the command times out.
+    pub fn run(&self, timeout: Duration) -> anyhow::Result<Output> {
         let mut command = self.runc();
-        run_bounded(
+        run_with_timeout(
             command
                 .arg("run")
                 .arg("--bundle")
                 .arg(&self.bundle)
                 .arg(&self.id),
-            limit,
+            timeout,
         )
     }
 
     /// Kills and removes the container, if it is running.
     pub(crate) fn stop(&self) {
-        drop(run_bounded(
+        drop(run_with_timeout(
             self.runc().args(["delete", "--force"]).arg(&self.id),
-            TOOL_LIMIT,
+            TOOL_TIMEOUT,
         ));
     }
 
     fn runc(&self) -> Command {
         let mut command = Command::new("runc");
-        command.arg("--root").arg(&self.states);
+        command.arg("--root").arg(&self.state_dir);
         command
     }
 }
@@ -245,8 +244,8 @@ fn find_program(name: &str) -> Option<PathBuf> {
         .find(|path| path.is_file())
 }
 
-fn libraries_of(program: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let output = run_bounded(Command::new("ldd").arg(program), TOOL_LIMIT)?;
+fn shared_libraries(program: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let output = run_with_timeout(Command::new("ldd").arg(program), TOOL_TIMEOUT)?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let paths = text
         .lines()
@@ -254,22 +253,21 @@ fn libraries_of(program: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths.map(PathBuf::from).collect())
 }
 
-/// Returns the capabilities of this process.
-fn own_capabilities() -> Vec<String> {
+fn effective_capabilities() -> Vec<String> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let bits = effective
         .and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok())
         .unwrap_or_default();
-    let own = CAPABILITIES
+    let enabled = CAPABILITIES
         .iter()
         .enumerate()
         .filter(|(bit, _)| bits >> bit & 1 == 1);
-    own.map(|(_, name)| format!("CAP_{name}")).collect()
+    enabled.map(|(_, name)| format!("CAP_{name}")).collect()
 }
 
 fn spec(rootfs: &Path, cgroup: &str, command: &[&str]) -> Value {
-    let capabilities = own_capabilities();
+    let capabilities = effective_capabilities();
     let namespaces = ["pid", "network", "ipc", "uts", "mount"].map(|kind| json!({ "type": kind }));
     json!({
         "ociVersion": "1.0.2",

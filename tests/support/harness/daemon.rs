@@ -1,4 +1,4 @@
-//! Process under test.
+//! Manages a process under test.
 
 use std::fs::{File, OpenOptions};
 use std::io::Read as _;
@@ -10,19 +10,19 @@ use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::wait::{run_bounded, wait_for};
+use super::wait::{run_with_timeout, wait_for};
 
-/// Time limit between SIGTERM and SIGKILL.
-const DRAIN_LIMIT: Duration = Duration::from_secs(10);
+/// Grace period between SIGTERM and SIGKILL.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time limit for SIGSTOP to take effect.
-const STOP_LIMIT: Duration = Duration::from_secs(5);
+/// How long to wait for SIGSTOP to take effect.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Number of log lines in error messages.
-const LOG_LINES_SHOWN: usize = 30;
+const LOG_TAIL_LINES: usize = 30;
 
-/// A Python program that stops the thread whose ID is its argument, prints a line, and lets the
-/// thread continue when standard input is closed.
+/// A Python script that pauses the thread with the given ID, prints a line, and resumes the thread
+/// when stdin is closed.
 const PAUSE_THREAD: &str = "import ctypes, os, sys
 SEIZE, INTERRUPT, ALL = 0x4206, 0x4207, 0x40000000
 thread = int(sys.argv[1])
@@ -31,28 +31,28 @@ os.waitpid(thread, ALL)
 print(flush=True)
 sys.stdin.read()";
 
-/// A stopped thread, which continues when this value is dropped.
+/// A guard that resumes a paused thread when dropped.
 #[derive(Debug)]
 pub struct PausedThread(Child);
 
 impl Drop for PausedThread {
     fn drop(&mut self) {
-        // `wait` closes the standard input of the tracer, which then exits.
+        // `wait` closes the tracer's stdin, which makes it exit.
         let status = self.0.wait();
         assert!(
             std::thread::panicking() || status.is_ok_and(|status| status.success()),
-            "the tracer has failed"
+            "the tracer failed"
         );
     }
 }
 
-/// Running program with its output in files. Terminated when dropped.
+/// A running process whose output is redirected to files. Terminated when dropped.
 #[derive(Debug)]
 pub struct Daemon {
     name: String,
     child: Option<Child>,
-    /// The process ID of the program, if `child` is only the runtime of its container.
-    contained: Option<u32>,
+    /// The program's PID, when `child` is just its container runtime.
+    container_pid: Option<u32>,
     log: PathBuf,
     output: PathBuf,
 }
@@ -72,7 +72,7 @@ impl Daemon {
         Self::start_in(None, name, program, arguments, directory)
     }
 
-    /// Like [`Daemon::start`], in the network namespace whose file in /proc is `network`.
+    /// Like [`Daemon::start`], but runs in the network namespace at the /proc path `network`.
     ///
     /// # Errors
     /// Fails if the program cannot be started.
@@ -86,7 +86,7 @@ impl Daemon {
         let log = directory.join(format!("{name}.log"));
         let output = directory.join(format!("{name}.out"));
 
-        // `setpriv` and `nsenter` each execute the next command, so the program keeps their PID.
+        // `setpriv` and `nsenter` each exec the next command, so the PID doesn't change.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);
         if let Some(network) = network {
@@ -107,30 +107,30 @@ impl Daemon {
         Ok(Self {
             name: name.to_owned(),
             child: Some(child),
-            contained: None,
+            container_pid: None,
             log,
             output,
         })
     }
 
-    /// Directs later signals to the program in the container. The process that was started is only
-    /// the container runtime, and the program is its only child.
+    /// Redirects future signals to the program inside the container, which is the only child of the
+    /// runtime process that we spawned.
     pub(super) fn follow_into_container(&mut self) -> anyhow::Result<()> {
-        let children = run_bounded(
+        let children = run_with_timeout(
             Command::new("pgrep").arg(format!("--parent={}", self.pid())),
-            STOP_LIMIT,
+            STOP_TIMEOUT,
         )?;
         let pid = String::from_utf8_lossy(&children.stdout).trim().parse();
-        self.contained =
+        self.container_pid =
             Some(pid.with_context(|| format!("failed to find {} in its container", self.name))?);
         Ok(())
     }
 
-    /// Returns the process ID; 0 after the process was killed or terminated.
+    /// Returns the PID, or 0 once the process has been killed or terminated.
     pub fn pid(&self) -> u32 {
         self.child
             .as_ref()
-            .map_or(0, |child| self.contained.unwrap_or_else(|| child.id()))
+            .map_or(0, |child| self.container_pid.unwrap_or_else(|| child.id()))
     }
 
     /// Returns whether the process is running.
@@ -163,7 +163,7 @@ impl Daemon {
     /// Fails if the process does not stop.
     pub fn pause(&self) -> anyhow::Result<()> {
         self.signal(Signal::SIGSTOP)?;
-        wait_for(&format!("{} to stop", self.name), STOP_LIMIT, || {
+        wait_for(&format!("{} to stop", self.name), STOP_TIMEOUT, || {
             self.is_paused().then_some(())
         })
     }
@@ -179,7 +179,7 @@ impl Daemon {
         let mut tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten();
         let task = tasks
             .find(|task| is_named(&task.path()))
-            .with_context(|| format!("no thread is named {name}"))?;
+            .with_context(|| format!("no thread named {name}"))?;
 
         let mut command = Command::new("python3");
         command
@@ -190,10 +190,14 @@ impl Daemon {
         let mut tracer = PausedThread(command.spawn().context("failed to start python3")?);
 
         // The tracer prints a line once the thread has stopped.
-        let output = tracer.0.stdout.as_mut().context("python3 has no output")?;
+        let output = tracer
+            .0
+            .stdout
+            .as_mut()
+            .context("failed to capture python3's stdout")?;
         output
             .read_exact(&mut [0])
-            .with_context(|| format!("failed to stop the thread {name}"))?;
+            .with_context(|| format!("failed to pause thread {name}"))?;
         Ok(tracer)
     }
 
@@ -218,29 +222,29 @@ impl Daemon {
         kill(pid, signal).with_context(|| format!("failed to signal {}", self.name))
     }
 
-    /// Sends SIGTERM and waits for the exit.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// Fails if the process does not exit within ten seconds; it is killed then.
+    /// Kills the process and fails if it doesn't exit within ten seconds.
     pub fn terminate(&mut self) -> anyhow::Result<ExitStatus> {
         self.signal(Signal::SIGTERM)?;
         let child = self
             .child
             .as_mut()
             .with_context(|| format!("{} is not running", self.name))?;
-        let exited = wait_for(&format!("{} to exit", self.name), DRAIN_LIMIT, || {
+        let exited = wait_for(&format!("{} to exit", self.name), SHUTDOWN_TIMEOUT, || {
             child.try_wait().transpose()
         });
         self.kill()?;
         exited?.context("failed to wait")
     }
 
-    /// Returns the content of standard error.
+    /// Returns everything written to stderr so far.
     pub fn log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Returns the content of standard output.
+    /// Returns everything written to stdout so far.
     pub fn output(&self) -> String {
         std::fs::read_to_string(&self.output).unwrap_or_default()
     }
@@ -251,7 +255,7 @@ impl Daemon {
         let lines: Vec<&str> = log.lines().collect();
         let tail = lines
             .iter()
-            .skip(lines.len().saturating_sub(LOG_LINES_SHOWN));
+            .skip(lines.len().saturating_sub(LOG_TAIL_LINES));
         tail.fold(
             format!("\n--- last lines of {}:\n", self.log.display()),
             |text, line| text + line + "\n",

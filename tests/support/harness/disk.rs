@@ -1,4 +1,4 @@
-//! Small file system that tests can fill.
+//! A small filesystem that tests can fill up.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,21 +8,21 @@ use anyhow::Context;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-/// File that occupies the free space.
+/// The file that takes up the free space.
 const FILLER: &str = "filler";
 
-/// tmpfs of limited size. Must be mounted in a private mount namespace, as
-/// [`Network`](super::Network) creates it. Unmounted when dropped.
+/// A size-limited tmpfs, unmounted when dropped. Must be mounted in a private mount namespace, such
+/// as the one that [`Network`](super::Network) creates.
 #[derive(Debug)]
 pub struct SmallDisk {
     path: PathBuf,
 }
 
 impl SmallDisk {
-    /// Creates the directory and mounts the file system.
+    /// Creates the directory and mounts the filesystem.
     ///
     /// # Errors
-    /// Fails if mounting is not permitted.
+    /// Fails if mounting is not allowed.
     pub fn mount(path: &Path, bytes: u64) -> anyhow::Result<Self> {
         fs::create_dir_all(path).context("failed to create a mount point")?;
         let options = format!("size={bytes},mode=700");
@@ -44,28 +44,28 @@ impl SmallDisk {
         &self.path
     }
 
-    /// Occupies all free space.
+    /// Uses up all free space.
     ///
     /// # Errors
-    /// Fails if the file cannot be created.
+    /// Fails if the filler file cannot be created.
     pub fn fill(&self) -> anyhow::Result<()> {
         let file =
             File::create(self.path.join(FILLER)).context("failed to create the filler file")?;
-        let found =
+        let stats =
             nix::sys::statvfs::statvfs(&self.path).context("failed to read the free space")?;
-        let page =
-            i64::try_from(found.fragment_size()).context("failed to convert the block size")?;
+        let block_size =
+            i64::try_from(stats.fragment_size()).context("failed to convert the block size")?;
 
         let mut length = 0;
-        // Other processes write concurrently, so the free space can shrink. Allocate it in pieces,
-        // and halve the piece whenever it does not fit, until less than one block is free.
-        let mut piece = i64::try_from(found.blocks_available())
+        // Other processes are writing concurrently, so free space can shrink. Allocate in chunks,
+        // halving the chunk size whenever it doesn't fit, until less than one block is free.
+        let mut chunk_size = i64::try_from(stats.blocks_available())
             .context("failed to convert the free space")?
-            * page;
-        while piece >= page {
-            match fallocate(&file, FallocateFlags::empty(), length, piece) {
-                Ok(()) => length += piece,
-                Err(nix::Error::ENOSPC) => piece /= 2,
+            * block_size;
+        while chunk_size >= block_size {
+            match fallocate(&file, FallocateFlags::empty(), length, chunk_size) {
+                Ok(()) => length += chunk_size,
+                Err(nix::Error::ENOSPC) => chunk_size /= 2,
                 Err(error) => {
                     return Err(io::Error::from(error)).context("failed to fill the disk");
                 }
@@ -85,7 +85,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // On error, the mount disappears with the namespace of this process.
+        // If this fails, the mount still goes away with the process's namespace.
         umount2(&self.path, MntFlags::MNT_DETACH).ok();
     }
 }

@@ -1,5 +1,4 @@
-//! HTTP client for listeners without TLS: web server and audit webhook of the agent, metrics of the
-//! aggregator.
+//! A plain HTTP client for the agent's web server and audit webhook, and for aggregator metrics.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,10 +7,9 @@ use std::time::Duration;
 use anyhow::Context;
 use serde_json::Value;
 
-/// Timeout of a response.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends GET and returns status code and body.
+/// Sends a GET request and returns the status code and body.
 ///
 /// # Errors
 /// Fails if the connection is refused or the response is not HTTP.
@@ -22,7 +20,7 @@ pub fn get(address: SocketAddr, path: &str) -> anyhow::Result<(u16, String)> {
     )
 }
 
-/// Sends POST with a JSON body and returns status code and body.
+/// Sends a JSON POST request and returns the status code and body.
 ///
 /// # Errors
 /// Fails if the connection is refused or the response is not HTTP.
@@ -40,7 +38,7 @@ fn send(address: SocketAddr, request: &str) -> anyhow::Result<(u16, String)> {
     let mut stream =
         TcpStream::connect(address).with_context(|| format!("failed to connect to {address}"))?;
     stream
-        .set_read_timeout(Some(ANSWER_LIMIT))
+        .set_read_timeout(Some(RESPONSE_TIMEOUT))
         .context("failed to set a timeout")?;
     stream
         .write_all(request.as_bytes())
@@ -61,7 +59,7 @@ fn send(address: SocketAddr, request: &str) -> anyhow::Result<(u16, String)> {
     Ok((code, body.to_owned()))
 }
 
-/// Returns the sum of all series of an integer metric in Prometheus text format.
+/// Sums an integer metric across all its series. `page` is in the Prometheus text format.
 pub fn metric_sum(page: &str, metric: &str) -> u64 {
     page.lines()
         .filter_map(|line| line.strip_prefix(metric))
@@ -76,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn series_of_a_metric_are_summed() {
+    fn sums_metric_across_series() {
         let page = "# HELP a Things.\na{x=\"1 2\"} 3\na{x=\"2\"} 4\na_other 9\nb 1\n";
         assert_eq!(metric_sum(page, "a"), 7);
         assert_eq!(metric_sum(page, "b"), 1);

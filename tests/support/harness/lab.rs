@@ -1,4 +1,4 @@
-//! The lab of `dev/lab`: three Debian hosts with real agents, and one aggregator.
+//! Drives the lab in `dev/lab`: three Debian hosts with real agents, and one aggregator.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,33 +8,33 @@ use serde_json::Value;
 
 use super::{Scratch, binary, missing_kernel_support};
 
-/// Time limit for one command of the lab. The start takes 20 s on an idle machine.
-const COMMAND_LIMIT: &str = "180s";
+/// Timeout for each lab command. Startup takes 20 seconds on an idle machine.
+const COMMAND_TIMEOUT: &str = "180s";
 
-/// A running lab, which is removed when this value is dropped. All methods fail if their command of
-/// `dev/lab/lab.sh` fails.
+/// A running lab, torn down when dropped. Each method fails if the underlying `dev/lab/lab.sh`
+/// command fails.
 #[derive(Debug)]
 pub struct Lab {
     scratch: Scratch,
-    /// The directory of the programs. It is looked up once, so that the lab can still be removed
-    /// while another build replaces them.
-    programs: PathBuf,
+    /// Resolved once, so that the lab can still be torn down while another build is replacing the
+    /// binaries.
+    bin_dir: PathBuf,
 }
 
 impl Lab {
-    /// The addresses of the clients from which people log in.
+    /// Client addresses that users log in from.
     pub const A: &str = "192.0.2.10";
     pub const B: &str = "192.0.2.20";
     pub const C: &str = "198.51.100.30";
     pub const D: &str = "198.51.100.40";
 
-    /// The address of the host `web-1`.
+    /// The address of the `web-1` host.
     pub const WEB_1: &str = "10.77.0.11";
 
-    /// Returns why the lab cannot run on this machine, if it cannot.
+    /// Returns the reason the lab can't run on this machine, if any.
     pub fn missing_requirement() -> Option<String> {
-        if !in_repository(".tools/images/lab.recipe").exists() {
-            return Some("the image of the lab is missing, run `dev/setup.sh lab`".to_owned());
+        if !repository_path(".tools/images/lab.recipe").exists() {
+            return Some("the lab image is missing; run `dev/setup.sh lab`".to_owned());
         }
         missing_kernel_support()
     }
@@ -42,10 +42,12 @@ impl Lab {
     /// Starts a lab, and waits until its agents are connected.
     pub fn start() -> anyhow::Result<Self> {
         let agent = binary("tiercel-agent")?;
-        let programs = agent.parent().context("the agent is in no directory")?;
+        let bin_dir = agent
+            .parent()
+            .context("the agent binary has no parent directory")?;
         let lab = Self {
             scratch: Scratch::new("lab")?,
-            programs: programs.to_owned(),
+            bin_dir: bin_dir.to_owned(),
         };
         lab.run(&["up"])?;
         Ok(lab)
@@ -53,16 +55,16 @@ impl Lab {
 
     /// Returns the path of `lab.sh`.
     pub fn script() -> PathBuf {
-        in_repository("dev/lab/lab.sh")
+        repository_path("dev/lab/lab.sh")
     }
 
     /// Runs `lab.sh` with these arguments, and returns its output.
     pub fn run(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let output = Command::new("timeout")
-            .arg(COMMAND_LIMIT)
+            .arg(COMMAND_TIMEOUT)
             .arg(Self::script())
             .args(arguments)
-            .env("TIERCEL_BIN_DIR", &self.programs)
+            .env("TIERCEL_BIN_DIR", &self.bin_dir)
             .env("TIERCEL_LAB_DIR", self.scratch.join("lab"))
             .output()
             .context("failed to run lab.sh")?;
@@ -76,18 +78,18 @@ impl Lab {
         Ok(text)
     }
 
-    /// Plays a scenario of `dev/lab/scenarios`, and returns the alerts that it has raised.
-    pub fn play(&self, scenario: &str) -> anyhow::Result<Vec<Value>> {
+    /// Runs a scenario from `dev/lab/scenarios` and returns the alerts it raised.
+    pub fn run_scenario(&self, scenario: &str) -> anyhow::Result<Vec<Value>> {
         self.new_alerts(&["scenario", scenario])
     }
 
-    /// Runs a command in a login, such as that of `alice@db-1` from the client `A`. Returns the
-    /// alerts that the command has raised.
+    /// Logs in to `target` (such as `alice@db-1`) from `client` (such as `A`), runs a command, and
+    /// returns the alerts it raised.
     pub fn log_in(&self, client: &str, target: &str, command: &str) -> anyhow::Result<Vec<Value>> {
         self.new_alerts(&["login", client, target, command])
     }
 
-    /// Runs `lab.sh` with these arguments, and returns the alerts that were raised meanwhile.
+    /// Runs `lab.sh` with the given arguments and returns the alerts raised while it ran.
     pub fn new_alerts(&self, arguments: &[&str]) -> anyhow::Result<Vec<Value>> {
         let known = self.alerts()?;
         self.run(arguments)?;
@@ -98,12 +100,12 @@ impl Lab {
         Ok(alerts)
     }
 
-    /// Returns all alerts, the oldest first.
+    /// Returns all alerts, oldest first.
     pub fn alerts(&self) -> anyhow::Result<Vec<Value>> {
         self.json_lines(&["alerts"])
     }
 
-    /// Returns the bodies of the requests to the receiver `pagerduty` or `webhook`, in their order.
+    /// Returns the request bodies sent to the `pagerduty` or `webhook` receiver, in order.
     pub fn received(&self, receiver: &str) -> anyhow::Result<Vec<Value>> {
         let mut requests = self.json_lines(&["received", receiver])?;
         Ok(requests
@@ -112,12 +114,12 @@ impl Lab {
             .collect())
     }
 
-    /// Requests a path of the REST API, as an administrator.
+    /// Sends a GET request to the REST API as an admin.
     pub fn get(&self, path: &str) -> anyhow::Result<Value> {
         Ok(serde_json::from_str(&self.run(&["api", path])?)?)
     }
 
-    /// Posts JSON to a path of the REST API, as an administrator. An empty response is `null`.
+    /// Posts JSON to the REST API as an admin. Returns `null` for an empty response.
     pub fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
         let mut response = self.json_lines(&["api", path, "--json", &body.to_string()])?;
         Ok(response.pop().unwrap_or_default())
@@ -135,8 +137,7 @@ impl Lab {
 impl Drop for Lab {
     #[expect(clippy::print_stderr, reason = "a destructor cannot return its error")]
     fn drop(&mut self) {
-        // If the lab cannot be removed now, keep its scratch directory, which is needed to remove
-        // the lab later by hand.
+        // If teardown fails, keep the temporary directory so that the lab can be removed manually.
         if let Err(error) = self.run(&["down"]) {
             eprintln!("the lab is still running: {error:#}");
             self.scratch.keep();
@@ -144,6 +145,6 @@ impl Drop for Lab {
     }
 }
 
-fn in_repository(path: &str) -> PathBuf {
+fn repository_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }

@@ -1,8 +1,8 @@
-//! Test harness: starts the real programs in a scratch directory, with a webhook receiver,
-//! containers and a cgroup as scope of the agent.
+//! Test harness that runs the real binaries in a temporary directory. It also provides a webhook
+//! receiver, containers, and a cgroup that limits what the agent monitors.
 //!
-//! Everything that the harness starts is stopped with it, and nothing else: each process is stopped
-//! through its own handle.
+//! Each process is stopped through its own handle, so the harness cleans up everything it started
+//! and touches nothing else.
 
 mod agent;
 mod api;
@@ -30,7 +30,7 @@ pub use agent::{Agent, AgentSetup};
 pub use api::Api;
 pub use binaries::{binary, tool};
 pub use clock::{AdjustableClock, SkewedClock};
-pub use cluster::{Cluster, ClusterSetup, Host, Node};
+pub use cluster::{Cluster, ClusterSetup, Host, Member};
 pub use container::{Container, Rootfs};
 pub use daemon::{Daemon, PausedThread};
 pub use disk::SmallDisk;
@@ -43,13 +43,13 @@ pub use requirements::{
     default_rules, missing_kernel_support, official_rules, relaunch_outside_login, skip,
     system_program, unshare_root_option,
 };
-pub use resource_usage::{peak_resident_mib, processor_ns, resident_mib};
+pub use resource_usage::{cpu_time_ns, peak_resident_mib, resident_mib};
 pub use scope::Scope;
 pub use scratch::Scratch;
 pub use servers::kafka::Kafka;
 pub use servers::postgresql::Postgresql;
 pub use tiercel_ports::free_address;
-pub use wait::{run_bounded, wait_for, wait_for_success, watch_for};
+pub use wait::{run_with_timeout, wait_for, wait_for_success, watch_for};
 pub use webhook_receiver::{Delivery, WebhookReceiver};
 pub use workloads::static_program::StaticProgram;
 pub use workloads::syscall_loops::{connect_loop, exec_loop, idle_processes, open_loop};

@@ -1,7 +1,8 @@
-//! Virtual network: one network namespace per host, connected by a router whose links can be cut.
+//! A virtual network with one network namespace per host, connected by a router whose links can be
+//! cut.
 //!
-//! All namespaces belong to this process and its children, so that the network of the machine is
-//! not changed and nothing remains after the process exits.
+//! All namespaces belong to this process and its children, so the machine's own network is
+//! untouched and nothing is left behind on exit.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,10 +16,10 @@ use nix::sched::{CloneFlags, unshare};
 
 use super::cluster::Host;
 use super::daemon::Daemon;
-use super::wait::{run_bounded, wait_for};
+use super::wait::{run_with_timeout, wait_for};
 
-/// Time limit for `ip`, `nft` and `tc`.
-const COMMAND_LIMIT: Duration = Duration::from_secs(20);
+/// Timeout for `ip`, `nft` and `tc`.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Required programs and their packages.
 const PROGRAMS: [(&str, &str); 4] = [
@@ -28,49 +29,49 @@ const PROGRAMS: [(&str, &str); 4] = [
     ("nsenter", "util-linux"),
 ];
 
-/// nftables chain for cut links.
-const CHAIN: &str = "add chain ip cuts forward { type filter hook forward priority 0 ; }";
+/// Creates the nftables chain for the rules that cut links.
+const ADD_CHAIN: &str = "add chain ip cuts forward { type filter hook forward priority 0 ; }";
 
-/// Queueing discipline of a slow link.
-const SLOW: &str = "netem delay 100ms loss 3%";
+/// Queuing discipline for a slow link.
+const NETEM_QDISC: &str = "netem delay 100ms loss 3%";
 
-/// Alternative for kernels without `netem`: limits the link to 1 Mbit/s.
-const NARROW: &str = "tbf rate 1mbit burst 4kb latency 300ms";
+/// Fallback for kernels without `netem`. Limits the link to 1 Mbit/s.
+const TBF_QDISC: &str = "tbf rate 1mbit burst 4kb latency 300ms";
 
-/// Hosts, and this process as router between them.
+/// A set of hosts, with this process's namespace routing between them.
 #[derive(Debug)]
 pub struct Network {
     hosts: Vec<Host>,
-    /// Processes that keep the namespaces of the hosts alive.
+    /// Processes that keep the host namespaces alive.
     _keepers: Vec<Daemon>,
 }
 
 impl Network {
-    /// Returns what is missing to create networks, or `None`.
+    /// Returns the reason a network can't be created, if any.
     pub fn missing_requirement() -> Option<String> {
         if !nix::unistd::geteuid().is_root() {
             return Some("network namespaces need root".to_owned());
         }
-        let is_there = |program: &str| {
+        let is_installed = |program: &str| {
             std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
                 .any(|path| path.join(program).is_file())
         };
-        let missing = PROGRAMS.iter().find(|(program, _)| !is_there(program));
+        let missing = PROGRAMS.iter().find(|(program, _)| !is_installed(program));
         missing.map(|(program, package)| format!("{program} is missing (package {package})"))
     }
 
-    /// Moves this thread and its future child processes to a new network and mount namespace, and
-    /// creates the hosts. File systems mounted later are private too.
+    /// Moves this thread and its future child processes into new network and mount namespaces, and
+    /// creates the hosts. Filesystems mounted afterward are also private.
     ///
     /// # Errors
-    /// Fails if the kernel denies it or a command fails.
+    /// Fails if the namespaces can't be created or a command fails.
     pub fn create(hosts: u8, directory: &Path) -> anyhow::Result<Self> {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
             .context("failed to create namespaces")?;
 
-        // Without this, later mounts would propagate to the namespace of the machine.
-        let only_here = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-        mount(None::<&str>, "/", None::<&str>, only_here, None::<&str>)
+        // Keep later mounts from propagating to the parent namespace.
+        let private_flags = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
+        mount(None::<&str>, "/", None::<&str>, private_flags, None::<&str>)
             .context("failed to make mounts private")?;
 
         // The new namespace is the router between the hosts.
@@ -79,14 +80,13 @@ impl Network {
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")
             .context("failed to enable IP forwarding")?;
 
-        // Tests later cut the connections between hosts with firewall rules in this table. `CHAIN`
-        // is the command that adds the chain for these rules.
+        // Tests cut links between hosts by adding firewall rules to this table.
         run("nft", "add table ip cuts")?;
-        run("nft", CHAIN)?;
+        run("nft", ADD_CHAIN)?;
 
-        // Each host is another network namespace, which exists as long as its keeper process runs.
+        // Each host is a separate network namespace that lives as long as its keeper process.
         let keepers = (1..=hosts)
-            .map(|number| keep_namespace(number, directory))
+            .map(|number| spawn_keeper(number, directory))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let hosts = (1..=hosts)
             .zip(&keepers)
@@ -97,7 +97,7 @@ impl Network {
         })
     }
 
-    /// Returns the address of this process, which all hosts can always reach.
+    /// Returns this process's address, which is always reachable from every host.
     pub fn router() -> IpAddr {
         Ipv4Addr::new(10, 77, 0, 1).into()
     }
@@ -120,18 +120,18 @@ impl Network {
         .map(drop)
     }
 
-    /// Makes the link of a host slow.
+    /// Slows down a host's link.
     ///
     /// # Errors
-    /// Fails if the kernel has no suitable queueing discipline.
+    /// Fails if the kernel has no suitable queuing discipline.
     pub fn slow_down(&self, host: usize) -> anyhow::Result<()> {
-        let set = |how: &str| {
+        let set = |qdisc: &str| {
             run(
                 "tc",
-                &format!("qdisc replace dev {} root {how}", link(host + 1)),
+                &format!("qdisc replace dev {} root {qdisc}", link(host + 1)),
             )
         };
-        set(SLOW).or_else(|_| set(NARROW)).map(drop)
+        set(NETEM_QDISC).or_else(|_| set(TBF_QDISC)).map(drop)
     }
 
     /// Restores all links, and returns the number of packets that were dropped or delayed.
@@ -139,12 +139,12 @@ impl Network {
     /// # Errors
     /// Fails if a command fails.
     pub fn restore(&self) -> anyhow::Result<u64> {
-        let mut affected = numbers_after(&run("nft", "list table ip cuts")?, "packets ");
+        let mut affected = sum_numbers_after(&run("nft", "list table ip cuts")?, "packets ");
         run("nft", "flush chain ip cuts forward")?;
         for link in (1..=self.hosts.len()).map(link) {
             let queue = run("tc", &format!("-s qdisc show dev {link}"))?;
             if queue.contains("netem") || queue.contains("tbf") {
-                affected += numbers_after(&queue, "bytes ");
+                affected += sum_numbers_after(&queue, "bytes ");
                 run("tc", &format!("qdisc delete dev {link} root"))?;
             }
         }
@@ -153,7 +153,7 @@ impl Network {
 }
 
 /// Starts an idle process in a new network namespace.
-fn keep_namespace(number: u8, directory: &Path) -> anyhow::Result<Daemon> {
+fn spawn_keeper(number: u8, directory: &Path) -> anyhow::Result<Daemon> {
     let name = format!("host-{number}");
     let keeper = Daemon::start(
         &name,
@@ -161,17 +161,17 @@ fn keep_namespace(number: u8, directory: &Path) -> anyhow::Result<Daemon> {
         &["--net", "--", "sleep", "infinity"],
         directory,
     )?;
-    let own = fs::read_link("/proc/thread-self/ns/net")
+    let own_namespace = fs::read_link("/proc/thread-self/ns/net")
         .context("failed to read the network namespace")?;
-    let has_left = || fs::read_link(namespace(&keeper)).is_ok_and(|its| its != own);
-    wait_for("a network namespace", COMMAND_LIMIT, || {
-        has_left().then_some(())
+    let has_unshared =
+        || fs::read_link(namespace(&keeper)).is_ok_and(|target| target != own_namespace);
+    wait_for("a network namespace", COMMAND_TIMEOUT, || {
+        has_unshared().then_some(())
     })?;
     Ok(keeper)
 }
 
-/// Connects the namespace of a host to the router with a pair of virtual Ethernet devices. `keeper`
-/// is the process that keeps the namespace of the host with this `number` alive.
+/// Connects a host's namespace to the router with a veth pair.
 fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
     let link = link(usize::from(number));
     let network = namespace(keeper);
@@ -188,16 +188,16 @@ fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
     run("ip", &format!("address add {router_address}/30 dev {link}"))?;
     run("ip", &format!("link set {link} up"))?;
 
-    let inside = |command: &str| {
+    let ip_in_host = |command: &str| {
         run(
             "nsenter",
             &format!("--net={} ip {command}", network.display()),
         )
     };
-    inside("link set lo up")?;
-    inside(&format!("address add {host_address}/30 dev eth0"))?;
-    inside("link set eth0 up")?;
-    inside(&format!("route add default via {router_address}"))?;
+    ip_in_host("link set lo up")?;
+    ip_in_host(&format!("address add {host_address}/30 dev eth0"))?;
+    ip_in_host("link set eth0 up")?;
+    ip_in_host(&format!("route add default via {router_address}"))?;
     Ok(Host {
         address: host_address.into(),
         network: Some(network),
@@ -213,11 +213,11 @@ fn namespace(keeper: &Daemon) -> PathBuf {
     PathBuf::from(format!("/proc/{}/ns/net", keeper.pid()))
 }
 
-/// Runs a command, whose arguments contain no spaces, and returns its output.
+/// Runs a command with space-separated arguments and returns its output.
 fn run(program: &str, arguments: &str) -> anyhow::Result<String> {
-    let output = run_bounded(
+    let output = run_with_timeout(
         Command::new(program).args(arguments.split(' ')),
-        COMMAND_LIMIT,
+        COMMAND_TIMEOUT,
     )?;
     let error = String::from_utf8_lossy(&output.stderr);
     anyhow::ensure!(
@@ -228,8 +228,8 @@ fn run(program: &str, arguments: &str) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Returns the sum of all numbers after a word.
-fn numbers_after(text: &str, word: &str) -> u64 {
+/// Sums the numbers that follow each occurrence of `word`.
+fn sum_numbers_after(text: &str, word: &str) -> u64 {
     let digits = |rest: &str| {
         rest.chars()
             .take_while(char::is_ascii_digit)
@@ -246,14 +246,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_of_all_rules_are_summed() {
-        let listed =
+    fn sums_packets_across_rules() {
+        let listing =
             "ip saddr 10.77.1.2 counter packets 12 bytes 720 drop\ncounter packets 3 bytes 9 drop";
-        assert_eq!(numbers_after(listed, "packets "), 15);
+        assert_eq!(sum_numbers_after(listing, "packets "), 15);
         assert_eq!(
-            numbers_after("Sent 1402 bytes 17 pkt (dropped 2, overlimits 0)", "bytes "),
+            sum_numbers_after("Sent 1402 bytes 17 pkt (dropped 2, overlimits 0)", "bytes "),
             17
         );
-        assert_eq!(numbers_after("nothing", "packets "), 0);
+        assert_eq!(sum_numbers_after("nothing", "packets "), 0);
     }
 }

@@ -10,12 +10,12 @@ use tiercel_certs::KeyPairFiles;
 use tiercel_tls::{Role, TlsFiles};
 
 use super::binaries::binary;
-use super::wait::run_bounded;
+use super::wait::run_with_timeout;
 
-/// Time limit for creating a key and a certificate.
-const ISSUE_LIMIT: Duration = Duration::from_secs(20);
+/// Timeout for generating a key and certificate.
+const ISSUE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// CA of a test.
+/// A test CA.
 #[derive(Debug, Clone)]
 pub struct Pki {
     directory: PathBuf,
@@ -51,13 +51,23 @@ impl Pki {
     ///
     /// # Errors
     /// Fails if `tiercel-certs issue` fails.
-    pub fn issue_at(&self, role: Role, name: &str, address: IpAddr) -> anyhow::Result<TlsFiles> {
+    pub fn issue_for_ip(
+        &self,
+        role: Role,
+        name: &str,
+        address: IpAddr,
+    ) -> anyhow::Result<TlsFiles> {
         self.issue_with(role, name, &["--ip", &address.to_string()])
     }
 
-    fn issue_with(&self, role: Role, name: &str, more: &[&str]) -> anyhow::Result<TlsFiles> {
-        self.certs(&[&["issue", role.name(), name], more].concat())?;
-        let KeyPairFiles { certificate, key } = KeyPairFiles::of(&self.directory, role, name);
+    fn issue_with(
+        &self,
+        role: Role,
+        name: &str,
+        extra_arguments: &[&str],
+    ) -> anyhow::Result<TlsFiles> {
+        self.certs(&[&["issue", role.name(), name], extra_arguments].concat())?;
+        let KeyPairFiles { certificate, key } = KeyPairFiles::for_peer(&self.directory, role, name);
         Ok(TlsFiles {
             ca: self.directory.join("ca.pem"),
             certificate,
@@ -67,9 +77,9 @@ impl Pki {
 
     fn certs(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let mut command = Command::new(binary("tiercel-certs")?);
-        let output = run_bounded(
+        let output = run_with_timeout(
             command.args(arguments).arg("--dir").arg(&self.directory),
-            ISSUE_LIMIT,
+            ISSUE_TIMEOUT,
         )?;
         let error = String::from_utf8_lossy(&output.stderr);
         anyhow::ensure!(
@@ -80,7 +90,7 @@ impl Pki {
     }
 }
 
-/// Returns the section `tls` of a configuration.
+/// Returns the `tls` configuration section.
 pub(super) fn tls_section(files: &TlsFiles) -> serde_json::Value {
     serde_json::json!({ "ca_file": files.ca, "cert_file": files.certificate, "key_file": files.key })
 }

@@ -1,4 +1,4 @@
-//! Requirements of tests, and a message if one is missing.
+//! Checks test prerequisites and reports any that are missing.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -13,11 +13,11 @@ const OFFICIAL_RULE_FILES: [&str; 3] = [
 
 /// Calls [`tiercel_skip::skip`] for a test, or a part of one.
 #[track_caller]
-pub fn skip(test: &str, why: &str) {
-    tiercel_skip::skip(format!("{test}: {why}"));
+pub fn skip(test: &str, reason: &str) {
+    tiercel_skip::skip(format!("{test}: {reason}"));
 }
 
-/// Returns what is missing to run an agent on the kernel, or `None`.
+/// Returns the reason an agent can't capture kernel events on this machine, if any.
 pub fn missing_kernel_support() -> Option<String> {
     if !nix::unistd::geteuid().is_root() {
         return Some("loading BPF programs requires root".to_owned());
@@ -30,7 +30,8 @@ pub fn missing_kernel_support() -> Option<String> {
 
 /// Returns the `unshare` option that makes its command run as root.
 ///
-/// Root gets no user namespace, because it could not enter another user's home directory from there.
+/// When already root, avoid a user namespace, which would block access to other users' home
+/// directories.
 pub fn unshare_root_option() -> &'static str {
     if nix::unistd::geteuid().is_root() {
         "--setuid=0"
@@ -50,8 +51,8 @@ pub fn system_program(name: &str) -> String {
     }
 }
 
-/// Returns Falco's rule files, if available: from `rules` in `TIERCEL_COMPAT_DIR`, or in
-/// `.compat-data`.
+/// Returns Falco's rule files, if available, from the `rules` directory under `TIERCEL_COMPAT_DIR`
+/// (`.compat-data` by default).
 pub fn official_rules() -> Option<Vec<PathBuf>> {
     let directory = env::var_os("TIERCEL_COMPAT_DIR")
         .map_or_else(|| workspace().join(".compat-data"), PathBuf::from);
@@ -62,19 +63,21 @@ pub fn official_rules() -> Option<Vec<PathBuf>> {
     files.iter().all(|file| file.is_file()).then_some(files)
 }
 
-/// Returns the directory of the default rules.
+/// Returns the directory containing the default rules.
 pub fn default_rules() -> PathBuf {
     workspace().join("detection/rules")
 }
 
 fn workspace() -> PathBuf {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-    own.parent()
+    let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    manifest_dir
+        .parent()
         .expect("the crate is in the workspace")
         .to_path_buf()
 }
 
-/// The variables that the service gets. Any local user can read them, so the rest are left out.
+/// Environment variables passed to the transient service. Any local user can read them, so nothing
+/// else is forwarded.
 const FORWARDED_VARIABLES: [&str; 4] = ["CI", "PATH", "RUST_BACKTRACE", "TIERCEL_BIN_DIR"];
 
 /// If the current test was started from a login, runs it as a transient systemd service and returns
@@ -118,8 +121,10 @@ pub fn relaunch_outside_login() -> bool {
     true
 }
 
-/// `su` and `run0` can open a logind session without setting a login UID.
+/// Checks the cgroup as well as the login UID, because `su` and `run0` can open a logind session
+/// without setting a login UID.
 fn is_in_login() -> bool {
     fs::read_to_string("/proc/self/loginuid").is_ok_and(|uid| uid != u32::MAX.to_string())
-        || fs::read_to_string("/proc/self/cgroup").is_ok_and(|it| it.contains(":/user.slice/"))
+        || fs::read_to_string("/proc/self/cgroup")
+            .is_ok_and(|cgroups| cgroups.contains(":/user.slice/"))
 }

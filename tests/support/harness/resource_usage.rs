@@ -1,14 +1,14 @@
-//! CPU time and memory of processes.
+//! Measures process CPU time and memory use.
 
 use std::fs;
 
 use anyhow::Context;
 
-/// Returns the CPU time of all threads of a process, in nanoseconds.
+/// Returns a process's CPU time in nanoseconds, summed over all threads.
 ///
 /// # Errors
 /// Fails if the process does not exist.
-pub fn processor_ns(pid: u32) -> anyhow::Result<f64> {
+pub fn cpu_time_ns(pid: u32) -> anyhow::Result<f64> {
     let mut total = 0.0;
     for thread in fs::read_dir(format!("/proc/{pid}/task")).context("failed to list threads")? {
         // The first value is the CPU time in nanoseconds. A thread may exit during the loop.
@@ -24,7 +24,7 @@ pub fn processor_ns(pid: u32) -> anyhow::Result<f64> {
     Ok(total)
 }
 
-/// Returns the resident memory of a process.
+/// Returns a process's resident set size.
 ///
 /// # Errors
 /// Fails if the process does not exist.
@@ -32,7 +32,7 @@ pub fn resident_mib(pid: u32) -> anyhow::Result<f64> {
     status_mib(pid, "VmRSS:")
 }
 
-/// Returns the highest resident memory of a process so far.
+/// Returns a process's peak resident set size.
 ///
 /// # Errors
 /// Fails if the process does not exist.
@@ -42,11 +42,11 @@ pub fn peak_resident_mib(pid: u32) -> anyhow::Result<f64> {
 
 fn status_mib(pid: u32, key: &str) -> anyhow::Result<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))
-        .context("failed to read the status of a process")?;
+        .context("failed to read the process status")?;
     let line = status
         .lines()
         .find_map(|line| line.strip_prefix(key))
-        .context("the process has no memory")?;
+        .context("the process status has no memory statistics")?;
     let kib: f64 = line.trim().trim_end_matches(" kB").parse()?;
     Ok(kib / 1024.0)
 }

@@ -1,4 +1,4 @@
-//! Scope of the agent under test: only processes started by the test.
+//! Restricts the agent under test to processes that the test started.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,16 +7,16 @@ use std::process::Command;
 use anyhow::Context;
 use serde_json::json;
 
-/// Monitored processes.
+/// The set of processes to monitor.
 #[derive(Debug)]
 pub enum Scope {
-    /// A cgroup (version 2) of the test.
+    /// A dedicated v2 cgroup.
     Cgroup {
         directory: PathBuf,
         /// The name of the cgroup, which is also its path in every hierarchy.
         name: String,
     },
-    /// This process and its descendants, if no cgroup can be created.
+    /// This process and its descendants. Used when a cgroup can't be created.
     ProcessTree,
 }
 
@@ -24,7 +24,7 @@ impl Scope {
     /// Creates a cgroup for the test, or falls back to the process tree.
     ///
     /// # Errors
-    /// Fails if the mounts of this machine cannot be read.
+    /// Fails if the mount table cannot be read.
     pub fn create(test: &str) -> anyhow::Result<Self> {
         // The name is one path component, because agents derive container names from deeper paths.
         let name = format!("tiercel-{test}-{}", std::process::id());
@@ -38,7 +38,7 @@ impl Scope {
         }
     }
 
-    /// Returns the section `capture.scope` of the agent configuration.
+    /// Returns the agent's `capture.scope` configuration section.
     pub fn section(&self) -> serde_json::Value {
         match self {
             Self::Cgroup { directory, .. } => json!({ "cgroup": directory }),
@@ -65,11 +65,11 @@ impl Scope {
 
     /// Returns the cgroup path of a container in the scope; the runtime creates it.
     pub fn container_path(&self, container_id: &str) -> String {
-        self.path_of(&format!("docker-{container_id}.scope"))
+        self.child_path(&format!("docker-{container_id}.scope"))
     }
 
     /// Returns the path of a child cgroup in the scope.
-    pub fn path_of(&self, child: &str) -> String {
+    pub fn child_path(&self, child: &str) -> String {
         match self {
             Self::Cgroup { name, .. } => format!("/{name}/{child}"),
             Self::ProcessTree => format!("/{child}"),
@@ -89,24 +89,25 @@ impl Drop for Scope {
     }
 }
 
-/// Returns the mount point of cgroup version 2.
+/// Returns the cgroup v2 mount point.
 fn unified_mount() -> anyhow::Result<Option<PathBuf>> {
-    let mounts = fs::read_to_string("/proc/self/mounts").context("failed to read the mounts")?;
+    let mounts =
+        fs::read_to_string("/proc/self/mounts").context("failed to read the mount table")?;
     Ok(mounts.lines().find_map(|line| {
-        let mut words = line.split(' ').skip(1);
-        let directory = words.next()?;
-        let kind = words.next()?;
+        let mut fields = line.split(' ').skip(1);
+        let directory = fields.next()?;
+        let kind = fields.next()?;
         (kind == "cgroup2").then(|| PathBuf::from(directory))
     }))
 }
 
 fn hierarchies() -> Vec<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let lines = mounts.lines().filter_map(|line| {
-        let mut words = line.split(' ').skip(1);
-        let directory = words.next()?;
-        let kind = words.next()?;
+    let mount_points = mounts.lines().filter_map(|line| {
+        let mut fields = line.split(' ').skip(1);
+        let directory = fields.next()?;
+        let kind = fields.next()?;
         (kind == "cgroup2" || kind == "cgroup").then(|| PathBuf::from(directory))
     });
-    lines.collect()
+    mount_points.collect()
 }

@@ -1,10 +1,10 @@
-//! Scratch directory of a test.
+//! Per-test temporary directories.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-/// Directory below `/tmp`, deleted when dropped unless `TIERCEL_TEST_KEEP` is set.
+/// A directory under `/tmp`, deleted when dropped unless `TIERCEL_TEST_KEEP` is set.
 #[derive(Debug)]
 pub struct Scratch {
     directory: tempfile::TempDir,
@@ -19,12 +19,12 @@ impl Scratch {
         let mut directory = tempfile::Builder::new()
             .prefix(&format!("tiercel-{name}-"))
             .tempdir_in("/tmp")
-            .context("failed to create a scratch directory")?;
+            .context("failed to create a temporary directory")?;
         directory.disable_cleanup(std::env::var_os("TIERCEL_TEST_KEEP").is_some());
         Ok(Self { directory })
     }
 
-    /// Keeps the directory, for analysis.
+    /// Keeps the directory for debugging.
     pub fn keep(&mut self) {
         self.directory.disable_cleanup(true);
     }

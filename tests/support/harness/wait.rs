@@ -1,4 +1,4 @@
-//! Waits for conditions instead of fixed times.
+//! Polling helpers, so that tests don't need fixed sleeps.
 
 use std::process::{Child, Command, Output, Stdio};
 use std::thread::sleep;
@@ -6,103 +6,103 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-/// The shortest and the longest pause between two attempts.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Bounds on the delay between attempts.
+const DELAY_MIN: Duration = Duration::from_millis(20);
+const DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// Within those limits, a pause is this many times as long as the attempt before it. Many conditions
-/// start a program or open a TLS connection, and would otherwise keep a core busy.
-const PAUSE_FACTOR: u32 = 4;
+/// The delay as a multiple of the previous attempt's duration. Many conditions spawn a process or
+/// open a TLS connection, and would otherwise keep a core busy.
+const DELAY_FACTOR: u32 = 4;
 
-/// Polls a condition until it returns a value. An expensive condition is polled less often, so the
-/// value may be up to half a second late. `TIERCEL_TEST_SLOWDOWN` multiplies the limit, for emulated
-/// machines.
+/// Polls a condition until it returns a value. Expensive conditions are polled less often, so the
+/// result can be up to half a second late. On emulated machines, set `TIERCEL_TEST_SLOWDOWN` to
+/// multiply the timeout.
 ///
 /// # Errors
-/// Fails after `limit`; the message names the condition.
+/// Fails after `timeout`, with a message that includes `what`.
 pub fn wait_for<T>(
     what: &str,
-    limit: Duration,
+    timeout: Duration,
     condition: impl FnMut() -> Option<T>,
 ) -> anyhow::Result<T> {
-    poll(what, limit, PAUSE_MAX, condition)
+    poll(what, timeout, DELAY_MAX, condition)
 }
 
-/// Like [`wait_for`], but always with the shortest pause. It is for callers that measure the time,
-/// or that must act at the moment at which the condition holds.
+/// Like [`wait_for`], but always polls at the shortest interval. Use this to measure latency, or to
+/// act as soon as the condition holds.
 ///
 /// # Errors
-/// Fails after `limit`; the message names the condition.
+/// Fails after `timeout`, with a message that includes `what`.
 pub fn watch_for<T>(
     what: &str,
-    limit: Duration,
+    timeout: Duration,
     condition: impl FnMut() -> Option<T>,
 ) -> anyhow::Result<T> {
-    poll(what, limit, PAUSE_MIN, condition)
+    poll(what, timeout, DELAY_MIN, condition)
 }
 
 fn poll<T>(
     what: &str,
-    limit: Duration,
-    pause_max: Duration,
+    timeout: Duration,
+    delay_max: Duration,
     mut condition: impl FnMut() -> Option<T>,
 ) -> anyhow::Result<T> {
     let slowdown = std::env::var("TIERCEL_TEST_SLOWDOWN")
         .ok()
         .and_then(|factor| factor.parse().ok());
-    let limit = limit * slowdown.unwrap_or(1_u32);
-    let deadline = Instant::now() + limit;
+    let timeout = timeout * slowdown.unwrap_or(1_u32);
+    let deadline = Instant::now() + timeout;
 
     loop {
-        // Fail only after an attempt that began after the deadline. A slow attempt that began
-        // earlier may end after the deadline, but report the state from when it began.
-        let began_at = Instant::now();
-        let is_last = began_at >= deadline;
+        // Only give up after an attempt that started past the deadline. A slow attempt that started
+        // earlier may finish late but return stale state.
+        let started_at = Instant::now();
+        let is_last = started_at >= deadline;
         if let Some(value) = condition() {
             return Ok(value);
         }
-        anyhow::ensure!(!is_last, "timeout after {limit:?} waiting for {what}");
+        anyhow::ensure!(!is_last, "timed out after {timeout:?} waiting for {what}");
 
-        sleep((began_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, pause_max));
+        sleep((started_at.elapsed() * DELAY_FACTOR).clamp(DELAY_MIN, delay_max));
     }
 }
 
-/// Repeats an attempt until it succeeds.
+/// Retries `attempt` until it succeeds.
 ///
 /// # Errors
-/// Fails after `limit`, with the error of the last attempt.
+/// Fails after `timeout`, with the last attempt's error.
 pub fn wait_for_success<T>(
     what: &str,
-    limit: Duration,
+    timeout: Duration,
     mut attempt: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let mut reason = String::new();
-    let done = wait_for(what, limit, || {
+    let result = wait_for(what, timeout, || {
         attempt()
             .map_err(|error| reason = format!("{error:#}"))
             .ok()
     });
-    done.map_err(|error| anyhow::anyhow!("{error}: {reason}"))
+    result.map_err(|error| anyhow::anyhow!("{error}: {reason}"))
 }
 
-/// Runs a command and kills it after `limit`.
+/// Runs a command, killing it if it's still running after `timeout`.
 ///
 /// # Errors
-/// Fails if the command cannot be started or exceeds the limit.
-pub fn run_bounded(command: &mut Command, limit: Duration) -> anyhow::Result<Output> {
-    let shown = format!("{command:?}");
+/// Fails if the command cannot be started or times out.
+pub fn run_with_timeout(command: &mut Command, timeout: Duration) -> anyhow::Result<Output> {
+    let command_line = format!("{command:?}");
     let child = command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .with_context(|| format!("failed to start {shown}"))?;
-    collect(child, limit).with_context(|| format!("failed to run {shown}"))
+        .with_context(|| format!("failed to start {command_line}"))?;
+    collect(child, timeout).with_context(|| format!("failed to run {command_line}"))
 }
 
-fn collect(mut child: Child, limit: Duration) -> anyhow::Result<Output> {
-    // The pipes are read only after the exit, so a command whose output fills a pipe would block.
-    let exited = wait_for("exit", limit, || child.try_wait().transpose());
+fn collect(mut child: Child, timeout: Duration) -> anyhow::Result<Output> {
+    // The pipes aren't read until the process exits, so a command that fills a pipe will block.
+    let exited = wait_for("exit", timeout, || child.try_wait().transpose());
     match exited {
         Ok(status) => {
             status.context("failed to wait")?;
@@ -115,7 +115,7 @@ fn collect(mut child: Child, limit: Duration) -> anyhow::Result<Output> {
     }
     child
         .wait_with_output()
-        .context("failed to read its output")
+        .context("failed to read the command's output")
 }
 
 #[cfg(test)]
@@ -123,15 +123,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attempt_that_outlasts_the_limit_is_not_the_last() {
-        let limit = Duration::from_millis(200);
-        let mut answers = [None, Some("complete")].into_iter();
+    fn retries_when_slow_attempt_overruns_deadline() {
+        let timeout = Duration::from_millis(200);
+        let mut results = [None, Some("complete")].into_iter();
         let slow_attempt = || {
-            sleep(limit);
-            answers.next().flatten()
+            sleep(timeout);
+            results.next().flatten()
         };
 
-        assert_eq!(wait_for("it", limit, slow_attempt).unwrap(), "complete");
+        assert_eq!(
+            wait_for("a slow condition", timeout, slow_attempt).unwrap(),
+            "complete"
+        );
         assert!(wait_for("nothing", Duration::ZERO, || None::<()>).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Webhook receiver that responds with 200 and stores all requests.
+//! A webhook receiver that records every request and responds with 200.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -13,15 +13,15 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
-/// Limit for request bodies; notifications are much smaller.
+/// Maximum request body size. Notifications are much smaller.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Received request.
+/// A recorded request.
 #[derive(Debug, Clone)]
 pub struct Delivery {
-    /// Headers, with lower-case names.
+    /// Headers, with lowercase names.
     pub headers: Vec<(String, String)>,
-    /// Body; `Null` if it is not JSON.
+    /// The parsed body, or `Null` if it isn't JSON.
     pub body: Value,
 }
 
@@ -36,7 +36,7 @@ impl Delivery {
 
 type Deliveries = Arc<Mutex<Vec<Delivery>>>;
 
-/// Running receiver; stopped when dropped.
+/// A running receiver, stopped when dropped.
 #[derive(Debug)]
 pub struct WebhookReceiver {
     address: SocketAddr,
@@ -46,22 +46,22 @@ pub struct WebhookReceiver {
 }
 
 impl WebhookReceiver {
-    /// Starts a receiver on a free port of loopback.
+    /// Starts a receiver on a free loopback port.
     ///
     /// # Errors
-    /// Fails if it cannot listen.
+    /// Fails if no port can be bound.
     pub fn start() -> anyhow::Result<Self> {
         Self::start_at((Ipv4Addr::LOCALHOST, 0).into())
     }
 
-    /// Starts a receiver on this address.
+    /// Starts a receiver on `address`.
     ///
     /// # Errors
-    /// Fails if it cannot listen there.
+    /// Fails if the address cannot be bound.
     pub fn start_at(address: SocketAddr) -> anyhow::Result<Self> {
         let deliveries = Deliveries::default();
         let router = Router::new()
-            .fallback(post(keep))
+            .fallback(post(record_request))
             .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .with_state(deliveries.clone());
 
@@ -101,13 +101,13 @@ impl WebhookReceiver {
 
 impl Drop for WebhookReceiver {
     fn drop(&mut self) {
-        // A runtime cannot be dropped inside another one, so a thread of its own does that.
+        // A runtime can't be dropped inside another runtime, so drop it on a separate thread.
         let runtime = self.runtime.take();
         drop(std::thread::spawn(move || drop(runtime)).join());
     }
 }
 
-async fn keep(State(deliveries): State<Deliveries>, headers: HeaderMap, body: Bytes) {
+async fn record_request(State(deliveries): State<Deliveries>, headers: HeaderMap, body: Bytes) {
     let headers = headers.iter().map(|(name, value)| {
         (
             name.to_string(),

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage: build.sh
-# Builds target/debug/tiercel-aggregator-next, the aggregator of a release with the next format, and
-# prints its path.
+# Builds target/debug/tiercel-aggregator-next, which simulates a future release with the next format
+# version, and prints its path.
 set -euo pipefail
 
 readonly here=$(cd "$(dirname "$0")" && pwd)
@@ -10,11 +10,11 @@ readonly copy=$root/target/upgrade
 readonly program=$root/target/debug/tiercel-aggregator-next
 source "$here/../copy-sources.sh"
 
-# A test passes these on. If they change, Cargo builds `ring` and all that uses it again, now and in
-# the next build.
+# These are inherited when a test runs this script. Changing them makes Cargo rebuild `ring` and its
+# dependents, both now and in the next build.
 unset CARGO_MANIFEST_DIR "${!CARGO_PKG_@}"
 
-# Cargo would build the copy again although nothing has changed.
+# Cargo always rebuilds a fresh copy, so hash the sources and skip the build if they are unchanged.
 sources=$(cd "$root" && git ls-files -z --cached --others --exclude-standard \
   Cargo.lock aggregator detection proto libs tests/support/upgrade | xargs -0 sha256sum 2>/dev/null |
   sha256sum)

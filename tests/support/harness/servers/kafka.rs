@@ -1,4 +1,4 @@
-//! A Kafka broker for tests of archives: the mock cluster of librdkafka.
+//! A Kafka broker for archive tests, backed by librdkafka's mock cluster.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -20,17 +20,17 @@ use crate::harness::wait::wait_for;
 
 const TOPIC: &str = "falco";
 
-/// The broker keeps only the last 5 MB of each partition, so the 140,000 alerts of a benchmark need
-/// many partitions.
+/// The broker keeps only the last 5 MB of each partition, so a 140,000-alert benchmark needs many
+/// partitions.
 const PARTITIONS: i32 = 64;
 
-/// Size of an alert as JSON.
+/// Size of a JSON-encoded alert.
 const MESSAGE_BYTES: usize = 1_000;
 
-/// Time limit until the broker accepts connections.
-const TIME_LIMIT: Duration = Duration::from_secs(30);
+/// How long to wait for the broker to accept connections.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Broker on loopback that keeps its topic in memory; stopped when dropped.
+/// An in-memory broker on loopback, stopped when dropped.
 #[derive(Debug)]
 pub struct Kafka {
     address: SocketAddr,
@@ -40,7 +40,8 @@ pub struct Kafka {
 }
 
 impl Kafka {
-    /// Starts a broker with the topic `falco`; `None` if `dev/setup.sh` has not installed it.
+    /// Starts a broker with a `falco` topic. Returns `None` if `dev/setup.sh` hasn't installed the
+    /// broker.
     ///
     /// # Errors
     /// Fails if the broker does not start.
@@ -53,7 +54,7 @@ impl Kafka {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../dev/kafka.py");
         let arguments = [script, &address.port().to_string(), &PARTITIONS.to_string()];
         let daemon = Daemon::start("kafka", &python, &arguments, directory)?;
-        wait_for("the broker", TIME_LIMIT, || {
+        wait_for("the broker", STARTUP_TIMEOUT, || {
             TcpStream::connect(address).ok()
         })
         .with_context(|| daemon.log_tail())?;
@@ -71,7 +72,7 @@ impl Kafka {
         }))
     }
 
-    /// Returns the address for clients.
+    /// Returns the address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -81,14 +82,14 @@ impl Kafka {
     /// # Errors
     /// Fails if the broker does not respond.
     pub fn messages(&self) -> anyhow::Result<u64> {
-        let ends = try_join_all(
+        let end_offsets = try_join_all(
             self.partitions
                 .iter()
                 .map(|partition| partition.get_offset(OffsetAt::Latest)),
         );
         Ok(self
             .runtime
-            .block_on(ends)?
+            .block_on(end_offsets)?
             .into_iter()
             .sum::<i64>()
             .try_into()?)
@@ -102,7 +103,7 @@ impl Kafka {
     /// Returns the values of all messages.
     ///
     /// # Errors
-    /// Fails if the broker does not respond, or has dropped the start of a partition.
+    /// Fails if the broker does not respond or has already discarded a partition's oldest messages.
     pub fn values(&self) -> anyhow::Result<Vec<Vec<u8>>> {
         let mut values = Vec::new();
         for partition in &self.partitions {
@@ -129,7 +130,7 @@ impl Kafka {
         Ok(values)
     }
 
-    /// Produces messages one after the other on each connection, and returns how many were stored
+    /// Produces messages sequentially on each connection, and returns the throughput in messages
     /// per second.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! A real PostgreSQL server for tests of archives.
+//! A real PostgreSQL server for archive tests.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -10,12 +10,12 @@ use anyhow::Context;
 use tiercel_ports::free_address;
 
 use crate::harness::daemon::Daemon;
-use crate::harness::wait::{run_bounded, wait_for};
+use crate::harness::wait::{run_with_timeout, wait_for};
 
-/// Where Debian has the programs, below a directory for each version.
-const PROGRAMS: &str = "/usr/lib/postgresql";
+/// Debian installs each PostgreSQL version in a subdirectory of this path.
+const INSTALL_ROOT: &str = "/usr/lib/postgresql";
 
-/// Runs a program as the user of the server, which refuses to run as root.
+/// Command prefix for running as the `postgres` user, since the server refuses to run as root.
 const AS_POSTGRES: [&str; 4] = [
     "setpriv",
     "--reuid=postgres",
@@ -23,15 +23,15 @@ const AS_POSTGRES: [&str; 4] = [
     "--clear-groups",
 ];
 
-/// Time limit of each step, such as the recovery after a kill.
-const TIME_LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for each operation, including crash recovery.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Database server on loopback without passwords, whose superuser is `tiercel`; stopped when
+/// A passwordless database server on loopback, with `tiercel` as its superuser. Stopped when
 /// dropped.
 #[derive(Debug)]
 pub struct Postgresql {
-    programs: PathBuf,
-    /// The directory with the data and the socket. It belongs to the user of the server.
+    bin_dir: PathBuf,
+    /// Holds the data and the socket. Owned by the user that the server runs as.
     directory: tempfile::TempDir,
     logs: tempfile::TempDir,
     address: SocketAddr,
@@ -39,14 +39,14 @@ pub struct Postgresql {
 }
 
 impl Postgresql {
-    /// Creates a database and starts its server; `None` if PostgreSQL is not installed.
+    /// Initializes a database and starts the server. Returns `None` if PostgreSQL is not installed.
     ///
     /// # Errors
     /// Fails if the server does not start.
     pub fn start() -> anyhow::Result<Option<Self>> {
-        // `PROGRAMS` has a directory for each installed version. Take the last one by name.
-        let versions = fs::read_dir(PROGRAMS).into_iter().flatten().flatten();
-        let Some(programs) = versions.map(|version| version.path().join("bin")).max() else {
+        // Use the installed version that sorts last.
+        let versions = fs::read_dir(INSTALL_ROOT).into_iter().flatten().flatten();
+        let Some(bin_dir) = versions.map(|version| version.path().join("bin")).max() else {
             return Ok(None);
         };
 
@@ -54,14 +54,14 @@ impl Postgresql {
             tempfile::tempdir().context("failed to create a directory for PostgreSQL")?;
         let logs = tempfile::tempdir().context("failed to create a directory for logs")?;
         let mut server = Self {
-            programs,
+            bin_dir,
             directory,
             logs,
             address: free_address()?,
             daemon: None,
         };
 
-        // PostgreSQL refuses to run as root, so it then runs as the user `postgres`.
+        // When we're root, the server runs as `postgres` and needs to own its directory.
         if nix::unistd::geteuid().is_root() {
             server.run(
                 Command::new("chown")
@@ -70,7 +70,7 @@ impl Postgresql {
             )?;
         }
 
-        let data = server.data();
+        let data = server.data_dir();
         server.run(
             server
                 .command("initdb")
@@ -91,12 +91,12 @@ impl Postgresql {
         Ok(Some(server))
     }
 
-    /// Returns the address for clients.
+    /// Returns the address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Kills the server, like a crash of its machine.
+    /// Kills the server to simulate a crash.
     ///
     /// # Errors
     /// Fails if the signal cannot be sent.
@@ -106,15 +106,24 @@ impl Postgresql {
             .map_or(Ok(()), |mut daemon| daemon.kill())
     }
 
-    /// Starts the server again and waits until it responds.
+    /// Restarts the server and waits until it responds.
     ///
     /// # Errors
-    /// Fails if it does not respond in time.
+    /// Fails if the server does not respond in time.
     pub fn restart(&mut self) -> anyhow::Result<()> {
-        let data = self.data().display().to_string();
-        let sockets = self.directory.path().display().to_string();
+        let data = self.data_dir().display().to_string();
+        let socket_dir = self.directory.path().display().to_string();
         let port = self.address.port().to_string();
-        let options = ["-D", &data, "-p", &port, "-k", &sockets, "-h", "127.0.0.1"];
+        let options = [
+            "-D",
+            &data,
+            "-p",
+            &port,
+            "-k",
+            &socket_dir,
+            "-h",
+            "127.0.0.1",
+        ];
 
         let command = self.command("postgres");
         let program = command.get_args().filter_map(|argument| argument.to_str());
@@ -126,11 +135,11 @@ impl Postgresql {
             self.logs.path(),
         )?);
 
-        wait_for("PostgreSQL", TIME_LIMIT, || self.query("SELECT 1").ok())?;
+        wait_for("PostgreSQL", TIMEOUT, || self.query("SELECT 1").ok())?;
         Ok(())
     }
 
-    /// Runs SQL and returns the rows as lines.
+    /// Runs a query and returns one line per row.
     ///
     /// # Errors
     /// Fails if the server does not respond or rejects the statement.
@@ -138,7 +147,7 @@ impl Postgresql {
         self.run(self.client().args(["-c", sql]))
     }
 
-    /// Writes the rows of a query to a file, as lines.
+    /// Writes a query's results to a file, one line per row.
     ///
     /// # Errors
     /// Fails if the server does not respond or rejects the statement.
@@ -147,10 +156,10 @@ impl Postgresql {
             .map(drop)
     }
 
-    /// Runs each statement of a file in a transaction of its own.
+    /// Runs a SQL file, with each statement in its own transaction.
     ///
     /// # Errors
-    /// Fails if a statement fails.
+    /// Fails if any statement fails.
     pub fn execute(&self, file: &Path) -> anyhow::Result<()> {
         self.run(
             self.client()
@@ -161,7 +170,7 @@ impl Postgresql {
     }
 
     fn client(&self) -> Command {
-        let mut client = Command::new(self.programs.join("psql"));
+        let mut client = Command::new(self.bin_dir.join("psql"));
         let port = self.address.port();
         client.args([
             "-qAtX",
@@ -171,12 +180,12 @@ impl Postgresql {
         client
     }
 
-    fn data(&self) -> PathBuf {
+    fn data_dir(&self) -> PathBuf {
         self.directory.path().join("data")
     }
 
     fn command(&self, program: &str) -> Command {
-        let program = self.programs.join(program);
+        let program = self.bin_dir.join(program);
         if !nix::unistd::geteuid().is_root() {
             return Command::new(program);
         }
@@ -186,7 +195,7 @@ impl Postgresql {
     }
 
     fn run(&self, command: &mut Command) -> anyhow::Result<String> {
-        let output = run_bounded(command.current_dir("/"), TIME_LIMIT)?;
+        let output = run_with_timeout(command.current_dir("/"), TIMEOUT)?;
         anyhow::ensure!(
             output.status.success(),
             "{}",

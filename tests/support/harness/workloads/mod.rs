@@ -1,4 +1,4 @@
-//! Workloads that run on a monitored host: scripts of attacks, and loops of system calls.
+//! Workloads that run on a monitored host: attack scripts and syscall loops.
 
 pub mod attack_steps;
 pub(super) mod static_program;

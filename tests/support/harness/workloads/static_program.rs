@@ -1,7 +1,7 @@
-//! Static programs that only make system calls. Without loader and libraries, the number of calls
-//! is known exactly.
+//! Builds static programs that do nothing but make syscalls. With no loader or libraries, the exact
+//! number of syscalls is known.
 //!
-//! They are x86-64 machine code in an ELF file with one segment.
+//! Each program is x86-64 machine code in a single-segment ELF file.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,9 +12,9 @@ use nix::libc;
 
 /// Load address.
 const BASE: u64 = 0x40_0000;
-/// Size of ELF header and one program header.
+/// Size of the ELF header plus one program header.
 const HEADER_BYTES: u64 = 64 + 56;
-/// Prefix and opcode of `mov register, immediate` for the arguments of a system call: rdi, rsi,
+/// Prefix and opcode of `mov register, immediate` for each syscall argument register: rdi, rsi,
 /// rdx, r10, r8, r9.
 const MOVE_ARGUMENT: [[u8; 2]; 6] = [
     [0x48, 0xbf],
@@ -25,20 +25,20 @@ const MOVE_ARGUMENT: [[u8; 2]; 6] = [
     [0x49, 0xb9],
 ];
 
-/// Builder of a program. The program exits with status 0.
+/// A builder for a program that exits with status 0.
 #[derive(Debug, Default)]
 pub struct StaticProgram {
     data: Vec<u8>,
     code: Code,
 }
 
-/// Machine code. In the file it follows the data, so the addresses of data are known at once.
+/// Machine code. It's placed after the data, so data addresses are known up front.
 #[derive(Debug, Default)]
 struct Code(Vec<u8>);
 
 impl StaticProgram {
-    /// Adds bytes and returns their address, a multiple of eight.
-    pub fn bytes(&mut self, bytes: &[u8]) -> u64 {
+    /// Adds bytes to the program's data and returns their 8-byte-aligned address.
+    pub fn add_bytes(&mut self, bytes: &[u8]) -> u64 {
         let address = BASE + HEADER_BYTES + self.data.len() as u64;
         self.data.extend(bytes);
         self.data.resize(self.data.len().next_multiple_of(8), 0);
@@ -46,17 +46,17 @@ impl StaticProgram {
     }
 
     /// Adds a null-terminated string and returns its address.
-    pub fn text(&mut self, text: &str) -> u64 {
-        self.bytes(&[text.as_bytes(), &[0]].concat())
+    pub fn add_string(&mut self, text: &str) -> u64 {
+        self.add_bytes(&[text.as_bytes(), &[0]].concat())
     }
 
-    /// Adds a null-terminated array of addresses, as for execve, and returns its address.
-    pub fn list(&mut self, addresses: &[u64]) -> u64 {
-        let ended = addresses
+    /// Adds a null-terminated pointer array, as used by `execve`, and returns its address.
+    pub fn add_pointer_array(&mut self, addresses: &[u64]) -> u64 {
+        let terminated = addresses
             .iter()
             .chain(&[0])
             .flat_map(|address| address.to_le_bytes());
-        self.bytes(&ended.collect::<Vec<_>>())
+        self.add_bytes(&terminated.collect::<Vec<_>>())
     }
 
     /// Makes a system call.
@@ -72,7 +72,7 @@ impl StaticProgram {
 
     /// Waits for a byte on standard input.
     pub fn wait_for_start(&mut self) {
-        let buffer = self.bytes(&[0; 8]);
+        let buffer = self.add_bytes(&[0; 8]);
         self.call(libc::SYS_read, &[0, buffer, 1]);
     }
 
@@ -93,20 +93,21 @@ impl StaticProgram {
         // 57 is fork on x86-64. libc has no constant for it when this crate is built for arm64.
         self.call(57, &[]);
 
-        // test rax, rax; jnz past the child. The distance is filled in below.
+        // test rax, rax; jnz past the child. The displacement is patched below.
         self.code
             .0
             .extend([0x48, 0x85, 0xc0, 0x0f, 0x85, 0, 0, 0, 0]);
-        let at = self.code.0.len();
+        let child_start = self.code.0.len();
 
         body(self);
         self.call(libc::SYS_exit_group, &[0]);
 
-        let past = u32::try_from(self.code.0.len() - at).expect("child code is short");
-        self.code.0[at - 4..at].copy_from_slice(&past.to_le_bytes());
+        let child_length =
+            u32::try_from(self.code.0.len() - child_start).expect("child code is short");
+        self.code.0[child_start - 4..child_start].copy_from_slice(&child_length.to_le_bytes());
     }
 
-    /// Waits for one child to exit; with `WNOHANG` only if one has exited already.
+    /// Waits for one child to exit. With `WNOHANG`, only reaps a child that has already exited.
     pub fn wait_for_child(&mut self, options: libc::c_int) {
         self.call(
             libc::SYS_wait4,
@@ -142,8 +143,7 @@ impl Code {
     }
 }
 
-/// Returns the ELF header and the program header of the segment, which is readable, writable and
-/// executable.
+/// Returns the ELF header and the program header for a single RWX segment.
 fn header(entry: u64, bytes: u64) -> Vec<u8> {
     let mut header = vec![0x7f, b'E', b'L', b'F', 2, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     // An executable for x86-64, version 1.
@@ -173,8 +173,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("program");
         let mut program = StaticProgram::default();
-        let parent = program.text("p");
-        let child = program.text("c");
+        let parent = program.add_string("p");
+        let child = program.add_string("c");
         program.repeat(2, |program| {
             program.repeat(3, |program| program.call(libc::SYS_write, &[1, parent, 1]));
             program.child(|program| program.call(libc::SYS_write, &[1, child, 1]));

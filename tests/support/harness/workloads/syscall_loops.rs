@@ -7,13 +7,13 @@ use tiercel_ports::free_address;
 
 use super::static_program::StaticProgram;
 
-/// `AT_FDCWD` in a register.
+/// `AT_FDCWD` as a register value.
 const CURRENT_DIRECTORY: u64 = u64::MAX - 99;
 
-/// Opens and closes a file.
+/// Returns a program that opens and closes a file `count` times.
 pub fn open_loop(count: u64, path: &str) -> StaticProgram {
     let mut program = StaticProgram::default();
-    let path = program.text(path);
+    let path = program.add_string(path);
     program.wait_for_start();
     program.repeat(count, |program| {
         program.call(libc::SYS_openat, &[CURRENT_DIRECTORY, path, 0, 0]);
@@ -22,17 +22,17 @@ pub fn open_loop(count: u64, path: &str) -> StaticProgram {
     program
 }
 
-/// Forks, executes an empty program and waits for it to exit. The empty program is written to
-/// `path`.
+/// Returns a program that forks, execs an empty program and waits for it to exit, `count` times.
+/// The empty program is written to `path`.
 ///
 /// # Errors
-/// Fails if the program cannot be written.
+/// Fails if the empty program cannot be written.
 pub fn exec_loop(count: u64, path: &Path) -> anyhow::Result<StaticProgram> {
     StaticProgram::default().write(path)?;
     let mut program = StaticProgram::default();
-    let path = program.text(&path.to_string_lossy());
-    let arguments = program.list(&[path]);
-    let environment = program.list(&[]);
+    let path = program.add_string(&path.to_string_lossy());
+    let arguments = program.add_pointer_array(&[path]);
+    let environment = program.add_pointer_array(&[]);
     program.wait_for_start();
     program.repeat(count, |program| {
         program.child(|program| program.call(libc::SYS_execve, &[path, arguments, environment]));
@@ -41,13 +41,13 @@ pub fn exec_loop(count: u64, path: &Path) -> anyhow::Result<StaticProgram> {
     Ok(program)
 }
 
-/// Returns a program that `count` times connects to its own listener over loopback, accepts, and
-/// closes both ends. The client resets each connection, which frees its port immediately.
+/// Returns a program that connects to its own loopback listener, accepts, and closes both ends,
+/// `count` times. The client resets each connection, which frees its port immediately.
 ///
 /// # Errors
 /// Fails if no port is free.
 pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
-    // The descriptors that the kernel will assign.
+    // The file descriptors that the kernel will assign.
     const LISTENER: u64 = 3;
     const CLIENT: u64 = 4;
     const SERVER: u64 = 5;
@@ -64,11 +64,12 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
     let mut program = StaticProgram::default();
     let port = free_address()?.port().to_be_bytes();
 
-    // `program.bytes` adds data to the program and returns its address. These are a `sockaddr_in`
-    // for 127.0.0.1, a `struct linger` of 8 bytes with a time of zero, and the 4-byte integer 1.
-    let address = program.bytes(&[2, 0, port[0], port[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
-    let reset = program.bytes(&[1, 0, 0, 0, 0, 0, 0, 0]);
-    let yes = program.bytes(&[1, 0, 0, 0]);
+    // A `sockaddr_in` for 127.0.0.1, an 8-byte `struct linger` with a zero timeout, and the 4-byte
+    // integer 1.
+    let address =
+        program.add_bytes(&[2, 0, port[0], port[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
+    let reset = program.add_bytes(&[1, 0, 0, 0, 0, 0, 0, 0]);
+    let yes = program.add_bytes(&[1, 0, 0, 0]);
 
     program.wait_for_start();
     program.call(libc::SYS_socket, &[AF_INET, SOCK_STREAM, 0]);
@@ -94,11 +95,11 @@ pub fn connect_loop(count: u64) -> anyhow::Result<StaticProgram> {
     Ok(program)
 }
 
-/// Starts idle processes that run until standard input is closed, and writes a byte after all have
-/// started.
+/// Returns a program that starts `count` idle processes and then writes a byte to standard output.
+/// The processes run until standard input is closed.
 pub fn idle_processes(count: u64) -> StaticProgram {
     let mut program = StaticProgram::default();
-    let buffer = program.bytes(&[0; 8]);
+    let buffer = program.add_bytes(&[0; 8]);
     let wait = |program: &mut StaticProgram| program.call(libc::SYS_read, &[0, buffer, 1]);
     program.repeat(count, |program| program.child(wait));
     program.call(libc::SYS_write, &[1, buffer, 1]);

@@ -1,17 +1,17 @@
-//! File contents after a power cut.
+//! Models what a file contains after a power cut.
 
 use rand::Rng;
 use rand::seq::SliceRandom as _;
 
-/// Atomic write unit of a disk; larger writes can be torn.
+/// A disk's atomic write size. Larger writes can be torn.
 const SECTOR_BYTES: usize = 512;
 
-/// The content of a file or disk, with the writes that a power cut could still lose.
+/// The contents of a file or disk, including unsynced writes that a power cut could lose.
 #[derive(Debug, Clone, Default)]
 pub struct Disk {
-    /// The content as reads return it.
+    /// The contents visible to reads.
     cached: Vec<u8>,
-    /// The content at the last sync.
+    /// The contents as of the last sync.
     synced: Vec<u8>,
     /// The changes since the last sync, oldest first.
     unsynced: Vec<Change>,
@@ -35,8 +35,8 @@ impl Change {
         }
     }
 
-    /// Returns a random subset of the sectors of a write.
-    fn torn(self, random: &mut impl Rng) -> Vec<Self> {
+    /// Returns a random subset of a write's sectors.
+    fn torn(self, rng: &mut impl Rng) -> Vec<Self> {
         let Self::Write { offset, data } = self else {
             return vec![self];
         };
@@ -46,7 +46,7 @@ impl Change {
         while start < data.len() {
             let sector_end = start + SECTOR_BYTES - (offset + start) % SECTOR_BYTES;
             let end = data.len().min(sector_end);
-            if random.random() {
+            if rng.random() {
                 parts.push(Self::Write {
                     offset: offset + start,
                     data: data[start..end].to_vec(),
@@ -59,8 +59,8 @@ impl Change {
 }
 
 impl Disk {
-    /// Creates a disk with synced content.
-    pub fn holding(bytes: Vec<u8>) -> Self {
+    /// Creates a disk whose initial contents are already synced.
+    pub fn with_contents(bytes: Vec<u8>) -> Self {
         Self {
             cached: bytes.clone(),
             synced: bytes,
@@ -68,12 +68,12 @@ impl Disk {
         }
     }
 
-    /// Returns the content as reads return it.
+    /// Returns the contents visible to reads.
     pub fn bytes(&self) -> &[u8] {
         &self.cached
     }
 
-    /// Writes data; extends the content if needed.
+    /// Writes `data` at `offset`, growing the disk if needed.
     pub fn write(&mut self, offset: usize, data: &[u8]) {
         self.change(Change::Write {
             offset,
@@ -98,24 +98,24 @@ impl Disk {
             .for_each(|change| change.apply(&mut self.synced));
     }
 
-    /// Returns the content after a power cut at this point: each unsynced write is present, missing
-    /// or torn, in random order.
-    pub fn after_power_cut(&self, random: &mut impl Rng) -> Vec<u8> {
+    /// Returns what a power cut could leave on disk right now. Each unsynced write may be
+    /// persisted, lost or torn, and writes may be reordered.
+    pub fn after_power_cut(&self, rng: &mut impl Rng) -> Vec<u8> {
         let mut bytes = self.synced.clone();
-        let mut arrived = Vec::new();
+        let mut persisted = Vec::new();
         for change in &self.unsynced {
-            match random.random_range(0..3) {
+            match rng.random_range(0..3) {
                 0 => {}
-                1 => arrived.push(change.clone()),
-                _ => arrived.extend(change.clone().torn(random)),
+                1 => persisted.push(change.clone()),
+                _ => persisted.extend(change.clone().torn(rng)),
             }
         }
 
-        if random.random() {
-            arrived.shuffle(random);
+        if rng.random() {
+            persisted.shuffle(rng);
         }
 
-        arrived.iter().for_each(|change| change.apply(&mut bytes));
+        persisted.iter().for_each(|change| change.apply(&mut bytes));
         bytes
     }
 }
@@ -133,18 +133,21 @@ mod tests {
         disk.write(0, &[1; 2_000]);
         disk.sync();
         disk.write(1_000, &[2; 2_000]);
-        let random = &mut StdRng::seed_from_u64(1);
-        let left: Vec<Vec<u8>> = (0..100).map(|_| disk.after_power_cut(random)).collect();
-        assert!(left.iter().all(|bytes| bytes[..1_000] == [1; 1_000]));
+        let rng = &mut StdRng::seed_from_u64(1);
+        let outcomes: Vec<Vec<u8>> = (0..100).map(|_| disk.after_power_cut(rng)).collect();
+        assert!(outcomes.iter().all(|bytes| bytes[..1_000] == [1; 1_000]));
         assert!(
-            left.iter().any(|bytes| bytes[1_000..] == [1; 1_000]),
+            outcomes.iter().any(|bytes| bytes[1_000..] == [1; 1_000]),
             "all unsynced data can be missing"
         );
         assert!(
-            left.contains(&disk.bytes().to_vec()),
+            outcomes.contains(&disk.bytes().to_vec()),
             "all unsynced data can be present"
         );
         let is_torn = |bytes: &&Vec<u8>| bytes[1_000..].contains(&1) && bytes[1_000..].contains(&2);
-        assert!(left.iter().find(is_torn).is_some(), "a write can be torn");
+        assert!(
+            outcomes.iter().find(is_torn).is_some(),
+            "a write can be torn"
+        );
     }
 }

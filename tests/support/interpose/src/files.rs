@@ -1,5 +1,5 @@
-//! Records all changes to the files of a directory, and creates the directory that a power cut
-//! after any of them would have left.
+//! Records every change to the files in a directory, and reconstructs the directory as it might
+//! look after a power cut at any point.
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;
@@ -16,11 +16,11 @@ use crate::disk::Disk;
 /// Current recording. A process records one directory at a time.
 static RECORDING: Mutex<Option<Recording>> = Mutex::new(None);
 
-/// Whether a recording is active. Without a recording, the lock must not be taken: in a child
-/// between fork and exec, it could be held by a thread that no longer exists.
+/// Checked before locking, because the lock must not be taken unless a recording is active. In a
+/// child between fork and exec, it could be held by a thread that no longer exists.
 static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 
-/// Number of a file in creation order; several files can have the same name one after the other.
+/// Identifies a file by creation order, since names can be reused.
 type FileId = usize;
 
 #[derive(Debug, Default)]
@@ -28,18 +28,18 @@ struct Recording {
     directory: PathBuf,
     steps: Vec<Step>,
     names: BTreeMap<String, FileId>,
-    /// Length of each file, for appending writes.
+    /// The length of each file, used for appends.
     lengths: Vec<usize>,
-    open: BTreeMap<c_int, Opened>,
+    open: BTreeMap<c_int, Handle>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Opened {
+enum Handle {
     Directory,
     File {
         file: FileId,
         /// The offset of the next `write`.
-        at: usize,
+        position: usize,
         appends: bool,
     },
 }
@@ -73,15 +73,16 @@ enum Step {
     SyncDirectory,
 }
 
-/// All changes to the files of a directory since it was empty, in order.
+/// An ordered log of all file changes in a directory that started out empty.
 #[derive(Debug)]
 pub struct Journal {
     steps: Vec<Step>,
 }
 
 impl Journal {
-    /// Records the changes that `work` makes to the files directly in an empty directory. `work`
-    /// gets a function that returns the number of steps recorded so far.
+    /// Records the changes that `work` makes to files in an initially empty directory, ignoring
+    /// subdirectories. `work` is passed a function that returns the number of steps recorded so
+    /// far.
     pub fn record(directory: &Path, work: impl FnOnce(&dyn Fn() -> usize)) -> Self {
         let is_empty = fs::read_dir(directory).is_ok_and(|mut files| files.next().is_none());
         assert!(is_empty, "the directory must be empty");
@@ -106,13 +107,12 @@ impl Journal {
         self.steps.len()
     }
 
-    /// Writes to the empty directory `into` the files that a power cut after this number of
-    /// recorded steps could leave behind. File names are durable only after their directory is
-    /// synced.
-    pub fn replay(&self, steps: usize, into: &Path, random: &mut impl Rng) -> io::Result<()> {
+    /// Simulates a power cut after `steps` recorded steps, and writes the surviving files to the
+    /// empty directory `into`. Directory entries are durable only after the directory is synced.
+    pub fn replay(&self, steps: usize, into: &Path, rng: &mut impl Rng) -> io::Result<()> {
         let mut files: Vec<Disk> = Vec::new();
         let mut names = BTreeMap::new();
-        // The changes of names since the directory was last synced.
+        // Directory entry changes since the last directory sync.
         let mut unsynced = Vec::new();
         for step in &self.steps[..steps] {
             match step {
@@ -131,15 +131,15 @@ impl Journal {
             }
         }
 
-        // Each unsynced change of a name may or may not have reached the disk.
+        // Each unsynced directory entry change may or may not have reached the disk.
         for step in unsynced {
-            if random.random() {
+            if rng.random() {
                 apply_to_names(step, &mut names);
             }
         }
 
         for (name, file) in names {
-            fs::write(into.join(name), files[file].after_power_cut(random))?;
+            fs::write(into.join(name), files[file].after_power_cut(rng))?;
         }
         Ok(())
     }
@@ -176,21 +176,21 @@ fn with_recording(change: impl FnOnce(&mut Recording)) {
 }
 
 impl Recording {
-    /// Returns the name of a file directly in the directory.
-    fn name_of(&self, path: &Path) -> Option<String> {
+    /// Returns the file name if `path` is a direct child of the recorded directory.
+    fn entry_name(&self, path: &Path) -> Option<String> {
         if path.parent() != Some(&*self.directory) {
             return None;
         }
         Some(path.file_name()?.to_str()?.to_owned())
     }
 
-    /// Records that a descriptor was opened, if it refers to the watched directory or a file in it.
-    /// A name that is not known yet is recorded as a created file.
-    fn opened(&mut self, descriptor: c_int, path: &Path, flags: c_int) {
+    /// Tracks a new file descriptor if it refers to the recorded directory or a file in it. Opening
+    /// an unknown name is recorded as creating a file.
+    fn on_open(&mut self, descriptor: c_int, path: &Path, flags: c_int) {
         if path == self.directory {
-            self.open.insert(descriptor, Opened::Directory);
+            self.open.insert(descriptor, Handle::Directory);
         }
-        let Some(name) = self.name_of(path) else {
+        let Some(name) = self.entry_name(path) else {
             return;
         };
 
@@ -210,22 +210,32 @@ impl Recording {
         }
         self.open.insert(
             descriptor,
-            Opened::File {
+            Handle::File {
                 file,
-                at: 0,
+                position: 0,
                 appends: flags & libc::O_APPEND != 0,
             },
         );
     }
 
-    /// Records a write at the offset `place`, or without one at the position of the descriptor.
-    fn written(&mut self, descriptor: c_int, data: &[u8], place: Option<usize>) {
-        let Some(Opened::File { file, at, appends }) = self.open.get_mut(&descriptor) else {
+    /// Records a write at `explicit_offset`, or at the file descriptor's current position if that
+    /// is `None`.
+    fn on_write(&mut self, descriptor: c_int, data: &[u8], explicit_offset: Option<usize>) {
+        let Some(Handle::File {
+            file,
+            position,
+            appends,
+        }) = self.open.get_mut(&descriptor)
+        else {
             return;
         };
-        let offset = place.unwrap_or(if *appends { self.lengths[*file] } else { *at });
-        if place.is_none() {
-            *at = offset + data.len();
+        let offset = explicit_offset.unwrap_or(if *appends {
+            self.lengths[*file]
+        } else {
+            *position
+        });
+        if explicit_offset.is_none() {
+            *position = offset + data.len();
         }
 
         self.lengths[*file] = self.lengths[*file].max(offset + data.len());
@@ -243,16 +253,16 @@ impl Recording {
         }
     }
 
-    fn synced(&mut self, descriptor: c_int) {
+    fn on_sync(&mut self, descriptor: c_int) {
         match self.open.get(&descriptor) {
-            Some(Opened::Directory) => self.steps.push(Step::SyncDirectory),
-            Some(Opened::File { file, .. }) => self.steps.push(Step::Sync { file: *file }),
+            Some(Handle::Directory) => self.steps.push(Step::SyncDirectory),
+            Some(Handle::File { file, .. }) => self.steps.push(Step::Sync { file: *file }),
             None => {}
         }
     }
 
-    fn renamed(&mut self, from: &Path, to: &Path) {
-        let (Some(from), Some(to)) = (self.name_of(from), self.name_of(to)) else {
+    fn on_rename(&mut self, from: &Path, to: &Path) {
+        let (Some(from), Some(to)) = (self.entry_name(from), self.entry_name(to)) else {
             return;
         };
         if let Some(file) = self.names.remove(&from) {
@@ -261,8 +271,8 @@ impl Recording {
         }
     }
 
-    fn removed(&mut self, path: &Path) {
-        let Some(name) = self.name_of(path) else {
+    fn on_unlink(&mut self, path: &Path) {
+        let Some(name) = self.entry_name(path) else {
             return;
         };
         if self.names.remove(&name).is_some() {
@@ -271,12 +281,12 @@ impl Recording {
     }
 }
 
-/// Converts a path argument.
+/// Converts a C string to a path.
 ///
 /// # Safety
 ///
-/// `path` is null-terminated.
-unsafe fn path_at(path: *const c_char) -> PathBuf {
+/// `path` must be null-terminated.
+unsafe fn path_from_ptr(path: *const c_char) -> PathBuf {
     use std::os::unix::ffi::OsStrExt as _;
     // SAFETY: guaranteed by the caller.
     let text = unsafe { CStr::from_ptr(path) };
@@ -296,13 +306,15 @@ macro_rules! kernel {
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
     let descriptor = kernel!(SYS_openat, libc::AT_FDCWD, path, flags, mode);
     if descriptor >= 0 {
-        // SAFETY: the kernel has just read the same string.
-        with_recording(|recording| recording.opened(descriptor, &unsafe { path_at(path) }, flags));
+        with_recording(|recording| {
+            // SAFETY: the kernel has just read the same string.
+            recording.on_open(descriptor, &unsafe { path_from_ptr(path) }, flags);
+        });
     }
     descriptor
 }
@@ -311,10 +323,10 @@ pub(crate) unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: 
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn close(descriptor: c_int) -> c_int {
-    // The descriptor is removed before the call, because afterwards another thread may reuse it.
+    // Remove the file descriptor first, because another thread can reuse it as soon as it's closed.
     with_recording(|recording| {
         recording.open.remove(&descriptor);
     });
@@ -325,7 +337,7 @@ pub(crate) unsafe extern "C" fn close(descriptor: c_int) -> c_int {
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn write(
     descriptor: c_int,
@@ -334,9 +346,9 @@ pub(crate) unsafe extern "C" fn write(
 ) -> ssize_t {
     let written: ssize_t = kernel!(SYS_write, descriptor, data, length);
     if let Ok(length @ 1..) = usize::try_from(written) {
-        // SAFETY: the kernel has just read this number of bytes.
+        // SAFETY: the kernel just read `length` bytes from this buffer.
         let data = || unsafe { std::slice::from_raw_parts(data.cast::<u8>(), length) };
-        with_recording(|recording| recording.written(descriptor, data(), None));
+        with_recording(|recording| recording.on_write(descriptor, data(), None));
     }
     written
 }
@@ -345,7 +357,7 @@ pub(crate) unsafe extern "C" fn write(
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn pwrite64(
     descriptor: c_int,
@@ -355,24 +367,24 @@ pub(crate) unsafe extern "C" fn pwrite64(
 ) -> ssize_t {
     let written: ssize_t = kernel!(SYS_pwrite64, descriptor, data, length, offset);
     if let (Ok(length @ 1..), Ok(offset)) = (usize::try_from(written), usize::try_from(offset)) {
-        // SAFETY: the kernel has just read this number of bytes.
+        // SAFETY: the kernel just read `length` bytes from this buffer.
         let data = || unsafe { std::slice::from_raw_parts(data.cast::<u8>(), length) };
-        with_recording(|recording| recording.written(descriptor, data(), Some(offset)));
+        with_recording(|recording| recording.on_write(descriptor, data(), Some(offset)));
     }
     written
 }
 
-/// Changes the length of a file.
+/// Truncates or extends a file.
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn ftruncate64(descriptor: c_int, length: off64_t) -> c_int {
     let result = kernel!(SYS_ftruncate, descriptor, length);
     if let (0, Ok(length)) = (result, usize::try_from(length)) {
         with_recording(|recording| {
-            if let Some(Opened::File { file, .. }) = recording.open.get(&descriptor).copied() {
+            if let Some(Handle::File { file, .. }) = recording.open.get(&descriptor).copied() {
                 recording.resize(file, length);
             }
         });
@@ -380,27 +392,27 @@ pub(crate) unsafe extern "C" fn ftruncate64(descriptor: c_int, length: off64_t) 
     result
 }
 
-/// Makes a file durable.
+/// Flushes a file to disk.
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
     let result = kernel!(SYS_fsync, descriptor);
-    with_recording(|recording| recording.synced(descriptor));
+    with_recording(|recording| recording.on_sync(descriptor));
     result
 }
 
-/// Makes the data of a file durable.
+/// Flushes a file's data to disk.
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
     let result = kernel!(SYS_fdatasync, descriptor);
-    with_recording(|recording| recording.synced(descriptor));
+    with_recording(|recording| recording.on_sync(descriptor));
     result
 }
 
@@ -408,13 +420,15 @@ pub(crate) unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
     let result = kernel!(SYS_renameat2, libc::AT_FDCWD, from, libc::AT_FDCWD, to, 0);
     if result == 0 {
         // SAFETY: the kernel has just read the same strings.
-        with_recording(|recording| unsafe { recording.renamed(&path_at(from), &path_at(to)) });
+        with_recording(|recording| unsafe {
+            recording.on_rename(&path_from_ptr(from), &path_from_ptr(to))
+        });
     }
     result
 }
@@ -423,13 +437,13 @@ pub(crate) unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn unlink(path: *const c_char) -> c_int {
     let result = kernel!(SYS_unlinkat, libc::AT_FDCWD, path, 0);
     if result == 0 {
         // SAFETY: the kernel has just read the same string.
-        with_recording(|recording| recording.removed(&unsafe { path_at(path) }));
+        with_recording(|recording| recording.on_unlink(&unsafe { path_from_ptr(path) }));
     }
     result
 }

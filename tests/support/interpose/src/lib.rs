@@ -1,12 +1,14 @@
-//! For tests only: replaces functions of the C library to simulate time, randomness and power cuts.
+//! Test-only overrides for libc functions that simulate time, randomness and power cuts.
 //!
-//! The linker prefers the functions of this crate to those of the C library. The code under test
-//! therefore runs unchanged, with its own `Instant::now`, timers, random numbers and files, while a
-//! test simulates a minute in a second, reproduces a run exactly, or cuts the power at any point of
-//! a write. Without a simulation, every call is passed to the kernel.
+//! The linker picks this crate's symbols over libc's. The code under test therefore runs
+//! unmodified, using its usual `Instant::now`, timers, random numbers and files, while a test can
+//! simulate a minute in a second, reproduce a run exactly, or cut the power in the middle of a
+//! write. When no simulation is active, every call passes through to the kernel.
 //!
-//! [`simulate`] replaces time and randomness. [`Journal`] records the writes to a directory and
-//! replays them up to a power cut, with a [`Disk`] as the model of each file.
+//! [`simulate`] takes over time and randomness. [`Journal`] records the writes to a directory and
+//! replays them up to a power cut, modeling each file as a [`Disk`].
+//!
+//! This crate must not depend on other workspace crates.
 
 mod disk;
 mod files;
@@ -18,13 +20,13 @@ use std::time::Duration;
 pub use disk::Disk;
 pub use files::Journal;
 
-/// Simulates time and randomness for the rest of the process.
+/// Simulates time and randomness for the rest of the process's lifetime.
 ///
-/// Time does not advance while code runs, and jumps to the next timer when the runtime waits. The
-/// runtime must have a single thread. All random numbers are derived from the seed.
+/// Time stands still while code runs, and jumps to the next timer when the runtime is idle. The
+/// runtime must be single-threaded. All random numbers are derived from `seed`.
 pub fn simulate(seed: u64, unix_time: Duration) {
-    random::begin(seed);
-    time::begin(unix_time);
+    random::init(seed);
+    time::init(unix_time);
 }
 
 /// Sets the wall clock ahead; timers are not affected.

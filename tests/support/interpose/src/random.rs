@@ -1,17 +1,17 @@
-//! Simulated random numbers for all callers of the kernel's generator: hash maps, random
-//! generators, runtimes.
+//! Deterministic randomness for everything that uses the kernel's RNG, such as hash maps, userspace
+//! RNGs and async runtimes.
 
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 
 use libc::{c_long, c_uint, c_void, size_t, ssize_t};
 
-/// State of the generator; 0 without simulation.
+/// The generator state, or 0 when no simulation is active.
 static STATE: AtomicU64 = AtomicU64::new(0);
 
-/// Increment of SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators).
+/// The SplitMix64 increment (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators).
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-pub(super) fn begin(seed: u64) {
+pub(super) fn init(seed: u64) {
     STATE.store(mix(seed) | 1, Ordering::Relaxed);
 }
 
@@ -21,11 +21,11 @@ fn mix(number: u64) -> u64 {
     number ^ (number >> 31)
 }
 
-/// Returns random bytes.
+/// Fills `buffer` with random bytes.
 ///
 /// # Safety
 ///
-/// As in the C library: `buffer` has room for `length` bytes.
+/// `buffer` must be valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn getrandom(
     buffer: *mut c_void,
@@ -33,7 +33,7 @@ pub(crate) unsafe extern "C" fn getrandom(
     flags: c_uint,
 ) -> ssize_t {
     if STATE.load(Ordering::Relaxed) == 0 {
-        // SAFETY: this call has the same requirements as ours, which the caller fulfils.
+        // SAFETY: the syscall has the same requirements as this function, which the caller upholds.
         let result = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
         return ssize_t::try_from(result).unwrap_or(-1);
     }
@@ -41,7 +41,7 @@ pub(crate) unsafe extern "C" fn getrandom(
     if length == 0 {
         return 0;
     }
-    // SAFETY: the buffer has this length, and bytes have no alignment.
+    // SAFETY: the buffer is `length` bytes long, and `u8` has no alignment requirement.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
     for chunk in bytes.chunks_mut(8) {
         let number = mix(STATE.fetch_add(STEP, Ordering::Relaxed)).to_le_bytes();
@@ -50,11 +50,11 @@ pub(crate) unsafe extern "C" fn getrandom(
     ssize_t::try_from(length).expect("no buffer is larger than half of the address space")
 }
 
-/// Makes a system call. It is replaced because older random crates call `getrandom` through it.
+/// Makes a raw syscall. Overridden because older RNG crates call `getrandom` this way.
 ///
 /// # Safety
 ///
-/// As in the C library.
+/// Same requirements as the libc function.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn syscall(
     number: c_long,
@@ -66,25 +66,25 @@ pub(crate) unsafe extern "C" fn syscall(
     sixth: usize,
 ) -> c_long {
     if number == libc::SYS_getrandom && STATE.load(Ordering::Relaxed) != 0 {
-        // SAFETY: `first` is the buffer of that call and `second` its length.
+        // SAFETY: for `getrandom`, `first` is the buffer and `second` is its length.
         return unsafe { getrandom(first as *mut c_void, second, 0) } as c_long;
     }
-    // SAFETY: `next` returns the function of the C library, which has the same calling convention.
-    unsafe { next()(number, first, second, third, fourth, fifth, sixth) }
+    // SAFETY: this forwards to libc's implementation, which has the same calling convention.
+    unsafe { libc_syscall()(number, first, second, third, fourth, fifth, sixth) }
 }
 
 type Syscall = unsafe extern "C" fn(c_long, usize, usize, usize, usize, usize, usize) -> c_long;
 
-/// Returns the function replaced by [`syscall`].
-fn next() -> Syscall {
+/// Returns libc's implementation of [`syscall`].
+fn libc_syscall() -> Syscall {
     static NEXT: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
-    let mut found = NEXT.load(Ordering::Relaxed);
-    if found.is_null() {
+    let mut symbol = NEXT.load(Ordering::Relaxed);
+    if symbol.is_null() {
         // SAFETY: the name is null-terminated.
-        found = unsafe { libc::dlsym(libc::RTLD_NEXT, c"syscall".as_ptr()) };
-        assert!(!found.is_null(), "the C library has a function `syscall`");
-        NEXT.store(found, Ordering::Relaxed);
+        symbol = unsafe { libc::dlsym(libc::RTLD_NEXT, c"syscall".as_ptr()) };
+        assert!(!symbol.is_null(), "libc should export `syscall`");
+        NEXT.store(symbol, Ordering::Relaxed);
     }
-    // SAFETY: this is its type, with the maximum number of arguments.
-    unsafe { std::mem::transmute::<*mut c_void, Syscall>(found) }
+    // SAFETY: `Syscall` matches the function's signature with the maximum number of arguments.
+    unsafe { std::mem::transmute::<*mut c_void, Syscall>(symbol) }
 }

@@ -1,22 +1,22 @@
-//! Simulated clocks, and `epoll_wait`, where the runtime waits.
+//! Simulated clocks, and an `epoll_wait` that advances them when the runtime is idle.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use libc::{c_int, c_long, clockid_t, epoll_event, time_t, timespec};
 
-/// Simulated monotonic clock in nanoseconds; 0 without simulation.
+/// The simulated monotonic time in nanoseconds, or 0 when no simulation is active.
 static NOW: AtomicU64 = AtomicU64::new(0);
-/// Difference between wall clock and monotonic clock.
-static WALL: AtomicU64 = AtomicU64::new(0);
+/// The wall clock's offset from the monotonic clock.
+static WALL_OFFSET: AtomicU64 = AtomicU64::new(0);
 /// Offset set by [`set_ahead`].
 static AHEAD: AtomicU64 = AtomicU64::new(0);
 
-/// Start of the monotonic clock: one day after boot.
+/// The monotonic clock's initial value: one day after boot.
 const UPTIME: u64 = 86_400_000_000_000;
 
-pub(super) fn begin(unix_time: Duration) {
-    WALL.store(nanos(unix_time) - UPTIME, Ordering::Relaxed);
+pub(super) fn init(unix_time: Duration) {
+    WALL_OFFSET.store(nanos(unix_time) - UPTIME, Ordering::Relaxed);
     NOW.store(UPTIME, Ordering::Relaxed);
 }
 
@@ -28,18 +28,18 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).expect("tests do not last for centuries")
 }
 
-/// Returns the time.
+/// Reads a clock.
 ///
 /// # Safety
 ///
-/// As in the C library: `time` is a valid pointer.
+/// `time` must be a valid pointer.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
     let now = NOW.load(Ordering::Relaxed);
     let simulated = match clock {
         _ if now == 0 => None,
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => {
-            Some(now + WALL.load(Ordering::Relaxed) + AHEAD.load(Ordering::Relaxed))
+            Some(now + WALL_OFFSET.load(Ordering::Relaxed) + AHEAD.load(Ordering::Relaxed))
         }
         libc::CLOCK_MONOTONIC
         | libc::CLOCK_MONOTONIC_RAW
@@ -49,28 +49,29 @@ pub(crate) unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut times
     };
 
     let Some(nanos) = simulated else {
-        // SAFETY: this call has the same requirements as ours, which the caller fulfils.
+        // SAFETY: the syscall has the same requirements as this function, which the caller upholds.
         let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
         return c_int::try_from(result).unwrap_or(-1);
     };
 
-    let seconds = time_t::try_from(nanos / 1_000_000_000).expect("seconds since 1970 fit");
-    let rest = c_long::try_from(nanos % 1_000_000_000).expect("less than a second fits");
+    let seconds = time_t::try_from(nanos / 1_000_000_000).expect("Unix time fits in time_t");
+    let subsec_nanos =
+        c_long::try_from(nanos % 1_000_000_000).expect("subsecond nanoseconds fit in c_long");
     // SAFETY: `time` is a valid pointer.
     unsafe {
         time.write(timespec {
             tv_sec: seconds,
-            tv_nsec: rest,
+            tv_nsec: subsec_nanos,
         })
     };
     0
 }
 
-/// Waits for events; in a simulation, advances the time instead.
+/// Waits for events. In a simulation, advances the clock instead of blocking.
 ///
 /// # Safety
 ///
-/// As in the C library: `events` has room for `events_max` entries.
+/// `events` must have room for `events_max` entries.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn epoll_wait(
     epoll: c_int,
@@ -78,23 +79,23 @@ pub(crate) unsafe extern "C" fn epoll_wait(
     events_max: c_int,
     timeout_ms: c_int,
 ) -> c_int {
-    // SAFETY: this call has the same requirements as ours, which the caller fulfils.
+    // SAFETY: the call has the same requirements as this function, which the caller upholds.
     let wait = |timeout_ms| unsafe { wait_in_kernel(epoll, events, events_max, timeout_ms) };
 
     if NOW.load(Ordering::Relaxed) == 0 {
         return wait(timeout_ms);
     }
 
-    // Return pending events first, such as a wake-up that the thread has sent to itself.
+    // Return pending events first, such as a wakeup that the thread sent to itself.
     let ready = wait(0);
     if ready != 0 || timeout_ms == 0 {
         return ready;
     }
 
-    // Nothing else can happen before the timeout, so the clock jumps to it.
+    // Nothing else can happen before the timeout expires, so advance the clock by the full timeout.
     assert!(
         timeout_ms > 0,
-        "simulation deadlock: all tasks wait and no timer is set"
+        "simulation deadlock: all tasks are waiting and no timer is set"
     );
     NOW.fetch_add(
         u64::from(timeout_ms.unsigned_abs()) * 1_000_000,
@@ -107,7 +108,7 @@ pub(crate) unsafe extern "C" fn epoll_wait(
 ///
 /// # Safety
 ///
-/// `events` has room for `events_max` entries.
+/// `events` must have room for `events_max` entries.
 unsafe fn wait_in_kernel(
     epoll: c_int,
     events: *mut epoll_event,
@@ -115,7 +116,8 @@ unsafe fn wait_in_kernel(
     timeout_ms: c_int,
 ) -> c_int {
     let no_mask = std::ptr::null::<libc::sigset_t>();
-    // SAFETY: the caller guarantees the room for the events. Without a mask, its size is ignored.
+    // SAFETY: the caller guarantees that `events` is large enough. The mask size is ignored when
+    // the mask is null.
     let result = unsafe {
         libc::syscall(
             libc::SYS_epoll_pwait,

@@ -1,7 +1,9 @@
-//! For tests only: reserves loopback ports for programs that are started later.
+//! Test-only helper that reserves loopback ports for servers that start later.
 //!
-//! A port that was just free is not sufficient: the kernel can assign it to an outgoing connection
-//! before the program listens.
+//! Finding a free port isn't enough, because the kernel can assign it to an outgoing connection
+//! before the server starts listening.
+//!
+//! This crate must not depend on other workspace crates.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -34,7 +36,7 @@ mod tests {
     #[test]
     fn port_is_reserved_for_listeners() {
         let address = free_address().unwrap();
-        // Requests this port for an outgoing connection, as the kernel would assign it.
+        // Try to take the port for an outgoing connection, as the kernel might.
         let outgoing = TcpSocket::new_v4().unwrap();
         assert_eq!(
             outgoing.bind(address).unwrap_err().kind(),
@@ -45,7 +47,7 @@ mod tests {
             io::ErrorKind::ConnectionRefused
         );
 
-        for _ in ["start", "start again"] {
+        for _ in ["start", "restart"] {
             let listener = TcpListener::bind(address).unwrap();
             let _connection = TcpStream::connect(address).unwrap();
             drop(listener);

@@ -1,25 +1,27 @@
-//! The only way to skip a test. Scripts have `skip` in `dev/shell.sh`.
+//! The only supported way to skip a test. Shell scripts use `skip` from `dev/shell.sh`.
+//!
+//! This crate must not depend on other workspace crates.
 
 use std::env;
 use std::fmt::Display;
 use std::io::{Write as _, stderr};
 
-/// Reasons that CI accepts.
+/// Skip reasons that are allowed in CI.
 const EXPECTED_IN_CI: [&str; 3] = [
-    // CI cannot choose its kernel. `make test-kernels SCENARIOS=rust-tests` runs the test on
-    // Debian's.
-    "this kernel runs no BPF LSM programs",
-    // Nor can CI choose its layout of cgroups. `make test-kernels` boots all three layouts.
+    // We don't control CI's kernel. `make test-kernels SCENARIOS=rust-tests` runs this test on
+    // Debian's kernel.
+    "this kernel doesn't support BPF LSM",
+    // We don't control CI's cgroup layout either. `make test-kernels` boots all three layouts.
     "needs both cgroup v1 and v2",
-    // Google publishes this emulator only in its own package repository, which `make setup` does
-    // not add to the machine.
+    // Google publishes this emulator only in its own package repository, which `make setup` doesn't
+    // add.
     "google-cloud-cli-pubsub-emulator",
 ];
 
-/// Prints `SKIPPED` and the reason, also if the output of the test is captured.
+/// Prints `SKIPPED` and the reason, even when test output is captured.
 ///
 /// # Panics
-/// If the variable `CI` is not empty, and the reason is not expected there.
+/// Panics if the `CI` environment variable is non-empty and the reason isn't allowed in CI.
 #[track_caller]
 pub fn skip(reason: impl Display) {
     let reason = reason.to_string();
@@ -37,7 +39,7 @@ pub fn has_program(name: &str) -> bool {
     let path = env::var_os("PATH").unwrap_or_default();
     let is_installed = env::split_paths(&path).any(|directory| directory.join(name).is_file());
     if !is_installed {
-        skip(format!("{name} is not installed; `make setup` installs it"));
+        skip(format!("{name} is not installed; run `make setup`"));
     }
     is_installed
 }

@@ -1,4 +1,4 @@
-//! Response actions that people request through a real cluster.
+//! Manual response actions requested through a real cluster.
 
 use std::time::Instant;
 
@@ -7,27 +7,28 @@ use tiercel_tests::harness::Api;
 use super::*;
 use crate::fleet::{Node, column};
 
-/// Starts an agent and an implant that has alerted. Returns them with the incident and the process.
+/// Starts an agent and an implant that triggers an alert. Also returns the incident ID and the
+/// implant's process entry.
 fn start_implant(fleet: &Fleet, member: usize) -> (Node, Child, String, Value) {
     let test = fleet.scratch.path().file_name().unwrap().to_string_lossy();
     let node = fleet.node_with("web", member, Scope::create(&test).unwrap(), |config| {
-        config["response"] = permitting_all(&fleet.scratch, json!({}));
+        config["response"] = permissive_config(&fleet.scratch, json!({}));
     });
 
     let implant = fleet.scratch.join("implant");
     fs::copy("/bin/sleep", &implant).unwrap();
     let child = node.scope.command(&implant).arg("200").spawn().unwrap();
-    let incident = fleet.incident_of("web");
+    let incident = fleet.wait_for_incident("web");
     let process = running_process(fleet, &incident, "implant 200");
     (node, child, incident, process)
 }
 
 #[test]
-fn request_is_carried_out_and_audited_once_although_the_leader_is_killed() {
+fn request_is_executed_and_audited_once_across_leader_failover() {
     let Some(mut fleet) = Fleet::start("response-failover", 3) else {
         return;
     };
-    let leader = fleet.cluster.wait_for_leader(LIMIT).unwrap();
+    let leader = fleet.cluster.wait_for_leader(TIMEOUT).unwrap();
     let follower = (leader + 1) % 3;
     let (web, mut implant, incident, process) = start_implant(&fleet, follower);
 
@@ -35,37 +36,37 @@ fn request_is_carried_out_and_audited_once_although_the_leader_is_killed() {
     let mut collect = request(&process, "collect", "process");
     collect["request_id"] = "once".into();
 
-    // The agent is held up, so that the leader dies while the request is under way. The client then sends
-    // the request again, as it would after any error.
-    let leader_pid = fleet.cluster.node(leader).daemon().pid().to_string();
-    let responder = responder_of(&web.agent).unwrap().to_string();
-    let audited = |member| {
+    // Stop the responder so that the leader dies while the request is in flight. The client then
+    // retries, as it would after any error.
+    let leader_pid = fleet.cluster.member(leader).daemon().pid().to_string();
+    let responder = responder_pid(&web.agent).unwrap().to_string();
+    let audit_count = |member| {
         let audit = fleet.cluster.get(member, "/api/v1/audit").ok()?;
         let actions = column(&audit["entries"], "action");
         Some(
             actions
                 .iter()
-                .filter(|it| it.starts_with("respond"))
+                .filter(|action| action.starts_with("respond"))
                 .count(),
         )
     };
     let addresses = fleet.cluster.api_addresses();
     let api = Api::new(fleet.operator.clone()).unwrap();
-    output_of("kill", &["-STOP", &responder]);
+    command_output("kill", &["-STOP", &responder]);
     std::thread::scope(|scope| {
         let first = scope.spawn(|| api.post(addresses[leader], &path, &collect));
 
-        wait_for("the audit entry", LIMIT, || {
-            audited(follower).filter(|count| *count > 0)
+        wait_for("the audit entry", TIMEOUT, || {
+            audit_count(follower).filter(|count| *count > 0)
         })
         .unwrap();
-        output_of("kill", &["-KILL", &leader_pid]);
+        command_output("kill", &["-KILL", &leader_pid]);
         assert!(first.join().unwrap().is_err());
     });
-    output_of("kill", &["-CONT", &responder]);
+    command_output("kill", &["-CONT", &responder]);
 
     for _ in 0..2 {
-        wait_for("a result", LIMIT, || {
+        wait_for("a result", TIMEOUT, || {
             api.post(addresses[follower], &path, &collect).ok()
         })
         .unwrap();
@@ -83,15 +84,15 @@ fn request_is_carried_out_and_audited_once_although_the_leader_is_killed() {
             .count(),
         1
     );
-    assert_eq!(audited(follower), Some(1));
+    assert_eq!(audit_count(follower), Some(1));
 
-    assert!(!fleet.cluster.node_mut(leader).is_running());
+    assert!(!fleet.cluster.member_mut(leader).is_running());
     implant.kill().unwrap();
     implant.wait().unwrap();
 }
 
 #[test]
-fn suspension_reaches_an_agent_that_was_offline_and_outlasts_its_restart() {
+fn suspension_reaches_offline_agent_and_survives_restart() {
     let Some(fleet) = Fleet::start("response-suspend", 1) else {
         return;
     };
@@ -113,7 +114,7 @@ fn suspension_reaches_an_agent_that_was_offline_and_outlasts_its_restart() {
     web.agent.terminate().unwrap();
     let suspended = fleet.ctl(&["response", "suspend"]);
     assert!(
-        suspended.contains("follows when it is connected: web"),
+        suspended.contains("takes effect on reconnect: web"),
         "{suspended}"
     );
     web.agent.restart().unwrap();
@@ -122,7 +123,7 @@ fn suspension_reaches_an_agent_that_was_offline_and_outlasts_its_restart() {
             .contains("suspended")
             .then_some(())
     };
-    wait_for("the suspension", LIMIT, || is_suspended(&web.agent)).unwrap();
+    wait_for("the suspension", TIMEOUT, || is_suspended(&web.agent)).unwrap();
 
     web.agent.terminate().unwrap();
     assert!(is_suspended(&web.agent).is_some());
@@ -138,27 +139,27 @@ fn suspension_reaches_an_agent_that_was_offline_and_outlasts_its_restart() {
     assert!(
         fleet
             .ctl(&["response", "resume"])
-            .ends_with("what its configuration says\n")
+            .ends_with("follows its own configuration\n")
     );
     assert!(kill().starts_with(&format!("killed process {pid} (implant 200)")));
     assert!(!implant.wait().unwrap().success());
 
-    // The records of the actions are in the log of the incident. They are not findings, so they do
-    // not keep a person who has not seen them from resolving the incident.
+    // Response records go to the incident log. They aren't findings, so a user can resolve the
+    // incident without having seen them.
     let details = || {
         let details = fleet
             .cluster
             .get(0, &format!("/api/v1/incidents/{incident}"))
             .ok()?;
         let kinds = column(&details["log"], "kind");
-        (kinds.iter().filter(|it| **it == "response").count() == 2).then(|| details.clone())
+        (kinds.iter().filter(|kind| **kind == "response").count() == 2).then(|| details.clone())
     };
-    let details = wait_for("the records", LIMIT, details).unwrap();
+    let details = wait_for("the records", TIMEOUT, details).unwrap();
     assert_eq!(column(&details["incident"]["rules"], "name"), ["Implant"]);
 }
 
 #[test]
-fn responder_with_a_scope_reaches_nothing_outside_of_it() {
+fn scoped_responder_cannot_act_outside_scope() {
     let Some(fleet) = Fleet::start("response-scope", 1) else {
         return;
     };
@@ -175,9 +176,9 @@ fn responder_with_a_scope_reaches_nothing_outside_of_it() {
         .unwrap();
     let url = |path: &str| format!("https://{}/api/v1{path}", fleet.cluster.api_addresses()[0]);
 
-    // Creates a user with this scope, and returns the status and the text of the answer to a request.
+    // Sends a request as a new user with the given scope, and returns the response status and body.
     let post_as = |scope: &str, path: &str, body: &Value| {
-        let login = json!({ "name": format!("u{}", rand::random::<u32>()), "password": "password of a test" });
+        let login = json!({ "name": format!("u{}", rand::random::<u32>()), "password": "test-only password" });
         let mut user = login.clone();
         (user["role"], user["scope"]) = ("responder".into(), scope.into());
         fleet.cluster.post(0, "/api/v1/users", &user).unwrap();
@@ -206,11 +207,11 @@ fn responder_with_a_scope_reaches_nothing_outside_of_it() {
 
     let path = format!("/incidents/{incident}/responses");
     let kill = request(&process, "kill", "process");
-    let mut elsewhere = kill.clone();
-    elsewhere["hostname"] = "database".into();
+    let mut other_host = kill.clone();
+    other_host["hostname"] = "database".into();
     assert_eq!(post_as("hostname = database", &path, &kill).0, 404);
     assert_eq!(post_as("not user.name = nobody", &path, &kill).0, 403);
-    assert_eq!(post_as("hostname = web", &path, &elsewhere).0, 400);
+    assert_eq!(post_as("hostname = web", &path, &other_host).0, 400);
     assert_eq!(
         post_as("hostname = web", "/response/suspension", &json!({})).0,
         403
@@ -225,16 +226,16 @@ fn responder_with_a_scope_reaches_nothing_outside_of_it() {
     assert!(!implant.wait().unwrap().success());
 }
 
-/// Prints the time from a request to its result.
+/// Prints the latency from request to result.
 #[test]
-fn time_from_the_request_to_the_result_is_measured() {
+fn request_latency_is_measured() {
     const RUNS: usize = 30;
     let Some(fleet) = Fleet::start("response-click", 3) else {
         return;
     };
     let (web, mut implant, incident, _) = start_implant(&fleet, 1);
 
-    let mut millis = Vec::new();
+    let mut latencies_ms = Vec::new();
     for run in 0..RUNS {
         let seconds = (300 + run).to_string();
         let mut child = web
@@ -251,16 +252,16 @@ fn time_from_the_request_to_the_result_is_measured() {
             .cluster
             .post(0, &path, &request(&process, "kill", "process"))
             .unwrap();
-        millis.push(started.elapsed().as_millis());
+        latencies_ms.push(started.elapsed().as_millis());
         assert_eq!(result["result"], "applied", "{result}");
         child.wait().unwrap();
     }
 
-    millis.sort_unstable();
+    latencies_ms.sort_unstable();
     println!(
-        "from the request to the result: median {} ms, at most {} ms",
-        millis[RUNS / 2],
-        millis[RUNS - 1]
+        "request latency: median {}ms, max {}ms",
+        latencies_ms[RUNS / 2],
+        latencies_ms[RUNS - 1]
     );
     implant.kill().unwrap();
     implant.wait().unwrap();

@@ -1,4 +1,5 @@
-//! An intruder chooses the text of an alert, and a web firewall refuses requests by their text.
+//! An attacker can control an alert's text, and can use it to make a web application firewall
+//! reject the delivery.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -8,26 +9,27 @@ use std::thread;
 use anyhow::ensure;
 use serde_json::json;
 
-use super::site::{Site, marks};
+use super::site::{Site, markers};
 
 const FORBIDDEN: &str = "/etc/passwd";
 
 #[derive(Default)]
 struct Firewall {
-    is_off: bool,
-    /// The path and the body of each accepted request.
+    is_disabled: bool,
+    /// The path and body of each accepted request.
     accepted: Vec<(String, String)>,
 }
 
 impl Firewall {
     fn count(&self, path: &str, text: &str) -> usize {
-        let is_match = |(to, body): &&(String, String)| to == path && body.contains(text);
+        let is_match =
+            |(request_path, body): &&(String, String)| request_path == path && body.contains(text);
         self.accepted.iter().filter(is_match).count()
     }
 }
 
-/// Responds to one request, with the status `refusal` if the body has the forbidden text.
-fn respond(mut stream: &TcpStream, firewall: &Mutex<Firewall>, refusal: u16) -> Option<()> {
+/// Handles one request, responding with `reject_status` if the body contains the forbidden string.
+fn respond(mut stream: &TcpStream, firewall: &Mutex<Firewall>, reject_status: u16) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let lines = (&mut reader).lines().map_while(Result::ok);
     let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
@@ -41,8 +43,8 @@ fn respond(mut stream: &TcpStream, firewall: &Mutex<Firewall>, refusal: u16) -> 
     let body = String::from_utf8(body).ok()?;
 
     let mut firewall = firewall.lock().unwrap();
-    let mut status = refusal;
-    if firewall.is_off || !body.contains(FORBIDDEN) {
+    let mut status = reject_status;
+    if firewall.is_disabled || !body.contains(FORBIDDEN) {
         firewall.accepted.push((path, body));
         status = 200;
     }
@@ -53,14 +55,14 @@ fn respond(mut stream: &TcpStream, firewall: &Mutex<Firewall>, refusal: u16) -> 
     .ok()
 }
 
-fn refused_alerts_block_no_others(refusal: u16) {
+fn check_rejected_alerts_do_not_block_others(reject_status: u16) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let firewall = Arc::new(Mutex::new(Firewall::default()));
     let shared = firewall.clone();
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            respond(&stream, &shared, refusal);
+            respond(&stream, &shared, reject_status);
         }
     });
 
@@ -77,7 +79,7 @@ fn refused_alerts_block_no_others(refusal: u16) {
         return;
     };
 
-    // Each alert has a rule and a host of its own, so that it is notified by itself.
+    // Give each alert its own rule and host, so that it gets a separate notification.
     let send = |name: &str, output: &str| {
         let alert = json!({"rule": name, "hostname": name, "output": output, "priority": "Critical", "source": "syscall"});
         let input = site.address("m1", "http_input");
@@ -87,16 +89,19 @@ fn refused_alerts_block_no_others(refusal: u16) {
         );
     };
     let expect_count = |path: &str, text: &str, expected: usize| {
-        site.wait(&format!("{expected} times {text} at {path}"), || {
-            let count = firewall.lock().unwrap().count(path, text);
-            ensure!(count == expected, "there are {count}");
-            Ok(())
-        });
+        site.wait(
+            &format!("{expected} requests containing {text} at {path}"),
+            || {
+                let count = firewall.lock().unwrap().count(path, text);
+                ensure!(count == expected, "found {count}");
+                Ok(())
+            },
+        );
     };
-    marks("refused", 12)
+    markers("refused", 12)
         .iter()
         .for_each(|name| send(name, FORBIDDEN));
-    marks("other", 5)
+    markers("other", 5)
         .iter()
         .for_each(|name| send(name, "harmless"));
 
@@ -108,7 +113,7 @@ fn refused_alerts_block_no_others(refusal: u16) {
         "",
     );
 
-    firewall.lock().unwrap().is_off = true;
+    firewall.lock().unwrap().is_disabled = true;
     site.run("tiercelctl dead-letters resend --receiver logs");
     expect_count("/logs", FORBIDDEN, 12);
     site.expect(
@@ -118,11 +123,11 @@ fn refused_alerts_block_no_others(refusal: u16) {
 }
 
 #[test]
-fn alerts_that_get_status_403_block_no_others() {
-    refused_alerts_block_no_others(403);
+fn alerts_rejected_with_403_do_not_block_others() {
+    check_rejected_alerts_do_not_block_others(403);
 }
 
 #[test]
-fn alerts_that_get_status_500_block_no_others() {
-    refused_alerts_block_no_others(500);
+fn alerts_rejected_with_500_do_not_block_others() {
+    check_rejected_alerts_do_not_block_others(500);
 }
