@@ -1,9 +1,9 @@
-# One aggregator and the agent of this host. The web UI is at https://localhost:2802/, and the log of the aggregator
-# contains a link to set the first password.
+# Runs one aggregator and an agent that monitors this host. The web UI is at https://localhost:2802/. The aggregator logs a link for
+# setting the initial password.
 name: tiercel
 
 services:
-  # Creates the certificates and the token with which the agent joins, once.
+  # Generates the certificates and the agent's join token on the first run.
   certificates:
     image: localhost/tiercel-aggregator:0.1.0
     user: "0"
@@ -41,13 +41,13 @@ services:
       - |
         tiercel-agent join --server aggregator:2802 --token-file /certs/agent-token
         exec tiercel-agent run
-    # It monitors the whole host.
+    # Share the host's namespaces so that the agent can monitor the whole host.
     pid: host
     cgroup: host
     cap_drop: [ALL]
-    # Add BPF and PERFMON if your Docker knows them: the agent then drops SYS_ADMIN after its start.
-    # With SYS_RESOURCE, the agent raises its limit of locked memory, which Linux 5.10 and older apply to BPF maps.
-    # With NET_ADMIN, which it drops after its start, the agent captures DNS.
+    # If your Docker version supports BPF and PERFMON, add them so that the agent can drop SYS_ADMIN after startup.
+    # SYS_RESOURCE lets the agent raise its memlock limit, which applies to BPF maps on Linux 5.10 and older.
+    # NET_ADMIN is needed to set up DNS capture and is dropped after startup.
     cap_add: [NET_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_ADMIN, SYS_CHROOT, SYS_RESOURCE]
     security_opt: ["no-new-privileges:true", "apparmor:unconfined", "seccomp:unconfined"]
     environment:
@@ -60,10 +60,10 @@ services:
     volumes:
       - certificates:/certs:ro
       - spool:/var/lib/tiercel
-      # For the names of users, and the names and images of containers.
+      # Used to look up usernames, container names and images.
       - /etc:/host/etc:ro
       - /var/run/docker.sock:/host/var/run/docker.sock:ro
-      # For the perf event that the agent uses on Linux 7.2 and newer.
+      # Required for the agent's perf event on Linux 7.2 and newer.
       - /sys/kernel/tracing:/sys/kernel/tracing:ro
 
 volumes:

@@ -1,15 +1,15 @@
 # yaml-language-server: $schema=aggregator.schema.json
-# /etc/tiercel/aggregator.yaml on member 1 of 3. Unknown keys are errors.
-# Each key is also an environment variable: TIERCEL_AGGREGATOR__MEMBER__NAME=aggregator-1
+# Example /etc/tiercel/aggregator.yaml for member 1 of 3. Unknown keys are rejected.
+# Any key can also be set with an environment variable: TIERCEL_AGGREGATOR__MEMBER__NAME=aggregator-1
 # Sizes: 1GiB, 1GB (both 1024 x 1024 x 1024) or a number of bytes. Durations: 250ms, 5m, 30d.
 
-member: {id: 1, name: aggregator-1}   # never reuse the ID of another member
+member: {id: 1, name: aggregator-1}   # never reuse another member's ID
 data_dir: /var/lib/tiercel/aggregator
 
 listen:
   ingest: 0.0.0.0:5050              # agents, mutual TLS
   raft: 0.0.0.0:5051                # other members, mutual TLS
-  http_input: 127.0.0.1:2801        # http_output of Falco, /metrics: plain HTTP; for other hosts, set http_input.tls
+  http_input: 127.0.0.1:2801        # Falco's http_output and /metrics, plain HTTP; set http_input.tls for remote senders
   api: 0.0.0.0:2802                 # REST API and web UI, TLS
 
 tls:
@@ -18,49 +18,49 @@ tls:
   key_file: /etc/tiercel/certs/aggregator-1.key
 
 cluster:
-  # A member that is added later has neither member.id nor cluster.members, but: join: {token_file: /etc/tiercel/token}
-  bootstrap: true                   # form the cluster when all members are new and reachable
-  members:                          # the same list on every member
+  # To join an existing cluster, omit member.id and cluster.members, and set `join: {token_file: /etc/tiercel/token}`.
+  bootstrap: true                   # bootstrap the cluster if all members are new and reachable
+  members:                          # must be identical on every member
     - {id: 1, raft: "aggregator-1.example.org:5051", ingest: "aggregator-1.example.org:5050"}
     - {id: 2, raft: "aggregator-2.example.org:5051", ingest: "aggregator-2.example.org:5050"}
     - {id: 3, raft: "aggregator-3.example.org:5051", ingest: "aggregator-3.example.org:5050"}
   heartbeat_interval: 250ms
   election_timeout: {min: 2s, max: 3s}
-  checksum_interval: 5m             # how often the members compare checksums of their states
+  checksum_interval: 5m             # how often members compare state checksums
 
-# The sections from here to `watchdog` are the same on all members. Change them on any member: all use them without a restart.
-dedup: {window: 5m}                 # alerts of the same finding within it are counted, but not sent again
+# The sections from here through `watchdog` are shared. Changes on any member apply to the whole cluster without a restart.
+dedup: {window: 5m}                 # repeats of a finding within this window are counted but not sent
 
-rate_limit: {per_minute: 60, burst: 60, summary_interval: 1m}    # for each rule; alerts above it are sent as a summary
+rate_limit: {per_minute: 60, burst: 60, summary_interval: 1m}    # per rule; excess alerts are sent as a summary
 
-agents: {offline_after: 60s}        # an agent without a heartbeat for this time raises an alert; at least 45s
+agents: {offline_after: 60s}        # alert after this long without an agent heartbeat; minimum 45s
 
 route:
   receiver: default
   routes:
     - {matchers: ["priority <= critical"], receiver: pager}
-    # Without group_by, each finding is sent alone. With it, findings with equal labels are sent in one notification: the
-    # first after group_wait, then at most one per group_interval, the same finding again after repeat_interval.
+    # By default, each finding is sent separately. group_by combines findings with the same labels into one notification. A group is
+    # first sent after group_wait, then at most once per group_interval. A finding is repeated after repeat_interval.
     - {matchers: ["priority >= notice"], receiver: default, group_by: [rule, hostname], group_wait: 30s, group_interval: 5m, repeat_interval: 4h}
 
-inhibit_rules:                      # while a source is active, targets with equal labels are muted
+inhibit_rules:                      # an active source alert mutes target alerts with the same `equal` labels
   - {source_matchers: ["rule = Privileged container started"], target_matchers: ["priority >= warning"], equal: [container.id], resolve_timeout: 10m}
 
-# external_url: https://tiercel.example.org    # URL of the web UI, for links in notifications
+# external_url: https://tiercel.example.org    # web UI URL, used for links in notifications
 
 receivers:
   - {name: default, mode: notify, file: {path: /var/log/tiercel/aggregator/notifications.jsonl}}
-  # An archive gets every accepted alert, without a route. This is the default mode of `file`.
+  # An archive bypasses routing and gets every accepted alert. `file` receivers are archives by default.
   - {name: archive, file: {path: /var/log/tiercel/aggregator/alerts.jsonl}}
-  # delivery: at_least_once (a retry may be a duplicate, and is marked) or at_most_once
+  # `delivery` is at_least_once (retries are flagged as possible duplicates) or at_most_once.
   - {name: pager, delivery: at_least_once, webhook: {url: "https://pager.example.org/hook", timeout: 5s}}
 
-# Notification at intervals, on the way of all others. An external service alarms you when it stops (dead man's switch).
+# Sends periodic notifications through the normal delivery path to a dead man's switch, which pages you if they stop.
 # watchdog: {receiver: deadman, interval: 60s}
 
-# One member writes the state of the cluster, with all pending notifications, and reads the file back. Use another disk than
-# that of data_dir, if possible one that all members share.
-backup: {interval: 24h, directory: /var/backups/tiercel, keep: 14}    # keep: a number or an age (30d)
+# One member backs up the cluster state, including pending notifications, and verifies the file. Use a different disk from data_dir,
+# ideally one shared by all members.
+backup: {interval: 24h, directory: /var/backups/tiercel, keep: 14}    # `keep` is a count or an age, such as 30d
 
 # Bearer tokens, as an alternative to client certificates. Roles: viewer, analyst, responder, admin.
 # api: {tokens: [{name: web-ui, role: analyst, token_file: /etc/tiercel/api-token}]}

@@ -2,16 +2,15 @@
 #
 #   kubectl apply -f pods-reader.yaml
 #
-# Agents in pods: set `serviceAccountName: tiercel-agent` and `hostPID: true`. With `hostNetwork: true`, also set
-# `dnsPolicy: ClusterFirstWithHostNet`; without it, set TIERCEL_AGENT__NODE__NAME from
-# `fieldRef: {fieldPath: spec.nodeName}`, because the host name is that of the pod.
-# If the agents share a certificate, add its name to `agents.honor_hostnames` in aggregator.yaml: otherwise all alerts have
-# this name as `hostname`.
+# For agents that run in pods, set `serviceAccountName: tiercel-agent` and `hostPID: true`. With `hostNetwork: true`, also set
+# `dnsPolicy: ClusterFirstWithHostNet`. Without host networking, the hostname is the pod name, so set TIERCEL_AGENT__NODE__NAME from
+# `fieldRef: {fieldPath: spec.nodeName}`. If the agents share a certificate, add its name to `agents.honor_hostnames` in
+# aggregator.yaml, or every alert will report that name as its `hostname`.
 #
-# Agents outside of pods: create a token with `kubectl -n tiercel create token tiercel-agent --duration=8760h`.
+# For agents that run directly on the host, create a token with `kubectl -n tiercel create token tiercel-agent --duration=8760h`.
 #
-# An agent requests only the pods of its own node, but RBAC cannot enforce this: the token can read all pods, including
-# secrets that were written as plain text into `env`. Secret objects cannot be read.
+# An agent requests only the pods on its own node, but RBAC can't enforce that. The token can read every pod, including any plaintext
+# secrets in `env`. It can't read Secret objects.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -31,7 +30,7 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
-  # The owners of pods. The agent requests only their metadata.
+  # Pod owners. The agent requests only their metadata.
   - {apiGroups: [""], resources: [namespaces, replicationcontrollers], verbs: [get]}
   - {apiGroups: [apps], resources: [deployments, replicasets], verbs: [get]}
   - {apiGroups: [batch], resources: [jobs], verbs: [get]}

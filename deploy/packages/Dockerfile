@@ -1,4 +1,5 @@
-# The images of both programs. The build context is a directory with the programs and their libraries: see build.sh.
+# The agent and aggregator images. build.sh stages the binaries and their libraries in the build
+# context.
 FROM scratch AS tiercel-agent
 COPY . /
 ENTRYPOINT ["/usr/bin/tiercel-agent"]
@@ -6,7 +7,7 @@ CMD ["run"]
 
 FROM scratch AS tiercel-aggregator
 COPY . /
-# A new volume takes over the owner of the directory.
+# A new volume inherits this directory's owner.
 COPY --chown=65532:65532 var/lib/tiercel /var/lib/tiercel
 USER 65532:65532
 VOLUME /var/lib/tiercel/aggregator

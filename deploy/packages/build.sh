@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# Creates packages, archives, container images and the chart for one architecture.
+# Builds the packages, tarballs, container images and Helm chart for one architecture.
 #
 #   build.sh [deb|rpm|images|agent-deb]
 #
-# `deb` includes the archives. `agent-deb` creates only the deb of the agent, and needs no other
-# program. `dev/setup.sh packages` installs what this needs.
+# `deb` also builds the tarballs. `agent-deb` builds only the agent's deb and doesn't need the other
+# binaries. Run `dev/setup.sh packages` to install the prerequisites.
 #
-#   TIERCEL_ARCH         amd64 or arm64; default: that of this machine
-#   TIERCEL_BIN_DIR      the programs; default: the results of compile.sh
-#   TIERCEL_PACKAGE_DIR  the results; default: target/packages
-#   RULES                a directory whose *.yaml go to /usr/share/tiercel/rules in the image
-#                        of the agent
-#   SOURCE_URL           the address of the repository, for a label of the images
+#   TIERCEL_ARCH         amd64 or arm64 (default: the host architecture)
+#   TIERCEL_BIN_DIR      directory containing the binaries (default: compile.sh's output)
+#   TIERCEL_PACKAGE_DIR  output directory (default: target/packages)
+#   RULES                directory of *.yaml files to copy to /usr/share/tiercel/rules in the
+#                        agent image
+#   SOURCE_URL           repository URL for the image source label
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/../.."
@@ -19,90 +19,90 @@ source deploy/packages/common.sh
 
 readonly formats=${1:-deb rpm images} out=${TIERCEL_PACKAGE_DIR:-target/packages}
 readonly architecture=${TIERCEL_ARCH:-$(dpkg --print-architecture)}
-machine=$(machine_of "$architecture")
-readonly machine programs=${TIERCEL_BIN_DIR:-target/$machine-unknown-linux-gnu/release}
+machine=$(machine_name "$architecture")
+readonly machine bin_dir=${TIERCEL_BIN_DIR:-target/$machine-unknown-linux-gnu/release}
 readonly system=.tools/system/$architecture work=$out/work
 
 declare -rA descriptions=(
-  ['tiercel-agent']='runtime security monitoring of this host'
-  ['tiercel-aggregator']='stores alerts of Tiercel agents and sends notifications'
+  ['tiercel-agent']='runtime security monitoring agent'
+  ['tiercel-aggregator']='stores alerts from Tiercel agents and sends notifications'
   ['tiercelctl']='command-line tools for Tiercel clusters and their certificates'
 )
 
-# run PROGRAM ARGUMENT...: also for another architecture
+# run BINARY ARGUMENT...: runs a binary, under QEMU if it was cross-compiled
 run() {
   if [ "$machine" = "$(uname -m)" ]; then
-    "$programs/$1" "${@:2}"
+    "$bin_dir/$1" "${@:2}"
   else
-    "qemu-$machine-static" -L "$system" "$programs/$1" "${@:2}"
+    "qemu-$machine-static" -L "$system" "$bin_dir/$1" "${@:2}"
   fi
 }
 
-# add_programs DIRECTORY NAME PROGRAM...: without symbols, also if they are from a build for a
-# profiler
-add_programs() {
-  local root=$1 name=$2 program
-  for program in "${@:3}"; do
-    install -D --strip --strip-program="$machine-linux-gnu-strip" "$programs/$program" \
-      "$root/usr/bin/$program"
+# add_binaries DIRECTORY NAME BINARY...: installs the binaries and their licenses. Always strips
+# symbols, in case the binaries come from a profiling build.
+add_binaries() {
+  local root=$1 name=$2 binary
+  for binary in "${@:3}"; do
+    install -D --strip --strip-program="$machine-linux-gnu-strip" "$bin_dir/$binary" \
+      "$root/usr/bin/$binary"
   done
   install -D -m 644 LICENSE "$root/usr/share/doc/$name/copyright"
   deploy/packages/licenses.sh "$root/usr/share/licenses/$name" "$machine-unknown-linux-gnu" "${@:3}"
 }
 
-# add_system_licenses DIRECTORY NAME PACKAGE...: the copyright files of the distribution, and the
-# texts that they refer to
+# add_system_licenses DIRECTORY NAME PACKAGE...: installs the distribution's copyright files and the
+# license texts they refer to
 add_system_licenses() {
   local licenses=$1/usr/share/licenses/$2 package
   for package in "${@:3}"; do
     install -D -m 644 "$system/usr/share/doc/$package/copyright" "$licenses/$package/copyright"
-    # It names the version and the source package.
+    # The status file records the version and source package.
     install -m 644 "$system/var/lib/dpkg/status.d/$package" "$licenses/$package/package"
   done
   cp -r "$system/usr/share/common-licenses" "$licenses/"
 }
 
-# add_libraries DIRECTORY NAME: lets the programs run where there is no glibc. Unlike static
-# linking, this is safe on hosts that resolve names with modules of their own C library.
+# add_libraries DIRECTORY NAME: bundles glibc so that the binaries run on hosts without it. Unlike
+# static linking, this is safe on hosts that resolve names with their own NSS modules.
 add_libraries() {
-  local root=$1 directory=/usr/lib/$2 library program loader
-  for program in "$root"/usr/bin/*; do
-    loader=$(basename "$(patchelf --print-interpreter "$program")")
-    for library in "$loader" $(patchelf --print-needed "$program"); do
+  local root=$1 directory=/usr/lib/$2 library binary loader
+  for binary in "$root"/usr/bin/*; do
+    loader=$(basename "$(patchelf --print-interpreter "$binary")")
+    for library in "$loader" $(patchelf --print-needed "$binary"); do
       install -D "$(find "$system" -type f -name "$library")" "$root$directory/$library"
     done
     patchelf --set-interpreter "$directory/$loader" --force-rpath \
-      --set-rpath "$directory" "$program"
+      --set-rpath "$directory" "$binary"
   done
   add_system_licenses "$root" "$2" libc6 libgcc-s1
 }
 
-# add_help DIRECTORY PROGRAM...: manual pages and completion
+# add_help DIRECTORY BINARY...: generates man pages and shell completions
 add_help() {
-  local pages=$1/usr/share/man/man1 completions=$1/usr/share/bash-completion/completions program
+  local pages=$1/usr/share/man/man1 completions=$1/usr/share/bash-completion/completions binary
   mkdir -p "$pages" "$completions"
-  for program in "${@:2}"; do
-    run "$program" man "$pages"
-    run "$program" completion bash >"$completions/$program"
+  for binary in "${@:2}"; do
+    run "$binary" man "$pages"
+    run "$binary" completion bash >"$completions/$binary"
   done
   gzip -9n "$pages"/*
 }
 
 has_unit() { [ -e "deploy/systemd/$1.service" ]; }
 
-# script NAME postinst|prerm|postrm: prints a maintainer script. package.spec includes it, where `%`
-# would begin a macro.
-script() { sed "s/@UNIT@/$1/g" "deploy/packages/$2"; }
+# render_script NAME postinst|prerm|postrm: prints a maintainer script. package.spec includes
+# these scripts, so a `%` in them would start an RPM macro.
+render_script() { sed "s/@UNIT@/$1/g" "deploy/packages/$2"; }
 
-# deb DIRECTORY NAME
-deb() {
+# build_deb DIRECTORY NAME
+build_deb() {
   local root=$1 name=$2 depends file
-  depends="libc6 (>= $(needed_glibc "$root"/usr/bin/*)), libgcc-s1"
+  depends="libc6 (>= $(required_glibc "$root"/usr/bin/*)), libgcc-s1"
   mkdir "$root/DEBIAN"
   if has_unit "$name"; then
     depends+=", systemd"
     for file in postinst prerm postrm; do
-      script "$name" $file | install /dev/stdin "$root/DEBIAN/$file"
+      render_script "$name" $file | install /dev/stdin "$root/DEBIAN/$file"
     done
   fi
   cat >"$root/DEBIAN/control" <<END
@@ -117,17 +117,17 @@ Recommends: ca-certificates, tzdata
 Installed-Size: $(du -ks "$root/usr" | cut -f1)
 Description: ${descriptions[$name]}
 END
-  # On Ubuntu the default is zstd, which the dpkg of Debian 11 cannot read.
+  # Ubuntu defaults to zstd, which dpkg on Debian 11 can't read.
   dpkg-deb -Zxz --root-owner-group --build "$root" "$out/${name}_${version}_$architecture.deb"
   rm -r "$root/DEBIAN"
 }
 
-# rpm DIRECTORY NAME
-rpm() {
+# build_rpm DIRECTORY NAME
+build_rpm() {
   local root=$1 name=$2 file options=()
   if has_unit "$name"; then
     options=(--with unit)
-    for file in postinst prerm postrm; do script "$name" $file >"$work/$file"; done
+    for file in postinst prerm postrm; do render_script "$name" $file >"$work/$file"; done
   fi
   rpmbuild -bb --quiet --target "$machine-linux" "${options[@]}" \
     --define "_topdir $(realpath "$work")" \
@@ -137,11 +137,11 @@ rpm() {
     deploy/packages/package.spec >/dev/null
 }
 
-# package NAME PROGRAM...: puts the same files into a deb, an rpm, and an archive for other
+# build_package NAME BINARY...: packages the same files as a deb, an RPM and a tarball for other
 # distributions
-package() {
+build_package() {
   local name=$1 root=$work/$1
-  add_programs "$root" "$@"
+  add_binaries "$root" "$@"
   add_help "$root" "${@:2}"
   if has_unit "$name"; then
     install -D -m 644 -t "$root/usr/lib/systemd/system" "deploy/systemd/$name.service"
@@ -155,22 +155,22 @@ package() {
   fi
   mkdir -p "$root/etc/tiercel"
 
-  if [[ $formats = *rpm* ]]; then rpm "$root" "$name"; fi
-  if [[ $formats = *deb* ]]; then deb "$root" "$name"; fi
+  if [[ $formats = *rpm* ]]; then build_rpm "$root" "$name"; fi
+  if [[ $formats = *deb* ]]; then build_deb "$root" "$name"; fi
   if [[ $formats = deb* ]]; then
     add_libraries "$root" "$name"
     tar -C "$root" --owner=0 --group=0 -czf "$out/$name-$version-linux-$architecture.tar.gz" etc usr
   fi
 }
 
-# image NAME PROGRAM...: puts the programs with their libraries into an image
-image() {
+# build_image NAME BINARY...: builds a container image with the binaries and their libraries
+build_image() {
   local name=$1 root=$work/$1-image tag=localhost/$1:$version \
     packages=(busybox-static ca-certificates) package
-  add_programs "$root" "$@"
+  add_binaries "$root" "$@"
   add_libraries "$root" "$name"
   mkdir -p "$root"/{run,tmp,etc/ssl/certs,var/lib/tiercel/aggregator}
-  # `outputs.program` and `kubectl exec` need a shell, receivers need CA certificates.
+  # `outputs.program` and `kubectl exec` need a shell, and receivers need CA certificates.
   install -D "$(find "$system" -type f -path '*/bin/busybox')" "$root/bin/busybox"
   ln -s busybox "$root/bin/sh"
   awk 1 "$system"/usr/share/ca-certificates/mozilla/*.crt >"$root/etc/ssl/certs/ca-certificates.crt"
@@ -183,7 +183,7 @@ image() {
     install -D -m 644 -t "$root/usr/share/tiercel/rules" "$RULES"/*.yaml
   fi
   add_system_licenses "$root" "$name" "${packages[@]}"
-  # From these files, scanners learn which versions of which distribution the image contains.
+  # Vulnerability scanners use these files to identify the distribution and package versions.
   install -m 644 "$system/usr/lib/os-release" "$root/etc/"
   for package in libc6 libgcc-s1 "${packages[@]}"; do
     install -D -m 644 -t "$root/var/lib/dpkg/status.d" "$system/var/lib/dpkg/status.d/$package"
@@ -205,23 +205,24 @@ image() {
 [[ ${1:-deb} =~ ^(deb|rpm|images|agent-deb)$ ]] ||
   fail "unknown format '$1': expected deb, rpm, images or agent-deb"
 [ "$formats" = agent-deb ] || [ -d "$system" ] ||
-  fail "$system is missing: run dev/setup.sh packages"
-[ -z "${RULES:-}" ] || compgen -G "$RULES/*.yaml" >/dev/null || fail "RULES: no *.yaml in $RULES"
+  fail "$system is missing; run dev/setup.sh packages"
+[ -z "${RULES:-}" ] || compgen -G "$RULES/*.yaml" >/dev/null ||
+  fail "RULES: no *.yaml files in $RULES"
 rm -rf "$work"
 mkdir -p "$work"
 trap 'rm -rf "$work"' EXIT
 if [ "$formats" = agent-deb ]; then
-  package tiercel-agent tiercel-agent
+  build_package tiercel-agent tiercel-agent
   exit
 fi
 if [ "$formats" != images ]; then
-  package tiercel-agent tiercel-agent
-  package tiercel-aggregator tiercel-aggregator
-  package tiercelctl tiercelctl tiercel-certs
+  build_package tiercel-agent tiercel-agent
+  build_package tiercel-aggregator tiercel-aggregator
+  build_package tiercelctl tiercelctl tiercel-certs
 fi
 if [[ $formats = *images ]]; then
-  image tiercel-agent tiercel-agent tiercelctl
-  image tiercel-aggregator tiercel-aggregator tiercelctl tiercel-certs
+  build_image tiercel-agent tiercel-agent tiercelctl
+  build_image tiercel-aggregator tiercel-aggregator tiercelctl tiercel-certs
 fi
 rm -r "$work"
 pack_chart "$out" "architectures: [$architecture]"

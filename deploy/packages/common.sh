@@ -1,21 +1,20 @@
-# What the scripts in this directory share. They run in the root of the repository, where relative
-# paths begin.
+# Shared helpers for the packaging scripts. Paths are relative to the repository root.
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 readonly version
 PATH=$PWD/.tools/release/bin:$PATH
 export SYFT_CHECK_FOR_APP_UPDATE=false
-# Signatures rely on our key alone. Without these options, cosign would contact the public services
-# of Sigstore.
-readonly without_sigstore=(--use-signing-config=false --tlog-upload=false)
+# Signatures rely only on our own key. These options keep cosign from contacting the public Sigstore
+# services.
+readonly cosign_offline_flags=(--use-signing-config=false --tlog-upload=false)
 
 fail() {
   printf '%s: %s\n' "${0##*/}" "$*" >&2
   exit 1
 }
 
-# Prints the name that compilers and rpm have for an architecture of Debian.
-machine_of() { # machine_of amd64|arm64
+# Converts a Debian architecture name to the name that compilers and RPM use.
+machine_name() { # machine_name amd64|arm64
   case $1 in
     amd64) echo x86_64 ;;
     arm64) echo aarch64 ;;
@@ -23,16 +22,16 @@ machine_of() { # machine_of amd64|arm64
   esac
 }
 
-# Prints the oldest version of glibc that has all symbols of these programs.
-needed_glibc() { # needed_glibc PROGRAM...
+# Prints the minimum glibc version that the binaries require.
+required_glibc() { # required_glibc BINARY...
   readelf --version-info "$@" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1
 }
 
-# Prints the digest of the index in an OCI archive.
+# Prints an OCI archive's index digest.
 index_digest() { tar -xOf "$1" index.json | jq -er '.manifests[0].digest'; }
 
-# Packs the chart, with other values for keys below `images`, and with the digests of both images in
-# DIGESTS, if it is set.
+# Packages the chart, overriding the given keys under `images`. If DIGESTS is set, pins the agent
+# and aggregator images to those digests.
 pack_chart() { # pack_chart DIRECTORY 'KEY: VALUE'...
   local copy=$1/chart setting digests
   mkdir "$copy"
@@ -43,8 +42,8 @@ pack_chart() { # pack_chart DIRECTORY 'KEY: VALUE'...
     grep -qxF "  $setting" "$copy/tiercel/values.yaml" ||
       fail "values.yaml has no line for images.${setting%%:*}"
   done
-  # They are no values, because `helm upgrade --reuse-values` would keep those of the previous
-  # release.
+  # Store the digests as annotations. If they were values, `helm upgrade --reuse-values` would keep
+  # the previous release's digests.
   read -ra digests <<<"${DIGESTS:-}"
   [ -z "${DIGESTS:-}" ] ||
     printf 'annotations: {tiercel/agent-digest: "%s", tiercel/aggregator-digest: "%s"}\n' \

@@ -1,42 +1,43 @@
 #!/usr/bin/env bash
-# Compiles programs for packages, so that they also run on distributions with an old C library.
+# Compiles release binaries that also run on distributions with an old glibc.
 #
-#   compile.sh amd64|arm64 PROGRAM...
-#       results in target/x86_64-unknown-linux-gnu/release or target/aarch64-unknown-linux-gnu/release
+#   compile.sh amd64|arm64 BINARY...
 #
-# A program needs at least the version of glibc that it was linked with. So the compilers of this
-# machine get the headers and libraries of glibc 2.17, which `dev/setup.sh packages` installs.
+# The output goes to target/{x86_64,aarch64}-unknown-linux-gnu/release.
+#
+# A binary requires at least the glibc version it was linked against, so this script builds against
+# the glibc 2.17 sysroot that `dev/setup.sh packages` installs.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source deploy/packages/common.sh
 
-# The oldest version that the manual promises: that of Amazon Linux 2.
-readonly promised_glibc=2.26
+# The oldest version that the manual lists as supported (Amazon Linux 2).
+readonly oldest_supported_glibc=2.26
 
-[ $# -ge 2 ] || fail "usage: compile.sh amd64|arm64 PROGRAM..."
-readonly architecture=$1 programs=("${@:2}")
-machine=$(machine_of "$architecture")
+[ $# -ge 2 ] || fail "usage: compile.sh amd64|arm64 BINARY..."
+readonly architecture=$1 binaries=("${@:2}")
+machine=$(machine_name "$architecture")
 readonly machine target=$machine-unknown-linux-gnu
 
 sysroot=$(realpath -e ".tools/glibc-$architecture/$machine-conda-linux-gnu/sysroot") ||
-  fail "the old C library is missing: run dev/setup.sh packages, or release for both architectures"
+  fail "glibc sysroot not found; run dev/setup.sh packages (or release, for both architectures)"
 
-# Debian's compilers search their own C library even before that of `--sysroot`. The other options
-# put the old headers, start files and libraries first.
+# Debian's compilers search the system C library before `--sysroot`. The extra options put the
+# sysroot's headers, startup files and libraries first.
 export "CFLAGS_${target//-/_}=--sysroot=$sysroot -isystem $sysroot/usr/include"
 link_options=("--sysroot=$sysroot" "-B$sysroot/usr/lib64" "-L$sysroot/usr/lib64")
-# The libgcc_s of this machine needs a newer glibc, but the programs will use that of their host.
+# The build host's libgcc_s needs a newer glibc, but the binaries load the target host's copy.
 link_options+=('-Wl,--allow-shlib-undefined')
 export RUSTFLAGS="${RUSTFLAGS:-} ${link_options[*]/#/-Clink-arg=}"
 
-# `cargo auditable` writes the list of its crates into each program, where scanners find it. With
-# `--target`, build scripts do not get RUSTFLAGS, and use the C library of this machine.
+# `cargo auditable` embeds the dependency list in each binary for vulnerability scanners. Passing
+# `--target` keeps RUSTFLAGS away from build scripts, so they link against the host's C library.
 dev/cross.sh "$architecture" \
-  "${CARGO:-cargo}" auditable build --release --locked --target "$target" "${programs[@]/#/--package=}"
+  "${CARGO:-cargo}" auditable build --release --locked --target "$target" "${binaries[@]/#/--package=}"
 
-for program in "${programs[@]}"; do
-  needed=$(needed_glibc "target/$target/release/$program")
-  dpkg --compare-versions "$needed" le $promised_glibc ||
-    fail "$program needs glibc $needed, but must run with $promised_glibc"
-  echo "$program for $architecture needs glibc $needed"
+for binary in "${binaries[@]}"; do
+  required=$(required_glibc "target/$target/release/$binary")
+  dpkg --compare-versions "$required" le $oldest_supported_glibc ||
+    fail "$binary requires glibc $required but must run on $oldest_supported_glibc"
+  echo "$binary for $architecture requires glibc $required"
 done

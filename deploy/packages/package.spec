@@ -1,10 +1,10 @@
-# An rpm with the files and the maintainer scripts of the Debian package: see build.sh.
+# Builds an RPM from the Debian package's files and maintainer scripts. See build.sh.
 %bcond_with unit
 %global _build_name_fmt %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm
 %global _build_id_links none
-# The rpm of Amazon Linux 2 cannot read zstd.
+# rpm on Amazon Linux 2 can't read zstd.
 %global _binary_payload w6.xzdio
-# The files are final.
+# Skip post-processing, because build.sh has already prepared the files.
 %global __os_install_post %{nil}
 
 Name: %{tiercel_name}
@@ -32,8 +32,9 @@ find usr/share -maxdepth 1 -name tiercel -printf '%%%%dir /%%p\n' >>%{_builddir}
 %doc /usr/share/doc/%{name}
 %license /usr/share/licenses/%{name}
 
-# rpm passes the number of versions that will be installed, and the scripts expect the arguments of dpkg. During an
-# upgrade, rpm runs the scripts of the old version last, so the new version runs `prerm upgrade` itself.
+# rpm passes the number of versions that will remain installed, but the scripts expect dpkg's
+# arguments. During an upgrade, rpm runs the old version's scripts last, so the new version runs
+# `prerm upgrade` itself.
 %if %{with unit}
 %pre
 [ "$1" -gt 1 ] || exit 0

@@ -3,22 +3,22 @@
 #
 #   release.sh REGISTRY [AMD64_BINARIES ARM64_BINARIES]
 #
-# The chart takes its images from REGISTRY. COSIGN_KEY, with COSIGN_PASSWORD, signs the checksums.
-# Nothing is uploaded.
-# `dev/setup.sh release` installs what this needs, and build.sh describes RULES and SOURCE_URL.
+# The chart pulls its images from REGISTRY. The checksums are signed with COSIGN_KEY and
+# COSIGN_PASSWORD. Nothing is uploaded.
+#
+# Run `dev/setup.sh release` to install the prerequisites. See build.sh for RULES and SOURCE_URL.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source deploy/packages/common.sh
 
 readonly registry=${1:?usage: release.sh REGISTRY [AMD64_BINARIES ARM64_BINARIES]} \
   key=${COSIGN_KEY:?see docs/tasks/releases.md}
-declare -rA programs=([amd64]=${2:-target/x86_64-unknown-linux-gnu/release}
+declare -rA bin_dirs=([amd64]=${2:-target/x86_64-unknown-linux-gnu/release}
   [arm64]=${3:-target/aarch64-unknown-linux-gnu/release})
 readonly out=target/dist work=target/dist/work
 
-# index NAME: combines the images of both architectures in an OCI archive, and writes an SBOM of
-# each
-index() {
+# build_index NAME: builds a multi-arch OCI archive and writes an SBOM for each architecture
+build_index() {
   local name=$1 archive=$out/$1-$version-oci.tar list=localhost/$1-index:$$ architecture image
   for architecture in amd64 arm64; do
     image=$work/$architecture/$name
@@ -33,20 +33,20 @@ index() {
 }
 
 [ "$(grep -cxE "(version|appVersion): $version" deploy/helm/tiercel/Chart.yaml)" = 2 ] ||
-  fail "version and appVersion in Chart.yaml must be $version, as in Cargo.toml"
+  fail "version and appVersion in Chart.yaml must be $version to match Cargo.toml"
 rm -rf "$out"
 mkdir -p "$work"
 cosign public-key --key "$key" >"$out/cosign.pub"
 
 for architecture in amd64 arm64; do
-  echo "packages and images for $architecture"
-  TIERCEL_ARCH=$architecture TIERCEL_BIN_DIR=${programs[$architecture]} \
+  echo "building packages and images for $architecture"
+  TIERCEL_ARCH=$architecture TIERCEL_BIN_DIR=${bin_dirs[$architecture]} \
     TIERCEL_PACKAGE_DIR=$work/$architecture \
     deploy/packages/build.sh >/dev/null
   mv "$work/$architecture"/{*.deb,*.rpm,*-linux-*.tar.gz} "$out"
 done
-index tiercel-agent
-index tiercel-aggregator
+build_index tiercel-agent
+build_index tiercel-aggregator
 rm -r "$work"
 
 agent=$(index_digest "$out/tiercel-agent-$version-oci.tar")
@@ -54,7 +54,7 @@ aggregator=$(index_digest "$out/tiercel-aggregator-$version-oci.tar")
 DIGESTS="$agent $aggregator" pack_chart "$out" "registry: $registry" 'architectures: [amd64, arm64]'
 
 (cd "$out" && sha256sum tiercel* >SHA256SUMS)
-cosign sign-blob --yes --key "$key" "${without_sigstore[@]}" \
+cosign sign-blob --yes --key "$key" "${cosign_offline_flags[@]}" \
   --bundle "$out/SHA256SUMS.sigstore.json" "$out/SHA256SUMS" >/dev/null
 chmod a+r "$out"/*
 ls -lh "$out"

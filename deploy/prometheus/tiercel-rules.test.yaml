@@ -2,7 +2,7 @@
 rule_files: [tiercel-rules.yaml]
 evaluation_interval: 1m
 tests:
-  - name: totals add the agents, and count replicated metrics once
+  - name: totals sum across agents and count replicated metrics once
     interval: 1m
     input_series:
       - {series: 'tiercel_agent_events_received_total{job="agent",instance="web-1"}', values: '0+600x10'}
@@ -18,17 +18,17 @@ tests:
           - {labels: 'job:tiercel_agent_events_dropped:rate5m{job="agent"}', value: 1}
           - {labels: 'job:tiercel_aggregator_alerts_accepted:rate5m{job="aggregator"}', value: 2}
 
-  - name: no alerts without problems
+  - name: no alerts fire when healthy
     interval: 1m
     input_series:
       - {series: 'tiercel_agent_hook_state{instance="web-1",hook="sys_exit",state="failed"}', values: '0x90'}
       - {series: 'tiercel_agent_hook_state{instance="web-1",hook="sys_exit",state="tp_btf"}', values: '1x90'}
       - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="bulk"}', values: '0x90'}
-      # Events above the rate limit of a cgroup: the agent itself raises an alert that names the cgroup.
+      # Rate-limited events are excluded because the agent raises its own alert, which identifies the cgroup.
       - {series: 'tiercel_agent_events_dropped_total{instance="web-1",class="rate_limited"}', values: '0+100x90'}
       - {series: 'tiercel_agent_queue_alerts_dropped_total{instance="web-1",reason="uplink_stopped"}', values: '0x90'}
       - {series: 'tiercel_agent_spool_alerts_dropped_total{instance="web-1",reason="acked_by_previous_cluster"}', values: '0+1x90'}
-      # Disconnected for one minute only.
+      # Disconnected for only one minute.
       - {series: 'tiercel_agent_uplink_connected{instance="web-1"}', values: '1x30 0 1x60'}
       - {series: 'tiercel_agent_spool_write_errors_total{instance="web-1"}', values: '0x90'}
       - {series: 'tiercel_agent_rule_reloads_total{instance="web-1",result="failed"}', values: '0x90'}

@@ -4,5 +4,5 @@ description: Runtime security for Linux nodes and containers, compatible with Fa
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# Since 1.30, the token of a pod names its node, which agents need in order to join.
+# Agent enrollment relies on the node name in service account tokens, available since 1.30.
 kubeVersion: ">=1.30.0-0"

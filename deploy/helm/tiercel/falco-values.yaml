@@ -1,5 +1,5 @@
-# Values of Falco's chart that shape Kubernetes objects, and the values of this chart that they become. If that one is set too,
-# it wins, except that lists are joined. In the pods, `tiercelctl config import` converts all other values.
+# Maps the Falco chart values that affect Kubernetes objects to their equivalents in this chart. If both are set, this chart's value
+# takes precedence, but lists are merged. All other values are converted inside the pods by `tiercelctl config import`.
 nameOverride: falcoName
 image.pullSecrets: imagePullSecrets
 serviceAccount.imagePullSecrets: imagePullSecrets

@@ -1,4 +1,4 @@
-# Prometheus alerts for Tiercel (`rule_files`). Thresholds for the cluster follow those of etcd.
+# Prometheus alerting rules for Tiercel. Add this file to `rule_files`. The cluster thresholds are based on etcd's.
 # Replicated metrics have the same value on all members, so the rules use `max`, not `sum`.
 groups:
   - name: tiercel-totals
@@ -17,7 +17,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Agent {{ $labels.instance }} could not attach the hook {{ $labels.hook }}, which its rules need.
+          summary: Agent {{ $labels.instance }} failed to attach the {{ $labels.hook }} hook, which its rules depend on.
           action: Run `tiercel-agent doctor` on the node.
           runbook_url: docs/reference/alerts.md#tiercelagenthookfailed
 
@@ -25,8 +25,8 @@ groups:
         expr: sum by (instance) (increase(tiercel_agent_events_dropped_total{class!="rate_limited"}[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: Agent {{ $labels.instance }} dropped {{ $value | humanize }} events in 10 minutes.
-          action: Increase capture.ring_buffer_size, or reduce the load that causes the events.
+          summary: Agent {{ $labels.instance }} dropped {{ $value | humanize }} events in the last 10 minutes.
+          action: Increase capture.ring_buffer_size or throttle the workload that generates the events.
           runbook_url: docs/reference/alerts.md#tiercelagentdroppingevents
 
       - alert: TiercelAgentDroppingAlerts
@@ -35,8 +35,8 @@ groups:
           or sum by (instance) (increase(tiercel_agent_spool_alerts_dropped_total{reason!="acked_by_previous_cluster"}[10m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: Agent {{ $labels.instance }} dropped {{ $value | humanize }} alerts that were not delivered.
-          action: See the agent's log for the reason. If the spool is full, restore the connection to the cluster or increase uplink.spool.max_size.
+          summary: Agent {{ $labels.instance }} dropped {{ $value | humanize }} undelivered alerts.
+          action: Check the agent logs for the cause. If the spool is full, restore the connection to the cluster or increase uplink.spool.max_size.
           runbook_url: docs/reference/alerts.md#tiercelagentdroppingalerts
 
       - alert: TiercelAgentDisconnected
@@ -44,8 +44,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Agent {{ $labels.instance }} is not connected to any aggregator. Its alerts are kept in the spool.
-          action: See the agent's log for the connection errors.
+          summary: Agent {{ $labels.instance }} is not connected to any aggregator and is spooling its alerts.
+          action: Check the agent logs for connection errors.
           runbook_url: docs/reference/alerts.md#tiercelagentdisconnected
 
       - alert: TiercelAgentSpoolWriteErrors
@@ -53,14 +53,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Agent {{ $labels.instance }} cannot write alerts to its spool.
-          action: Check the disk and its free space.
+          action: Check disk health and free space.
           runbook_url: docs/reference/alerts.md#tiercelagentspoolwriteerrors
 
       - alert: TiercelAgentRulesReloadFailed
         expr: increase(tiercel_agent_rule_reloads_total{result="failed"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: Agent {{ $labels.instance }} could not reload its rules and uses the previous ones.
+          summary: Agent {{ $labels.instance }} failed to reload its rules and is still using the previous ones.
           action: Run `tiercel-agent rules check` on the rule files.
           runbook_url: docs/reference/alerts.md#tiercelagentrulesreloadfailed
 
@@ -71,7 +71,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The aggregator cluster has no leader. Agents keep their alerts, and no notifications are sent.
+          summary: The aggregator cluster has no leader. Agents are spooling alerts, and no notifications are being sent.
           action: Run `tiercelctl cluster doctor` and start the members that are down.
           runbook_url: docs/reference/alerts.md#tiercelnoleader
 
@@ -80,8 +80,8 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: Member {{ $labels.member }} is unreachable for all other members.
-          action: Start it, or replace it with `tiercelctl cluster replace`.
+          summary: Member {{ $labels.member }} is unreachable from all other members.
+          action: Start the member, or replace it with `tiercelctl cluster replace`.
           runbook_url: docs/reference/alerts.md#tiercelmemberdown
 
       - alert: TiercelAgentsOffline
@@ -98,8 +98,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The leader changed at least four times in 15 minutes.
-          action: Check disk latency (TiercelHighFsyncLatency) and network latency (TiercelHighPeerLatency) of the members.
+          summary: The leader changed at least four times in the last 15 minutes.
+          action: Check the members' disk latency (TiercelHighFsyncLatency) and network latency (TiercelHighPeerLatency).
           runbook_url: docs/reference/alerts.md#tiercelfrequentleaderchanges
 
       - alert: TiercelHighFsyncLatency
@@ -107,7 +107,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 1 % of the log writes of {{ $labels.instance }} take longer than 0.5 s.
+          summary: The 99th percentile Raft log fsync latency on {{ $labels.instance }} is above 0.5 s.
           action: Use a dedicated disk for data_dir.
           runbook_url: docs/reference/alerts.md#tiercelhighfsynclatency
 
@@ -116,7 +116,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: More than five proposals per second of leader {{ $labels.instance }} fail.
+          summary: More than five proposals per second are failing on leader {{ $labels.instance }}.
           action: Run `tiercelctl cluster doctor` to check the quorum.
           runbook_url: docs/reference/alerts.md#tiercelproposalsfailing
 
@@ -134,7 +134,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The clocks of {{ $labels.instance }} and member {{ $labels.member }} differ by more than 2 s.
+          summary: Clock skew between {{ $labels.instance }} and member {{ $labels.member }} is above 2 s.
           action: Check the NTP service on both members.
           runbook_url: docs/reference/alerts.md#tiercelclockskew
 
@@ -142,8 +142,8 @@ groups:
         expr: tiercel_aggregator_disk_free_bytes / tiercel_aggregator_disk_size_bytes < 0.05
         labels: {severity: critical}
         annotations:
-          summary: The disk of {{ $labels.instance }} has less than 5 % free space. The aggregator stops when it cannot write its log.
-          action: Free disk space, or reduce history.retention_size.
+          summary: The disk on {{ $labels.instance }} has less than 5% free space. The aggregator exits if it cannot write its Raft log.
+          action: Free up disk space or reduce history.retention_size.
           runbook_url: docs/reference/alerts.md#tierceldiskalmostfull
 
       - alert: TiercelDiskFillingUp
@@ -151,8 +151,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The disk of {{ $labels.instance }} will be full within four hours.
-          action: Free disk space, or reduce history.retention_size.
+          summary: The disk on {{ $labels.instance }} is predicted to fill up within four hours.
+          action: Free up disk space or reduce history.retention_size.
           runbook_url: docs/reference/alerts.md#tierceldiskfillingup
 
       - alert: TiercelRaftLogTooLarge
@@ -160,16 +160,16 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The Raft log of {{ $labels.instance }} is larger than 2 GiB. It normally keeps 384 MiB of entries.
-          action: Check the log of the member for snapshots that failed.
+          summary: The Raft log on {{ $labels.instance }} is larger than 2 GiB. It normally holds 384 MiB of entries.
+          action: Check the member's logs for failed snapshots.
           runbook_url: docs/reference/alerts.md#tiercelraftlogtoolarge
 
       - alert: TiercelHistoryIncomplete
         expr: increase(tiercel_aggregator_history_dropped_alerts_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: Alerts did not reach the history of {{ $labels.instance }}. It copies them if another member has them.
-          action: Check the log of the member for failed writes. After a long downtime of the member this is expected.
+          summary: The history on {{ $labels.instance }} is missing alerts. They will be backfilled if another member has them.
+          action: Check the member's logs for failed writes. This is expected after the member has been down for a long time.
           runbook_url: docs/reference/alerts.md#tiercelhistoryincomplete
 
       - alert: TiercelConfigInvalid
@@ -177,15 +177,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its configuration file, or some receivers of the shared configuration."
-          action: Open /readyz of this member, and correct the file or add the missing one.
+          summary: "{{ $labels.instance }} failed to load its configuration file or a receiver in the shared configuration."
+          action: Check the member's /readyz endpoint, then fix the configuration or add the missing file.
           runbook_url: docs/reference/alerts.md#tiercelconfiginvalid
 
       - alert: TiercelCertificateExpiring
         expr: tiercel_aggregator_certificate_expiry_seconds < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: The certificate of {{ $labels.instance }} expires in less than 14 days.
+          summary: The certificate for {{ $labels.instance }} expires in less than 14 days.
           action: Run `tiercel-certs renew`. The new certificate is loaded automatically.
           runbook_url: docs/reference/alerts.md#tiercelcertificateexpiring
 
@@ -194,15 +194,15 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The last backup of the aggregator cluster is older than two backup intervals.
-          action: Run `tiercelctl cluster doctor` for the reason, and `tiercelctl cluster backup FILE` for a backup now.
+          summary: The aggregator cluster has not been backed up for more than two backup intervals.
+          action: Run `tiercelctl cluster doctor` to find the cause, and `tiercelctl cluster backup FILE` to take a backup now.
           runbook_url: docs/reference/alerts.md#tiercelbackupoverdue
 
       - alert: TiercelAccountingImbalance
         expr: max(tiercel_aggregator_accounting_imbalance) != 0
         labels: {severity: critical}
         annotations:
-          summary: Counters of the aggregator cluster do not add up. This is a bug.
+          summary: The aggregator cluster's counters do not add up. This is a bug.
           action: Create a backup with `tiercelctl cluster backup FILE` and report the bug.
           runbook_url: docs/reference/alerts.md#tiercelaccountingimbalance
 
@@ -210,7 +210,7 @@ groups:
         expr: tiercel_aggregator_quarantined == 1
         labels: {severity: critical}
         annotations:
-          summary: Member {{ $labels.instance }} is quarantined because its state differs from the quorum's.
+          summary: Member {{ $labels.instance }} is quarantined because its state has diverged from the quorum's.
           action: Replace the member. `tiercelctl cluster doctor` shows the commands.
           runbook_url: docs/reference/alerts.md#tiercelmemberquarantined
 
@@ -218,7 +218,7 @@ groups:
         expr: sum by (instance, reason) (increase(tiercel_aggregator_http_input_alerts_rejected_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: The HTTP input of {{ $labels.instance }} rejected alerts ({{ $labels.reason }}). Falco does not send them again.
+          summary: The HTTP input on {{ $labels.instance }} rejected alerts ({{ $labels.reason }}). Falco does not retry them.
           action: Run `tiercelctl cluster status` on this member to see the sender and the error.
           runbook_url: docs/reference/alerts.md#tiercelalertsrejected
 
@@ -236,5 +236,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Notifications failed permanently ({{ $labels.reason }}).
-          action: Run `tiercelctl dead-letters list`, fix the receiver, and resend them with `tiercelctl dead-letters resend --all`.
+          action: Run `tiercelctl dead-letters list`, fix the receiver, and then run `tiercelctl dead-letters resend --all`.
           runbook_url: docs/reference/alerts.md#tiercelnotificationsfailed

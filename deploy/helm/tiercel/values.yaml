@@ -1,184 +1,188 @@
-# Values of Falco's chart are accepted too: `tiercelctl cluster doctor` shows those without effect. See docs/tutorials/falco-kubernetes.md.
+# This chart also accepts Falco chart values. Run `tiercelctl cluster doctor` to list any that have no effect.
+# See docs/tutorials/falco-kubernetes.md.
 
-# The images REGISTRY/tiercel-agent and REGISTRY/tiercel-aggregator. The default tag is the version of the chart, and
-# in a release also the digest.
-# `localhost` is for images of `make packages` that were imported on each node.
+# Settings for the REGISTRY/tiercel-agent and REGISTRY/tiercel-aggregator images.
 images:
-  # Registry of both images, with a path if it needs one.
+  # Image registry, optionally with a path. Use `localhost` for images built with `make packages` and imported on each node.
   registry: localhost
-  # Tag of both images.
+  # Image tag. Defaults to the chart version. Released charts also pin the digest.
   tag: ""
-  # Pods run only on these nodes.
+  # Node architectures that pods can be scheduled on.
   architectures: [amd64]
-  # When Kubernetes pulls the images.
+  # Image pull policy.
   pullPolicy: IfNotPresent
-# Secrets for the registry, each as {name: NAME}.
+# Image pull secrets, as a list of {name: NAME}.
 imagePullSecrets: []
 
-# Prefix of all names. Default: the name of the release.
+# Prefix for all object names. Defaults to the release name.
 fullnameOverride: ""
-# Namespace of all objects. Default: that of the release.
+# Namespace for all objects. Defaults to the release namespace.
 namespaceOverride: ""
-# For log pipelines and policies that select Falco's pods: the agents get this label `app.kubernetes.io/name` and the container name
-# `falco`, and only they print alerts. Default: `falco` with values of Falco's chart, or if the name of the release contains `falco`.
+# Keeps log pipelines and policies that select Falco pods working. If set, agents use this value as their `app.kubernetes.io/name`
+# label, their container is named `falco`, and the aggregators don't print alerts. Defaults to `falco` if any Falco chart values are
+# set or the release name contains `falco`.
 falcoName: ""
 
-# `builtin`; `falco` for only the rules of the Falco project, which agents pull from ghcr.io (see `rules.pull` in agent.yaml); or `both`.
-# `auto` is `both` if there are `customRules` or other values of Falco's chart, and otherwise `builtin`.
+# Rule set to load: `builtin`, `falco` or `both`. Agents pull the Falco project's rules from ghcr.io (see `rules.pull` in agent.yaml).
+# `auto` selects `both` if `customRules` or any other Falco chart values are set, and `builtin` otherwise.
 rules: auto
 
-# Rule files by name, loaded after these:
+# Custom rule files, keyed by filename and loaded after the selected rule set. For example:
 #   customRules:
 #     shop.yaml: |-
 #       - rule: ...
 customRules: {}
 
-# Keys from `tiercelctl rules keygen`. Agents then accept rule bundles, which replace the rules above, and read the labels
-# of their nodes. See docs/tasks/fleet-rules.md.
+# Public keys from `tiercelctl rules keygen`. If set, agents read their node's labels and accept signed rule bundles, which replace
+# the rules above. See docs/tasks/fleet-rules.md.
 ruleBundles: {publicKeys: []}
 
-# Lets agents kill, pause and isolate. It gives them the capability KILL and a writable mount of the cgroups. What they may do is in
-# `agent.config.response`; by default they only record dry runs. See docs/tasks/response.md.
+# Lets agents kill, pause and isolate workloads by granting the KILL capability and a writable cgroup mount. Configure the allowed
+# actions in `agent.config.response`. By default, agents only record dry runs. See docs/tasks/response.md.
 response: {enabled: false}
 
-# One on each node.
+# The agent DaemonSet, which monitors each node.
 agent:
-  # Keys of agent.yaml, such as {outputs: {stdout: {format: json}}}.
+  # Settings for agent.yaml, such as {outputs: {stdout: {format: json}}}.
   config: {}
-  # 30 MiB are used on an idle node. There is no CPU limit, because a throttled agent drops events.
+  # Resource requests and limits. The agent uses 30 MiB on an idle node. There is no CPU limit because a throttled agent drops events.
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 512Mi}
-  # The security context of the agent's container. Keys that you do not set keep these defaults, and a list replaces the default.
+  # Container security context. Your keys are merged with these defaults, but lists are replaced.
   securityContext:
     allowPrivilegeEscalation: false
     readOnlyRootFilesystem: true
     capabilities:
       drop: [ALL]
-      # docs/tasks/chart.md says what each capability is for. Only Linux 5.10 and older need SYS_RESOURCE.
+      # See docs/tasks/chart.md for why each capability is needed. SYS_RESOURCE is only required on Linux 5.10 and older.
       add: [BPF, PERFMON, NET_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, DAC_OVERRIDE, SYS_CHROOT, SYS_RESOURCE]
-    # Other types of SELinux, and the default profile of AppArmor, deny access to the host.
+    # Other SELinux types and the default AppArmor profile block access to the host.
     seLinuxOptions: {type: spc_t}
     appArmorProfile: {type: Unconfined}
-  # Tolerations of the pods.
+  # Pod tolerations.
   tolerations: [{operator: Exists}]
-  # Labels that a node must have.
+  # Node labels for pod assignment.
   nodeSelector: {}
-  # Affinity of the pods.
+  # Pod affinity rules.
   affinity: {}
-  # Default: a class of the chart, with which the agent also starts on full nodes.
+  # Pod priority class. By default, the chart creates one that lets the agent be scheduled even on full nodes.
   priorityClassName: ""
-  # How the DaemonSet replaces its pods.
+  # DaemonSet update strategy.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {maxUnavailable: 10%}}
-  # Further annotations of the pods.
+  # Additional pod annotations.
   podAnnotations: {}
-  # Further labels of the pods.
+  # Additional pod labels.
   podLabels: {}
-  # Further environment variables of the container.
+  # Additional environment variables.
   env: []
-  # Further sources of environment variables.
+  # Additional environment variable sources.
   envFrom: []
-  # Further volumes of the pods.
+  # Additional volumes.
   volumes: []
-  # Further mounts of the container.
+  # Additional volume mounts.
   volumeMounts: []
-  # Further Services, each with `name` and the keys of `spec`.
+  # Additional Services. Each entry takes a `name` plus any Service `spec` fields.
   services: []
 
-# The members of the cluster, which store alerts and send notifications.
+# The aggregator cluster, which stores alerts and sends notifications.
 aggregator:
-  # 1, 3 or 5; three tolerate the failure of one. Before you reduce it, remove members from the cluster.
+  # Number of members: 1, 3 or 5. A three-member cluster survives the loss of one member. Remove members from the cluster before
+  # scaling down.
   replicas: 3
-  # Keys of aggregator.yaml, such as `route` and `receivers`. By default, the leader prints notifications, except with `falcoName`.
+  # Settings for aggregator.yaml, such as `route` and `receivers`. By default, the leader prints notifications to stdout unless
+  # `falcoName` is set.
   config: {}
-  # Secret whose files are in /etc/tiercel/secrets, for keys such as `url_file`. Default: NAME-receivers, which you can create
-  # at any time.
+  # Secret to mount at /etc/tiercel/secrets, for use with settings such as `url_file`. Defaults to NAME-receivers, which you can
+  # create at any time.
   secretName: ""
-  # Storage class and size of the volume of each aggregator. Without volumes, `enabled: false`, a deleted pod cannot rejoin
-  # its cluster: use this only for a trial with one replica.
+  # Storage class and size of each member's volume. With `enabled: false`, a deleted pod can't rejoin the cluster, so disable
+  # persistence only for single-replica evaluations.
   persistence: {enabled: true, storageClassName: "", size: 10Gi}
-  # Requests and limits of the container.
+  # Resource requests and limits.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}
-  # Tolerations of the pods.
+  # Pod tolerations.
   tolerations: []
-  # Labels that a node must have.
+  # Node labels for pod assignment.
   nodeSelector: {}
-  # Affinity of the pods.
+  # Pod affinity rules.
   affinity: {}
-  # Priority class of the pods.
+  # Pod priority class.
   priorityClassName: ""
-  # Further annotations of the pods.
+  # Additional pod annotations.
   podAnnotations: {}
-  # Further labels of the pods.
+  # Additional pod labels.
   podLabels: {}
-  # For identities of cloud providers.
+  # Service account annotations, for example for cloud workload identity.
   serviceAccountAnnotations: {}
-  # Further environment variables of the container.
+  # Additional environment variables.
   env: []
-  # Further volumes of the pods.
+  # Additional volumes.
   volumes: []
-  # Further mounts of the container.
+  # Additional volume mounts.
   volumeMounts: []
-  # Service of the web UI, of the REST API and of the input for Falco.
+  # Service for the web UI, the REST API and the Falco HTTP input.
   service: {type: ClusterIP, annotations: {}}
 
-# A Service of the HTTP input with the name of falcosidekick, for its other senders.
+# Exposes the HTTP input under falcosidekick's Service name, so that existing senders keep working.
 sidekickService:
-  # Creates the Service. The HTTP input then needs no token, unless `aggregator.service` is reachable from outside of the cluster.
+  # Whether to create the Service. If enabled, the HTTP input doesn't require a token unless `aggregator.service` is exposed outside
+  # the cluster.
   enabled: false
-  # Name of the Service. Default: RELEASE-falcosidekick.
+  # Service name. Defaults to RELEASE-falcosidekick.
   name: ""
-  # Type of the Service.
+  # Service type.
   type: ClusterIP
-  # Port of the Service.
+  # Service port.
   port: 2801
-  # Annotations of the Service.
+  # Service annotations.
   annotations: {}
-  # Accept only senders with the token `http-input-token` of the Secret NAME-aggregator.
+  # Whether senders must present the `http-input-token` from the NAME-aggregator Secret.
   requireToken: false
 
-# A Service of only the web UI, with the name of falcosidekick-ui: RELEASE-falcosidekick-ui.
+# Exposes only the web UI, under falcosidekick-ui's Service name: RELEASE-falcosidekick-ui.
 uiService: {enabled: false, type: ClusterIP, port: 2802, nodePort: 30282, annotations: {}}
 
-# The web UI behind a proxy that ends TLS, which logins need.
+# Exposes the web UI through a TLS-terminating proxy. Logging in requires HTTPS.
 ingress:
-  # Creates an Ingress for the path / of the host.
+  # Whether to create an Ingress for all paths on the host.
   enabled: false
-  # Class of the Ingress.
+  # Ingress class name.
   className: ""
-  # Host name, also for the links in notifications. With a wildcard, set `aggregator.config.external_url` for links.
+  # Hostname, also used for links in notifications. For a wildcard host, set `aggregator.config.external_url` to get links.
   host: ""
-  # Annotations of the Ingress.
+  # Ingress annotations.
   annotations: {}
-  # Secret with the certificate for the host.
+  # Secret that holds the host's TLS certificate.
   tlsSecretName: ""
-# The same with the Gateway API.
+# Gateway API alternative to `ingress`.
 httpRoute: {enabled: false, parentRefs: [], host: ""}
 
-# A job creates the CA and all certificates as Secrets, and renews them. With `create: false`, these Secrets must exist.
+# Runs a Job that issues and renews the CA and all certificates, and stores them in Secrets. With `create: false`, you must provide
+# the Secrets yourself.
 certificates: {create: true, trustDomain: tiercel}
 
-# Certificates of Falco's gRPC API on port 5060 of the agents, in PEM, or a Secret with ca.crt, server.crt and server.key.
-# They are in /etc/falco/certs, and those for `falco.http_output.mtls` in its directory `client`.
+# Certificates for the Falco gRPC API on agent port 5060, either as inline PEM or as an existing Secret with ca.crt, server.crt and
+# server.key. They are mounted at /etc/falco/certs. Client certificates for `falco.http_output.mtls` go in the `client` subdirectory.
 certs: {existingSecret: "", ca: {crt: ""}, server: {crt: "", key: ""}, existingClientSecret: "", client: {crt: "", key: ""}}
 
-# Both lists contain peers, as in `from` of a NetworkPolicy. An empty list admits all.
+# `proxies` and `scrapers` use the same format as a NetworkPolicy's `from` field. An empty list allows all sources.
 networkPolicy:
-  # Creates a NetworkPolicy for the agents, and one for the aggregators.
+  # Whether to create NetworkPolicies for the agents and aggregators.
   enabled: true
-  # The peers that can reach the web UI without TLS.
+  # Peers allowed to reach the web UI over plain HTTP.
   proxies: []
-  # The peers that can read /metrics of agents and aggregators, which shows an intruder whether a rule has matched.
-  # The input for Falco's `http_output` has the same port, so add its senders too.
+  # Peers allowed to scrape /metrics on agents and aggregators. Metrics can reveal to an attacker whether a rule matched. The HTTP
+  # input shares the aggregators' metrics port, so also list any Falco `http_output` senders.
   scrapers: []
 
-# For the Prometheus Operator and the sidecar of Grafana. `labels` are those that they select.
+# Resources for the Prometheus Operator and the Grafana sidecar. Set `labels` to match their selectors.
 monitoring:
-  # Also accepts `scrapeTimeout`.
+  # ServiceMonitors for the agents and aggregators. Also accepts `scrapeTimeout`.
   serviceMonitor: {enabled: false, labels: {}, interval: 30s, relabelings: []}
-  # `runbookUrl` is where you publish this chapter of the manual.
+  # Prometheus alerting rules. Set `runbookUrl` to wherever you host the runbook page.
   prometheusRule: {enabled: false, labels: {}, runbookUrl: docs/reference/alerts.md}
-  # ConfigMaps with the dashboards for Grafana.
+  # Grafana dashboard ConfigMaps.
   dashboards: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}

@@ -2,21 +2,21 @@
 {{- define "tiercel.namespace" }}{{ default .Release.Namespace .Values.namespaceOverride }}{{ end }}
 
 {{/*
-Labels by which services and policies select pods. The argument is a list: the component and the root. The label with the name is
-not among them, because it depends on the values, and the selector of a DaemonSet cannot change.
+Selector labels. Takes (list COMPONENT ROOT). Omits the name label, because it depends on the values and a DaemonSet's selector is
+immutable.
 */}}
 {{- define "tiercel.selector" -}}
 {{- dict "app.kubernetes.io/part-of" "tiercel" "app.kubernetes.io/instance" (last .).Release.Name "app.kubernetes.io/component" (first .) | toJson }}
 {{- end }}
 
-{{/* The same with more labels, which can be a third item in the middle. */}}
+{{/* Common labels. Takes (list COMPONENT [EXTRA_LABELS] ROOT). */}}
 {{- define "tiercel.labels" -}}
 {{- $name := eq (first .) "agent" | ternary (last .).Values.falcoName "" | default "tiercel" }}
-{{- $own := dict "app.kubernetes.io/name" $name "app.kubernetes.io/version" (last .).Chart.AppVersion "app.kubernetes.io/managed-by" (last .).Release.Service }}
-{{- merge (include "tiercel.selector" . | fromJson) $own (eq (len .) 3 | ternary (index . 1) dict | default dict) | toJson }}
+{{- $common := dict "app.kubernetes.io/name" $name "app.kubernetes.io/version" (last .).Chart.AppVersion "app.kubernetes.io/managed-by" (last .).Release.Service }}
+{{- merge (include "tiercel.selector" . | fromJson) $common (eq (len .) 3 | ternary (index . 1) dict | default dict) | toJson }}
 {{- end }}
 
-{{/* The metadata of an object, whose name is the first item. Further keys can follow. */}}
+{{/* Object metadata. Takes (list NAME COMPONENT [EXTRA_LABELS] ROOT). Callers can append more metadata keys. */}}
 {{- define "tiercel.metadata" -}}
 metadata:
   name: {{ first . }}
@@ -24,7 +24,7 @@ metadata:
   labels: {{ include "tiercel.labels" (rest .) }}
 {{- end }}
 
-{{/* The image of a program. A release of the chart has the digests of its images. */}}
+{{/* A component's image. Released charts pin their images by digest. */}}
 {{- define "tiercel.image" -}}
 {{- $images := (last .).Values.images }}
 {{- $digest := get ((last .).Chart.Annotations | default dict | toJson | fromJson) (printf "tiercel/%s-digest" (first .)) -}}
@@ -32,32 +32,32 @@ image: {{ $images.registry }}/tiercel-{{ first . }}:{{ $images.tag | default (li
 imagePullPolicy: {{ $images.pullPolicy }}
 {{- end }}
 
-{{/* Where the pods of a component run: as configured, and only on nodes that can run them. */}}
+{{/* A component's scheduling constraints: the configured ones, restricted to supported nodes. */}}
 {{- define "tiercel.placement" -}}
 {{- $values := get (last .).Values (first .) }}
-{{- $needs := list (dict "key" "kubernetes.io/os" "operator" "In" "values" (list "linux")) }}
-{{- with (last .).Values.images.architectures }}{{ $needs = append $needs (dict "key" "kubernetes.io/arch" "operator" "In" "values" .) }}{{ end }}
+{{- $requirements := list (dict "key" "kubernetes.io/os" "operator" "In" "values" (list "linux")) }}
+{{- with (last .).Values.images.architectures }}{{ $requirements = append $requirements (dict "key" "kubernetes.io/arch" "operator" "In" "values" .) }}{{ end }}
 {{- with get ($values.nodeSelector | default dict) "kubernetes.io/arch" }}
-  {{- if not (has . ((last $).Values.images.architectures | default (list .))) }}{{ fail (printf "no pod would run: images.architectures lacks %s of the nodeSelector" .) }}{{ end }}
+  {{- if not (has . ((last $).Values.images.architectures | default (list .))) }}{{ fail (printf "no pods can be scheduled: images.architectures does not include %s, which nodeSelector requires" .) }}{{ end }}
 {{- end }}
 {{- range $key, $value := eq (first .) "agent" | ternary (dict "eks.amazonaws.com/compute-type" "fargate" "type" "virtual-kubelet") dict }}
-  {{- $needs = append $needs (dict "key" $key "operator" "NotIn" "values" (list $value)) }}
+  {{- $requirements = append $requirements (dict "key" $key "operator" "NotIn" "values" (list $value)) }}
 {{- end }}
 {{- $affinity := merge (deepCopy ($values.affinity | default dict)) (fromYaml "nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{}]}}") }}
 {{- range $affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms }}
-  {{- $_ := set . "matchExpressions" (concat (.matchExpressions | default list) $needs) }}
+  {{- $_ := set . "matchExpressions" (concat (.matchExpressions | default list) $requirements) }}
 {{- end }}
 {{- $pod := merge (pick $values "tolerations" "nodeSelector") (pick (last .).Values "imagePullSecrets") (dict "affinity" $affinity) }}
 {{- range $key, $value := $pod }}{{ if not $value }}{{ $_ := unset $pod $key }}{{ end }}{{ end }}
 {{- toYaml $pod }}
 {{- end }}
 
-{{/* Settings of a container that needs no privileges. */}}
+{{/* Security context for unprivileged containers. */}}
 {{- define "tiercel.unprivileged" -}}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}
 
-{{/* Settings of pods that need no privileges. OpenShift chooses the user. */}}
+{{/* Security context for unprivileged pods. OpenShift assigns the user ID itself. */}}
 {{- define "tiercel.unprivilegedPod" -}}
 securityContext:
   runAsNonRoot: true
@@ -70,7 +70,7 @@ securityContext:
   {{- end }}
 {{- end }}
 
-{{/* The command that converts Falco's values to the configuration of a component, and the mounts that it needs. */}}
+{{/* The command that converts Falco values to a component's configuration, and the volume mounts it needs. */}}
 {{- define "tiercel.import" -}}
 tiercelctl config import falco-values /etc/tiercel/falco/values.yaml --daemon={{ . }} --variables=/etc/tiercel/falco/variables
 {{- "" }} --base=/etc/tiercel/config/{{ . }}.yaml --output-dir=/run/tiercel
@@ -81,7 +81,7 @@ tiercelctl config import falco-values /etc/tiercel/falco/values.yaml --daemon={{
 - {name: tiercel-imported, mountPath: /run/tiercel}
 {{- end }}
 
-{{/* A ClusterRole with its binding. The arguments are the name of the service account, the rules, the component and the root. */}}
+{{/* A ClusterRole and its binding. Takes (list SERVICE_ACCOUNT RULES COMPONENT ROOT). */}}
 {{- define "tiercel.clusterRole" -}}
 {{- $namespace := include "tiercel.namespace" (last .) }}
 {{- $metadata := printf "metadata: {name: %s-%s, labels: %s}" $namespace (first .) (include "tiercel.labels" (slice . 2)) -}}
@@ -97,30 +97,30 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name
 subjects: [{kind: ServiceAccount, name: {{ first . }}, namespace: {{ $namespace }}}]
 {{- end }}
 
-{{/* The name that the chart of falcosidekick gives its Service. That of the web UI has the suffix `-ui`. */}}
+{{/* The Service name that the falcosidekick chart would use. Its web UI Service adds a `-ui` suffix. */}}
 {{- define "tiercel.sidekickName" -}}
-{{- $ofRelease := contains "falcosidekick" .Release.Name | ternary .Release.Name (printf "%s-falcosidekick" .Release.Name) }}
-{{- .Values.sidekickService.name | default $ofRelease | trunc 63 | trimSuffix "-" }}
+{{- $defaultName := contains "falcosidekick" .Release.Name | ternary .Release.Name (printf "%s-falcosidekick" .Release.Name) }}
+{{- .Values.sidekickService.name | default $defaultName | trunc 63 | trimSuffix "-" }}
 {{- end }}
 
 {{/*
-Not empty if the HTTP input accepts alerts without a token, as falcosidekick does. The Service of the aggregators has that port
-too, so the token stays if that Service leads out of the cluster.
+Non-empty if the HTTP input accepts alerts without a token, like falcosidekick. The main aggregator Service exposes the same port, so
+the token is still required if that Service is reachable from outside the cluster.
 */}}
 {{- define "tiercel.hasOpenInput" -}}
 {{- $service := .Values.sidekickService }}
 {{- if and $service.enabled (not $service.requireToken) (eq .Values.aggregator.service.type "ClusterIP") }}yes{{ end }}
 {{- end }}
 
-{{/* The port of the agents for audit events in `agent.config`, or nothing. */}}
+{{/* The audit webhook port from `agent.config`, if any. */}}
 {{- define "tiercel.auditPort" -}}
 {{- dig "kubernetes_audit" "webhook" "listen" "" .Values.agent.config | splitList ":" | last }}
 {{- end }}
 
-{{/* Not empty if the aggregators serve the web UI without TLS too. */}}
+{{/* Non-empty if the aggregators also serve the web UI over plain HTTP. */}}
 {{- define "tiercel.hasProxy" }}{{ if or .Values.ingress.enabled .Values.httpRoute.enabled .Values.uiService.enabled }}yes{{ end }}{{ end }}
 
-{{/* The URL of the web UI behind the proxy, or nothing. A host name with a wildcard is no address. */}}
+{{/* The web UI's external URL, if known. Wildcard hosts are skipped because they can't be linked to. */}}
 {{- define "tiercel.externalUrl" -}}
 {{- $hosts := list }}
 {{- range list .Values.ingress .Values.httpRoute }}

@@ -4,12 +4,12 @@
 {{- $metadata := include "tiercel.metadata" (prepend $agent $name) }}
 {{- $config := mergeOverwrite (include "tiercel.agentConfig" . | fromYaml) .Values.agent.config }}
 {{- if .Values.response.enabled }}
-  {{- /* A list of the operator replaces the default, but the agents and the aggregators always stay protected. */}}
+  {{- /* A user-supplied list replaces the default, but Tiercel's own namespace is always protected. */}}
   {{- $namespaces := dig "response" "protect" "namespaces" (list "kube-system") $config }}
   {{- $protect := dict "namespaces" (append $namespaces (include "tiercel.namespace" .) | uniq) }}
   {{- $config = mergeOverwrite $config (dict "response" (dict "protect" $protect)) }}
 {{- else if $config.response }}
-  {{- fail "agent.config.response needs response.enabled, which gives the agents the privileges for it" }}
+  {{- fail "agent.config.response requires response.enabled, which grants the agents the necessary privileges" }}
 {{- end }}
 {{- $imported := include "tiercel.importedValues" $agent }}
 {{- $grpc := dig "outputs" "grpc" dict $config }}
@@ -19,7 +19,7 @@
 {{- $certs := .Values.certs }}
 {{- $hasCerts := or ($certs.ca).crt ($certs.server).crt ($certs.server).key ($certs.client).crt ($certs.client).key }}
 {{- if and $grpc.tls (not $certs.existingSecret) (not (and ($certs.ca).crt ($certs.server).crt ($certs.server).key)) }}
-  {{- fail "gRPC on port 5060 needs certs.ca.crt, certs.server.crt and certs.server.key, or certs.existingSecret" }}
+  {{- fail "gRPC on port 5060 requires certs.ca.crt, certs.server.crt and certs.server.key, or certs.existingSecret" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
@@ -32,7 +32,7 @@ kind: ServiceAccount
 {{ $metadata }}
 {{- with .Values.customRules }}
 ---
-# Changed rules are used without a restart.
+# Rule changes take effect without a restart.
 apiVersion: v1
 kind: ConfigMap
 {{ include "tiercel.metadata" (prepend $agent (printf "%s-rules" $name)) }}
@@ -66,7 +66,7 @@ data:
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata: {name: {{ $class }}, labels: {{ include "tiercel.labels" $agent }}}
-description: For the Tiercel agent, which has to run on every node.
+description: Used by the Tiercel agent, which must run on every node.
 value: 1000000000
 {{- end }}
 ---
@@ -80,7 +80,7 @@ spec:
     metadata:
       labels: {{ include "tiercel.labels" (list "agent" .Values.agent.podLabels .) }}
       annotations:
-        # The agent reads its configuration only at the start.
+        # The agent reads its configuration only at startup.
         checksum/config: {{ list $config $imported $certs | toYaml | sha256sum }}
         kubectl.kubernetes.io/default-container: {{ $container }}
         {{- range $key, $value := omit (.Values.agent.podAnnotations | default dict) "kubectl.kubernetes.io/default-container" }}
@@ -92,7 +92,7 @@ spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: {{ or $readsPods $readsNode }}
       priorityClassName: {{ default $class .Values.agent.priorityClassName }}
-      # The agent reads /proc of all processes, and files of the host through that of init.
+      # The agent reads /proc for every process, and accesses host files through /proc/1/root.
       hostPID: true
       terminationGracePeriodSeconds: 20
       securityContext: {runAsUser: 0, seccompProfile: {type: RuntimeDefault}}
@@ -147,7 +147,7 @@ spec:
             {{- if $grpc.enabled }}
             - {name: tiercel-socket, mountPath: /run/falco}
             {{- end }}
-            {{- /* Falco's pod has several containers, other volumes, and lacks some of these mounts. */}}
+            {{- /* Falco's pod has different containers and volumes, so skip imported mounts with a duplicate path or no volume. */}}
             {{- $paths := list "/host/etc" "/host/run" "/sys/fs/cgroup" "/sys/fs/bpf" "/sys/kernel/tracing" }}{{ $volumes := list }}
             {{- range .Values.agent.volumes }}{{ $volumes = append $volumes .name }}{{ end }}
             {{- range .Values.agent.volumeMounts }}
@@ -157,21 +157,22 @@ spec:
             {{- end }}
       volumes:
         - {name: tiercel-config, configMap: {name: {{ $name }}}}
-        # The certificate of the CA. The agent does not wait for the job that creates it.
+        # The CA certificate. Optional so that the agent can start before the certificate Job finishes.
         - {name: tiercel-join, secret: {secretName: {{ $name }}, optional: true, defaultMode: 0400}}
-        # This token proves to the aggregators on which node the pod runs. Because of its audience, it permits no requests to the API server.
+        # Proves to the aggregators which node the pod runs on. The audience prevents the token from being used against the API
+        # server.
         - name: tiercel-identity
           projected:
             defaultMode: 0400
             sources: [{serviceAccountToken: {audience: tiercel, expirationSeconds: 3600, path: token}}]
-        # Alerts that no aggregator has acked yet, pulled rules, and the certificate.
+        # Stores unacked alerts, pulled rules and the agent's certificate.
         - {name: tiercel-data, hostPath: {path: /var/lib/tiercel/{{ include "tiercel.namespace" . }}-{{ include "tiercel.name" . }}, type: DirectoryOrCreate}}
-        # Users, and sockets of container runtimes. Some hosts deny access to the root directory of init.
+        # The user database and container runtime sockets, mounted directly because some hosts deny access to /proc/1/root.
         - {name: tiercel-etc, hostPath: {path: /etc}}
         - {name: tiercel-run, hostPath: {path: /run}}
         - {name: tiercel-cgroup, hostPath: {path: /sys/fs/cgroup}}
         - {name: tiercel-bpf, hostPath: {path: /sys/fs/bpf}}
-        # For the perf event that the agent uses on Linux 7.2 and newer.
+        # Required for the agent's perf event on Linux 7.2 and newer.
         - {name: tiercel-tracing, hostPath: {path: /sys/kernel/tracing}}
         {{- if $imported }}
         - {name: tiercel-falco, secret: {secretName: {{ $name }}-falco}}
@@ -204,7 +205,7 @@ kind: Service
 spec: {clusterIP: None, selector: {{ include "tiercel.selector" $agent }}, ports: [{name: metrics, port: 8765}]}
 {{- $services := .Values.agent.services | default list }}
 {{- with include "tiercel.auditPort" . }}{{ $services = append $services (printf "{name: audit, ports: [{name: audit, port: %s}]}" . | fromYaml) }}{{ end }}
-{{- /* A client gets the alerts of one node. With the name of the service, it finds the addresses of all. */}}
+{{- /* Each agent streams only its own alerts, so clients use a headless Service to discover every agent. */}}
 {{- if $grpc.tls }}{{ $services = append $services (fromYaml "{name: grpc, clusterIP: None, ports: [{name: grpc, port: 5060}]}") }}{{ end }}
 {{- range $services }}
 ---
@@ -228,8 +229,8 @@ spec: {{ set (omit . "name") "selector" (include "tiercel.selector" $agent | fro
 
 {{- define "tiercel.agentConfig" -}}
 {{- $name := include "tiercel.name" . }}
-{{- $falco := (.Values.ofFalco.falco).grpc | default dict }}
-{{- $pulls := or (has .Values.rules (list "both" "falco")) (and (eq .Values.rules "auto") (or .Values.ofFalco .Values.customRules)) -}}
+{{- $falco := (.Values.falcoValues.falco).grpc | default dict }}
+{{- $pullsRules := or (has .Values.rules (list "both" "falco")) (and (eq .Values.rules "auto") (or .Values.falcoValues .Values.customRules)) -}}
 {{- if .Values.ruleBundles.publicKeys }}
 node: {kubernetes_labels: true}
 {{- end }}
@@ -237,7 +238,7 @@ rules:
   public_keys: {{ toJson .Values.ruleBundles.publicKeys }}
   builtin: {{ ne .Values.rules "falco" }}
   files: [{{ if .Values.customRules }}/etc/tiercel/rules.d{{ end }}]
-  {{- if $pulls }}
+  {{- if $pullsRules }}
   pull: {artifacts: ["falco-rules:5"], interval: 168h}
   {{- end }}
 outputs:
@@ -247,7 +248,7 @@ outputs:
   {{- if or (hasSuffix ":5060" $listen) (and $falco.enabled (or $hasNoSocket (not (hasPrefix "unix:" ($falco.bind_address | default "unix:"))))) }}
   grpc:
     listen: "[::]:5060"
-    # The chart of falco-exporter uses it by default, even if it has certificates.
+    # The falco-exporter chart uses this socket by default, even when certificates are configured.
     socket: /run/falco/falco.sock
     tls: {client_ca_file: /etc/falco/certs/ca.crt, cert_file: /etc/falco/certs/server.crt, key_file: /etc/falco/certs/server.key}
   {{- end }}

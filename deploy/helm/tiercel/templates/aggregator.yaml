@@ -6,25 +6,28 @@
 {{- $selector := include "tiercel.selector" $aggregator }}
 {{- $config := mergeOverwrite (include "tiercel.aggregatorConfig" . | fromYaml) .Values.aggregator.config }}
 {{- $imported := include "tiercel.importedValues" $aggregator }}
-{{- $sidekick := .Values.ofSidekick }}
+{{- $sidekick := .Values.sidekickValues }}
 {{- $outputsSecret := ($sidekick.config).existingSecret }}
 {{- $writesReports := eq (toString (($sidekick.config).policyreport).enabled) "true" }}
 {{- range $config.receivers }}{{ if hasKey . "policy_report" }}{{ $writesReports = true }}{{ end }}{{ end }}
-{{- /* Without the import, the aggregators use changes of the shared keys without a restart. */}}
-{{- $restarts := empty $imported | ternary (omit $config "agents" "dedup" "external_url" "inhibit_rules" "lists" "rate_limit" "receivers" "route" "time_intervals" "watchdog") $config }}
+{{- /* Shared settings are hot-reloaded, so they only trigger a restart when the configuration is imported. */}}
+{{- $restartConfig := empty $imported | ternary (omit $config "agents" "dedup" "external_url" "inhibit_rules" "lists" "rate_limit" "receivers" "route" "time_intervals" "watchdog") $config }}
 {{- $persistence := .Values.aggregator.persistence }}
-{{- /* The Secret is mounted before it exists. A new mount restarts the members, and the last ones would lack it for a new receiver meanwhile. */}}
+{{- /*
+Mount the Secret even if it doesn't exist yet. Adding the mount later would take a rolling restart, during which some members couldn't
+read a new receiver's secrets.
+*/}}
 {{- $secretName := .Values.aggregator.secretName | default (printf "%s-receivers" $service) }}
 {{- range .Values.aggregator.volumeMounts }}
   {{- if and (not $.Values.aggregator.secretName) (hasPrefix "/etc/tiercel/secrets" .mountPath) }}{{ $secretName = "" }}{{ end }}
 {{- end }}
 {{- with lookup "apps/v1" "StatefulSet" (include "tiercel.namespace" .) $name }}
   {{- if gt (int (.status).readyReplicas) (int $.Values.aggregator.replicas) }}
-    {{- fail "remove members from the cluster before you reduce aggregator.replicas: see `Change the number of aggregators` in docs/tasks/chart-members.md" }}
+    {{- fail "remove members from the cluster before reducing aggregator.replicas; see `Change the number of aggregators` in docs/tasks/chart-members.md" }}
   {{- end }}
   {{- $claim := (first (.spec.volumeClaimTemplates | default (list dict))).spec | default dict }}
   {{- if or (eq (empty $claim) $persistence.enabled) (and $claim (ne ($claim.storageClassName | default "") (trimPrefix "-" $persistence.storageClassName))) }}
-    {{- fail "Kubernetes cannot change the volumes of a StatefulSet: see `Change the volumes` in docs/tasks/chart-members.md" }}
+    {{- fail "StatefulSet volume claim templates are immutable; see `Change the volumes` in docs/tasks/chart-members.md" }}
   {{- end }}
 {{- end }}
 apiVersion: v1
@@ -57,18 +60,18 @@ kind: StatefulSet
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.aggregator.replicas }}
-  # The number of a pod is the ID of its member, unless that has joined later.
+  # Initial members use their pod ordinal as their member ID.
   ordinals: {start: 1}
-  # The members form a cluster as soon as all are running. Updates restart one after the other.
+  # Bootstrapping requires all members to be running. Updates still restart pods one at a time.
   podManagementPolicy: Parallel
-  # A restarted member is ready before the leader has found its new address.
+  # A restarted member reports ready before the leader has resolved its new address.
   minReadySeconds: 30
   selector: {matchLabels: {{ $selector }}}
   template:
     metadata:
       labels: {{ include "tiercel.labels" (list "aggregator" .Values.aggregator.podLabels .) }}
       annotations:
-        checksum/config: {{ list $restarts $imported | toYaml | sha256sum }}
+        checksum/config: {{ list $restartConfig $imported | toYaml | sha256sum }}
         {{- with .Values.aggregator.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ $name }}
@@ -76,7 +79,7 @@ spec:
       {{- with .Values.aggregator.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
-      # On SIGTERM, an aggregator transfers leadership and completes requests.
+      # On SIGTERM, an aggregator transfers leadership and finishes in-flight requests.
       terminationGracePeriodSeconds: 60
       {{- include "tiercel.unprivilegedPod" . | nindent 6 }}
       {{- include "tiercel.placement" $aggregator | nindent 6 }}
@@ -90,7 +93,8 @@ spec:
           command:
             - sh
             - -ec
-            # A pod with an empty volume joins the cluster if there is one. The file `joined` has the token until it is a voter.
+            # A pod with an empty volume joins the existing cluster, if any. The `joined` file holds the join token until the member
+            # is promoted to voter.
             - |
               trap exit TERM
               {{- if $imported }}
@@ -99,8 +103,8 @@ spec:
               pod=$TIERCEL_AGGREGATOR__MEMBER__NAME
               cd /var/lib/tiercel/aggregator
               {{- with $outputsSecret }}
-              # Without this Secret, the import lacks receivers, which the whole cluster would then lose. An unknown key makes the
-              # member start with its last valid configuration instead, and report the Secret.
+              # Importing without this Secret would remove receivers from the whole cluster. Append an unknown key so that the member
+              # falls back to its last valid configuration and reports the missing Secret.
               if [ -e last-valid.yaml ] && [ -z "$(ls /etc/tiercel/falco/outputs)" ]; then
                 echo 'the Secret {{ . }} is missing or empty: true' >>$CONFIG
               fi
@@ -122,7 +126,7 @@ spec:
             - {name: TIERCEL_AGGREGATOR__MEMBER__ID, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
             - {name: TIERCEL_AGGREGATOR__MEMBER__NAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}}
             {{- if .Values.certificates.create }}
-            # The job creates a certificate for each pod.
+            # The certificate Job issues one certificate per pod.
             - {name: TIERCEL_AGGREGATOR__TLS__CERT_FILE, value: /etc/tiercel/certs/$(TIERCEL_AGGREGATOR__MEMBER__NAME).crt}
             - {name: TIERCEL_AGGREGATOR__TLS__KEY_FILE, value: /etc/tiercel/certs/$(TIERCEL_AGGREGATOR__MEMBER__NAME).key}
             {{- end }}
@@ -139,7 +143,7 @@ spec:
             - {name: http-input, containerPort: 2801}
             - {name: api, containerPort: 2802}
             - {name: api-http, containerPort: 2803}
-          # After an unclean stop, the member reads its whole log first.
+          # After an unclean shutdown, the member reads its entire log at startup.
           startupProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, periodSeconds: 2, failureThreshold: 300}
           livenessProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, periodSeconds: 15, timeoutSeconds: 5}
           readinessProbe: {httpGet: {path: /readyz, port: api, scheme: HTTPS}, periodSeconds: 5, timeoutSeconds: 5}
@@ -164,7 +168,7 @@ spec:
         - {name: tiercel-certs, secret: {secretName: {{ $name }}, defaultMode: 0440}}
         - {name: tiercel-pause, configMap: {name: {{ $name }}-pause, optional: true}}
         {{- with $secretName }}
-        # A missing Secret must not keep a member from starting, because the cluster could lose its quorum.
+        # Optional so that a missing Secret can't block startup and cost the cluster its quorum.
         - {name: tiercel-secrets, secret: {secretName: {{ . }}, optional: true, defaultMode: 0440}}
         {{- end }}
         {{- with $outputsSecret }}
@@ -202,7 +206,7 @@ kind: PodDisruptionBudget
 {{ $metadata }}
 spec: {maxUnavailable: 1, selector: {matchLabels: {{ $selector }}}}
 ---
-# Names of the single members, for each other and for agents.
+# Gives each member a DNS name that its peers and the agents connect to.
 apiVersion: v1
 kind: Service
 {{ $metadata }}
@@ -221,7 +225,7 @@ spec:
   selector: {{ $selector }}
   ports: [{name: api, port: 2802, appProtocol: https}, {name: http-input, port: 2801}, {name: ingest, port: 5050}]
 
-{{- /* The aggregators verify the tokens of agents, and ask whether a node still exists. The argument says whether they write policy reports. */}}
+{{- /* Lets the aggregators verify agent tokens and check that nodes still exist. Pass true to also allow writing policy reports. */}}
 {{- define "tiercel.aggregatorRules" -}}
 - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
 - {apiGroups: [""], resources: [nodes], verbs: [get]}
@@ -256,7 +260,7 @@ cluster:
 external_url: {{ . }}
 {{- end }}
 {{- if .Values.falcoName }}
-{{- /* A log pipeline for Falco gets each alert from its agent, and would get it again from the leader. */}}
+{{- /* Falco log pipelines already collect each alert from its agent, so printing it on the leader would duplicate it. */}}
 route: {receiver: discard}
 receivers: [{name: discard, mode: notify, file: {path: /dev/null}}]
 {{- else }}

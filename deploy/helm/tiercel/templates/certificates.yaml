@@ -22,7 +22,7 @@ kind: RoleBinding
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ include "tiercel.namespace" . }}}]
 ---
-# A job cannot be changed, so each content has another name.
+# Jobs are immutable, so the name includes a hash of the pod template.
 apiVersion: batch/v1
 kind: Job
 {{ include "tiercel.metadata" (list (printf "%s-%s" $name (sha256sum $pod | trunc 8)) "certificates" .) }}
@@ -34,7 +34,7 @@ apiVersion: batch/v1
 kind: CronJob
 {{ $metadata }}
 spec:
-  # Certificates are valid for a year, and replaced when 30 days are left.
+  # Certificates are valid for a year and are renewed within 30 days of expiry.
   schedule: "17 3 * * 1"
   concurrencyPolicy: Forbid
   successfulJobsHistoryLimit: 1
@@ -59,7 +59,7 @@ spec:
         - kubernetes
         - {{ $name }}
         - --trust-domain={{ .Values.certificates.trustDomain }}
-        # For all that can be added later.
+        # Issue certificates for the maximum replica count, so that members can be added later.
         - --replicas=5
         {{- range list "" (printf ".%s" (include "tiercel.namespace" .)) (printf ".%s.svc" (include "tiercel.namespace" .)) }}
         - --dns={{ $name }}{{ . }}

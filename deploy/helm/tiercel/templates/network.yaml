@@ -7,8 +7,8 @@
   {{- fail "networkPolicy.scrapers has no effect without networkPolicy.enabled" }}
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
-# The aggregators require certificates or tokens, except on the port of the HTTP input: for /metrics, and for the senders of
-# `sidekickService`. Only members need to reach each other by Raft.
+# The aggregators require a certificate or token, except for /metrics and `sidekickService` senders on the HTTP input port. Only
+# members need access to the Raft port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 {{ include "tiercel.metadata" (prepend $aggregator (printf "%s-aggregator" $name)) }}
@@ -31,17 +31,17 @@ spec:
   {{- range .Values.agent.services }}{{ range .ports }}{{ $ports = append $ports (default .port .targetPort) }}{{ end }}{{ end }}
   ingress:
     - {ports: [{port: 8765, protocol: TCP}]{{ with $scrapers }}, from: {{ toJson . }}{{ end }}}
-    {{- /* A further Service for the port of the metrics must not open that port to all. */}}
+    {{- /* An extra Service that targets the metrics port must not bypass `networkPolicy.scrapers`. */}}
     - ports: [{{ range without (toStrings $ports | uniq) "8765" "metrics" }}{port: {{ . }}, protocol: TCP}, {{ end }}]
 {{- end }}
 {{- with .Values.sidekickService }}
 {{- if .enabled }}
 {{- $sidekickName := include "tiercel.sidekickName" $ }}
 {{- if eq $sidekickName $name }}
-  {{- fail (printf "two Services would have the name %s: set fullnameOverride to another name" $name) }}
+  {{- fail (printf "two Services would be named %s; set fullnameOverride to a different name" $name) }}
 {{- end }}
 ---
-# Prometheus scrapes the aggregators through another Service, and would count each alert twice with an annotation here.
+# Prometheus already scrapes the aggregators through their main Service. A scrape annotation here would double-count alerts.
 apiVersion: v1
 kind: Service
 {{ include "tiercel.metadata" (prepend $aggregator $sidekickName) }}
@@ -57,7 +57,7 @@ spec:
 {{- with .Values.uiService }}
 {{- if .enabled }}
 ---
-# Clients from outside of the cluster get the port with TLS, which redirects http://.
+# External Service types target the TLS port, which redirects plain HTTP requests.
 apiVersion: v1
 kind: Service
 {{ include "tiercel.metadata" (prepend $aggregator (printf "%s-ui" (include "tiercel.sidekickName" $))) }}
@@ -79,12 +79,12 @@ spec: {selector: {{ $selector }}, ports: [{name: http, port: 2803}]}
 {{- end }}
 {{- with .Values.ingress }}
 {{- if .enabled }}
-{{- /* This Ingress claims the whole host, which other applications may share if Falco's Ingress has only a path of it. */}}
-{{- $ofFalco := (($.Values.ofSidekick.webui).ingress).hosts | default list | first | default dict }}
-{{- range eq (toString $ofFalco.host) (toString .host) | ternary $ofFalco.paths list }}
+{{- /* This Ingress claims the entire host. If Falco's Ingress used a subpath, other applications may share that host. */}}
+{{- $falcoHost := (($.Values.sidekickValues.webui).ingress).hosts | default list | first | default dict }}
+{{- range eq (toString $falcoHost.host) (toString .host) | ternary $falcoHost.paths list }}
   {{- $path := kindIs "map" . | ternary . (dict "path" .) }}
   {{- if not (has ($path.path | default "/") (list "/" "/*")) }}
-    {{- fail (printf "falcosidekick.webui.ingress has the path %s, but this chart's Ingress takes all paths of its host. Give the web UI a host of its own with the path /, and without annotations that rewrite it. Or disable this Ingress and create your own: see `Web UI behind a proxy` in docs/tasks/chart.md" $path.path) }}
+    {{- fail (printf "falcosidekick.webui.ingress uses path %s, but this chart's Ingress claims the entire host. Give the web UI a dedicated host with path / and no rewrite annotations, or disable this Ingress and create your own; see `Web UI behind a proxy` in docs/tasks/chart.md" $path.path) }}
   {{- end }}
 {{- end }}
 ---
@@ -111,7 +111,7 @@ spec:
 {{- with .Values.httpRoute }}
 {{- if .enabled }}
 ---
-# With the defaults of the API server, which Argo CD would show as a difference.
+# Spells out the API server's defaults, which Argo CD would otherwise report as drift.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 {{ include "tiercel.metadata" (prepend $aggregator $name) }}

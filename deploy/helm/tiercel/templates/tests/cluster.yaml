@@ -1,6 +1,6 @@
 {{- include "tiercel.values" . }}
 {{- $name := include "tiercel.name" . }}
-# `helm test`: succeeds when all members are reachable and up to date, and an agent is connected.
+# `helm test` passes once all members are reachable and caught up, and at least one agent is connected.
 apiVersion: v1
 kind: Pod
 {{ include "tiercel.metadata" (list (printf "%s-test" $name) "test" .) }}
@@ -24,7 +24,7 @@ spec:
             tiercelctl agents list | grep -w connected && exit
             sleep 2
           done
-          echo "no agent is connected; see the log of the DaemonSet {{ $name }}-agent"
+          echo "no agents are connected; check the {{ $name }}-agent DaemonSet logs"
           exit 1
       env:
         - {name: TIERCEL_SERVER, value: "https://{{ $name }}.{{ include "tiercel.namespace" . }}.svc:2802"}
