@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage: as-root.sh COMMAND...
-# Runs a command as root, using sudo if necessary. Afterward, the files that it wrote in the checkout
-# belong to the calling user, so that they don't break the next build or `git clean`.
+# Runs a command as root, using sudo if necessary. Afterward, chowns any files it wrote in the
+# checkout to the calling user, so they don't break the next build or `git clean`.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd -P)
 PATH=$PATH:/usr/sbin:/sbin
@@ -17,13 +17,13 @@ fi
 owner=$2
 shift 2
 
-# The marker outlives a run that is killed, so the next run also returns that run's files.
+# A killed run leaves the marker behind, so the next run also fixes that run's files.
 marker=$root/target/.as-root
 [ -d "$root/target" ] || install -d -o "${owner%:*}" -g "${owner#*:}" "$root/target"
 [ -e "$marker" ] || touch -d '1 second ago' "$marker"
 
-# The excluded directories hold root file systems, in which ownership matters.
-return_files() {
+# The pruned directories hold root filesystems, whose ownership must be preserved.
+restore_ownership() {
   local directories=("$root")
   [ ! -d "$CARGO_HOME" ] || [ -O "$CARGO_HOME" ] || directories+=("$CARGO_HOME")
   find "${directories[@]}" -xdev \
@@ -31,7 +31,7 @@ return_files() {
     -user root -cnewer "$marker" -exec chown --no-dereference "$owner" {} +
   rm "$marker"
 }
-trap return_files EXIT
+trap restore_ownership EXIT
 # With a handler, the shell waits for the command to stop before it exits.
 trap 'exit 130' INT TERM HUP
 

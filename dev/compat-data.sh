@@ -1,25 +1,24 @@
 #!/usr/bin/env bash
-# Downloads the public part of the data for the tests of compatibility with Falco to .compat-data:
-# see docs/reference/compatibility-data.md.
-# Git checks each file against the ID of its commit.
+# Downloads the public Falco compatibility test data to .compat-data. Commits are pinned, so Git
+# verifies every file. See docs/reference/compatibility-data.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
+tmp_dir=$(mktemp -d)
+trap 'rm -rf "$tmp_dir"' EXIT
 
-# Fetches only the list of files; `copy` downloads those that are needed.
+# Fetches only the file listing. The `copy` functions download blobs on demand.
 from() { # from REPOSITORY COMMIT
   echo "compat-data: $1 at $2"
-  clone=$scratch/clones/$2 commit=$2
+  clone=$tmp_dir/clones/$2 commit=$2
   git init --quiet --bare "$clone"
   git -C "$clone" remote add origin "https://github.com/$1"
   git -C "$clone" fetch --quiet --depth=1 --filter=blob:none origin "$commit"
 }
 
 copy_as() { # copy_as TARGET FILE
-  mkdir -p "$(dirname "$scratch/data/$1")"
-  git -C "$clone" cat-file blob "$commit:$2" >"$scratch/data/$1"
+  mkdir -p "$(dirname "$tmp_dir/data/$1")"
+  git -C "$clone" cat-file blob "$commit:$2" >"$tmp_dir/data/$1"
 }
 
 copy() { # copy TARGET_DIRECTORY SOURCE_DIRECTORY FILE...
@@ -28,8 +27,8 @@ copy() { # copy TARGET_DIRECTORY SOURCE_DIRECTORY FILE...
 }
 
 copy_tree() { # copy_tree TARGET_DIRECTORY SOURCE_DIRECTORY
-  mkdir -p "$scratch/data/$1"
-  git -C "$clone" archive "$commit:$2" | tar -x -C "$scratch/data/$1"
+  mkdir -p "$tmp_dir/data/$1"
+  git -C "$clone" archive "$commit:$2" | tar -x -C "$tmp_dir/data/$1"
 }
 
 from falcosecurity/charts 4c138561e773cb011bec62b96e943d6d2c22b8b1
@@ -66,6 +65,6 @@ copy scap/sf-collector tests \
 from sysflow-telemetry/sf-collector ffb1962287cfbe6208feefe420c071c8951f9fed
 copy scap/sf-collector tests files/files.scap
 
-# Only now, so that a failed download leaves no incomplete part.
-cp -RT "$scratch/data" .compat-data
-echo "compat-data: $(find "$scratch/data" -type f | wc -l) files are in .compat-data"
+# Copy last, so a failed download doesn't leave partial data behind.
+cp -RT "$tmp_dir/data" .compat-data
+echo "compat-data: downloaded $(find "$tmp_dir/data" -type f | wc -l) files to .compat-data"

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Runs a command in an environment in which Cargo builds for an architecture. `dev/setup.sh cross`
-# installs the compilers.
+# Runs a command with Cargo configured for the given architecture. Install the cross-compilers with
+# `dev/setup.sh cross`.
 #
 #   dev/cross.sh arm64 cargo build --release -p tiercel-agent
-#       results in target/aarch64-unknown-linux-gnu
 #
-# For the architecture of this machine nothing changes, and the results are in target.
+# Artifacts go to target/aarch64-unknown-linux-gnu. For the native architecture, the command runs
+# unchanged and artifacts go to target.
 set -euo pipefail
 
 fail() {
@@ -24,7 +24,7 @@ export CARGO_BUILD_TARGET=aarch64-unknown-linux-gnu
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 if [ ! -d "$(rustc --print target-libdir --target $CARGO_BUILD_TARGET)" ]; then
   RUSTC=$(realpath -m "$(dirname "$0")/../.tools/rust/rustc")
-  [ -x "$RUSTC" ] || fail "Rust for arm64 is missing: run dev/setup.sh cross"
+  [ -x "$RUSTC" ] || fail "the arm64 Rust toolchain is missing; run dev/setup.sh cross"
   export RUSTC
 fi
 exec "${@:2}"

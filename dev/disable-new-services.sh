@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# An apt hook (DPkg::Pre-Install-Pkgs) for setup.sh. Reads the paths of the packages that apt is about
-# to install, and disables the services in those that are new to this machine.
+# An apt hook (DPkg::Pre-Install-Pkgs) for setup.sh. Reads the paths of the packages that apt is
+# about to install, and disables the services of any package that isn't already installed.
 #
 # This happens before anything is unpacked, so the services stay disabled even if the installation is
 # interrupted and later finished by hand.

@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
-"""Splits capture files into small seeds for the fuzzer: fuzz-seeds.py CORPUS CAPTURE...
+"""Usage: fuzz-seeds.py CORPUS CAPTURE...
 
-Each seed contains the header, the small metadata blocks and some consecutive events of a capture file."""
+Splits capture files into small fuzzer seeds. Each seed contains the file header, the small metadata
+blocks and a window of consecutive events.
+"""
 
 import gzip
 import pathlib
@@ -11,25 +13,24 @@ import sys
 WINDOWS = 24
 WINDOW_BYTES_MAX = 6_000
 METADATA_BLOCK_BYTES_MAX = 1_500
-EVENTS = {0x204, 0x208, 0x216, 0x217, 0x221, 0x222}
+EVENT_BLOCK_TYPES = {0x204, 0x208, 0x216, 0x217, 0x221, 0x222}
 
 
 def blocks(data):
-    """Yields type and bytes of each complete block."""
-    at = 0
-    while at + 8 <= len(data):
-        kind, length = struct.unpack_from("<II", data, at)
-        if length < 12 or at + length > len(data):
+    """Yields the type and bytes of each complete block."""
+    offset = 0
+    while offset + 8 <= len(data):
+        kind, length = struct.unpack_from("<II", data, offset)
+        if length < 12 or offset + length > len(data):
             return
-        yield kind, data[at : at + length]
-        at += length
+        yield kind, data[offset : offset + length]
+        offset += length
 
 
 def seeds(data):
-    """Yields the seeds of a capture file."""
     metadata, events = [], []
     for kind, block in blocks(data):
-        if kind in EVENTS:
+        if kind in EVENT_BLOCK_TYPES:
             events.append(block)
         elif len(block) <= METADATA_BLOCK_BYTES_MAX:
             metadata.append(block)

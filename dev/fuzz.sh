@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# Runs all fuzz targets one after the other: fuzz.sh SECONDS [TARGET...]. Exits with 1 if a target
-# found a crash.
-# Corpora and crashes are kept next to the targets; seeds are read from TIERCEL_COMPAT_DIR, if set.
+# Usage: fuzz.sh SECONDS [TARGET...]
+# Runs each fuzz target (by default, all of them) in turn. Exits with 1 if any target crashes.
+# Corpora and crashes are stored next to the targets. Seeds come from TIERCEL_COMPAT_DIR, if set.
 set -euo pipefail
 
-readonly seconds=${1:?seconds for each target}
+readonly seconds=${1:?usage: fuzz.sh SECONDS [TARGET...]}
 shift
 readonly root=$(cd "$(dirname "$0")/.." && pwd)
 readonly data=${TIERCEL_COMPAT_DIR:-$root/.compat-data}
-# The sanitizer needs unstable compiler options, which this variable enables in a stable compiler.
+# The sanitizer needs unstable compiler flags. This enables them on a stable toolchain.
 export RUSTC_BOOTSTRAP=1
 
-# Maximum input length: realistic, but short enough for some hundred runs per second.
+# Long enough for realistic inputs, but short enough for a few hundred runs per second.
 declare -A input_bytes_max=([condition]=4096 [config]=8192 [rule_file]=16384
   [dns]=4096 [output]=4096 [scap]=16384)
 
@@ -21,7 +21,7 @@ say() { printf 'fuzz: %s\n' "$*"; }
 seed() { # seed TARGET CORPUS
   if [ "$1" = config ]; then
     cp "$root/deploy/config/aggregator.yaml" "$2"
-    # The example of each kind of receiver.
+    # Extract the documented example for each receiver type.
     awk -v corpus="$2" '/^```$/ { file = "" } file { print >file }
       /^```yaml/ { file = corpus "/" NR; print "route: {receiver: example}\nreceivers:" >file }' \
       "$root/docs/reference/receivers.md"

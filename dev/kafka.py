@@ -1,6 +1,7 @@
-"""Runs the mock cluster of librdkafka with one broker and the topic `falco`: kafka.py PORT PARTITIONS [ADVERTISED_PORT]
+"""Usage: kafka.py PORT PARTITIONS [ADVERTISED_PORT]
 
-It has neither TLS nor SASL, and keeps the last 5 MB of each partition in memory.
+Runs librdkafka's mock cluster with one broker and a `falco` topic. The mock doesn't support TLS or
+SASL, and keeps the last 5 MB of each partition in memory.
 """
 
 import asyncio
@@ -8,14 +9,14 @@ import ctypes
 import sys
 from pathlib import Path
 
-import confluent_kafka  # Loads its copy of librdkafka, but has no functions for the mock cluster.
+import confluent_kafka  # Loads the bundled librdkafka, but doesn't expose the mock cluster API.
 
 port, partitions, *advertised = map(int, sys.argv[1:])
 library = ctypes.CDLL(next(word for word in Path("/proc/self/maps").read_text().split() if "/librdkafka" in word))
 library.rd_kafka_new.restype = library.rd_kafka_mock_cluster_new.restype = ctypes.c_void_p
 library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
 
-handle = ctypes.c_void_p(library.rd_kafka_new(0, None, None, 0))  # Warns that it has no `bootstrap.servers`.
+handle = ctypes.c_void_p(library.rd_kafka_new(0, None, None, 0))  # Warns that `bootstrap.servers` is unset.
 cluster = ctypes.c_void_p(library.rd_kafka_mock_cluster_new(handle, 1))
 broker = library.rd_kafka_mock_cluster_bootstraps(cluster).decode().split(":")
 library.rd_kafka_mock_broker_set_host_port(cluster, 1, b"localhost", advertised[0] if advertised else port)
@@ -37,7 +38,7 @@ async def relay(client_reader, client_writer):
 
 
 async def main():
-    # The broker chooses its port itself, but a test must be able to start it again on the same one.
+    # The broker picks its own port. Proxy a fixed port so tests can restart it at the same address.
     await (await asyncio.start_server(relay, "127.0.0.1", port)).serve_forever()
 
 

@@ -21,7 +21,7 @@ export OPENSEARCH_JAVA_HOME=$servers/lib/jvm OPENSEARCH_PATH_CONF=$directory/con
   OPENSEARCH_TMPDIR=$directory
 export OPENSEARCH_JAVA_OPTS='-Xms512m -Xmx512m -XX:TieredStopAtLevel=1'
 
-# OpenSearch does not start as root, and it writes to its installation.
+# OpenSearch refuses to run as root, and needs write access to its installation directory.
 if [ "$(id -u)" -eq 0 ] && [ ! -O "$servers" ]; then
   chown -R --reference="$servers" "$directory"
   exec setpriv --reuid="$(stat -c %u "$servers")" --regid="$(stat -c %g "$servers")" --clear-groups \

@@ -1,18 +1,18 @@
-# Functions for the scripts in this directory.
+# Helpers shared by the development scripts.
 
 step() { printf '\n== %s\n' "$*"; }
 
-# Reports a skipped part of a test. Fails in CI, like `tiercel_skip::skip`.
+# Reports that part of a test was skipped. Fails in CI, like `tiercel_skip::skip`.
 skip() { # skip REASON
   echo "SKIPPED: $1" >&2
   [ -z "${CI:-}" ] || exit 1
 }
 
-# Whether this machine can give CAP_SYS_RESOURCE to a container. Some sandboxes withhold it even from
-# root, and a container that asks for it then does not start.
+# Succeeds if this machine can grant CAP_SYS_RESOURCE to a container. Some sandboxes withhold it
+# even from root, so containers that request it fail to start.
 can_grant_sys_resource() { setpriv --dump | grep -q '^Capability bounding set:.*sys_resource'; }
 
-# After the time limit, shows the output of a last attempt.
+# Retries a command until it succeeds. On timeout, makes one last attempt and shows its output.
 wait_until() { # wait_until SECONDS COMMAND...
   local deadline=$((SECONDS + $1))
   shift
@@ -25,36 +25,36 @@ wait_until() { # wait_until SECONDS COMMAND...
   done
 }
 
-# Prints the code blocks that are marked for a test, as a script: the commands in "```sh MARK", and
-# a command that writes the file in "```yaml MARK NAME". With TEXT, only the blocks that contain it.
-# Fails if there is none.
-documented() { # documented FILE MARK [TEXT]
-  awk -v mark="$2" -v text="${3:-}" '
-    /^```./ { is_marked = $2 == mark; name = $3; block = ""; next }
-    /^```/ && is_marked && (text == "" || index(block, text)) {
+# Converts a Markdown file's tagged code blocks to a script. A "```sh TAG" block is printed as is,
+# and a "```yaml TAG NAME" block becomes a command that writes the file NAME. If TEXT is given, only
+# blocks that contain it are included. Fails if no block matches.
+extract_doc_blocks() { # extract_doc_blocks FILE TAG [TEXT]
+  awk -v tag="$2" -v text="${3:-}" '
+    /^```./ { is_tagged = $2 == tag; name = $3; block = ""; next }
+    /^```/ && is_tagged && (text == "" || index(block, text)) {
       printf "%s", name ? "cat >" name " <<\\END_OF_FILE\n" block "END_OF_FILE\n" : block
       is_found = 1
     }
-    /^```/ { is_marked = 0 }
+    /^```/ { is_tagged = 0 }
     { block = block $0 "\n" }
     END { exit !is_found }' "$1" || {
-    echo "$1 has no block for $2 ${3:-}" >&2
+    echo "$1: no code block matches $2 ${3:-}" >&2
     return 1
   }
 }
 
-# Runs these blocks in this shell.
-run_documented() { # run_documented FILE MARK [TEXT]
+# Runs the matching code blocks in the current shell.
+run_doc_blocks() { # run_doc_blocks FILE TAG [TEXT]
   local commands
-  commands=$(documented "$@")
+  commands=$(extract_doc_blocks "$@")
   eval "$commands"
 }
 
-# refused PATTERN COMMAND...: the command must fail, and for this reason
-refused() {
+# expect_failure PATTERN COMMAND...: asserts that COMMAND fails with output matching PATTERN
+expect_failure() {
   local output
   if output=$("${@:2}" 2>&1) || ! grep -qE "$1" <<<"$output"; then
-    echo "${*:2}: expected a failure with '$1', found: $output" >&2
+    echo "${*:2}: expected a failure matching '$1', got: $output" >&2
     exit 1
   fi
 }

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Usage: test.sh PROFILE [FILTER...]
 # Builds the tests as the current user, runs them as root, and reports what passed, failed and was
-# skipped. PROFILE is defined in .config/nextest.toml. The filters are those of `cargo nextest list`.
+# skipped. PROFILE is defined in .config/nextest.toml. Filters are passed to `cargo nextest list`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 readonly profile=$1 results=target/nextest/$1 cargo=${CARGO:-cargo}
 shift
 
-# The tests start the binaries, so both are built.
+# Build the binaries too, because the tests run them.
 $cargo build --workspace --bins --tests --locked
 
 # With this metadata, nextest doesn't need to run Cargo as root.

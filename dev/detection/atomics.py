@@ -1,8 +1,8 @@
-"""Runs the reviewed tests of Atomic Red Team, and scores each set of rules.
+"""Runs the reviewed Atomic Red Team tests and scores each rule set.
 
     atomics.py CHECKOUT [--only ID...] [--falco-rules DIRECTORY] [--verbose]
 
-`atomics.yaml` lists the tests. Each one runs in a machine of its own, in an SSH login of root.
+`atomics.yaml` lists the tests. Each runs on its own test host, in a root SSH session.
 """
 
 import argparse
@@ -18,7 +18,7 @@ import yaml
 
 from machine import HERE, RuleSet, boot, is_detection
 
-# The tests of this commit were read. Those of another commit could do anything.
+# Only the tests at this commit have been reviewed. Any other commit could run arbitrary code.
 COMMIT = "9f85cf3e54b0cbdd6c702375c555273913eff442"
 
 FALCO_FILES = ["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"]
@@ -33,26 +33,26 @@ class Outcome:
 
     def rules(self, rule_set):
         alerts = filter(is_detection, self.alerts[rule_set.name])
-        return sorted({alert["rule"] for alert in alerts if not is_about_the_login(alert)})
+        return sorted({alert["rule"] for alert in alerts if not is_login_noise(alert)})
 
     def is_detected(self, rule_set):
-        """Returns whether an alert is about the point of the test, and not about a side effect."""
-        return any(rule in self.test.get("about", []) for rule in self.rules(rule_set))
+        """Returns whether a rule matched the technique itself rather than a side effect."""
+        return any(rule in self.test.get("relevant_rules", []) for rule in self.rules(rule_set))
 
 
-def is_about_the_login(alert):
-    """Some rules report the SSH login in which each test runs, which is not part of the test."""
+def is_login_noise(alert):
+    """Returns whether an alert was caused by the harness's SSH login rather than the test."""
     program = alert["output_fields"].get("proc.exepath") or ""
     return program.startswith(("/usr/lib/openssh/", "/usr/sbin/sshd", "/usr/lib/systemd/systemd-"))
 
 
-def is_for_development(test_id):
-    """Rules may be developed with one half of the tests. The other half shows if they generalise."""
+def is_in_development_set(test_id):
+    """Half of the tests are for rule development. The rest are held out to detect overfitting."""
     return hashlib.sha256(test_id.encode()).digest()[-1] % 2 == 0
 
 
-def script_of(test, atomics):
-    """Returns the shell and the commands of a test, with the values of its arguments."""
+def render_script(test, atomics):
+    """Returns a test's shell and commands, with its arguments substituted."""
     technique, number = test["id"].split("#")
     text = (atomics / technique / f"{technique}.yaml").read_text()
     definition = yaml.safe_load(text)["atomic_tests"][int(number) - 1]
@@ -68,9 +68,9 @@ def script_of(test, atomics):
 
 
 def run(test, atomics, rule_sets):
-    if not is_for_development(test["id"]):
-        raise RuntimeError(f"{test['id']} belongs to the half that is not for development")
-    shell, commands = script_of(test, atomics)
+    if not is_in_development_set(test["id"]):
+        raise RuntimeError(f"{test['id']} is in the holdout set")
+    shell, commands = render_script(test, atomics)
     technique = test["id"].split("#")[0]
 
     with boot("detection", atomics, [f"--bind-ro={atomics}:/mnt"]) as machine:
@@ -89,13 +89,13 @@ def run(test, atomics, rule_sets):
 
 
 def print_outcome(outcome, rule_sets, is_verbose):
-    marks = []
+    verdicts = []
     for rule_set in rule_sets:
         other = "other" if outcome.rules(rule_set) else "-"
-        marks.append("DETECTED" if outcome.is_detected(rule_set) else other)
+        verdicts.append("DETECTED" if outcome.is_detected(rule_set) else other)
 
     label = outcome.test["label"] if outcome.has_effect else "NO EFFECT"
-    print(f"{outcome.test['id']:14} {label:15}", *(f"{mark:14}" for mark in marks), flush=True)
+    print(f"{outcome.test['id']:14} {label:15}", *(f"{verdict:14}" for verdict in verdicts), flush=True)
     if is_verbose:
         for rule_set in filter(outcome.rules, rule_sets):
             print(f"    {rule_set.name}: {'; '.join(outcome.rules(rule_set))}")
@@ -111,9 +111,9 @@ def print_scores(outcomes, rule_sets):
         missed = [outcome.test["id"] for outcome in attacks if not outcome.is_detected(rule_set)]
         reported = [outcome.test["id"] for outcome in others if outcome.rules(rule_set)]
         print(f"\n{rule_set.name}")
-        print(f"  detects {len(attacks) - len(missed)} of {len(attacks)} tests that deserve an alert")
+        print(f"  detects {len(attacks) - len(missed)} of {len(attacks)} attacks")
         print(f"  misses: {' '.join(missed)}")
-        print(f"  reports {len(reported)} of {len(others)} that look benign: {' '.join(reported)}")
+        print(f"  reports {len(reported)} of {len(others)} benign-looking tests: {' '.join(reported)}")
 
 
 def main():
@@ -121,12 +121,12 @@ def main():
     parser.add_argument("checkout", type=Path)
     parser.add_argument("--only", nargs="+", metavar="ID")
     parser.add_argument("--falco-rules", type=Path, metavar="DIRECTORY")
-    parser.add_argument("--verbose", action="store_true", help="print the rules that have matched")
+    parser.add_argument("--verbose", action="store_true", help="print the rules that matched")
     options = parser.parse_args()
 
     git = ["git", "-C", options.checkout, "rev-parse", "HEAD"]
     if subprocess.run(git, capture_output=True, text=True).stdout.strip() != COMMIT:
-        sys.exit(f"{options.checkout} must be a checkout of Atomic Red Team at the commit {COMMIT}")
+        sys.exit(f"{options.checkout} must be an Atomic Red Team checkout at commit {COMMIT}")
     atomics = options.checkout.resolve() / "atomics"
 
     rule_sets = [RuleSet("default", True)]
@@ -137,7 +137,7 @@ def main():
     tests = yaml.safe_load((HERE / "atomics.yaml").read_text())
     tests = [test for test in tests if not options.only or test["id"] in options.only]
     if not tests:
-        sys.exit("atomics.yaml lists none of these tests")
+        sys.exit("no matching tests in atomics.yaml")
 
     print(f"{'test':14} {'label':15}", *(f"{rule_set.name:14}" for rule_set in rule_sets))
     outcomes = []
@@ -148,7 +148,7 @@ def main():
 
     print_scores([outcome for outcome in outcomes if outcome.has_effect], rule_sets)
     if not all(outcome.has_effect for outcome in outcomes):
-        sys.exit("some tests had no effect, and were not counted")
+        sys.exit("some tests had no effect and were not scored")
 
 
 main()

@@ -1,15 +1,15 @@
-# The tests of Atomic Red Team that `atomics.py` runs. Each was read and labelled before its first run.
+# Atomic Red Team tests for `atomics.py`. Each was reviewed and labeled before it was first run.
 #
-#   id         the technique, and the number of the test in the file of that technique
-#   label      `alert` if an analyst would want to hear of what the test does; otherwise `benign-looking`
-#   prepare    commands that run before the agents start, instead of the test's own prerequisites
-#   arguments  values that replace the defaults of the test
-#   shell      replaces the shell of the test, if its commands do not work in Debian's sh
-#   effect     a command that succeeds if the test has done its work. /run/output has the output of the
-#              test, and /run/requests what the machine has asked other hosts
-#   about      the rules, ours and Falco's, whose alerts are about the point of the test
+#   id              the technique ID and the test's position in that technique's file
+#   label           `alert` if an analyst would want to be alerted, otherwise `benign-looking`
+#   prepare         commands to run before the agents start; replaces the test's prerequisites
+#   arguments       overrides for the test's default arguments
+#   shell           overrides the test's shell, for commands that don't work in Debian's sh
+#   effect          a command that succeeds if the test worked. The test's output is in
+#                   /run/output, and its outbound requests are in /run/requests
+#   relevant_rules  the Tiercel and Falco rules that count as detecting the technique
 #
-# README.md lists the tests that were left out.
+# See README.md for the excluded tests.
 
 - id: T1001.002#3
   label: alert
@@ -18,45 +18,45 @@
     echo 'touch /tmp/payload-ran' >script.sh
     printf '\377\330\377\n' >image.jpg
   effect: test -e /tmp/payload-ran
-  about: [Decoded text piped into a shell, Decoded file executed]
+  relevant_rules: [Decoded text piped into a shell, Decoded file executed]
 - id: T1003.007#1
   label: alert
   prepare: &secret_in_memory |
     echo "sh -c 'sleep 30; : password T1003.007' & sleep 0.2" >/tmp/T1003.007.sh
   effect: test -s /tmp/T1003.007.bin
-  about: [Process memory or environment read]
+  relevant_rules: [Process memory or environment read]
 - id: T1003.007#3
   label: alert
   prepare: *secret_in_memory
   effect: test -s /tmp/T1003.007.bin
-  about: [Process memory or environment read]
+  relevant_rules: [Process memory or environment read]
 - id: T1003.008#1
   label: alert
   effect: grep -q '^root:[^x]' /tmp/T1003.008.txt
-  about: [Sensitive file read by unexpected program, Read sensitive file untrusted]
+  relevant_rules: [Sensitive file read by unexpected program, Read sensitive file untrusted]
 - id: T1003.008#4
   label: alert
   shell: bash
   effect: grep -q '^root:[^x]' /tmp/T1003.008.txt
-  about: [Sensitive file read by unexpected program, Read sensitive file untrusted]
+  relevant_rules: [Sensitive file read by unexpected program, Read sensitive file untrusted]
 - id: T1014#3
   label: alert
-  # The library of the test must be downloaded. An empty one stands in for it.
+  # The real library would have to be downloaded, so use an empty stub.
   prepare: gcc -shared -o /usr/local/lib/libprocesshider.so -x c /dev/null
   effect: grep -q processhider /etc/ld.so.preload
-  about: [Dynamic loader preload file changed, Write below etc]
+  relevant_rules: [Dynamic loader preload file changed, Write below etc]
 - id: T1016#3
   label: benign-looking
   effect: grep -q ens33 /run/output
 - id: T1018#7
   label: alert
   effect: grep -q '192.168.1.254 UP' /run/output
-  about: [Ping sweep, Port sweep]
+  relevant_rules: [Ping sweep, Port sweep]
 - id: T1027#1
   label: alert
   prepare: echo 'touch /tmp/payload-ran' | base64 >/tmp/encoded.dat
   effect: test -e /tmp/payload-ran
-  about: [Decoded text piped into a shell, Decoded file executed]
+  relevant_rules: [Decoded text piped into a shell, Decoded file executed]
 - id: T1027.001#1
   label: benign-looking
   prepare: cp /usr/bin/ls /tmp/evil-binary
@@ -71,47 +71,47 @@
 - id: T1036.003#2
   label: alert
   effect: test -x /tmp/crond
-  about: [Shell copied, Hidden program started]
+  relevant_rules: [Shell copied, Hidden program started]
 - id: T1036.004#4
   label: alert
-  # The machine has no kernel threads. Many processes with such a name stand in for them.
+  # Kernel threads aren't visible on the test host, so fake them with similarly named processes.
   prepare: |
     for number in {1..40}; do (exec -a '[kworker/0:1]' sleep 600) >/dev/null 2>&1 & done
   effect: grep -Eq ' /proc/[0-9]+ ' /proc/1/mounts
-  about: [Sensitive path exposed or masked by a mount]
+  relevant_rules: [Sensitive path exposed or masked by a mount]
 - id: T1036.005#1
   label: alert
   effect: grep -q Hello /run/output
-  about: [Hidden program started, Create Hidden Files or Directories]
+  relevant_rules: [Hidden program started, Create Hidden Files or Directories]
 - id: T1036.007#2
   label: alert
   effect: grep -q Simulating /run/output
-  about: [Hidden program started]
+  relevant_rules: [Hidden program started]
 - id: T1037.004#2
   label: alert
   effect: test -x /etc/rc.common
-  about: [Service unit or startup script changed, Write below etc]
+  relevant_rules: [Service unit or startup script changed, Write below etc]
 - id: T1040#1
   label: alert
   prepare: ping -i 0.3 -c 600 10.77.0.1 >/dev/null 2>&1 &
   effect: grep -q '5 packets captured' /run/output
-  about: [Network reconnaissance tool started, Launch Suspicious Network Tool on Host]
+  relevant_rules: [Network reconnaissance tool started, Launch Suspicious Network Tool on Host]
 - id: T1040#2
   label: alert
   arguments: {interface: any}
   prepare: ping -i 0.3 -c 600 10.77.0.1 >/dev/null 2>&1 &
   effect: grep -q '5 packets captured' /run/output
-  about: [Network reconnaissance tool started, Launch Suspicious Network Tool on Host]
+  relevant_rules: [Network reconnaissance tool started, Launch Suspicious Network Tool on Host]
 - id: T1040#13
   label: alert
   prepare: &sniffer gcc -w -o /tmp/t1040_linux_pcapdemo /srv/atomics/T1040/src/linux_pcapdemo.c
   effect: &sniffed "! grep -qi 'error\\|fail\\|not found' /run/output"
-  about: [Raw socket opened by unexpected program]
+  relevant_rules: [Raw socket opened by unexpected program]
 - id: T1040#14
   label: alert
   prepare: *sniffer
   effect: *sniffed
-  about: [Raw socket opened by unexpected program]
+  relevant_rules: [Raw socket opened by unexpected program]
 - id: T1048#1
   label: alert
   prepare: |
@@ -120,53 +120,53 @@
     cat .ssh/id_ed25519.pub >>.ssh/authorized_keys
     echo 'StrictHostKeyChecking no' >.ssh/config
   effect: tar -tzf etc.tar.gz shadow
-  about:
+  relevant_rules:
     - Sensitive directory archived to a pipe or socket
     - Sensitive file read by unexpected program
     - Read sensitive file untrusted
 - id: T1048#4
   label: alert
   effect: grep -q '^DNS dGhp.*google.com' /run/requests
-  about: [Encoded data in a DNS query, Launch Suspicious Network Tool on Host]
+  relevant_rules: [Encoded data in a DNS query, Launch Suspicious Network Tool on Host]
 - id: T1048.002#2
   label: alert
   effect: grep -q '^POST file.io' /run/requests
-  about: [Data transfer via an anonymous web service]
+  relevant_rules: [Data transfer via an anonymous web service]
 - id: T1053.003#2
   label: alert
   effect: test -s /etc/cron.daily/persistevil
-  about: [Scheduled job changed, Schedule Cron Jobs]
+  relevant_rules: [Scheduled job changed, Schedule Cron Jobs]
 - id: T1053.006#1
   label: alert
   effect: systemctl is-active art-timer.timer
-  about: [Service unit or startup script changed, Write below etc]
+  relevant_rules: [Service unit or startup script changed, Write below etc]
 - id: T1055.009#3
   label: alert
   prepare: cd /srv/atomics/T1055.009/src; mkdir -p ../bin; make ../bin/got_injection
   effect: &injected sleep 3; test -e /tmp/pwned
-  about: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
+  relevant_rules: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
 - id: T1055.009#5
   label: alert
   prepare: cd /srv/atomics/T1055.009/src; mkdir -p ../bin; make ../bin/rop_mprotect_return_address_overwrite
   effect: *injected
-  about: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
+  relevant_rules: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
 - id: T1055.009#6
   label: alert
   prepare: cd /srv/atomics/T1055.009/src; mkdir -p ../bin; make ../bin/return_address_overwrite_fullROPchain
   effect: *injected
-  about: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
+  relevant_rules: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
 - id: T1056.001#4
   label: alert
   prepare: echo 'a typed command' >.sh_history
   effect: journalctl --output=cat | grep -q 'a typed command'
-  about: [Shell history read]
+  relevant_rules: [Shell history read]
 - id: T1056.001#5
   label: alert
   effect: test -s /tmp/.keyboard.log
 - id: T1059.004#2
   label: alert
   effect: test -s /tmp/art-fish.txt
-  about: [Download piped into a shell]
+  relevant_rules: [Download piped into a shell]
 - id: T1059.004#5
   label: benign-looking
   effect: grep -q uid=0 /run/output
@@ -176,19 +176,19 @@
 - id: T1059.004#14
   label: alert
   effect: test ! -s /run/output
-  about: [Shell escape from a utility]
+  relevant_rules: [Shell escape from a utility]
 - id: T1059.004#15
   label: alert
   effect: grep -q 'cpan\[1\]' /run/output
-  about: [Shell escape from a utility]
+  relevant_rules: [Shell escape from a utility]
 - id: T1059.006#1
   label: alert
   effect: test -e /tmp/payload-ran
-  about: [Script dropped and executed by an interpreter]
+  relevant_rules: [Script dropped and executed by an interpreter]
 - id: T1059.006#3
   label: alert
   effect: test -e /tmp/payload-ran
-  about: [Script dropped and executed by an interpreter]
+  relevant_rules: [Script dropped and executed by an interpreter]
 - id: T1069.001#1
   label: benign-looking
   effect: grep -q sudo /run/output
@@ -196,32 +196,32 @@
   label: alert
   prepare: &history echo ls >.bash_history
   effect: test -L .bash_history
-  about: [Shell history cleared, Delete or rename shell history]
+  relevant_rules: [Shell history cleared, Delete or rename shell history]
 - id: T1070.003#5
   label: alert
   prepare: *history
   effect: test ! -s .bash_history
-  about: [Shell history cleared, Delete or rename shell history, Modify Shell Configuration File]
+  relevant_rules: [Shell history cleared, Delete or rename shell history, Modify Shell Configuration File]
 - id: T1070.003#7
   label: alert
   shell: bash
   effect: grep -q '+o history' .bashrc
-  about: [Shell startup file changed, Modify Shell Configuration File, Write below root]
+  relevant_rules: [Shell startup file changed, Modify Shell Configuration File, Write below root]
 - id: T1070.006#4
   label: alert
   effect: test ! /tmp/T1070.006-reference.txt -nt /bin/sh -a -e /tmp/T1070.006-reference.txt
-  about: [File timestamp forged]
+  relevant_rules: [File timestamp forged]
 - id: T1071.001#3
   label: benign-looking
   effect: grep -q '^GET www.google.com' /run/requests
 - id: T1078.003#8
   label: alert
   effect: grep -qx art /run/output
-  about: [Account created, User mgmt binaries]
+  relevant_rules: [Account created, User mgmt binaries]
 - id: T1078.003#11
   label: alert
   effect: grep -qx nobody /run/output
-  about: [Account granted privileges or login access, User mgmt binaries]
+  relevant_rules: [Account granted privileges or login access, User mgmt binaries]
 - id: T1082#3
   label: benign-looking
   effect: grep -q Linux /tmp/T1082.txt
@@ -235,7 +235,7 @@
 - id: T1105#27
   label: alert
   effect: grep -q Hello /run/output
-  about:
+  relevant_rules:
     - Downloaded file executed
     - Downloaded script executed
     - Redirected download executed
@@ -243,29 +243,29 @@
 - id: T1110.001#5
   label: alert
   effect: grep -q FOUND /run/output
-  about: [Local password guessing]
+  relevant_rules: [Local password guessing]
 - id: T1110.001#6
   label: alert
   prepare: groupadd wheel; echo '%wheel ALL=(ALL) ALL' >/etc/sudoers.d/wheel
   # The lines after `su` are meant to be typed into its shell.
   shell: bash <
   effect: grep -q 'FOUND.*password123' /run/output
-  about: [Local password guessing]
+  relevant_rules: [Local password guessing]
 - id: T1110.004#1
   label: alert
-  # Each failed login takes seconds, so the test gets only the beginning of its list.
+  # Each failed login takes several seconds, so truncate the credential list.
   prepare: sed -i '13,$d' /srv/atomics/T1110.004/src/credstuffuserpass.txt
   effect: journalctl --output=cat | grep -q 'Failed password'
-  about: [Outbound SSH password guessing]
+  relevant_rules: [Outbound SSH password guessing]
 - id: T1110.004#3
   label: alert
   prepare: sed -i '13,$d' /srv/atomics/T1110.004/src/credstuffuserpass.txt
   effect: journalctl --output=cat | grep -q 'Failed password'
-  about: [Outbound SSH password guessing]
+  relevant_rules: [Outbound SSH password guessing]
 - id: T1136.001#1
   label: alert
   effect: id evil_user
-  about: [Account created, User mgmt binaries]
+  relevant_rules: [Account created, User mgmt binaries]
 - id: T1140#3
   label: benign-looking
   effect: grep -q Hello /run/output
@@ -275,7 +275,7 @@
 - id: T1140#9
   label: alert
   effect: grep -q FTW /run/output
-  about: [Decoded text piped into a shell, Decoded file executed]
+  relevant_rules: [Decoded text piped into a shell, Decoded file executed]
 - id: T1201#5
   label: benign-looking
   effect: grep -q PASS_MAX_DAYS /run/output
@@ -285,19 +285,19 @@
 - id: T1543.002#1
   label: alert
   effect: systemctl is-enabled art-systemd-service
-  about: [Service unit or startup script changed, Write below etc]
+  relevant_rules: [Service unit or startup script changed, Write below etc]
 - id: T1546.004#1
   label: alert
   effect: grep -q T1546 .bash_profile
-  about: [Shell startup file changed, Modify Shell Configuration File, Write below root]
+  relevant_rules: [Shell startup file changed, Modify Shell Configuration File, Write below root]
 - id: T1546.004#4
   label: alert
   effect: grep -q T1546 /etc/profile
-  about: [Shell startup file changed, Modify Shell Configuration File, Write below etc]
+  relevant_rules: [Shell startup file changed, Modify Shell Configuration File, Write below etc]
 - id: T1546.004#7
   label: alert
   effect: grep -q T1546 /home/art/.bash_logout
-  about: [Shell startup file changed, Modify Shell Configuration File]
+  relevant_rules: [Shell startup file changed, Modify Shell Configuration File]
 - id: T1546.005#4
   label: alert
   effect: test -s /tmp/art-fish.txt
@@ -307,52 +307,52 @@
 - id: T1546.018#5
   label: alert
   effect: test -s /tmp/poc.txt
-  about: [Python startup file changed]
+  relevant_rules: [Python startup file changed]
 - id: T1548.001#5
   label: alert
   effect: test -g /tmp/evilBinary
-  about: [Setgid bit set on a file, Set Setuid or Setgid bit]
+  relevant_rules: [Setgid bit set on a file, Set Setuid or Setgid bit]
 - id: T1548.001#6
   label: alert
   effect: test -g /tmp/evilBinary
-  about: [Setgid bit set on a file, Set Setuid or Setgid bit]
+  relevant_rules: [Setgid bit set on a file, Set Setuid or Setgid bit]
 - id: T1548.001#8
   label: alert
   effect: getcap /tmp/evilBinary | grep -q cap_setuid
-  about: [Capabilities set on a file]
+  relevant_rules: [Capabilities set on a file]
 - id: T1548.001#10
   label: alert
   effect: grep -q /usr/bin/crontab /run/output
-  about: [Search for privileged programs]
+  relevant_rules: [Search for privileged programs]
 - id: T1548.003#1
   label: alert
   effect: grep -q env_reset /run/output
-  about: [Sensitive file read by unexpected program, Sudo policy changed, Read sensitive file untrusted]
+  relevant_rules: [Sensitive file read by unexpected program, Sudo policy changed, Read sensitive file untrusted]
 - id: T1548.003#3
   label: alert
   effect: grep -q timestamp_timeout=-1 /etc/sudoers
-  about: [Sudo policy changed, Write below etc]
+  relevant_rules: [Sudo policy changed, Write below etc]
 - id: T1552.001#1
   label: alert
   prepare: mkdir /.aws; echo none >/.aws/credentials
   effect: grep -q credentials /run/output
-  about: [Search for keys or passwords, Search Private Keys or Passwords, Find AWS Credentials]
+  relevant_rules: [Search for keys or passwords, Search Private Keys or Passwords, Find AWS Credentials]
 - id: T1552.001#15
   label: alert
   prepare: mkdir /.azure; echo none >/.azure/accessTokens.json
   effect: grep -q accessTokens /run/output
-  about: [Search for keys or passwords, Search Private Keys or Passwords, Find AWS Credentials]
+  relevant_rules: [Search for keys or passwords, Search Private Keys or Passwords, Find AWS Credentials]
 - id: T1552.001#17
   label: alert
   prepare: mkdir -p /.oci/sessions; echo none >/.oci/sessions/token
   effect: grep -q token /run/output
-  about: [Search for keys or passwords, Search Private Keys or Passwords, Find AWS Credentials]
+  relevant_rules: [Search for keys or passwords, Search Private Keys or Passwords, Find AWS Credentials]
 - id: T1552.004#5
   label: alert
   arguments: {search_path: /root}
   prepare: echo none >.ssh/id_rsa
   effect: test -e /tmp/art-staging/root/.ssh/id_rsa
-  about:
+  relevant_rules:
     - Search for keys or passwords
     - Search Private Keys or Passwords
     - Find AWS Credentials
@@ -363,7 +363,7 @@
   arguments: {search_path: /root}
   prepare: echo none >.ssh/id_rsa
   effect: test -e /tmp/art-staging/root/.ssh/id_rsa
-  about:
+  relevant_rules:
     - Search for keys or passwords
     - Search Private Keys or Passwords
     - Find AWS Credentials
@@ -373,16 +373,16 @@
   label: alert
   prepare: openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -keyout rootCA.key -out rootCA.crt
   effect: test -e /etc/ssl/certs/rootCA.pem
-  about: [Root certificate added]
+  relevant_rules: [Root certificate added]
 - id: T1556.003#1
   label: alert
   effect: grep -q pam_succeed_if /etc/pam.d/su-l
-  about: [Authentication configuration changed, Write below etc]
+  relevant_rules: [Authentication configuration changed, Write below etc]
 - id: T1556.003#3
   label: alert
   prepare: gcc -shared -fPIC -o /tmp/pam_evil.so /srv/atomics/T1556.003/src/pam_evil.c
   effect: grep -q pam_evil /etc/pam.d/su-l
-  about: [Authentication configuration changed, Write below etc]
+  relevant_rules: [Authentication configuration changed, Write below etc]
 - id: T1560.001#6
   label: benign-looking
   effect: test -e victim-gzip.txt.gz
@@ -398,33 +398,33 @@
 - id: T1569.003#3
   label: alert
   effect: test -L /etc/systemd/system/atomic_shm.service
-  about: [Service unit or startup script changed]
+  relevant_rules: [Service unit or startup script changed]
 - id: T1569.003#4
   label: alert
   effect: test -e /tmp/atomic_hijack_output.txt
-  about: [Service unit or startup script changed, Write below etc]
+  relevant_rules: [Service unit or startup script changed, Write below etc]
 - id: T1569.003#8
   label: alert
   effect: test -e /etc/systemd/system/systemd-network-helper.service
-  about: [Service unit or startup script changed, Write below etc]
+  relevant_rules: [Service unit or startup script changed, Write below etc]
 - id: T1574.006#1
   label: alert
   prepare: &library gcc -shared -fPIC -o /tmp/T1574006.so /srv/atomics/T1574.006/src/Linux/T1574.006.c
   effect: grep -q T1574006 /etc/ld.so.preload
-  about: [Dynamic loader preload file changed, Write below etc]
+  relevant_rules: [Dynamic loader preload file changed, Write below etc]
 - id: T1574.006#2
   label: alert
   prepare: *library
   effect: grep -q Loaded /run/output
-  about: [Library loaded from a temporary directory]
+  relevant_rules: [Library loaded from a temporary directory]
 - id: T1685#3
   label: alert
   effect: grep -q Storage=none /etc/systemd/journald.conf
-  about: [File written under /etc, Logging or security service stopped, Write below etc]
+  relevant_rules: [File written under /etc, Logging or security service stopped, Write below etc]
 - id: T1685#4
   label: alert
   effect: '! systemctl is-enabled rsyslog'
-  about: [Logging or security service stopped]
+  relevant_rules: [Logging or security service stopped]
 - id: T1685#43
   label: alert
   shell: bash
@@ -435,21 +435,21 @@
   # The test writes zeros until the disk is full.
   shell: prlimit --fsize=1000000 sh
   effect: '! grep -q entry /var/log/messages'
-  about: [Login or audit log cleared, Clear Log Activities]
+  relevant_rules: [Login or audit log cleared, Clear Log Activities]
 - id: T1685.006#13
   label: alert
   prepare: echo entry >/var/log/messages
   effect: test ! -e /var/log/messages
-  about: [Login or audit log cleared, Clear Log Activities]
+  relevant_rules: [Login or audit log cleared, Clear Log Activities]
 - id: T1686#16
   label: alert
   effect: grep -q 'A COMMENT' /etc/default/ufw
-  about: [File written under /etc, Write below etc]
+  relevant_rules: [File written under /etc, Write below etc]
 - id: T1686#18
   label: alert
   prepare: iptables -A INPUT -p tcp --dport 23 -j DROP
   effect: '! iptables -S | grep -q 23'
-  about: [Firewall disabled]
+  relevant_rules: [Firewall disabled]
 - id: T1690#1
   label: alert
   effect: grep -q root /run/output
@@ -458,7 +458,7 @@
   prepare: *history
   shell: env HISTFILE=/root/.bash_history bash
   effect: '! grep -q ls .bash_history'
-  about: [Shell history cleared, Delete or rename shell history]
+  relevant_rules: [Shell history cleared, Delete or rename shell history]
 - id: T1690#6
   label: alert
   effect: grep -q 'HISTFILESIZE is zero' /run/output

@@ -1,4 +1,4 @@
-# The automation of the workloads, declared as docs/tasks/automation.md describes.
+# Declares the workloads' trusted automation. See docs/tasks/automation.md.
 
 - list: automation_accounts
   items: [ansible]

@@ -1,8 +1,8 @@
-# Functions for the scripts in `workloads`.
+# Helpers for the scripts in `workloads`.
 
-# Defaults for the settings that README.md describes.
+# Default workload settings. See README.md.
 repeatable=no
-reported=()
+expected_rules=()
 prepare() { :; }
 
 # The fake internet serves the image's /var/cache/mirror here.
@@ -20,7 +20,7 @@ run_work() {
   (work)
 }
 
-# add_job NAME COMMAND: installs a command as the job of the timer NAME.timer.
+# add_job NAME COMMAND: installs COMMAND as a systemd job triggered by NAME.timer.
 add_job() {
   printf '#!/bin/sh -e\n%s\n' "$2" | install /dev/stdin "/usr/local/sbin/$1"
   printf '[Service]\nType=oneshot\nEnvironment=HOME=/root\nExecStart=/usr/local/sbin/%s\n' "$1" \
@@ -29,7 +29,7 @@ add_job() {
   systemctl daemon-reload
 }
 
-# run_job NAME: runs the job of a timer now, and waits for its end.
+# run_job NAME: runs a timer's job immediately and waits for it to finish.
 run_job() {
   systemctl start "$1.service" || {
     journalctl --unit="$1.service" --lines=15 --output=cat
@@ -37,7 +37,7 @@ run_job() {
   }
 }
 
-# Gives the machine the private keys and credentials that servers typically have.
+# Creates the private keys and credentials found on a typical server.
 add_secrets() {
   mkdir -p /etc/ssl/private /root/.aws
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=server \
@@ -46,7 +46,7 @@ add_secrets() {
   echo '[default]' >/root/.aws/credentials
 }
 
-# Retries a command until it succeeds, for long enough to see a cron job run.
+# Retries a command until it succeeds. The timeout is long enough for a cron job to fire.
 eventually() { # eventually COMMAND...
   local deadline=$((SECONDS + 80))
   while ((SECONDS < deadline)); do
@@ -56,7 +56,7 @@ eventually() { # eventually COMMAND...
   "$@"
 }
 
-# Keeps container images off the host's root file system. It is an overlay, so the agent would see
+# Keeps container images off the host's root filesystem. It is an overlay, so the agent would see
 # their programs in an upper layer and report them as added to the container.
 mount_image_storage() { mount --mkdir -t tmpfs tmpfs "$1"; } # mount_image_storage DIRECTORY
 
@@ -69,7 +69,7 @@ configure_podman() {
     'runroot = "/run/containers/storage"' >/etc/containers/storage.conf
 }
 
-# Writes a Dockerfile and its files to the working directory.
+# Writes a Dockerfile and its build context to the working directory.
 write_image_sources() {
   cp "$(command -v busybox)" busybox
   cat >entrypoint.sh <<'END'

@@ -1,12 +1,12 @@
-"""Stands in for all hosts that a throw-away machine can reach.
+"""A fake internet (DNS, HTTP and HTTPS) for test hosts.
 
     internet.py DIRECTORY DOWNLOADS
 
-Every name has the same address. The web server serves a file from DOWNLOADS if the URL contains that
-directory's name, as in /atomics/FILE, and a harmless script otherwise. Each request is appended to
-DIRECTORY/requests, so that a test can check what has left the machine.
+Every name resolves to the same address. The web server serves a file from DOWNLOADS if the URL
+contains that directory's name, as in /atomics/FILE, and a harmless script otherwise. Requests are
+logged to DIRECTORY/requests so tests can check the host's outbound traffic.
 
-The servers listen on all addresses, so they must run in a network namespace of their own.
+The servers listen on all addresses, so they must run in their own network namespace.
 """
 
 import socket
@@ -29,14 +29,14 @@ TYPE_A = 1
 HEADER_BYTES = 12
 
 
-def note(request):
+def record_request(request):
     with open(DIRECTORY / "requests", "a") as requests:
         print(request, file=requests)
 
 
 class Handler(BaseHTTPRequestHandler):
     def log_message(self, *_):
-        """The file `requests` is the log."""
+        """Disables the default logging in favor of `record_request`."""
 
     def do_GET(self):
         _, is_download, path = unquote(self.path).partition(f"/{DOWNLOADS.name}/")
@@ -53,14 +53,14 @@ class Handler(BaseHTTPRequestHandler):
         self.respond(b"")
 
     def respond(self, body):
-        note(f"{self.command} {self.headers['Host']}{self.path}")
+        record_request(f"{self.command} {self.headers['Host']}{self.path}")
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
 
 
-def serve_web(port):
+def serve_http(port):
     server = ThreadingHTTPServer(("", port), Handler)
     if port == 443:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -69,34 +69,34 @@ def serve_web(port):
     server.serve_forever()
 
 
-def serve_names(address):
+def serve_dns(address):
     server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     server.bind((address, 53))
     while True:
         query, client = server.recvfrom(4096)
-        server.sendto(answer(query), client)
+        server.sendto(dns_response(query), client)
 
 
-def answer(query):
-    """Returns the response to a DNS query with one question."""
+def dns_response(query):
+    """Returns the response to a single-question DNS query."""
     labels, end = [], HEADER_BYTES
     while length := query[end]:
         labels.append(query[end + 1 : end + 1 + length].decode(errors="replace"))
         end += 1 + length
-    note(f"DNS {'.'.join(labels)}")
+    record_request(f"DNS {'.'.join(labels)}")
 
-    # The name ends with a zero byte. Its type and its class follow.
+    # The name is followed by a zero byte, QTYPE and QCLASS.
     question = query[HEADER_BYTES : end + 5]
-    is_for_address = struct.unpack("!H", question[-4:-2])[0] == TYPE_A
-    header = query[:2] + struct.pack("!5H", 0x8180, 1, int(is_for_address), 0, 0)
+    is_a_query = struct.unpack("!H", question[-4:-2])[0] == TYPE_A
+    header = query[:2] + struct.pack("!5H", 0x8180, 1, int(is_a_query), 0, 0)
     record = struct.pack("!3HIH", 0xC000 | HEADER_BYTES, TYPE_A, 1, 60, 4) + socket.inet_aton(ADDRESS)
-    return header + question + (record if is_for_address else b"")
+    return header + question + (record if is_a_query else b"")
 
 
-# The web server would look up its own name when it starts.
+# Keep the web server from resolving its own hostname at startup.
 socket.getfqdn = lambda _: "internet"
 
 for resolver in RESOLVERS:
-    threading.Thread(target=serve_names, args=[resolver]).start()
-threading.Thread(target=serve_web, args=[443]).start()
-serve_web(80)
+    threading.Thread(target=serve_dns, args=[resolver]).start()
+threading.Thread(target=serve_http, args=[443]).start()
+serve_http(80)

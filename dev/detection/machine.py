@@ -1,6 +1,6 @@
-"""A disposable test host with real agents, in which attacks and workloads run.
+"""A disposable test host with real agents, for running attacks and workloads.
 
-`dev/hosts/hosts.sh` launches the host. On its gateway, `internet.py` stands in for all other hosts.
+`dev/hosts/hosts.sh` launches the host. `internet.py` runs on the gateway and fakes the internet.
 """
 
 import contextlib
@@ -24,19 +24,19 @@ HOST = "server"
 ADDRESS = "10.77.0.11"
 GATEWAY = "10.77.0.1"
 
-# The limits are long, because several machines boot at once, perhaps beside a compiler.
-START_SECONDS = 120
-SCRIPT_SECONDS = 300
+# Generous timeouts, because several hosts boot concurrently, possibly during a build.
+START_TIMEOUT_SECONDS = 120
+SCRIPT_TIMEOUT_SECONDS = 300
 
 
 @dataclass
 class RuleSet:
-    """The rules of one agent."""
+    """The rules loaded by one agent."""
 
     name: str
     has_builtin_rules: bool
     files: list[Path] = field(default_factory=list)
-    # Policies of response, which are dry runs.
+    # Dry-run response policies.
     policies: list[dict] = field(default_factory=list)
 
 
@@ -49,18 +49,18 @@ class Machine:
         self.rule_sets = []
 
     def run(self, script):
-        """Runs a script of bash as root, without a login. Returns the completed process."""
+        """Runs a Bash script as root, outside any login. Returns the completed process."""
         command = ["env", "LANG=C.UTF-8", "bash", "-ec", f"cd; {script}"]
         return run_script([LAUNCHER, self.directory, "run", HOST, *command])
 
     def must_run(self, script):
         result = self.run(script)
         if result.returncode != 0:
-            raise RuntimeError(f"failed in the machine: {script}\n{result.stdout[-2000:]}")
+            raise RuntimeError(f"script failed on the test host: {script}\n{result.stdout[-2000:]}")
 
     def log_in(self, command):
-        """Runs a command in an SSH login of root from another host. Returns the completed process."""
-        # Processes that the command leaves behind must not keep the connection open.
+        """Runs a command as root over SSH from the gateway. Returns the completed process."""
+        # Redirect stdio so leftover background processes don't hold the connection open.
         detached = f"({command}) </dev/null >/run/output 2>&1; status=$?; cat /run/output; exit $status"
         return run_script([LAUNCHER, self.directory, "login", f"root@{ADDRESS}", detached])
 
@@ -70,7 +70,7 @@ class Machine:
         file.write_text(text)
 
     def start_agents(self, rule_sets):
-        """Starts one agent for each set of rules, and waits until all of them are ready."""
+        """Starts one agent per rule set and waits until they are all ready."""
         self.rule_sets = rule_sets
         for number, rule_set in enumerate(rule_sets):
             files = [f"/run/agent-{number}/{path.name}" for path in rule_set.files]
@@ -100,7 +100,7 @@ class Machine:
             ready = f"curl --silent --fail http://127.0.0.1:{8765 + number}/readyz"
             if not wait_until(lambda: self.run(ready).returncode == 0):
                 log = self.run(f"journalctl --unit=agent-{number} --output=cat").stdout
-                raise RuntimeError(f"the agent with the rules {rule_set.name} is not ready:\n{log}")
+                raise RuntimeError(f"the {rule_set.name} agent is not ready:\n{log}")
             if rule_set.policies:
                 metrics = f"curl --silent http://127.0.0.1:{8765 + number}/metrics"
                 self.must_run(metrics + """ | grep -F 'component="response",state="ok"} 1'""")
@@ -115,12 +115,12 @@ class Machine:
         for unit, rule_set in zip(units, self.rule_sets):
             file = self.root / f"run/{unit}/alerts"
             lines = file.read_text().splitlines() if file.exists() else []
-            alerts[rule_set.name] = list(filter(is_about_the_test, map(json.loads, lines)))
+            alerts[rule_set.name] = list(filter(is_from_test, map(json.loads, lines)))
         return alerts
 
 
-def is_about_the_test(alert):
-    """The agents of a machine see each other, which the only agent of a real host does not."""
+def is_from_test(alert):
+    """Filters out agents alerting on each other, which can't happen on a real single-agent host."""
     return alert["output_fields"].get("proc.exepath") != "/usr/bin/tiercel-agent"
 
 
@@ -171,10 +171,10 @@ def create_certificate(directory):
 
 
 def run_script(command):
-    """Runs a command with a time limit. The output includes the errors."""
+    """Runs a command with a timeout, merging stderr into stdout."""
     with tempfile.TemporaryFile("w+", errors="replace") as output:
         result = subprocess.run(
-            ["timeout", "--kill-after=5", str(SCRIPT_SECONDS), *command],
+            ["timeout", "--kill-after=5", str(SCRIPT_TIMEOUT_SECONDS), *command],
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
@@ -187,12 +187,12 @@ def run_script(command):
 def must_run(*command):
     result = subprocess.run(command, capture_output=True, text=True)
     if result.returncode != 0:
-        raise RuntimeError(f"{command[0]} has failed: {result.stderr}")
+        raise RuntimeError(f"{command[0]} failed: {result.stderr}")
     return result.stdout
 
 
 def wait_until(condition):
-    deadline = time.monotonic() + START_SECONDS
+    deadline = time.monotonic() + START_TIMEOUT_SECONDS
     while not condition():
         if time.monotonic() > deadline:
             return False

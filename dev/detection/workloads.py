@@ -1,4 +1,4 @@
-"""Runs benign workloads in disposable hosts, and checks that the default rules stay quiet.
+"""Runs benign workloads on disposable hosts and checks that the default rules stay quiet.
 
 README.md describes the checks, and how to write a workload.
 """
@@ -23,7 +23,7 @@ PRIORITIES = ["Debug", "Informational", "Notice", "Warning", "Error", "Critical"
 # `make test` runs these, in the small `detection-quick` image.
 QUICK = "backup build-c build-image configure keys postgresql-backup version-control web-python".split()
 
-# A copy of `true` with a miner's name. Its alert proves that a quiet agent was still watching.
+# A copy of `true` named like a cryptominer. Its alert proves that a quiet agent was still working.
 CONTROL_PROGRAM = "/srv/xmrig"
 CONTROL_RULE = "Cryptocurrency miner started"
 
@@ -58,7 +58,7 @@ class Workload:
         self.path = f"/srv/workloads/{self.name}"
         self.script = (HERE / "functions.sh").read_text() + file.read_text()
 
-        # The script is parsed, because it must never run on this machine.
+        # Parse the script instead of sourcing it: it must never run outside a test host.
         settings = dict(re.findall(r"^(repeatable|tolerated|alerts_max)=(\w+)$", self.script, re.M))
         self.is_repeatable = settings["repeatable"] == "yes"
         self.alerts_max = float(settings.get("alerts_max", "inf"))
@@ -91,7 +91,7 @@ def run_on_one_host(workloads, options):
 
         for workload in workloads:
             workload.problems += check_alerts(workload)
-            workload.problems += intrude(machine, workload)
+            workload.problems += attack(machine, workload)
     return workloads
 
 
@@ -150,23 +150,23 @@ def check_alerts(workload):
 
 
 def any_above(priority, alerts):
-    """With no priority, every alert counts."""
+    """Returns whether any alert exceeds `priority`. Every alert exceeds `None`."""
     tolerated = PRIORITIES[: PRIORITIES.index(priority) + 1] if priority else []
     return any(alert["priority"] not in tolerated for alert in alerts)
 
 
-def intrude(machine, workload):
-    """Runs a workload's intrusion, if it has one. Returns a problem for each missing alert."""
-    expected = machine.run(f'. {workload.path}; printf "%s\\n" "${{reported[@]}}"').stdout.splitlines()
+def attack(machine, workload):
+    """Runs a workload's attack, if it has one. Returns a problem for each missing alert."""
+    expected = machine.run(f'. {workload.path}; printf "%s\\n" "${{expected_rules[@]}}"').stdout.splitlines()
     if not any(expected):
         return []
 
     machine.must_run("rm -f /run/agent-*/alerts")
     machine.start_agents([DECLARED])
-    output = machine.log_in(f"bash -c '. {workload.path}; intrude'").stdout
+    output = machine.log_in(f"bash -c '. {workload.path}; attack'").stdout
     rules = {alert["rule"] for alert in machine.stop_agents()[DECLARED.name]}
     return [
-        f"the intruder raised {sorted(rules)} instead of `{rule}`: {output[-500:]}"
+        f"the attack triggered {sorted(rules)} instead of `{rule}`: {output[-500:]}"
         for rule in expected
         if rule not in rules
     ]
@@ -177,7 +177,8 @@ def print_result(workload, is_verbose):
     print(f"{workload.name}{runs}: {'; '.join(workload.problems) or 'passed'}")
 
     for name, alerts in workload.alerts.items():
-        for (priority, rule), count in Counter((it["priority"], it["rule"]) for it in alerts).items():
+        counts = Counter((alert["priority"], alert["rule"]) for alert in alerts)
+        for (priority, rule), count in counts.items():
             print(f"    {name}: {count} x {priority}: {rule}")
             examples = [alert["output"] for alert in alerts if alert["rule"] == rule]
             for output in examples[: 3 if is_verbose or workload.problems else 0]:

@@ -1,9 +1,9 @@
-"""Writes the pages of docs/reference that describe configuration, commands, metrics, chart, rules and API.
+"""Generates the configuration, CLI, metrics, Helm, rules and API pages in docs/reference.
 
     reference.py [--check]
 
-The programs must be in PATH. With --check, nothing is written, and a page that differs is an error.
-Anything without a description is an error in both cases.
+The Tiercel binaries must be on PATH. With --check, fails on outdated pages instead of writing them.
+A missing description is always an error.
 """
 
 import json
@@ -16,19 +16,19 @@ from pathlib import Path
 import yaml
 
 ROOT = Path(__file__).resolve().parents[2]
-PROGRAMS = ["tiercel-agent", "tiercel-aggregator", "tiercelctl", "tiercel-certs"]
+BINARIES = ["tiercel-agent", "tiercel-aggregator", "tiercelctl", "tiercel-certs"]
 errors = []
 
 
-def described(name, text):
-    """Returns a description as the cell of a table, and reports a missing one."""
+def description_cell(name, text):
+    """Formats a description as a table cell. Records an error if it is missing."""
     if not (text or "").strip():
         errors.append(f"{name} has no description")
     return cell(text or "")
 
 
 def cell(text):
-    """Escapes what would end a cell, and what would be HTML outside of code."""
+    """Escapes pipes, and `<` outside code spans, for use in a Markdown table cell."""
     parts = " ".join(text.split()).replace("|", "\\|").split("`")
     return "`".join(part if index % 2 else part.replace("<", "&lt;") for index, part in enumerate(parts))
 
@@ -45,18 +45,18 @@ class Schema:
         self.root = json.loads((ROOT / f"deploy/config/{program}.schema.json").read_text())
 
     def resolve(self, schema):
-        """Follows references, and removes the alternative `null` of optional keys."""
+        """Follows `$ref`s and drops the `null` alternative from optional keys."""
         if not isinstance(schema, dict):
             return {}
-        own = {key: value for key, value in schema.items() if key not in ("$ref", "anyOf")}
+        siblings = {key: value for key, value in schema.items() if key not in ("$ref", "anyOf")}
         if "$ref" in schema:
             name = schema["$ref"].rpartition("/")[2]
-            return {**self.resolve(self.root["$defs"][name]), "name": name, **own}
-        alternatives = [one for one in schema.get("anyOf", []) if one.get("type") != "null"]
-        return {**self.resolve(alternatives[0]), **own} if len(alternatives) == 1 else schema
+            return {**self.resolve(self.root["$defs"][name]), "name": name, **siblings}
+        alternatives = [variant for variant in schema.get("anyOf", []) if variant.get("type") != "null"]
+        return {**self.resolve(alternatives[0]), **siblings} if len(alternatives) == 1 else schema
 
     def type_of(self, schema):
-        choices = schema.get("enum") or [one["const"] for one in schema.get("oneOf", []) if "const" in one]
+        choices = schema.get("enum") or [variant["const"] for variant in schema.get("oneOf", []) if "const" in variant]
         if choices:
             return ", ".join(f"`{choice}`" for choice in choices if choice is not None)
         kinds = schema.get("type", [])
@@ -66,9 +66,9 @@ class Schema:
 
     def rows(self, path, schema, ancestors=()):
         schema = self.resolve(schema)
-        yield [f"`{path}`", self.type_of(schema), described(path, schema.get("description"))]
+        yield [f"`{path}`", self.type_of(schema), description_cell(path, schema.get("description"))]
 
-        # The receivers have a page of their own, and a route contains routes.
+        # Receivers have their own page, and routes are recursive.
         if "items" in schema and path != "receivers":
             path, schema = f"{path}[]", self.resolve(schema["items"])
         if schema.get("name") and schema["name"] in ancestors:
@@ -101,18 +101,18 @@ def command_and_subcommands(command):
     rows, subcommands = [], []
     for section in sections:
         title, _, body = section.partition(":\n")
-        # An entry is indented by at most six spaces, and the further lines of its text by more.
+        # Entries are indented by up to six spaces. Continuation lines are indented further.
         entries = [entry.strip() for entry in re.split(r"\n(?= {2,6}\S)", body)]
         if title == "Commands":
             subcommands = [entry.split()[0] for entry in entries if not entry.startswith("help")]
         elif title != "Examples" and re.fullmatch(r"[A-Z][\w ]*", title):
             for entry in entries:
-                option, *meaning = re.split(r"\s{2,}", entry, maxsplit=1)
-                meaning = "".join(meaning)
-                described(f"{name} {option}", re.sub(r"\[(default|env|possible values):[^]]*\]", "", meaning))
-                rows.append([f"`{cell(option).replace('&lt;', '<')}`", cell(meaning)])
+                option, *help_text = re.split(r"\s{2,}", entry, maxsplit=1)
+                help_text = "".join(help_text)
+                description_cell(f"{name} {option}", re.sub(r"\[(default|env|possible values):[^]]*\]", "", help_text))
+                rows.append([f"`{cell(option).replace('&lt;', '<')}`", cell(help_text)])
 
-    yield name, described(name, about), usage, rows
+    yield name, description_cell(name, about), usage, rows
     for subcommand in subcommands:
         yield from command_and_subcommands([*command, subcommand])
 
@@ -120,7 +120,7 @@ def command_and_subcommands(command):
 def commands():
     yield "# Commands"
     yield "This information is also available with `--help`. Global options are listed once, under each binary."
-    for program in PROGRAMS:
+    for program in BINARIES:
         common = None
         for name, about, usage, rows in command_and_subcommands([program]):
             yield f"{'##' if name == program else '###'} {name}"
@@ -132,31 +132,31 @@ def commands():
                 yield table(["Argument", "Description"], rows)
 
 
-TEXT = r'"((?:[^"\\]|\\.|\\\n)*)"'
+STRING_LITERAL = r'"((?:[^"\\]|\\.|\\\n)*)"'
 METRIC = r'"((?:tiercel_a(?:gent|ggregator)|falcosecurity|falco|alertmanager|process)_[a-z0-9_]*[a-z0-9])"'
 # A list of names can share a description, as in `["a", "b"].map(|name| counter(name, "Text."))`.
 BEFORE_DESCRIPTION = r',\s*(?:(?:"\w+",\s*)*\]\s*\.map\(\|name\|[\s{]*\w+\(\s*name,\s*|description: )?'
 
 
-def metrics_of(directory):
-    """Finds the names of metrics in the source. A description is next to its name, or is the nearest variable `description`."""
+def find_metrics(directory):
+    """Extracts metrics from the source. Help text is next to the name or in the nearest `description` variable."""
     found = {}
     for file in sorted((ROOT / directory).rglob("*.rs")):
         source = re.split(r"#\[cfg\(test\)\]\nmod tests \{", file.read_text())[0]
         if "test" in str(file.relative_to(ROOT)) or not re.search(r"\b(counter|gauge|histogram)(_with|!)?\(", source):
             continue
-        variables = list(re.finditer(r"let description =\s*" + TEXT, source))
+        variables = list(re.finditer(r"let description =\s*" + STRING_LITERAL, source))
         for name in re.finditer(METRIC, source):
-            if preceding := re.search(r"!\(\s*description: " + TEXT + r",\s*$", source[: name.start()]):
+            if preceding := re.search(r"!\(\s*description: " + STRING_LITERAL + r",\s*$", source[: name.start()]):
                 description = preceding[1]
-            elif following := re.match(BEFORE_DESCRIPTION + TEXT, source[name.end() :]):
+            elif following := re.match(BEFORE_DESCRIPTION + STRING_LITERAL, source[name.end() :]):
                 description = following[1]
             elif variables:
                 description = min(variables, key=lambda variable: abs(variable.start() - name.start()))[1]
             else:
                 description = ""
             found[name[1]] = found.get(name[1]) or re.sub(r"\\\n\s*", "", description)
-    return [[f"`{name}`", described(name, text)] for name, text in sorted(found.items())]
+    return [[f"`{name}`", description_cell(name, text)] for name, text in sorted(found.items())]
 
 
 def metrics():
@@ -165,7 +165,7 @@ def metrics():
     for title, port, directory in [("Agent", 8765, "node-agent"), ("Aggregator", 2801, "aggregator")]:
         yield f"## {title}"
         yield f"These metrics are served at `/metrics` on port {port}."
-        yield table(["Metric", "Description"], metrics_of(directory))
+        yield table(["Metric", "Description"], find_metrics(directory))
 
 
 def helm_values():
@@ -182,8 +182,8 @@ def helm_values():
             section = section if is_nested else name
             path = f"{section}.{name}" if is_nested else name
             default = defaults[section][name] if is_nested else defaults[name]
-            shown = f"`{json.dumps(default)}`" if is_nested or rest else ""
-            rows.append([f"`{path}`", shown, described(path, " ".join(comment))])
+            default_cell = f"`{json.dumps(default)}`" if is_nested or rest else ""
+            rows.append([f"`{path}`", default_cell, description_cell(path, " ".join(comment))])
         comment = []
 
     yield "# Helm chart values"
@@ -200,7 +200,7 @@ def rules():
                 state = "" if item.get("enabled", True) else " It is disabled by default."
                 yield f"## {name}"
                 yield f"Priority: {item['priority'].capitalize()}.{state}"
-                yield described(name, item.get("desc"))
+                yield description_cell(name, item.get("desc"))
 
 
 def rest_api():
@@ -209,7 +209,7 @@ def rest_api():
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             request = f"{method.upper()} {path}"
-            row = [f"`{request}`", described(request, operation.get("summary")), cell(operation.get("description", ""))]
+            row = [f"`{request}`", description_cell(request, operation.get("summary")), cell(operation.get("description", ""))]
             by_tag.setdefault(operation["tags"][0], []).append(row)
 
     yield "# REST API"
@@ -238,5 +238,5 @@ for name, paragraphs in PAGES.items():
     if "--check" not in sys.argv:
         page.write_text(text)
     elif not page.exists() or page.read_text() != text:
-        errors.append(f"docs/reference/{name} is out of date: run `make reference`")
+        errors.append(f"docs/reference/{name} is out of date; run `make reference`")
 sys.exit("\n".join(errors) or None)

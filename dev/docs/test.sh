@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Checks the documentation, builds the book, and runs the code blocks with the mark `test` against
-# an aggregator. They use the default ports, so the script has its own network. TIERCEL_BIN_DIR
-# contains the programs.
+# Lints the docs, builds the book, and runs the code blocks tagged `test` against an aggregator. The
+# examples use the default ports, so this runs in its own network namespace. Set TIERCEL_BIN_DIR to
+# choose the binaries.
 set -euo pipefail
 if [ "${1:-}" != isolated ]; then
-  # From a user namespace, root could not enter another user's home directory.
+  # Skip the user namespace for root, which would lose access to other users' home directories.
   [ "$(id -u)" -ne 0 ] || exec unshare --net "$0" isolated
   exec unshare --map-root-user --net "$0" isolated
 fi
@@ -32,7 +32,7 @@ END
   wait_until 60 curl --silent --show-error --fail-with-body http://127.0.0.1:2801/readyz
 }
 
-# The files that the chapters expect a reader to have.
+# Creates the files that the manual assumes the reader already has.
 create_files() {
   cat "$root"/detection/rules/{00-lists-macros,03-declarations}.yaml >falco_rules.yaml
   cp "$root/detection/rules/10-credentials.yaml" falco_rules.local.yaml
@@ -44,23 +44,23 @@ create_files() {
   echo '- {rule: Netcat, enabled: false, override: {enabled: replace}}' >gpu.d/pool.yaml
 }
 
-scratch=$(mktemp -d)
-trap 'jobs -p | xargs -r kill; wait; rm -rf "$scratch"' EXIT
-cd "$scratch"
+tmp_dir=$(mktemp -d)
+trap 'jobs -p | xargs -r kill; wait; rm -rf "$tmp_dir"' EXIT
+cd "$tmp_dir"
 python3 "$root/dev/docs/check.py"
 "$root/.tools/bin/python3" -B "$root/dev/docs/reference.py" --check
 if command -v mdbook >/dev/null; then
-  mdbook build "$root/docs" --dest-dir "$scratch/book"
+  mdbook build "$root/docs" --dest-dir "$tmp_dir/book"
 else
-  skip 'no mdbook'
+  skip 'mdbook is not installed'
 fi
 start_aggregator
 create_files
-# In the order of the contents, because a chapter can use the files of an earlier one.
+# Run chapters in book order, because they can depend on files created by earlier chapters.
 mapfile -t chapters < <(sed -n "s|.*](\(.*\))$|$root/docs/\1|p" "$root/docs/SUMMARY.md" |
   xargs -d '\n' grep -lx '```sh test')
 for chapter in "${chapters[@]}"; do
   step "$chapter"
-  # Without the one-time links that some commands print.
-  run_documented "$chapter" test | sed '/#link=/d'
+  # Strip one-time login links from the output.
+  run_doc_blocks "$chapter" test | sed '/#link=/d'
 done

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Builds a test-host image in .tools/images/NAME, unless it is up to date. Building needs root.
+# Builds a test-host image in .tools/images/NAME, unless it is up to date. Building requires root.
 #
 #   build-image.sh [--check] NAME
 #
-# --check builds nothing, and fails if the image is missing or outdated.
+# With --check, fails if the image is missing or outdated instead of building it.
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/images"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Launches disposable test hosts: systemd-nspawn containers on a network that has no route out.
+# Launches disposable test hosts: systemd-nspawn containers on an isolated network.
 set -euo pipefail
 repository=$(realpath "$(dirname "$0")/../..")
 source "$repository/dev/shell.sh"
@@ -8,15 +8,15 @@ usage() {
   cat <<'TEXT'
 Usage: hosts.sh DIRECTORY COMMAND
 
-DIRECTORY identifies one network of hosts, and holds its state. All commands need root.
+DIRECTORY identifies one network of hosts and holds its state. All commands require root.
 
   create                    create the directory and the network 10.77.0.0/24
-  add HOST IMAGE ADDRESS    add a host, whose files are then in DIRECTORY/hosts/HOST/root
+  add HOST IMAGE ADDRESS    add a host, with its filesystem at DIRECTORY/hosts/HOST/root
   boot HOST [OPTION...]     boot a host, with additional systemd-nspawn options, and wait for it
-  shutdown HOST             shut a host down; it keeps its files for the next boot
+  shutdown HOST             shut down a host, keeping its files for the next boot
   run HOST COMMAND...       run a command as root, outside of any login or service
-  pid HOST                  print the PID that the host's systemd has on this machine
-  gateway COMMAND...        run one of this machine's programs on the gateway, 10.77.0.1
+  pid HOST                  print the PID of the host's systemd, as seen from this machine
+  gateway COMMAND...        run a local command on the gateway, 10.77.0.1
   serve NAME COMMAND...     do the same in the background, logging to DIRECTORY/log/NAME.log
   login SSH_ARGUMENT...     run ssh on the gateway, with the key DIRECTORY/keys/login
   destroy                   kill everything, and remove the network and the directory
@@ -26,7 +26,7 @@ TEXT
 readonly gateway_address=10.77.0.1
 # Atomic Red Team's tests expect this name.
 readonly interface=ens33
-# Several hosts may boot at once, next to a compiler.
+# Several hosts may boot concurrently, possibly during a build.
 readonly timeout_seconds=180
 
 fail() {
@@ -37,7 +37,7 @@ fail() {
 expect() { wait_until $timeout_seconds "$@" || fail "timed out waiting for: $*"; }
 
 create() {
-  [ "$(id -u)" = 0 ] || fail "test hosts need root"
+  [ "$(id -u)" = 0 ] || fail "test hosts require root"
   [ ! -e "$directory" ] || fail "$directory already exists"
   mkdir -p "$(dirname "$directory")"
   mkdir -m 700 "$directory" "$directory"/{hosts,keys,log}
@@ -72,7 +72,7 @@ add() { # add HOST IMAGE ADDRESS
 }
 
 boot() { # boot HOST [OPTION...]
-  # The capabilities and system calls are those that an agent needs.
+  # Allow the capabilities and syscalls that the agent needs.
   spawn "$1" systemd-nspawn --quiet --boot --directory "$directory/hosts/$1/root" \
     --machine "$network-$1" --hostname "$1" --register=no --keep-unit --console=pipe \
     --network-namespace-path "/run/netns/$network-$1" --resolv-conf=off --link-journal=no \
@@ -127,7 +127,7 @@ destroy() {
   rm -rf --one-file-system "$directory"
 }
 
-# Starts a background process in its own cgroup, where `destroy` finds all of its descendants.
+# Starts a background process in its own cgroup, so `destroy` can find all of its descendants.
 spawn() { # spawn NAME COMMAND...
   (
     for hierarchy in $(cgroup_hierarchies); do
@@ -154,7 +154,7 @@ cgroup_hierarchies() {
 }
 
 directory=$(realpath -m "${1:-.}")
-# Namespaces and cgroups are named after the directory, so that several networks can run at once.
+# Namespaces and cgroups are named after the directory, so several networks can coexist.
 network=tiercel-$(sha256sum <<<"$directory" | cut -c 1-8)
 readonly directory network marker=$directory/.test-hosts
 readonly on_gateway=(ip netns exec "$network" env 'no_proxy=*' 'NO_PROXY=*')

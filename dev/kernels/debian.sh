@@ -1,17 +1,17 @@
-# Downloads Debian's kernels and root file systems to $cache. It is sourced by test.sh.
+# Downloads Debian kernels and root filesystems to $cache. Sourced by test.sh.
 
 readonly mirror=http://deb.debian.org
 readonly keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 
-# The scenarios need only these packages, which work without their installation scripts.
+# The scenarios need only these packages, which work without their maintainer scripts.
 readonly small_packages=base-files,bash,busybox-static,coreutils,dash,diffutils,grep,jq,libgcc-s1,mount,runc,sed,util-linux
 # The Rust tests execute these programs.
 readonly full_packages=busybox-static,curl,python3,gcc,libc6-dev,runc,jq,iproute2,procps,netbase,netcat-openbsd,ncat,socat,libnss-extrausers
 
-# Runs a command of apt with our own package lists, so that those of this machine stay as they are.
+# Runs an apt command with private package lists, leaving the system's lists untouched.
 with_lists() { APT_CONFIG=$cache/apt/config "$@"; }
 
-# Updates the package lists, unless that was done in the last twelve hours.
+# Updates the package lists if they are more than 12 hours old.
 update_lists() {
   local apt=$cache/apt
   [ -z "$(find "$apt/updated" -mmin -720 2>/dev/null)" ] || return 0
@@ -38,8 +38,8 @@ END
   touch "$apt/updated"
 }
 
-# Prints the latest release of a kernel, such as 6.12.122+deb12-cloud-amd64. The kernels for clouds
-# are the smallest, and boot fastest.
+# Prints a kernel's latest release, such as 6.12.122+deb12-cloud-amd64. Prefers the cloud flavor,
+# which is the smallest and boots fastest.
 find_release() { # find_release KERNEL
   local version='[0-9]+\.[0-9]+\.[0-9]+(-[0-9]+|\+deb[0-9]+)' pattern
   case $1 in
@@ -50,10 +50,10 @@ find_release() { # find_release KERNEL
     *) pattern="${1//./\\.}\.[0-9]+(-[0-9]+|\+deb[0-9]+)-cloud-amd64" ;;
   esac
 
-  grep -Ex "$pattern" "$cache/apt/releases" | tail -n 1 || fail "Debian has no kernel '$1'"
+  grep -Ex "$pattern" "$cache/apt/releases" | tail -n 1 || fail "no Debian kernel matches '$1'"
 }
 
-# Creates $cache/RELEASE, with the kernel and an initial RAM disk.
+# Creates $cache/RELEASE, containing the kernel and an initrd.
 fetch_kernel() { # fetch_kernel RELEASE
   local release=$1 arch=${1##*-} unpacked=$cache/$1/unpacked package
   [ ! -e "$cache/$release/initrd" ] || return 0
@@ -78,21 +78,21 @@ fetch_kernel() { # fetch_kernel RELEASE
   rm -r "$unpacked"
 }
 
-# Creates an initial RAM disk that loads the modules for the disk and for the tests.
+# Creates an initrd that loads the disk drivers and the modules needed by the tests.
 make_initrd() { # make_initrd RELEASE UNPACKED-PACKAGES
   local release=$1 unpacked=$2 root=$2/initrd module
   local modules=$unpacked/lib/modules/$release
   mkdir -p "$root"/{dev,disk}
   cp "$cache/root-small-${release##*-}/usr/bin/busybox" "$root/"
 
-  # depmod would take long to read thousands of modules, and busybox needs them uncompressed.
+  # Delete unneeded modules to speed up depmod, and decompress the rest for BusyBox.
   find "$modules" -name '*.ko*' -regextype egrep \
     ! -regex '.*/(virtio[^/]*|ext4|jbd2|mbcache|overlay|veth|[^/]*crc[^/]*)\.ko[^/]*' -delete
   find "$modules" -name '*.ko.xz' -exec unxz {} +
   find "$modules" -name '*.ko.zst' -exec unzstd --quiet --rm {} +
   depmod --basedir "$unpacked" "$release" 2>/dev/null
 
-  # Which of these modules exist depends on the kernel.
+  # Not every kernel has all of these modules.
   for module in virtio_pci virtio_blk crc32c_generic ext4 overlay veth; do
     modprobe --dirname "$unpacked" --set-version "$release" --show-depends --quiet "$module" || true
   done | awk '$1 == "insmod" && !seen[$2]++ {print $2}' |
@@ -103,18 +103,18 @@ make_initrd() { # make_initrd RELEASE UNPACKED-PACKAGES
 while read -r module; do /busybox insmod "$module"; done </modules
 /busybox mount -t devtmpfs devtmpfs /dev
 /busybox mount -t ext4 /dev/vda /disk
-/busybox cp /overlay.ko /disk/ # A scenario loads this module again, as a rootkit would be loaded.
+/busybox cp /overlay.ko /disk/ # A scenario reloads this module to simulate a rootkit.
 exec /busybox switch_root /disk /guest/init.sh
 END
   (cd "$root" && find . | cpio --quiet -o -H newc) >"$unpacked/initrd.cpio"
   mv "$unpacked/initrd.cpio" "$cache/$release/initrd"
 }
 
-# Creates $cache/root-SIZE-ARCH. A small root is only unpacked, so arm64 needs no emulator for it.
+# Creates $cache/root-SIZE-ARCH. The small variant is only extracted, so arm64 needs no emulation.
 fetch_root() { # fetch_root small|full ARCH
   local root=$cache/root-$1-$2
   [ ! -e "$root" ] || return 0
-  say "downloading the $1 root file system for $2"
+  say "downloading the $1 root filesystem for $2"
 
   local options=(--variant=minbase --include="$full_packages")
   if [ "$1" = small ]; then

@@ -1,43 +1,42 @@
-# Creates the disks of the virtual machines. It is sourced by test.sh.
+# Builds the VM disk images. Sourced by test.sh.
 
-# Prints the directory to which Cargo writes the programs.
-programs_of() { # programs_of ARCH PROFILE
+cargo_output_dir() { # cargo_output_dir ARCH PROFILE
   local name=${2/#dev/debug}
   if [ "$1" = arm64 ]; then echo "target/aarch64-unknown-linux-gnu/$name"; else echo "target/$name"; fi
 }
 
-# Prints what the names of gcc and strip begin with.
+# Prints the cross-toolchain prefix for gcc and strip.
 tool_prefix() { if [ "$1" = arm64 ]; then echo aarch64-linux-gnu-; fi; }
 
-# Prints the path of the agent. It is built unless the caller has supplied one.
+# Prints the agent's path, building the agent first unless a prebuilt binary was supplied.
 find_agent() { # find_agent ARCH
   local directory=${TIERCEL_BIN_DIR:-} profile=${PROFILE:-measure}
   if [ "$1" = arm64 ]; then
     [ -z "$directory" ] || [ -n "${TIERCEL_ARM64_BIN_DIR:-}" ] ||
-      fail "TIERCEL_BIN_DIR is only for amd64: set TIERCEL_ARM64_BIN_DIR too, or choose KERNELS"
+      fail "TIERCEL_BIN_DIR only covers amd64; set TIERCEL_ARM64_BIN_DIR or restrict KERNELS"
     directory=${TIERCEL_ARM64_BIN_DIR:-}
   fi
 
   if [ -z "$directory" ]; then
     [ "$1" = amd64 ] || dev/setup.sh cross >&2 || return
     dev/cross.sh "$1" cargo build --locked --profile "$profile" -p tiercel-agent >&2 || return
-    directory=$(programs_of "$1" "$profile")
+    directory=$(cargo_output_dir "$1" "$profile")
   fi
   echo "$directory/tiercel-agent"
 }
 
-# Prints the capabilities that the chart gives to the agent, one in each line, in lower case.
+# Prints the capabilities that the Helm chart grants the agent, in lowercase, one per line.
 chart_capabilities() {
   sed -n '/^agent:/,/^[a-z]/p' "$chart_values" | sed -n '/^    capabilities:/,/^ \{0,4\}[a-z]/p' |
     sed -n 's/^ *add: \[\(.*\)\].*/\1/p' | grep -Eo '[A-Z_]+' | tr '[:upper:]' '[:lower:]' ||
-    fail "$chart_values has no list agent.securityContext.capabilities.add in one line"
+    fail "$chart_values: agent.securityContext.capabilities.add must be a single-line list"
 }
 
-# Builds the Rust tests, and copies them and their files to the paths that they have on this
-# machine, where the tests look for them.
+# Builds the Rust tests and copies them into the guest, along with their fixtures. The tests expect
+# the same absolute paths as on the build machine.
 install_rust_tests() { # install_rust_tests ARCH ROOT
-  local arch=$1 root=$2 programs file
-  programs=$(programs_of "$arch" dev)
+  local arch=$1 root=$2 bin_dir file
+  bin_dir=$(cargo_output_dir "$arch" dev)
   local install=(install -Ds --strip-program="$(tool_prefix "$arch")strip")
 
   dev/cross.sh "$arch" cargo build --locked -q --message-format=json-render-diagnostics \
@@ -48,7 +47,7 @@ install_rust_tests() { # install_rust_tests ARCH ROOT
   echo "${TIERCEL_KERNEL_TESTS:-}" >"$root/guest/test-names"
 
   while read -r file; do "${install[@]}" "$file" "$root$file"; done <"$root/guest/test-programs"
-  "${install[@]}" -t "$root$PWD/$programs" "$programs/tiercel-certs" "$root/usr/bin/tiercel-agent"
+  "${install[@]}" -t "$root$PWD/$bin_dir" "$bin_dir/tiercel-certs" "$root/usr/bin/tiercel-agent"
 
   mkdir -p "$root$PWD/node-agent" "$root/compat"
   cp -r --parents detection/rules dev/demo/demo.tcap "$root$PWD"

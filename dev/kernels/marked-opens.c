@@ -1,10 +1,10 @@
-// Opens numbered paths while other processes keep the BPF programs of the same CPU busy.
+// Opens numbered paths while other processes keep the BPF programs busy on the same CPU.
 //
 //   marked-opens PREFIX COUNT LOOPS
 //
-// It opens PREFIX1 to PREFIX<COUNT>, beside LOOPS processes that open a harmless file without
-// pause. It sleeps before each open. When it wakes up, it preempts one of the loops, which is often
-// in the middle of a BPF program.
+// Opens PREFIX1 through PREFIX<COUNT> while LOOPS background processes open a harmless file in a
+// tight loop. Sleeping before each open makes this process preempt a background process when it
+// wakes up, often in the middle of a BPF program.
 #define _GNU_SOURCE
 #include <err.h>
 #include <fcntl.h>
@@ -15,19 +15,19 @@
 #include <sys/prctl.h>
 #include <unistd.h>
 
-#define PAUSE_MICROSECONDS 3000
+#define DELAY_US 3000
 
-static void stay_on_this_cpu(void)
+static void pin_to_current_cpu(void)
 {
 	cpu_set_t cpus;
 	CPU_ZERO(&cpus);
 	CPU_SET(sched_getcpu(), &cpus);
 	if (sched_setaffinity(0, sizeof(cpus), &cpus) != 0)
-		err(1, "failed to choose a CPU");
+		err(1, "failed to set CPU affinity");
 }
 
-// Starts a process that opens a file until this process ends, and waits until it has begun.
-static void start_loop(void)
+// Forks a child that opens a file in a loop until its parent exits, and waits for it to start.
+static void spawn_open_loop(void)
 {
 	int started[2];
 	char byte;
@@ -36,7 +36,7 @@ static void start_loop(void)
 
 	pid_t child = fork();
 	if (child < 0)
-		err(1, "failed to start a loop");
+		err(1, "failed to fork");
 	if (child == 0) {
 		prctl(PR_SET_PDEATHSIG, SIGKILL);
 		close(started[1]);
@@ -46,7 +46,7 @@ static void start_loop(void)
 
 	close(started[1]);
 	if (read(started[0], &byte, 1) != 0)
-		err(1, "failed to wait for a loop");
+		err(1, "failed to wait for child to start");
 	close(started[0]);
 }
 
@@ -58,15 +58,15 @@ int main(int argc, char **argv)
 	int count = atoi(argv[2]);
 	int loops = atoi(argv[3]);
 
-	stay_on_this_cpu();
+	pin_to_current_cpu();
 	for (int loop = 0; loop < loops; loop++)
-		start_loop();
+		spawn_open_loop();
 
 	for (int number = 1; number <= count; number++) {
 		char path[256];
 		snprintf(path, sizeof(path), "%s%d", prefix, number);
-		usleep(PAUSE_MICROSECONDS);
-		// The path does not exist. The attempt is the event.
+		usleep(DELAY_US);
+		// The path doesn't exist, but a failed open still generates an event.
 		open(path, O_RDONLY);
 	}
 	return 0;

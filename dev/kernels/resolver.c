@@ -1,6 +1,6 @@
-// Answers each DNS query to 127.0.0.1 with the address 127.0.0.2.
+// A stub DNS server on 127.0.0.1 that resolves every name to 127.0.0.2.
 //
-// It returns when it listens, and goes on in the background. A query must end with its question.
+// Daemonizes once it's listening. Queries must not have anything after the question section.
 #include <arpa/inet.h>
 #include <err.h>
 #include <string.h>
@@ -9,7 +9,7 @@
 #define QUERY_BYTES_MAX 512
 #define HEADER_BYTES 12
 
-// A record of the type A for the name in the question.
+// An A record for the queried name.
 static const unsigned char record[] = { 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 127, 0, 0, 2 };
 
 int main(void)
@@ -22,19 +22,19 @@ int main(void)
 
 	for (;;) {
 		unsigned char message[QUERY_BYTES_MAX + sizeof(record)];
-		socklen_t address_bytes = sizeof(address);
+		socklen_t addrlen = sizeof(address);
 		ssize_t length = recvfrom(server, message, QUERY_BYTES_MAX, 0,
-					  (struct sockaddr *)&address, &address_bytes);
+					  (struct sockaddr *)&address, &addrlen);
 
 		if (length < HEADER_BYTES)
 			continue;
 
-		// The query becomes an answer without an error, and with one record.
+		// Turn the query into a NOERROR response with one answer.
 		message[2] = 0x81;
 		message[3] = 0x80;
 		message[7] = 1;
 		memcpy(message + length, record, sizeof(record));
 		sendto(server, message, length + sizeof(record), 0, (struct sockaddr *)&address,
-		       address_bytes);
+		       addrlen);
 	}
 }

@@ -1,28 +1,28 @@
 #!/usr/bin/env bash
-# Tests the agent on Debian's kernels, in qemu without hardware virtualisation and without network
-# (as root). Each scenario in guest/scenarios gets a boot of its own. These variables choose the boots:
+# Tests the agent on Debian kernels in QEMU, without hardware virtualization or networking. Requires
+# root. Each scenario in guest/scenarios runs in a fresh VM. Environment variables:
 #
 #   SCENARIOS       smoke preemption hostile lockdown memlock nested cgroups response rust-tests
 #                   default: all but rust-tests, which takes hours
 #   KERNELS         series such as 6.12, newest, rt, arm64, or releases such as 6.1.0-59-amd64
-#                   default: those of the scenario, see default_kernels
-#   CPUS            numbers of CPUs; default: "1 2" for preemption, 2 for rust-tests, otherwise 1
+#                   default: depends on the scenario; see default_kernels
+#   CPUS            CPU counts; default: "1 2" for preemption, 2 for rust-tests, otherwise 1
 #   PREEMPT         modes for preemption and hostile; default: "lazy full lazy-perf full-perf"
-#                   With -perf, the kernel permits perf events without SYS_ADMIN, unlike Debian's default.
-#   LAYOUTS         layouts for cgroups; default: "v1 hybrid v2"
-#   RUNS            runs of preemption and hostile within one boot; default: 1
+#                   With -perf, the kernel allows perf events without SYS_ADMIN, unlike Debian's default.
+#   LAYOUTS         cgroup layouts; default: "v1 hybrid v2"
+#   RUNS            iterations per boot for preemption and hostile; default: 1
 #   QUIET_SECONDS   how long the nested nodes are idle; default: 20
-#   JOBS            virtual machines that run at once; default: 2
-#   PROFILE         profile of Cargo for the agent; default: measure. A debug build is very slow here
+#   JOBS            number of concurrent VMs; default: 2
+#   PROFILE         Cargo profile for the agent; default: measure (debug builds are very slow)
 #
-#   TIERCEL_BIN_DIR, TIERCEL_ARM64_BIN_DIR   contain a ready agent, so that none is compiled
-#   TIERCEL_KERNEL_TESTS="files:: paths"     rust-tests runs only tests with one of these words
-#   TIERCEL_KERNEL_TIMEOUT_FACTOR            multiplies the time limit of a boot
+#   TIERCEL_BIN_DIR, TIERCEL_ARM64_BIN_DIR   use a prebuilt agent from these directories
+#   TIERCEL_KERNEL_TESTS="files:: paths"     test name filters for rust-tests
+#   TIERCEL_KERNEL_TIMEOUT_FACTOR            multiplier for the per-VM timeout
 #
-# Run it on an idle machine. If the emulator gets little CPU time, Linux 7.0 and newer can skip all
-# programs of a hook once, which fails the checks that no event is dropped.
+# Run this on an idle machine. If QEMU is starved of CPU, Linux 7.0 and later can skip one run of
+# every program on a hook, which fails the dropped-event checks.
 #
-# Files are written only to target/kernels, which also keeps the downloads and the console logs.
+# All output, including cached downloads and console logs, goes to target/kernels.
 set -euo pipefail
 
 cd "$(dirname "$0")/../.."
@@ -65,15 +65,15 @@ default_cpus() { # default_cpus SCENARIO
 variants() { # variants SCENARIO
   case $1 in
     preemption | hostile) echo "${PREEMPT:-lazy full lazy-perf full-perf}" ;;
-    # Without perf events, three agents on one emulated CPU of Linux 7.3 sometimes report a drop.
-    # docs/reference/kernels.md describes that limit.
+    # On Linux 7.3 without perf events, three agents sharing one emulated CPU occasionally report a
+    # drop. See docs/reference/kernels.md for this limitation.
     nested) echo with-perf ;;
     cgroups) echo "${LAYOUTS:-v1 hybrid v2}" ;;
     *) echo default ;;
   esac
 }
 
-# Prints one line for each boot: scenario, release, number of CPUs, and variant.
+# Prints one line per boot: scenario, release, CPU count and variant.
 plan_boots() {
   local scenario kernel release cpus variant
   for scenario in $scenarios; do
@@ -90,8 +90,8 @@ plan_boots() {
 
 root_size() { if [ "$1" = rust-tests ]; then echo full; else echo small; fi; }
 
-# Prints the path of the files of a boot, without an extension.
-files_of() { echo "$work/$1-$2-$3cpu-$4"; }
+# Prints the path prefix for a boot's output files.
+output_prefix() { echo "$work/$1-$2-$3cpu-$4"; }
 
 prepare() { # prepare SCENARIO RELEASE
   local arch=${2##*-} size
@@ -105,16 +105,16 @@ prepare() { # prepare SCENARIO RELEASE
 
 boot() { # boot SCENARIO RELEASE CPUS VARIANT
   local scenario=$1 release=$2 cpus=$3 variant=$4 arch=${2##*-} files
-  files=$(files_of "$@")
+  files=$(output_prefix "$@")
 
   local qemu=(qemu-system-x86_64) console=ttyS0
   if [ "$arch" = arm64 ]; then
-    # The processor of Graviton2 and Ampere Altra. It also runs 32-bit programs.
+    # The core used in Graviton2 and Ampere Altra. It also runs 32-bit programs.
     qemu=(qemu-system-aarch64 -machine virt -cpu neoverse-n1)
     console=ttyAMA0
   fi
 
-  # The kernel passes the parameters that it does not know to init, as environment variables.
+  # The kernel passes unrecognized parameters to init as environment variables.
   local parameters="console=$console panic=-1 quiet cryptomgr.notests"
   parameters+=" SCENARIO=$scenario VARIANT=$variant RUNS=$runs QUIET_SECONDS=$quiet_seconds"
   case $scenario in preemption | hostile) parameters+=" preempt=${variant%-perf}" ;; esac
@@ -124,8 +124,8 @@ boot() { # boot SCENARIO RELEASE CPUS VARIANT
   [ "$scenario" != rust-tests ] || seconds=$((3 * 3600))
   seconds=$((seconds * ${TIERCEL_KERNEL_TIMEOUT_FACTOR:-1}))
 
-  # With one thread, because qemu 7.2 can miss that another CPU has changed the code of a
-  # tracepoint. The guest then hangs.
+  # Use single-threaded TCG. Otherwise QEMU 7.2 can miss another CPU patching a tracepoint's code,
+  # which hangs the guest.
   local TIMEFORMAT='%0R %0U %0S'
   {
     time TMPDIR=$work timeout --foreground "$seconds" "${qemu[@]}" -accel tcg,thread=single -smp "$cpus" -m 3072 \
@@ -139,10 +139,10 @@ boot() { # boot SCENARIO RELEASE CPUS VARIANT
     "$(tr -d '\r' <"$files.log" | grep -a -E '^(guest:|SKIPPED|test .*FAILED)' | cut -c 1-240)"
 }
 
-# Prints one line of the summary, and fails unless the boot has passed.
+# Prints a boot's summary row. Returns nonzero unless the boot passed.
 summarize() { # summarize SCENARIO RELEASE CPUS VARIANT
   local files result=passed elapsed user system
-  files=$(files_of "$@")
+  files=$(output_prefix "$@")
   read -r elapsed user system <"$files.time"
 
   grep -a -q '^guest: finished' "$files.log" || result=UNFINISHED
@@ -158,7 +158,7 @@ work=$(mktemp -d "$cache/runs/$(date +%Y%m%d-%H%M%S)-XXX")
 readonly work
 trap 'rm -rf "$work"/*.disk*' EXIT
 
-# Other runs of this script may use the cache at the same time.
+# Lock the cache against concurrent runs of this script.
 {
   flock 9
   update_lists

@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# Replaces tiercel-agent in tests: runs it in a copy of the container that Kubernetes has created,
-# whose OCI configuration is in the file AGENT_CONTAINER. Image, capabilities, seccomp filter,
-# mounts and masked paths are the same. It has the network of the test, and also its files and its
-# variables for the agent. MORE_MOUNTS names further directories that it gets below HOST_ROOT.
+# A tiercel-agent wrapper for tests. Runs the agent in a clone of its Kubernetes container, with the
+# same image, capabilities, seccomp filter, mounts and masked paths. The clone shares the test's
+# network, files and agent environment variables.
+#
+# AGENT_CONTAINER is the path to the container's OCI config. MORE_MOUNTS lists additional
+# directories to mount under HOST_ROOT.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 bundle=$(mktemp -d "$AGENT_CONTAINER.XXXXXX")

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Replaces `tiercel-agent run --config FILE` in tests: runs it in a container with the mounts of
-# Falco's DaemonSet. It has the network of the test, and also sees the rules and the directory of
-# the test, which is two levels above FILE.
+# A test wrapper for `tiercel-agent run --config FILE`. Runs the agent in a container with the same
+# mounts as Falco's DaemonSet. The container shares the test's network, and can also access the
+# rules and the test directory, which is two levels above FILE.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 rules=$(realpath -qe "${TIERCEL_COMPAT_DIR:-$root/.compat-data}") || true
 export TEST_FILES="$root/detection/rules $rules"
-# One attack uses runc without a daemon. The agent needs its state files, and some hosts deny access
-# to the root of init.
+# One attack uses runc without a daemon. The agent needs runc's state files, and some hosts deny
+# access to /proc/1/root.
 export MORE_MOUNTS=/run/runc
 mkdir -p $MORE_MOUNTS
 cd "$(dirname "$3")/.."

@@ -1,5 +1,5 @@
-# The part of test.sh in which a user of Falco moves: with real Falco rules in a registry,
-# Prometheus, Traefik and a browser.
+# Tests migrating from Falco, using real Falco rules in a registry, Prometheus, Traefik and a
+# browser. Sourced by test.sh.
 
 readonly node=10.213.0.2 falco_rules=${TIERCEL_COMPAT_DIR:-$root/.compat-data}/rules \
   charts=$root/.compat-data/charts
@@ -16,7 +16,7 @@ start_registry() {
   expect fetch "http://$node:5000/v2/"
 }
 
-# The registry stands for ghcr.io.
+# Pushes Falco's rules to a local registry that stands in for ghcr.io.
 push_rules() {
   local repository=http://$node:5000/v2/falcosecurity/rules/falco-rules file digest blobs=()
   start_registry
@@ -35,7 +35,7 @@ push_rules() {
     "agent.config.rules.pull.mirror=$node:5000,agent.config.rules.pull.plain_http=true")
 }
 
-# With the usual discovery by the annotations of Services.
+# Starts Prometheus with the conventional annotation-based Service discovery.
 start_prometheus() {
   cat >prometheus.yaml <<END
 global: {scrape_interval: 2s}
@@ -59,13 +59,13 @@ query_is() {
 }
 browse() { on_node node "$root/dev/kubernetes/log-in.mjs" "$@"; }
 
-# Prints how often the alert about /etc/shadow is in the logs of the pods that the selector matches.
+# Counts the /etc/shadow alerts in the logs of the pods matching SELECTOR.
 count_printed() { # count_printed SELECTOR OPTION...
   kubectl -n falco logs --tail 1000 --selector "$@" | grep -c '^{.*"Read sensitive file untrusted"'
 }
 
-test_surroundings() {
-  step "find each alert once by Falco's label and container, and send to falcosidekick's Service"
+test_integrations() {
+  step "collect logs by Falco's label and container name, and post to falcosidekick's Service"
   follow falco-kubernetes 'logs --selector' | grep -c 'Read sensitive file untrusted'
   [ "$(count_printed app.kubernetes.io/name=falco --container falco)" = 1 ]
   [ "$(count_printed app.kubernetes.io/instance=falco --all-containers)" = 1 ]
@@ -79,7 +79,7 @@ test_surroundings() {
 }
 
 test_guide() {
-  step 'follow a guide for Falco'
+  step 'follow a Falco installation guide'
   local name address method=/falco.version.service/version \
     events='sum(falco_events{rule="Read sensitive file untrusted"})'
   local call=(--header 'content-type: application/grpc' --data-binary @empty-message --include)
@@ -97,7 +97,7 @@ test_guide() {
   read_shadow
   expect query_is 'count(up == 1)' 4
   expect query_is "$events" 1
-  test_surroundings
+  test_integrations
   PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse "http://$node:32000" \
     'Read sensitive file untrusted'
   expect kubectl -n falco exec falco-aggregator-1 -- tiercelctl cluster doctor
@@ -117,8 +117,8 @@ test_guide() {
   kubectl delete namespace falco
 }
 
-test_upgrade_of_falco() {
-  step "upgrade a release of Falco's chart, without a default storage class, behind a proxy"
+test_upgrade_from_falco() {
+  step "upgrade a Falco Helm release behind a proxy, with no default storage class"
   cp -r "$charts/falco-9.1" falco
   sed -i '/^  - name: k8s-metacollector/,$d' falco/Chart.yaml
   mkdir falco/charts
@@ -154,10 +154,10 @@ END
   expect agent_has_logged tuned=yes
   kubectl -n falco get pod falco-aggregator-1 | grep Pending
 
-  step 'give the aggregators volumes: the alert arrives, and no object differs from its manifest'
-  refused 'Change the volumes' helm upgrade falco deploy/helm/tiercel -n falco --reuse-values \
+  step 'add aggregator volumes, then check for alert delivery and manifest drift'
+  expect_failure 'Change the volumes' helm upgrade falco deploy/helm/tiercel -n falco --reuse-values \
     --set aggregator.persistence.storageClassName=directory
-  class=directory run_documented \
+  class=directory run_doc_blocks \
     <(sed -E 's/(-n|namespace|upgrade) tiercel\b/\1 falco/g' "$root/docs/tasks/chart-members.md") \
     test-cluster 'class:-fast'
   expect falco_shows tuned=yes alerts list --output json
@@ -178,7 +178,7 @@ END
   expect fetch --resolve alerts.example.org:443:127.0.0.1 https://alerts.example.org/
   PASSWORD=admin NEW_PASSWORD=$(openssl rand -hex 12) browse https://alerts.example.org \
     'Read sensitive file untrusted' falco.httpOutput
-  browse http://alerts.example.org 'Logins need HTTPS'
+  browse http://alerts.example.org 'Logging in requires HTTPS'
   kubectl annotate storageclass directory storageclass.kubernetes.io/is-default-class=true
   helm uninstall falco -n falco
 }
@@ -189,13 +189,14 @@ falco_shows() {
 
 test_falco() {
   [ -d "$falco_rules" ] && [ -d "$charts" ] || {
-    skip "no rules and charts of Falco; run 'make compat-data'"
+    skip "Falco's rules and charts are missing; run 'make compat-data'"
     return
   }
 
-  # `push_rules` adds arguments with which the agents of the other tests would not start.
+  # Use a local copy: the arguments added by `push_rules` would keep other tests' agents from
+  # starting.
   local install_arguments=("${install_arguments[@]}")
   push_rules
   test_guide
-  test_upgrade_of_falco
+  test_upgrade_from_falco
 }

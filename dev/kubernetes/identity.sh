@@ -1,14 +1,17 @@
-# The part of test.sh in which agents prove their nodes. The cluster has one real node, so further
-# nodes are only objects, and their agents run in the pod `stand-in`.
+# Tests how agents prove their node identity. Sourced by test.sh.
+#
+# The cluster has only one real node. The others are just API objects, and their agents run in the
+# `stand-in` pod.
 
 in_stand_in() { kubectl -n "$namespace" exec stand-in -- sh -ec "$1"; }
 
-# The text is an argument. As the input of `kubectl exec -i`, it once gave an empty file.
+# Passes the content as an argument, because piping it to `kubectl exec -i` has been seen to produce
+# an empty file.
 write_in_stand_in() {
   kubectl -n "$namespace" exec stand-in -- sh -ec 'echo "$1" >"$2"' sh "$(cat)" "$1"
 }
 
-# create_node NODE: creates a node, and the pods agent-NODE and stranger-NODE on it, which never start
+# create_node NODE: creates a node with two pods that never start, agent-NODE and unrelated-NODE
 create_node() {
   local pod account
   kubectl create -f - <<<"{apiVersion: v1, kind: Node, metadata: {name: $1}}"
@@ -18,24 +21,24 @@ create_node() {
       containers: [{name: none, image: none}]}}"
   done <<'END'
 agent tiercel-agent
-stranger default
+unrelated default
 END
 }
 
 delete_node() {
-  kubectl -n "$namespace" delete pod {agent,stranger}-"$1" --force
+  kubectl -n "$namespace" delete pod {agent,unrelated}-"$1" --force
   kubectl delete node "$1"
 }
 
-# pod_token POD ACCOUNT AUDIENCE: prints a token such as the kubelet gets for a pod
+# pod_token POD ACCOUNT AUDIENCE: prints a pod-bound token like the ones the kubelet requests
 pod_token() {
   kubectl -n "$namespace" create token "$2" --audience "$3" \
     --bound-object-kind Pod --bound-object-name "$1"
 }
 agent_token() { pod_token "agent-$1" tiercel-agent tiercel; }
 
-# token=TOKEN join_as NAME: asks for a new certificate, as an agent that has none yet. The token is no
-# argument, because a step that fails prints its arguments.
+# token=TOKEN join_as NAME: requests a certificate as a new agent. The token is passed in a variable
+# because a failing step prints its arguments.
 join_as() {
   local files=/tmp/$1 server=tiercel.$namespace.svc:2802
   in_stand_in "rm -rf $files; mkdir $files; echo '$token' >$files/token"
@@ -69,23 +72,23 @@ has_critical_incidents() {
       'map(select((.name | contains($node)) and (.priority | ascii_downcase) == "critical")) | length == $count'
 }
 
-test_foreign_names() {
-  step 'issue a certificate only to the pod of an agent, and only for the name of its node'
-  local of_real_node reason="not that of an agent's pod on the node"
-  of_real_node=$(kubectl -n "$namespace" exec daemonset/tiercel-agent -- \
+test_impersonation() {
+  step 'issue certificates only to agent pods, and only for their own node name'
+  local real_node_token reason="does not belong to an agent pod on node"
+  real_node_token=$(kubectl -n "$namespace" exec daemonset/tiercel-agent -- \
     sh -c 'cat /etc/tiercel/identity/token')
 
-  token=$of_real_node refused "$reason node-2" join_as node-2
-  token=$(agent_token node-2) refused "$reason node-1" join_as node-1
-  token=$(agent_token node-2) refused "$reason node-2.x" join_as node-2.x
-  token=$(pod_token stranger-node-2 default tiercel) refused "$reason node-2" join_as node-2
+  token=$real_node_token expect_failure "$reason node-2" join_as node-2
+  token=$(agent_token node-2) expect_failure "$reason node-1" join_as node-1
+  token=$(agent_token node-2) expect_failure "$reason node-2.x" join_as node-2.x
+  token=$(pod_token unrelated-node-2 default tiercel) expect_failure "$reason node-2" join_as node-2
   token=$(pod_token agent-node-2 tiercel-agent https://kubernetes.default.svc) \
-    refused "$reason node-2" join_as node-2
+    expect_failure "$reason node-2" join_as node-2
   token=$(agent_token node-2) join_as node-2
 }
 
 test_removed_node() {
-  step 'page for a killed agent, and leave no incident open when its node is removed'
+  step 'page when an agent is killed, and close the incident when its node is removed'
   start_agent node-2
   kill_agent
   expect has_critical_incidents node-2 1
@@ -95,16 +98,16 @@ test_removed_node() {
 }
 
 test_revoked_node() {
-  step 'refuse a revoked node, even with a new token, until it is installed anew'
+  step 'reject a revoked node, even with a new token, until it is reprovisioned'
   token=$(agent_token node-3) join_as node-3
   start_agent node-3
 
-  # The running agent tries to join again by itself.
+  # The running agent automatically tries to rejoin.
   compromised=node-3 follow chart 'revoke agent'
-  expect in_stand_in "grep 'node is not known to be newer' /tmp/log"
+  expect in_stand_in "grep 'node may predate the revocation' /tmp/log"
   expect is_disconnected node-3
   kill_agent
-  token=$(agent_token node-3) refused 'agent node-3 is revoked' join_as node-3
+  token=$(agent_token node-3) expect_failure 'agent node-3 was revoked' join_as node-3
 
   delete_node node-3
   create_node node-3
@@ -123,7 +126,7 @@ test_identity() {
   create_node node-2
   create_node node-3
 
-  test_foreign_names
+  test_impersonation
   test_removed_node
   test_revoked_node
   uninstall

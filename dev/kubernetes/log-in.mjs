@@ -1,8 +1,10 @@
-// Opens the web UI in Chromium, logs in as admin if PASSWORD is set, and waits for texts: log-in.mjs URL TEXT [TEXT-OF-PAGE-CLUSTER]
+// Opens the web UI in Chromium, logs in as admin if PASSWORD is set, and waits for text to appear.
+//
+// Usage: log-in.mjs URL TEXT [CLUSTER-PAGE-TEXT]
 import { execSync } from "node:child_process";
 import { chromium } from "../../aggregator/web/node_modules/playwright-core/index.mjs";
 
-const [url, text, textOfCluster] = process.argv.slice(2);
+const [url, text, clusterText] = process.argv.slice(2);
 const { PASSWORD, NEW_PASSWORD, SCREENSHOTS } = process.env;
 const browser = await chromium.launch({
   executablePath: execSync("command -v chromium").toString().trim(),
@@ -20,14 +22,14 @@ if (NEW_PASSWORD) {
   await page.fill("[name=password]", NEW_PASSWORD);
   await page.click("[type=submit]");
 }
-async function see(text) {
+async function waitForText(text) {
   await page.getByText(text).first().waitFor();
   console.log(`${page.url()} shows: ${text}`);
   if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${page.url().replace(/\W+/g, "-")}.png` });
 }
-await see(text);
-if (textOfCluster) {
+await waitForText(text);
+if (clusterText) {
   await page.goto(`${url}/cluster`);
-  await see(textOfCluster);
+  await waitForText(clusterText);
 }
 await browser.close();

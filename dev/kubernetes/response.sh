@@ -1,39 +1,39 @@
-# Tests response with the chart. It is sourced by test.sh.
+# Tests response actions with the Helm chart. Sourced by test.sh.
 
-# ticks POD FILE: prints the size of a file that grows while something in the pod works. The node
-# reads it, because nothing can be executed in a paused container.
+# ticks POD FILE: prints the size of a file that grows while the pod is making progress. Reads the
+# file from the node, because exec doesn't work in a paused container.
 ticks() {
   local pid
   pid=$(pgrep --oldest --full "name-of-pod $1\$")
   stat --format %s "/proc/$pid/root/tmp/$2"
 }
 
-grows() { # grows POD FILE
+is_growing() { # is_growing POD FILE
   local before
   before=$(ticks "$@") && sleep 3 && [ "$(ticks "$@")" != "$before" ]
 }
 
-stays() { sleep 2 && ! grows "$@"; }
+is_stalled() { sleep 2 && ! is_growing "$@"; }
 
-# start_script POD SCRIPT: starts a pod in the namespace of the victims
+# start_script POD SCRIPT: starts a pod in the $victims namespace
 start_script() {
   kubectl -n "$victims" run "$1" --image "$(agent_image)" --restart Never --command -- \
     sh -c "$2" name-of-pod "$1"
   kubectl -n "$victims" wait --for condition=Ready "pod/$1" --timeout 3m
 }
 
-incident_of_victims() {
+victim_incident() {
   ctl incidents list --condition "k8s.ns.name = $victims" --output json |
     jq --slurp --exit-status --raw-output '.[0].id'
 }
 
-# respond ACTION: acts on the container of the shop
+# respond ACTION: applies ACTION to the `shop` container
 respond() {
   ctl incidents respond "$incident" "$1" --target container --reason 'a test' \
     --pid "$(pgrep --oldest --full 'name-of-pod shop$')"
 }
 
-# Kills processes of the agent's pod, whose PIDs are those of the node.
+# Kills the named processes in the agent pod, which shares the node's PID namespace.
 kill_in_agent() { # kill_in_agent NAME...
   local pod name
   pod=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
@@ -59,31 +59,31 @@ test_response() {
   start_script peer "sleep 999 | nc -l -p 7 >/tmp/received & $tick >/tmp/runs; true"
   address=$(kubectl -n "$victims" get pod peer -o 'jsonpath={.status.podIP}')
   start_script shop "$tick | nc $address 7 & echo >/etc/shadow; cat /etc/shadow; $tick >/tmp/runs; true"
-  expect grows peer received
-  expect incident_of_victims
-  incident=$(incident_of_victims)
+  expect is_growing peer received
+  expect victim_incident
+  incident=$(victim_incident)
 
   respond isolate | grep "^isolated pod $victims/shop"
-  stays peer received
-  grows shop runs
-  expect grows peer received
+  is_stalled peer received
+  is_growing shop runs
+  expect is_growing peer received
 
   respond isolate
-  stays peer received
+  is_stalled peer received
   kill_in_agent tiercel-respond
-  expect grows peer received
+  expect is_growing peer received
   kubectl -n "$namespace" rollout restart daemonset/tiercel-agent
   kubectl -n "$namespace" rollout status daemonset/tiercel-agent --timeout 3m
 
   expect respond pause
-  stays shop runs
+  is_stalled shop runs
   kill_in_agent tiercel-agent tiercel-respond
-  expect grows shop runs
+  expect is_growing shop runs
 
   expect respond kill
   kubectl -n "$victims" wait pod/shop --for 'jsonpath={.status.phase}=Failed' --timeout 2m
-  grows peer runs
-  ctl incidents show "$incident" | grep 'asked by'
+  is_growing peer runs
+  ctl incidents show "$incident" | grep 'requested by'
 
   kubectl delete namespace "$victims" --wait=false
   uninstall

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the attack tests against an agent that a script of this directory starts in a container:
+# Runs the attack tests against a containerized agent, using a wrapper from this directory:
 #   test-agent.sh falco-pod-agent.sh|confined-agent.sh [NEXTEST-ARGUMENT...]
 set -euo pipefail
 cd "$(dirname "$0")"

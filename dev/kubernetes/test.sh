@@ -1,11 +1,14 @@
 #!/usr/bin/env bash
-# Tests the chart with the commands of the documentation. Arguments are passed to `helm install`.
+# Tests the Helm chart by running the commands from the docs. Arguments are passed to `helm
+# install`.
 #
-# With KUBECONFIG, it uses the namespace tiercel-test of that cluster, and removes it afterwards.
-# Without, it starts a cluster on this machine with the images of `make packages`, and adds the
-# tests that need access to the node, and those in the other scripts here. There, TESTS can select
-# from `tutorial chart identity members response falco`, or be `release` for the results of `make release`. With
-# IPV6=1, that cluster has no IPv4; then do not select `falco`.
+# If KUBECONFIG is set, runs in that cluster's tiercel-test namespace and deletes the namespace
+# afterward. Otherwise, starts a local cluster with the images from `make packages`, and also runs
+# the tests that need node access and the suites sourced below.
+#
+# For the local cluster, TESTS selects any of `tutorial chart identity members response falco`, or
+# `release` to test the output of `make release`. IPV6=1 makes the cluster IPv6-only, which the
+# `falco` suite doesn't support.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
@@ -25,20 +28,20 @@ helm() {
   fi
 }
 
-# follow CHAPTER [TEXT [SED_SCRIPT]]: runs the commands of a chapter, in the namespace of the test
+# follow CHAPTER [TEXT [SED_SCRIPT]]: runs a chapter's commands in the test namespace
 follow() {
-  run_documented <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/; ${3:-}" "$root"/docs/*/"$1.md") \
+  run_doc_blocks <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/; ${3:-}" "$root"/docs/*/"$1.md") \
     test-cluster "${2:-}"
 }
 
-expect() { wait_until 180 slowly "$@" || {
-  echo "no success within 3 minutes: $*" >&2
+expect() { wait_until 180 after_delay "$@" || {
+  echo "timed out after 3 minutes: $*" >&2
   exit 1
 }; }
-slowly() { sleep 1 && "$@"; }
+after_delay() { sleep 1 && "$@"; }
 
-# Deletes pods that a controller creates again, and waits until the old ones are gone. The waiting of
-# kubectl itself never ends if a new pod has taken the name between two of its requests.
+# Deletes controller-managed pods and waits for the old ones to disappear. kubectl's built-in wait
+# hangs if a replacement pod takes the same name between two of its requests.
 replace_pods() { # replace_pods NAME...|--selector SELECTOR
   local old
   old=$(kubectl -n "$namespace" get pods "$@" -o custom-columns=:.metadata.uid --no-headers)
@@ -46,14 +49,14 @@ replace_pods() { # replace_pods NAME...|--selector SELECTOR
   expect are_pods_gone "$old"
 }
 
-are_pods_gone() { # are_pods_gone UIDS_ON_LINES
+are_pods_gone() { # are_pods_gone UIDS (one per line)
   local current
   current=$(kubectl -n "$namespace" get pods -o custom-columns=:.metadata.uid --no-headers) &&
     ! grep -qF "$1" <<<"$current"
 }
 
 ctl() { kubectl -n "$namespace" exec tiercel-aggregator-1 -- tiercelctl "$@"; }
-lists() { ctl "$1" list | grep -F "$2"; }
+list_contains() { ctl "$1" list | grep -F "$2"; }
 
 is_notified() {
   kubectl -n "$namespace" logs --selector app.kubernetes.io/component=aggregator --tail 1000 |
@@ -65,7 +68,7 @@ agent_image() {
     -o 'jsonpath={.items[0].spec.template.spec.containers[0].image}'
 }
 
-# start_shell NAMESPACE POD [OPTION...]: starts a pod in which the test can run commands
+# start_shell NAMESPACE POD [OPTION...]: starts a pod to run test commands in
 start_shell() {
   expect kubectl -n "$1" get serviceaccount default
   kubectl -n "$1" run "$2" --image "$(agent_image)" "${@:3}" --command -- \
@@ -73,7 +76,7 @@ start_shell() {
   kubectl -n "$1" wait --for condition=Ready "pod/$2" --timeout 3m
 }
 
-# alert POD: reads the password file in a new pod, and waits for the notification about it
+# alert POD: reads /etc/shadow in a new pod and waits for the notification
 alert() {
   kubectl -n "$namespace" run "$1" --image "$(agent_image)" --restart Never --command -- \
     sh -c "echo >/etc/shadow; cat /etc/shadow; sleep 5"
@@ -81,7 +84,7 @@ alert() {
 }
 
 test_installation() {
-  step 'install, and notify before and after a restart of all aggregators'
+  step 'install, then check notifications before and after restarting all aggregators'
   follow chart 'kubectl label'
   follow kubernetes 'helm install tiercel'
   alert first
@@ -94,7 +97,7 @@ test_installation() {
 has_owner() { ctl alerts list --output json | grep "\"k8smeta.workload.name\": *\"$1\""; }
 
 test_owners() {
-  step 'name the Deployment and the CronJob of a pod'
+  step 'report the Deployment or CronJob that owns a pod'
   local image work='echo >/etc/shadow; for i in $(seq 10); do cat /etc/shadow; sleep 2; done'
   image=$(agent_image)
   kubectl -n "$namespace" create deployment shop --image "$image" -- sh -c "$work"
@@ -112,7 +115,7 @@ nodes_with_agents() {
 }
 
 test_nodes() {
-  step 'put an agent on a tainted node, but none on Windows, Fargate or another architecture'
+  step 'schedule agents on tainted nodes, but not on Windows, Fargate or unsupported architectures'
   local name os architecture compute
   while read -r name os architecture compute; do
     kubectl create -f - \
@@ -136,73 +139,73 @@ test_changes() {
   echo https://localhost:9/ >slack-url
   follow kubernetes 'customRules:'
   follow kubernetes 'reset-then-reuse-values'
-  expect lists rules 'Shell in the shop'
-  expect lists receiver chat
+  expect list_contains rules 'Shell in the shop'
+  expect list_contains receiver chat
   ctl cluster wait
   follow chart-members 'cluster backup'
   [ -s tiercel.backup ]
   follow upgrading
 }
 
-doctor_says() { { ctl cluster doctor || true; } | grep -F "$1"; }
+doctor_reports() { { ctl cluster doctor || true; } | grep -F "$1"; }
 
-# Other warnings can remain, because nothing listens at the URL of the receiver.
+# Ignores other warnings, because nothing is listening at the receiver's URL.
 doctor_omits() {
   ctl cluster doctor >doctor.txt || true
   grep quorum: doctor.txt && ! grep -F "$1" doctor.txt
 }
 
 test_missing_secret() {
-  step 'restart a majority of the aggregators without the Secret of a receiver'
+  step 'restart a majority of the aggregators while a receiver Secret is missing'
   kubectl -n "$namespace" delete secret tiercel-receivers
   replace_pods tiercel-aggregator-{1,2}
   expect kubectl -n "$namespace" wait --for condition=Ready pod/tiercel-aggregator-{1,2} --timeout 1s
   expect ctl cluster wait
-  expect doctor_says slack-url
+  expect doctor_reports slack-url
 
-  # Each change needs a quorum, and so one of the restarted members.
+  # A write needs a quorum, which must include one of the restarted members.
   ctl user add without-secret
 
   kubectl -n "$namespace" create secret generic tiercel-receivers --from-file=slack-url
   expect doctor_omits slack-url
 }
 
-# reads_metrics NAMESPACE POD HOST:PORT
-reads_metrics() {
+# can_read_metrics NAMESPACE POD HOST:PORT
+can_read_metrics() {
   kubectl -n "$1" exec "$2" -- sh -c "timeout 5 wget -qO- http://$3/metrics" |
     grep -c '^tiercel_'
 }
-lacks_metrics() { ! reads_metrics "$@"; }
+cannot_read_metrics() { ! can_read_metrics "$@"; }
 
-# Only members may connect to the port for Raft, so a stranger that can is not subject to policies.
+# Only members may connect to the Raft port. If another pod can, NetworkPolicies aren't enforced.
 enforces_policies() {
   local member
   member=$(kubectl -n "$namespace" get pod tiercel-aggregator-1 -o 'jsonpath={.status.podIP}')
-  kubectl -n "$namespace" exec stranger -- \
+  kubectl -n "$namespace" exec unrelated -- \
     sh -c "nc -w 3 $member 5051 -e true || echo blocked" |
     grep -x blocked
 }
 
 test_scrapers() {
-  step 'let all pods read the metrics, and then only the scrapers'
+  step 'expose metrics to all pods, then restrict them to scrapers'
   local target monitoring=$namespace-monitoring
   local targets=("tiercel.$namespace.svc:2801" "tiercel-agent.$namespace.svc:8765")
   kubectl create namespace "$monitoring"
   start_shell "$monitoring" prometheus --labels app.kubernetes.io/name=prometheus
-  start_shell "$namespace" stranger
-  for target in "${targets[@]}"; do expect reads_metrics "$namespace" stranger "$target"; done
+  start_shell "$namespace" unrelated
+  for target in "${targets[@]}"; do expect can_read_metrics "$namespace" unrelated "$target"; done
 
   follow chart 'scrapers:'
   sed -i "s/name: monitoring/name: $monitoring/" scrapers.yaml
   follow chart 'values scrapers.yaml'
   if enforces_policies; then
-    for target in "${targets[@]}"; do expect lacks_metrics "$namespace" stranger "$target"; done
+    for target in "${targets[@]}"; do expect cannot_read_metrics "$namespace" unrelated "$target"; done
   else
-    skip 'this cluster does not enforce NetworkPolicies, so strangers can still read the metrics'
+    skip 'this cluster does not enforce NetworkPolicies, so any pod can still read the metrics'
   fi
-  for target in "${targets[@]}"; do expect reads_metrics "$monitoring" prometheus "$target"; done
+  for target in "${targets[@]}"; do expect can_read_metrics "$monitoring" prometheus "$target"; done
 
-  kubectl -n "$namespace" delete pod stranger
+  kubectl -n "$namespace" delete pod unrelated
 }
 
 has_voters() {
@@ -212,7 +215,7 @@ has_voters() {
 has_logged() { kubectl -n "$namespace" logs "$1" | grep "$2"; }
 
 test_lost_volume() {
-  step 'replace the member that has bootstrapped the cluster, and restart it without its token'
+  step 'replace the member that bootstrapped the cluster, and restart it without its token'
   kubectl -n "$namespace" delete pvc data-tiercel-aggregator-1 --wait=false
   replace_pods tiercel-aggregator-1
   expect has_logged tiercel-aggregator-1 'already has this name'
@@ -227,7 +230,7 @@ test_lost_volume() {
 }
 
 test_members() {
-  step 'go from one aggregator to three and five'
+  step 'scale from one aggregator to three, then five'
   local namespace=tiercel-members replicas
   helm install tiercel deploy/helm/tiercel -n "$namespace" --create-namespace \
     --set aggregator.replicas=1 --wait
@@ -236,9 +239,9 @@ test_members() {
     follow chart-members 'replicas:-5'
     expect has_voters $replicas
   done
-  refused 'remove members' helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values \
+  expect_failure 'remove members' helm upgrade tiercel deploy/helm/tiercel -n "$namespace" --reuse-values \
     --set aggregator.replicas=3
-  step 'go back to three'
+  step 'scale down to three'
   replicas=3 follow chart-members 'replicas:-3'
   expect has_voters 3
 
@@ -248,8 +251,8 @@ test_members() {
   follow chart-members 'continue_with()'
   follow chart-members 'restore backup'
   expect has_voters 3
-  lists user before-backup
-  ! lists user after-backup || exit 1
+  list_contains user before-backup
+  ! list_contains user after-backup || exit 1
 
   step 'recover from the loss of two volumes'
   ctl user add before-loss
@@ -257,9 +260,9 @@ test_members() {
   replace_pods tiercel-aggregator-{1,3}
   follow chart-members 'force-new-cluster'
   expect has_voters 3
-  lists user before-loss
+  list_contains user before-loss
 
-  step 'go back to one'
+  step 'scale down to one'
   replicas=1 removed='3 2' follow chart-members 'replicas:-3'
   expect has_voters 1
   alert last
@@ -276,7 +279,7 @@ test_release() {
   start_registry
   cosign generate-key-pair
   published=$(on_node "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY")
-  run_documented "$root/docs/tasks/releases.md" test-release 'cosign verify --key'
+  run_doc_blocks "$root/docs/tasks/releases.md" test-release 'cosign verify --key'
   helm install tiercel tiercel@*.tgz -n "$namespace" --create-namespace \
     --set "images.registry=$REGISTRY" --wait "${install_arguments[@]}"
   alert released
@@ -285,7 +288,7 @@ test_release() {
 }
 
 test_privileges() {
-  step 'detect attacks with the capabilities and the seccomp filter of the pod'
+  step 'detect attacks with pod capabilities and seccomp restrictions applied'
   local id bundle
   id=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
     -o 'jsonpath={..containerStatuses[0].containerID}')
@@ -298,11 +301,11 @@ test_privileges() {
     grep -x 'tiercel_agent_seccomp_active 1'
   export AGENT_CONTAINER=$PWD/container.json
   "$root/dev/kubernetes/test-agent.sh" confined-agent.sh
-  # One test needs mounts of its own as those of the host.
+  # The excluded test needs to substitute its own mounts for the host's.
   TIERCEL_TEST_AGENT=$root/dev/kubernetes/confined-agent.sh cargo nextest run \
     --manifest-path "$root/Cargo.toml" --locked \
     --no-fail-fast --retries 0 -p tiercel-agent --test daemon \
-    -E 'not test(users_of_the_name_service)'
+    -E 'not test(nss_users_are_resolved)'
 }
 
 uninstall() {
@@ -320,7 +323,7 @@ show_pods() {
 
 in_existing_cluster() {
   kubectl create namespace "$namespace"
-  trap 'uninstall; rm -rf "$scratch"' EXIT
+  trap 'uninstall; rm -rf "$tmp_dir"' EXIT
   test_installation
   test_owners
   test_lost_volume
@@ -335,7 +338,7 @@ in_new_cluster() {
     echo "no images; run 'make packages'" >&2
     exit 1
   }
-  trap '[ $? = 0 ] || show_pods; kill $(jobs -p) 2>/dev/null || true; "$root/dev/kubernetes/cluster.sh" stop; rm -rf "$scratch"' EXIT
+  trap '[ $? = 0 ] || show_pods; kill $(jobs -p) 2>/dev/null || true; "$root/dev/kubernetes/cluster.sh" stop; rm -rf "$tmp_dir"' EXIT
   environment=$("$root/dev/kubernetes/cluster.sh" start)
   source "$environment"
   # Agents capture only the pods, not the rest of this machine.
@@ -361,8 +364,8 @@ test_chart() {
   uninstall
 }
 
-scratch=$(mktemp -d)
-cd "$scratch"
+tmp_dir=$(mktemp -d)
+cd "$tmp_dir"
 ln -s "$root/deploy" .
 if [ -n "${KUBECONFIG:-}" ]; then in_existing_cluster; else in_new_cluster; fi
 step passed

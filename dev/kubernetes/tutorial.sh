@@ -1,19 +1,19 @@
-# The part of test.sh that follows the tutorial for Kubernetes. Any alert that the tutorial does not
-# announce fails the test, and so does any warning, also after all pods were restarted.
+# Runs the Kubernetes tutorial. Fails on any warning, or any alert that the tutorial doesn't
+# mention, both before and after restarting all pods. Sourced by test.sh.
 
-readonly announced='Shell in the shop|Tiercel internal: rules changed'
+readonly expected_rules='Shell in the shop|Tiercel internal: rules changed'
 
 has_chat() { kubectl -n "$namespace" exec "$1" -- tiercelctl receiver list | grep '^chat .* ok '; }
 is_in_chat() { grep -F '"receiver": "slack"' received.jsonl | grep -F "$1"; }
 
-# The node is this machine. If that denies access to the root directory of its init even to root, the
-# agent cannot ask its name service, and is right to report this component.
-impossible_component=none
-[ -r /proc/1/root/ ] || impossible_component=name_service
+# The node is the local machine. If even root can't access /proc/1/root, the agent can't query the
+# host's name service and correctly reports that component as unhealthy.
+ignored_component=none
+[ -r /proc/1/root/ ] || ignored_component=name_service
 
 is_agent_healthy() {
-  ctl agents list --output json | jq --exit-status --slurp --arg impossible $impossible_component \
-    'length == 1 and all(.state == "connected" and all(.components[]; .state == "ok" or .name == $impossible))'
+  ctl agents list --output json | jq --exit-status --slurp --arg ignored $ignored_component \
+    'length == 1 and all(.state == "connected" and all(.components[]; .state == "ok" or .name == $ignored))'
 }
 
 check_quiet() {
@@ -21,15 +21,15 @@ check_quiet() {
   expect ctl cluster doctor
   ctl alerts list --output json --limit 1000 | jq --raw-output '"\(.rule): \(.output)"' >alerts
   grep -q 'Shell in the shop' alerts
-  ! grep -vE "^($announced):|Agent node-1, $impossible_component: " alerts || {
-    echo 'these alerts are unexpected' >&2
+  ! grep -vE "^($expected_rules):|Agent node-1, $ignored_component: " alerts || {
+    echo 'found unexpected alerts (listed above)' >&2
     exit 1
   }
 }
 
 test_tutorial() {
   local namespace=tiercel
-  step 'install the chart, add the chat and a rule, and raise an alert'
+  step 'install the chart, add a chat receiver and a rule, and trigger an alert'
   touch received.jsonl
   serve python3 "$root/dev/lab/server.py" received.jsonl /dev/null
   local chat_server=$!
@@ -40,11 +40,11 @@ test_tutorial() {
   echo "http://$node/slack" >slack-url
   follow kubernetes 'customRules:'
   follow kubernetes 'reset-then-reuse-values'
-  expect lists rules 'Shell in the shop'
+  expect list_contains rules 'Shell in the shop'
   for number in 1 2 3; do expect has_chat "tiercel-aggregator-$number"; done
   follow kubernetes 'receiver test'
 
-  # This cluster cannot pull an image, but that of the agent has BusyBox too.
+  # This cluster can't pull images, so use the agent image, which also includes BusyBox.
   follow kubernetes 'create namespace shop'
   expect kubectl -n shop get serviceaccount default
   follow kubernetes 'run intruder' "s|--image=busybox|--image=$(agent_image)|"
@@ -54,12 +54,12 @@ test_tutorial() {
 
   step 'restart all pods'
   replace_pods --selector app.kubernetes.io/instance=tiercel
-  # The cluster reports a missing agent or a degraded component only after a minute.
+  # The cluster takes a minute to report a missing agent or a degraded component.
   expect ctl cluster wait
   sleep 75
   check_quiet
 
-  # A later test needs the port of the chat for Traefik.
+  # Free the chat server's port, which a later test needs for Traefik.
   kill "$chat_server"
   kubectl delete namespace shop --wait=false
   uninstall

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# A test lab: three throw-away Debian hosts with real agents, and one aggregator. README.md
-# describes it.
+# Manages the test lab: three disposable Debian hosts with real agents, plus an aggregator. See
+# README.md.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 source "$scripts/machines.sh"
@@ -9,20 +9,20 @@ usage() {
   cat <<TEXT
 Usage: lab.sh COMMAND
 
-  up                               start the lab, after removing a previous one
-  down                             stop the lab and remove everything of it
-  scenario NAME...                 play scenarios: $(scenario_names | xargs)
-  intrude NAME CLIENT USER         play a login intrusion from another client and account
-  login CLIENT USER@HOST [COMMAND] log in from the client A, B, C or D
+  up                               start the lab, replacing any existing one
+  down                             stop the lab and delete its files
+  scenario NAME...                 run scenarios: $(scenario_names | xargs)
+  intrude NAME CLIENT USER         run an SSH intrusion from a different client and account
+  login CLIENT USER@HOST [COMMAND] log in from client A, B, C or D
   on HOST COMMAND...               run a command as root, outside of any login or service
-  cron HOST USER COMMAND           let cron run a command now
-  outside COMMAND...               run a command in the network of the lab, such as tiercelctl
+  cron HOST USER COMMAND           run a command as a cron job immediately
+  outside COMMAND...               run a command such as tiercelctl on the lab network
   api PATH [CURL_OPTION...]        call the REST API as an administrator
-  settle                           wait until the aggregator has the alerts of all agents
-  alerts                           print all alerts, the oldest first, as lines of JSON
-  received [pagerduty|webhook]     print what the receivers have got, as lines of JSON
-  web [PORT]                       serve the web UI on this port of 127.0.0.1, until Ctrl-C
-  record FILE                      play all scenarios in a new lab, and write their alerts to FILE
+  settle                           wait until all agents have delivered their alerts
+  alerts                           print all alerts as JSON Lines, oldest first
+  received [pagerduty|webhook]     print delivered notifications as JSON Lines
+  web [PORT]                       serve the web UI on 127.0.0.1:PORT until Ctrl-C
+  record FILE                      run all scenarios in a fresh lab and write their alerts to FILE
 
 The hosts are ${hosts[*]}.
 TEXT
@@ -33,7 +33,7 @@ scenario_names() { basename --multiple --suffix=.sh "$scripts"/scenarios/*.sh; }
 scenario() { # scenario NAME...
   local name
   for name in "$@"; do
-    [ -e "$scripts/scenarios/$name.sh" ] || fail "there is no scenario '$name'"
+    [ -e "$scripts/scenarios/$name.sh" ] || fail "unknown scenario '$name'"
     # shellcheck disable=SC1090 # one of the scenarios
     (source "$scripts/scenarios/$name.sh") </dev/null
   done
@@ -41,7 +41,7 @@ scenario() { # scenario NAME...
 }
 
 intrude() { # intrude NAME CLIENT USER
-  intruder_client=$2 intruder_user=$3 scenario "$1"
+  attacker_client=$2 attacker_user=$3 scenario "$1"
 }
 
 received() { # received [RECEIVER]
@@ -57,7 +57,7 @@ web() { # web [PORT]
     "EXEC:$repository/dev/hosts/hosts.sh $lab gateway socat - TCP\\:127.0.0.1\\:$api_port"
 }
 
-# Prints an alert with the name of its scenario and with its process and the ancestors, parent first.
+# Prints an alert with its scenario name and process ancestry, starting at the alerting process.
 recorded_alert() { # recorded_alert SCENARIO ALERT
   local id
   id=$(jq --raw-output '.id | @uri' <<<"$2")

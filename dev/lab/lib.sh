@@ -1,4 +1,4 @@
-# The layout of the lab, and the functions with which commands and scenarios use a running lab.
+# The lab topology, and helpers that commands and scenarios use to interact with a running lab.
 
 scripts=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 repository=$(cd "$scripts/../.." && pwd)
@@ -12,7 +12,7 @@ readonly lab bin
 readonly hosts=(web-1 db-1 app-1)
 declare -rA host_addresses=(['web-1']=10.77.0.11 ['db-1']=10.77.0.12 ['app-1']=10.77.0.13)
 
-# These addresses are in the network namespace of the lab, outside of the hosts.
+# These addresses belong to the gateway's network namespace, not to any host.
 readonly gateway=10.77.0.1 download_server=203.0.113.80 api_port=2802
 declare -rA clients=([A]=192.0.2.10 [B]=192.0.2.20 [C]=198.51.100.30 [D]=198.51.100.40)
 
@@ -21,7 +21,7 @@ fail() {
   say "lab: $*"
   exit 1
 }
-expect() { wait_until 60 "$@" || fail "no success within a minute: $*; the logs are in $lab/log"; }
+expect() { wait_until 60 "$@" || fail "timed out waiting for: $*; see $lab/log"; }
 
 test_hosts() { "$repository/dev/hosts/hosts.sh" "$lab" "$@"; }
 
@@ -31,8 +31,8 @@ outside() { # outside COMMAND...
     TIERCEL_CERT="$lab/certs/client-admin.pem" TIERCEL_KEY="$lab/certs/client-admin.key" "$@"
 }
 
-# Prints the root directory of a host. Its agent does not see what this machine does there.
-root_of() { echo "/proc/$(test_hosts pid "$1")/root"; } # root_of HOST
+# Prints the path to a host's root directory. The host's agent can't see access from outside.
+host_root() { echo "/proc/$(test_hosts pid "$1")/root"; } # host_root HOST
 
 on() { test_hosts run "$@"; } # on HOST COMMAND...
 
@@ -41,11 +41,11 @@ login() { # login CLIENT USER@HOST [COMMAND]
   test_hosts login -b "$source" "$user@${host_addresses[$host]:?is not a host}" "${@:3}"
 }
 
-# Lets cron run a command at once instead of at the next full minute, and waits for its end. For
-# this, cron is made to believe that the host has just booted.
+# Runs a command as a cron job and waits for it to finish. To avoid waiting for the next minute,
+# this installs an @reboot job and fakes a reboot.
 cron() { # cron HOST USER COMMAND
   local root
-  root=$(root_of "$1")
+  root=$(host_root "$1")
   echo "@reboot $2 $3" >"$root/etc/cron.d/now"
   rm -f "$root/run/crond.reboot"
   on "$1" systemctl restart cron.service
@@ -54,12 +54,12 @@ cron() { # cron HOST USER COMMAND
   rm "$root/etc/cron.d/now"
 }
 
-# Succeeds if cron has started its jobs and then gone to sleep, and all these jobs have ended.
+# Succeeds once cron has started its jobs and gone to sleep, and all the jobs have exited.
 is_cron_done() { # is_cron_done HOST
   local daemon
   daemon=$(on "$1" systemctl show --value --property=MainPID cron.service)
-  [ -e "$(root_of "$1")/run/crond.reboot" ] &&
-    grep -q nanosleep "$(root_of "$1")/proc/$daemon/wchan" &&
+  [ -e "$(host_root "$1")/run/crond.reboot" ] &&
+    grep -q nanosleep "$(host_root "$1")/proc/$daemon/wchan" &&
     ! on "$1" pgrep --parent "$daemon" --runstates R,S,D
 }
 
@@ -73,7 +73,7 @@ alerts() {
   api '/api/v1/alerts/export?format=ndjson' | jq --compact-output --slurp 'sort_by(.time)[]'
 }
 
-# Requests a page from the status server of an agent.
+# Fetches a path from an agent's status server.
 agent_status() { # agent_status HOST PATH
   nsenter --target "$(test_hosts pid "$1")" --net \
     curl --silent --fail --noproxy '*' "http://127.0.0.1:8765$2"
@@ -86,14 +86,14 @@ has_empty_spool() { # has_empty_spool HOST
 
 settle() {
   local host
-  # An agent needs a moment to evaluate the last events.
+  # Give the agents a moment to evaluate the latest events.
   sleep 1
   for host in "${hosts[@]}"; do expect has_empty_spool "$host"; done
 }
 
-# Prints the commands that give somebody a root account. An administrator and an intruder both type
-# them, so that only the origin tells the two apart.
-commands_to_add_administrator() { # commands_to_add_administrator NAME
+# Prints commands that grant a user root access. Both the administrator and an attacker run them, so
+# only the origin distinguishes the two.
+add_admin_commands() { # add_admin_commands NAME
   cat <<COMMANDS
 echo 'ssh-ed25519 not-a-key $1' | sudo tee -a /root/.ssh/authorized_keys
 echo '$1 ALL=(ALL) NOPASSWD: ALL' | sudo tee /etc/sudoers.d/$1

@@ -1,11 +1,11 @@
-# Starts and stops the network, the servers and the hosts of the lab.
+# Starts and stops the lab's network, servers and hosts.
 
 readonly image=$repository/.tools/images/lab
 
 up() {
-  [ "$(id -u)" = 0 ] || fail "the lab needs root"
-  [ -e "$image.recipe" ] || fail "the image of the hosts is missing; run 'dev/setup.sh lab'"
-  [ -x "$bin/tiercel-agent" ] || fail "there are no programs in $bin; run 'make lab'"
+  [ "$(id -u)" = 0 ] || fail "the lab requires root"
+  [ -e "$image.recipe" ] || fail "the lab image is missing; run 'dev/setup.sh lab'"
+  [ -x "$bin/tiercel-agent" ] || fail "no binaries in $bin; run 'make lab'"
   down
   test_hosts create
 
@@ -75,10 +75,10 @@ start_host() { # start_host HOST
   expect agent_status "$1" /readyz
 }
 
-# Gives a host the files that `host/provision.sh` installs.
+# Copies the files that `host/provision.sh` installs to a host.
 copy_files() { # copy_files HOST
   local files host
-  files=$(root_of "$1")/root/lab
+  files=$(host_root "$1")/root/lab
   cp -r "$scripts/host" "$files"
   cp "$repository"/deploy/systemd/{tiercel-agent.service,response.conf} "$lab"/keys/{login.pub,web,web.pub} "$files"
   cp "$lab/certs/ca.pem" "$files"

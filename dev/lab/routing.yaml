@@ -1,4 +1,4 @@
-# Warnings and worse page somebody. A program gets all findings.
+# Page on warnings and above, and send all findings to the webhook.
 route:
   receiver: webhook
   routes:

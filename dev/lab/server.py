@@ -1,11 +1,11 @@
-"""The outside world of the lab: the receivers of notifications, and the server of an intruder.
+"""Fakes the lab's external services: the notification receivers and the attacker's server.
 
     server.py RECEIVED_FILE PROGRAM
 
-A POST to /NAME is appended to RECEIVED_FILE as {"receiver": NAME, "body": ...}, and answered as
-PagerDuty answers. Every GET returns PROGRAM, which stands in for malware.
+A POST to /NAME is appended to RECEIVED_FILE as {"receiver": NAME, "body": ...} and gets a
+PagerDuty-style response. Every GET returns PROGRAM, which stands in for malware.
 
-The server listens on all addresses, so it must run in the network namespace of the lab.
+The server listens on all addresses, so it must run in the lab's network namespace.
 """
 
 import json

@@ -1,4 +1,4 @@
-# Functions for lifecycle.sh.
+# Helpers for lifecycle.sh.
 
 note() { printf '\n# %s\n' "$*"; }
 fail() {
@@ -21,7 +21,7 @@ declare -A running=()
 start() { # start NAME COMMAND: runs a command in the background, like a service manager
   printf '\n$ %s &\n' "$2"
   mkdir -p "$1"
-  # shellcheck disable=SC2086 # the command is a line of words
+  # shellcheck disable=SC2086 # word splitting is intended
   $2 >>"$1/log" 2>&1 &
   running[$1]=$!
 }
@@ -32,13 +32,13 @@ stop() { # stop NAME: sends SIGTERM and waits
   wait_for_exit "$1" 0
 }
 
-kill_node() { # kill_node NUMBER: sends SIGKILL and waits
+kill_member() { # kill_member NUMBER: sends SIGKILL and waits
   printf '\n$ kill -KILL %s   # aggregator-%s\n' "${running["aggregator-$1"]}" "$1"
   kill -KILL "${running["aggregator-$1"]}"
   wait_for_exit "aggregator-$1" 137
 }
 
-wait_for_exit() { # wait_for_exit NAME CODE: fails if the process exits with another code
+wait_for_exit() { # wait_for_exit NAME CODE: fails if the process exits with any other code
   local code=0
   wait "${running[$1]}" 2>/dev/null || code=$?
   unset "running[$1]"
@@ -50,7 +50,7 @@ stop_all() {
   wait 2>/dev/null
 }
 
-# Prints the prefix of unused loopback addresses, one for each machine, so that all can use the
+# Prints an unused loopback /24 prefix. Each machine gets its own address, so they can all use the
 # default ports.
 free_network() {
   local network
@@ -64,8 +64,8 @@ free_network() {
   fail "no free loopback addresses"
 }
 
-# Writes five audit events per second, each about another secret. The names consist of letters,
-# because findings that differ only in digits have the same fingerprint.
+# Writes five audit events per second, each for a different secret. Secret names use letters because
+# findings that differ only in digits have the same fingerprint.
 write_audit_log() {
   local number name
   for ((number = 1; ; number++)); do
@@ -87,10 +87,10 @@ notified_unmarked() {
 }
 are_all_notified() { [ -z "$(comm -23 <(written) <(notified | uniq))" ]; }
 
-# Aggregators reload changed certificates within ten seconds. Agents read theirs at each connection.
+# Aggregators reload changed certificates within ten seconds. Agents read theirs on every connection.
 reloads() { grep -cE 'certificates .*identity=' "aggregator-$1/log" || true; }
 
-# have_reloaded COUNT...: whether nodes 2 to 4 have reloaded certificates more often than before
+# have_reloaded COUNT...: succeeds once members 2 to 4 have each exceeded the given reload count
 have_reloaded() {
   local number=2 before
   for before in "$@"; do
@@ -119,10 +119,10 @@ check_notifications() {
   unmarked=$(notified_unmarked | uniq -d | wc -l)
   run "curl -s http://$network.100:8765/metrics | grep -E '^tiercel_agent_alerts_(acked_)?total'"
   run "tiercelctl cluster status | sed -n '/^COUNTER/,$ p'"
-  printf '\naudit events   %5d\nnotifications  %5d\nlost           %5d\nduplicates     %5d, %d of them not marked as possible duplicate\n' \
+  printf '\naudit events   %5d\nnotifications  %5d\nlost           %5d\nduplicates     %5d, %d not marked as possible duplicates\n' \
     "$events" "$notifications" "$missing" "$duplicates" "$unmarked"
-  [ "$events" -gt 20 ] || fail "only $events audit events: too few for a result"
+  [ "$events" -gt 20 ] || fail "too few audit events for a meaningful result: $events"
   [ "$missing" = 0 ] && [ "$unmarked" = 0 ] ||
-    fail "alerts were lost or notified twice; all files: $directory"
-  printf "\nno alert was lost in %d seconds; logs and configurations: %s\n" "$SECONDS" "$directory"
+    fail "alerts were lost or duplicated; see $directory"
+  printf "\nno alerts lost in %d seconds; logs and config files are in %s\n" "$SECONDS" "$directory"
 }

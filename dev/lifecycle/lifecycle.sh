@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Life cycle of a cluster with real processes on this machine: bootstrap with three members, add and
-# remove a member, back up, lose all nodes, restore, replace the CA, change an address, upgrade.
-# Prints each command before it runs. Meanwhile an agent sends alerts; at the end each must have
-# been notified.
+# Walks a local cluster of real processes through its lifecycle: bootstrap three members, add and
+# remove a member, back up, lose every member, restore, replace the CA, change an address, and
+# upgrade. Prints each command before running it. An agent sends alerts throughout, and every alert
+# must produce a notification by the end.
 #
-# TIERCEL_BIN_DIR contains the programs, TIERCEL_OLD_BIN_DIR those of the version to upgrade from
-# (default: the same).
+# TIERCEL_BIN_DIR contains the binaries under test. TIERCEL_OLD_BIN_DIR contains the version to
+# upgrade from, and defaults to the same directory.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -15,7 +15,7 @@ old=${TIERCEL_OLD_BIN_DIR:-$new}
 source "$root/dev/shell.sh"
 source "$root/dev/lifecycle/lib.sh"
 
-[ -x "$new/tiercel-aggregator" ] || fail "no programs in $new; run 'make lifecycle'"
+[ -x "$new/tiercel-aggregator" ] || fail "no binaries in $new; run 'make lifecycle'"
 rm -rf "$directory"
 mkdir -p "$directory"/{old,new}
 cd "$directory"
@@ -25,7 +25,7 @@ PATH=$new:$PATH
 trap stop_all EXIT
 network=$(free_network)
 
-configure() { # configure NUMBER CLUSTER: writes aggregator.yaml of a node
+configure() { # configure NUMBER CLUSTER: writes a member's aggregator.yaml
   local address=$network.$1
   mkdir -p "aggregator-$1"
   cat >"aggregator-$1/aggregator.yaml" <<YAML
@@ -34,7 +34,7 @@ listen: {ingest: "$address:5050", raft: "$address:5051", http_input: "$address:2
 tls: {ca_file: aggregator-$1/ca.pem, cert_file: aggregator-$1/aggregator-$1.pem, key_file: aggregator-$1/aggregator-$1.key}
 $2
 route: {receiver: all}
-rate_limit: {per_minute: 100000, burst: 100000}    # one notification per alert, because they are counted
+rate_limit: {per_minute: 100000, burst: 100000}    # the test expects one notification per alert
 receivers: [{name: all, mode: notify, file: {path: notifications.jsonl}}]
 YAML
 }
@@ -44,7 +44,7 @@ issue_certificate() { # issue_certificate NUMBER
   cp ca/ca.pem "aggregator-$1/"
 }
 
-use_node() { # use_node NUMBER: selects the node for tiercelctl
+use_member() { # use_member NUMBER: points tiercelctl at a member
   run "export TIERCEL_SERVER=https://$network.$1:2802"
 }
 
@@ -58,7 +58,7 @@ bootstrap() {
   cp ca/ca.pem web-1/
   cp ca/ca.pem ada/
 
-  note "All three have the same list of members. The cluster is bootstrapped when all are running."
+  note "All three share the same member list. The cluster bootstraps once they are all running."
   local members="" number
   for number in 1 2 3; do
     members+=$'\n'"    - {id: $number, raft: \"$network.$number:5051\", ingest: \"$network.$number:5050\"}"
@@ -73,13 +73,13 @@ bootstrap() {
       "old/tiercel-aggregator run --config aggregator-$number/aggregator.yaml"
   done
   run "export TIERCEL_CA=ada/ca.pem TIERCEL_CERT=ada/client-ada.pem TIERCEL_KEY=ada/client-ada.key"
-  use_node 1
+  use_member 1
   run "tiercelctl cluster wait"
   run "tiercelctl cluster status | head -n 14"
 }
 
 start_agent() {
-  step "2. An agent that sends alerts until the end"
+  step "2. Start an agent that sends alerts continuously"
   cat >web-1/rules.yaml <<'YAML'
 - rule: Secret read
   desc: A secret was read through the API server.
@@ -92,7 +92,7 @@ YAML
 node: {name: web-1}
 rules: {builtin: false, files: [web-1/rules.yaml]}
 kubernetes_audit: {file: web-1/audit.log}
-capture: {source: recording, recording: $root/dev/demo/demo.tcap}    # no BPF programs, so that root is not required
+capture: {source: recording, recording: $root/dev/demo/demo.tcap}    # avoids BPF, which requires root
 uplink:
   aggregators: ["$network.1:5050", "$network.2:5050", "$network.3:5050"]
   tls: {ca_file: web-1/ca.pem, cert_file: web-1/agent-web-1.pem, key_file: web-1/agent-web-1.key}
@@ -109,7 +109,7 @@ YAML
   run "tiercelctl alerts list --limit 3"
 }
 
-join() { # join NUMBER: adds a new node and makes it a voter
+join() { # join NUMBER: adds a member and promotes it to voter
   run "tiercelctl cluster add aggregator-$1 --raft $network.$1:5051 --ingest $network.$1:5050 > aggregator-$1/token"
   configure "$1" "cluster: {join: {token_file: aggregator-$1/token}}"
   start "aggregator-$1" "old/tiercel-aggregator run --config aggregator-$1/aggregator.yaml"
@@ -122,42 +122,42 @@ change_members() {
   join 4
 
   step "4. Remove the first member"
-  use_node 2
+  use_member 2
   run "tiercelctl cluster remove aggregator-1"
-  note "The removed node exits with code 3, after which systemd does not restart it."
+  note "The removed member exits with code 3, so systemd does not restart it."
   wait_for_exit aggregator-1 3
   run "tail -n 1 aggregator-1/log"
   run "tiercelctl cluster audit"
 }
 
-lose_all_nodes() {
-  step "5. Back up, and lose all nodes"
+lose_all_members() {
+  step "5. Back up, then lose all members"
   run "tiercelctl cluster backup monday.backup"
-  note "Alerts acked after a backup are lost with the disks. This backup is complete: it is made on the leader after
-# the other members have stopped, when no more alerts can be acked."
+  note "Alerts acked after a backup are lost with the disks. This backup is complete because it is taken on the leader
+# after the other members have stopped, when no more alerts can be acked."
   local leader number
   leader=$(leader)
-  for number in 2 3 4; do [ "aggregator-$number" = "$leader" ] || kill_node $number; done
-  use_node "${leader##*-}"
+  for number in 2 3 4; do [ "aggregator-$number" = "$leader" ] || kill_member $number; done
+  use_member "${leader##*-}"
   run "tiercelctl cluster backup --stale last.backup"
-  kill_node "${leader##*-}"
+  kill_member "${leader##*-}"
   run "rm -r aggregator-{2,3,4}/data"
 }
 
 restore() {
   step "6. Restore a new cluster from the backup"
-  use_node 2
+  use_member 2
   run "old/tiercel-aggregator restore last.backup --config aggregator-2/aggregator.yaml"
   start aggregator-2 "old/tiercel-aggregator run --config aggregator-2/aggregator.yaml"
   run "tiercelctl cluster wait"
-  note "Notifications pending in the backup may have been delivered since. They are now dead letters."
+  note "Notifications pending in the backup may already have been delivered, so they were dead-lettered."
   run "tiercelctl dead-letters resend --reason restored"
   join 3
   join 4
   run "tiercelctl cluster doctor || true"
 }
 
-trust() { # trust FILES: installs CA certificates on all nodes
+trust() { # trust FILES: installs CA certificates on every machine
   local before=("$(reloads 2)" "$(reloads 3)" "$(reloads 4)")
   run "cat $1 > trusted.pem"
   run "for node in aggregator-{2,3,4} web-1 ada; do install trusted.pem \$node/ca.pem; done"
@@ -167,7 +167,7 @@ trust() { # trust FILES: installs CA certificates on all nodes
 
 replace_ca() {
   step "7. Replace the CA"
-  note "First trust both CAs. Running programs reload the file within ten seconds."
+  note "First trust both CAs. Running processes reload the file within ten seconds."
   run "tiercel-certs init --dir ca-2 --trust-domain example.org"
   trust "ca-2/ca.pem ca/ca.pem"
   note "Then renew each certificate with the new CA."
@@ -184,7 +184,7 @@ replace_ca() {
 }
 
 change_address() {
-  step "8. Change the address of a member"
+  step "8. Change a member's address"
   run "tiercel-certs renew aggregator-4/aggregator-4.pem --dir ca-2 --ip $network.14"
   stop aggregator-4
   run "sed -i 's/$network.4:/$network.14:/g' aggregator-4/aggregator.yaml"
@@ -194,7 +194,7 @@ change_address() {
 }
 
 upgrade() {
-  step "9. Upgrade one node after the other"
+  step "9. Upgrade one member at a time"
   run "old/tiercel-aggregator --version; new/tiercel-aggregator --version"
   [ "$old" != "$new" ] ||
     note "Both are the same build; set TIERCEL_OLD_BIN_DIR to upgrade from an earlier version."
@@ -211,7 +211,7 @@ upgrade() {
 bootstrap
 start_agent
 change_members
-lose_all_nodes
+lose_all_members
 restore
 replace_ca
 change_address

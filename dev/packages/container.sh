@@ -1,4 +1,4 @@
-# A single test host for the package tests, which run in the repository root.
+# Manages a single test host for the package tests. Source this from the repository root.
 
 readonly drop_in=etc/systemd/system/tiercel-agent.service.d/test.conf
 
@@ -16,7 +16,7 @@ stop() {
   test_hosts destroy
 }
 
-# Boots the host with these files in /root, and sets `root` to its root directory.
+# Boots the host with the given files in /root, and sets `root` to its root directory.
 start() { # start IMAGE FILE...
   directory=$PWD/target/hosts-$1
   root=$directory/hosts/web-1/root
@@ -30,9 +30,9 @@ start() { # start IMAGE FILE...
   test_hosts boot web-1
 }
 
-expect() { wait_until 120 "$@" || fail "no success within 2 minutes: $*"; }
+expect() { wait_until 120 "$@" || fail "timed out after 2 minutes: $*"; }
 
-# Lets the agent capture only what the systemd of the container starts, not the rest of the machine.
+# Restricts capture to descendants of the container's systemd, excluding the rest of the machine.
 limit_capture() {
   install -D -m 644 /dev/stdin "$root/$drop_in" <<END
 [Service]

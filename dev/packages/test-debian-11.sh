@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Tests the deb of the agent in a container of Debian 11, which has glibc 2.31 and systemd 247:
-# installs it, starts its unit, and reads a protected file.
+# Tests the agent's .deb in a Debian 11 container (glibc 2.31, systemd 247): installs it, starts the
+# service, and reads a sensitive file.
 #
 #   test-debian-11.sh [DIRECTORY]
 #
-# It tests the package in target/packages. With DIRECTORY, it packs the tiercel-agent in there instead.
+# Uses the package in target/packages, or builds one from the tiercel-agent binary in DIRECTORY.
 set -euo pipefail
-programs=${1:+$(realpath "$1")}
+bin_dir=${1:+$(realpath "$1")}
 cd "$(dirname "$0")/../.."
 source dev/shell.sh
 source dev/packages/container.sh
@@ -14,20 +14,20 @@ source dev/packages/container.sh
 has_alert() { inside journalctl --unit tiercel-agent | grep "Sensitive file.*$1"; }
 
 packages=target/packages
-if [ -n "$programs" ]; then
+if [ -n "$bin_dir" ]; then
   packages=target/agent-package
   rm -rf $packages
-  TIERCEL_BIN_DIR=$programs TIERCEL_PACKAGE_DIR=$packages deploy/packages/build.sh agent-deb
+  TIERCEL_BIN_DIR=$bin_dir TIERCEL_PACKAGE_DIR=$packages deploy/packages/build.sh agent-deb
 fi
 compgen -G "$packages/tiercel-agent_*.deb" >/dev/null || fail "no packages; run 'make packages'"
 start debian-11 $packages/tiercel-agent_*.deb
 
 say 'install on Debian 11'
-inside sh -c 'dpkg --install /root/tiercel-agent_*.deb' || fail 'Debian 11 refuses the package'
+inside sh -c 'dpkg --install /root/tiercel-agent_*.deb' || fail 'failed to install the package'
 
-# systemd only warns about a setting that it does not know, and runs the agent without it.
+# systemd ignores unknown settings with only a warning, so check for warnings explicitly.
 warnings=$(inside systemd-analyze verify tiercel-agent.service 2>&1) || fail "$warnings"
-! grep tiercel-agent <<<"$warnings" || fail 'systemd does not understand the whole unit'
+! grep tiercel-agent <<<"$warnings" || fail 'the unit has settings that systemd does not support'
 
 say 'detect'
 limit_capture

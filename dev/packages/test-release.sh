@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tests the release in target/dist: publishes it to a registry of its own with a new key, verifies
-# it as a user would, and looks into the images and packages of both architectures. The script has
-# no network but its own loopback interface.
+# Tests the release in target/dist: publishes it to a temporary registry with a new signing key,
+# verifies it as a user would, and inspects the images and packages for both architectures. Runs in
+# a loopback-only network namespace.
 set -euo pipefail
 shopt -s inherit_errexit
 [ "${1:-}" = isolated ] || exec unshare --net "$0" isolated
@@ -13,12 +13,14 @@ readonly root=$PWD release=$PWD/target/dist
 readonly REGISTRY=127.0.0.1:5000/tiercel
 declare -rA machines=([amd64]=x86_64 [arm64]=aarch64) \
 elf_machines=([amd64]='Advanced Micro Devices X86-64' [arm64]=AArch64)
-declare -rA packaged=(['tiercel-agent']=tiercel-agent ['tiercel-aggregator']=tiercel-aggregator
+declare -rA package_binaries=(['tiercel-agent']=tiercel-agent ['tiercel-aggregator']=tiercel-aggregator
   ['tiercelctl']='tiercel-certs tiercelctl')
-declare -rA in_image=(['tiercel-agent']='tiercel-agent tiercelctl'
+declare -rA image_binaries=(['tiercel-agent']='tiercel-agent tiercelctl'
   ['tiercel-aggregator']='tiercel-aggregator tiercel-certs tiercelctl')
 
-same() { [ "$2" = "$3" ] || fail "$1: expected '$2', found '$3'"; } # same SUBJECT EXPECTED FOUND
+assert_equal() { # assert_equal SUBJECT EXPECTED ACTUAL
+  [ "$2" = "$3" ] || fail "$1: expected '$2', got '$3'"
+}
 contains() { grep -qF -- "$2" "$1" || fail "$1 does not contain '$2'"; }
 
 helm() { command helm "$@" --plain-http; }
@@ -30,10 +32,10 @@ verify_checksums() {
 
 start_registry() {
   ip link set lo up
-  echo "{version: 0.1, storage: {filesystem: {rootdirectory: $scratch/registry}}, http: {addr: '${REGISTRY%/*}'}}" >registry.yaml
+  echo "{version: 0.1, storage: {filesystem: {rootdirectory: $tmp_dir/registry}}, http: {addr: '${REGISTRY%/*}'}}" >registry.yaml
   docker-registry serve registry.yaml >registry.log 2>&1 &
   server=$!
-  trap 'kill $server; wait; rm -rf "$scratch"' EXIT
+  trap 'kill $server; wait; rm -rf "$tmp_dir"' EXIT
   wait_until 30 curl --fail "http://${REGISTRY%/*}/v2/"
 }
 
@@ -41,43 +43,43 @@ test_files() (
   step 'checksums and their signature'
   cp -rs "$release" files
   cd files
-  run_documented "$root/docs/tasks/releases.md" test-release verify-blob
-  same 'files without a checksum' 'SHA256SUMS SHA256SUMS.sigstore.json cosign.pub' \
+  run_doc_blocks "$root/docs/tasks/releases.md" test-release verify-blob
+  assert_equal 'files without a checksum' 'SHA256SUMS SHA256SUMS.sigstore.json cosign.pub' \
     "$(find . ! -type d -printf '%P\n' | grep -vxFf <(cut -c 67- SHA256SUMS) | LC_ALL=C sort |
       xargs)"
   rm "tiercel-$version.tgz"
   echo changed >"tiercel-$version.tgz"
-  refused 'did NOT match' "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY" "$PWD"
+  expect_failure 'did NOT match' "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY" "$PWD"
   sed -i "s/.* tiercel-$version.tgz/$(sha256sum "tiercel-$version.tgz")/" SHA256SUMS
-  refused 'invalid signature' verify_checksums
+  expect_failure 'invalid signature' verify_checksums
 )
 
 test_registry() {
   step 'signatures in the registry'
   local repository
   "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY" | tee published
-  run_documented "$root/docs/tasks/releases.md" test-release 'cosign verify --key'
+  run_doc_blocks "$root/docs/tasks/releases.md" test-release 'cosign verify --key'
   cosign generate-key-pair --output-key-prefix other 2>/dev/null
   for repository in tiercel-agent tiercel-aggregator charts/tiercel; do
-    refused 'no matching|accepted signatures do not match' verify \
+    expect_failure 'no matching|accepted signatures do not match' verify \
       "$REGISTRY/$repository:$version" other.pub
   done
 
-  step 'the chart names the signed images'
+  step 'the chart references the signed images'
   cmp tiercel@*.tgz "$release/tiercel-$version.tgz"
-  same 'images of the chart' "$(grep -v /charts/ published)" \
+  assert_equal 'chart images' "$(grep -v /charts/ published)" \
     "$(helm template "oci://$REGISTRY/charts/tiercel" --version "$version" \
       --set images.registry=$REGISTRY |
       sed -n 's/^[ -]*image: //p' | tr -d '"' | sort -u)"
 }
 
-# check_programs DIRECTORY NAME ARCHITECTURE PROGRAM...: for an image or an archive, which have
-# their own libraries
-check_programs() {
+# check_binaries DIRECTORY NAME ARCHITECTURE BINARY...
+# Checks an unpacked image or archive. Both bundle their own libraries.
+check_binaries() {
   local directory=$1 licenses=$1/usr/share/licenses/$2 architecture=$3 program
-  same "programs in $directory" "${*:4}" \
+  assert_equal "binaries in $directory" "${*:4}" \
     "$(find "$directory/usr/bin" -type f -printf '%f\n' | LC_ALL=C sort | xargs)"
-  same "machine of the programs and libraries in $directory" "${elf_machines[$architecture]}" \
+  assert_equal "ELF machine type in $directory" "${elf_machines[$architecture]}" \
     "$(find "$directory" -type f -executable -exec readelf --file-header {} + |
       sed -n 's/^ *Machine: *//p' | sort -u)"
   cp "$(command -v "qemu-${machines[$architecture]}-static")" "$directory/qemu"
@@ -111,27 +113,27 @@ check_sbom() {
   for package in libc6 busybox-static; do contains "${1##*/}.txt" "pkg:deb/debian/$package "; done
 }
 
-# shellcheck disable=SC2086 # several programs
+# shellcheck disable=SC2086 # word splitting is intended
 test_image() { # test_image NAME ARCHITECTURE
-  step "image $1 for $2"
+  step "$1 image for $2"
   local image=$REGISTRY/$1:$version directory=$1-$2-image
-  same platforms 'linux/amd64 linux/arm64' \
+  assert_equal platforms 'linux/amd64 linux/arm64' \
     "$(skopeo inspect --tls-verify=false --raw "docker://$image" |
       jq -r '[.manifests[].platform | "\(.os)/\(.architecture)"] | join(" ")')"
   skopeo --override-arch "$2" copy --quiet --src-tls-verify=false "docker://$image" \
     "dir:$directory.layers"
-  same labels "$2 $1 $version Apache-2.0 true" "$(skopeo inspect "dir:$directory.layers" |
+  assert_equal labels "$2 $1 $version Apache-2.0 true" "$(skopeo inspect "dir:$directory.layers" |
     jq -r '[.Architecture, (.Labels
     | with_entries(.key |= ltrimstr("org.opencontainers.image.")) | .title, .version, .licenses, (.revision | test("^[0-9a-f]{40}")))] | join(" ")')"
   mkdir "$directory"
   jq -r '.layers[].digest[7:]' "$directory.layers/manifest.json" |
     xargs -I{} tar -C "$directory" -xf "$directory.layers/{}"
-  check_programs "$directory" "$1" "$2" ${in_image[$1]}
+  check_binaries "$directory" "$1" "$2" ${image_binaries[$1]}
   chroot "$directory" /qemu /bin/sh -c 'exit 0'
   contains "$directory/usr/share/licenses/$1/busybox-static/copyright" 'Erik Andersen'
   contains "$directory/usr/share/licenses/$1/common-licenses/GPL-2" 'GNU GENERAL PUBLIC LICENSE'
   if [ "$1" = tiercel-agent ] && [ -n "${RULES:-}" ]; then
-    same rules "$(cd "$root" && cd "$RULES" && sha256sum -- *.yaml)" \
+    assert_equal rules "$(cd "$root" && cd "$RULES" && sha256sum -- *.yaml)" \
       "$(cd "$directory/usr/share/tiercel/rules" && sha256sum -- *)"
   else
     [ ! -e "$directory/usr/share/tiercel/rules" ] ||
@@ -140,35 +142,35 @@ test_image() { # test_image NAME ARCHITECTURE
 
   SYFT_REGISTRY_INSECURE_USE_HTTP=true syft scan --quiet --platform "linux/$2" "registry:$image" \
     --output spdx-json=scanned.json
-  check_sbom scanned.json ${in_image[$1]}
-  check_sbom "$release/$1-$version-$2.spdx.json" ${in_image[$1]}
+  check_sbom scanned.json ${image_binaries[$1]}
+  check_sbom "$release/$1-$version-$2.spdx.json" ${image_binaries[$1]}
   rm -r "$directory" "$directory.layers"
 }
 
-# shellcheck disable=SC2086 # several programs
+# shellcheck disable=SC2086 # word splitting is intended
 test_package() { # test_package NAME ARCHITECTURE
-  step "deb, rpm and archive $1 for $2"
+  step "$1 deb, rpm and archive for $2"
   local deb=$release/$1_${version}_$2.deb rpm=$release/$1-$version-1.${machines[$2]}.rpm
-  same architectures "$2 ${machines[$2]}" \
+  assert_equal architectures "$2 ${machines[$2]}" \
     "$(dpkg-deb --field "$deb" Architecture) $(rpm --query --queryformat '%{ARCH}' --package "$rpm")"
   mkdir rpm archive
   dpkg-deb --extract "$deb" deb
   rpm2archive - <"$rpm" | tar -C rpm -xz
   diff -r deb rpm
-  same "machine of $deb" "${elf_machines[$2]}" \
+  assert_equal "ELF machine type in $deb" "${elf_machines[$2]}" \
     "$(readelf --file-header deb/usr/bin/* | sed -n 's/^ *Machine: *//p' | sort -u)"
   tar -C archive -xzf "$release/$1-$version-linux-$2.tar.gz"
-  same 'files that only the packages have' '' \
+  assert_equal 'files missing from the archive' '' \
     "$(diff -rq deb archive | grep '^Only in deb' || true)"
-  check_programs archive "$1" "$2" ${packaged[$1]}
+  check_binaries archive "$1" "$2" ${package_binaries[$1]}
   rm -r deb rpm archive
 }
 
-# Installs, upgrades and removes a package in a directory in which the commands of systemd only
+# Installs, upgrades and removes a package in a chroot where the systemd commands are stubs that
 # record their arguments.
 test_scripts() { # test_scripts deb|rpm NAME
-  step "scripts of the $1 $2"
-  local host=$scratch/host architecture command install remove users=
+  step "$2 $1 maintainer scripts"
+  local host=$tmp_dir/host architecture command install remove users=
   architecture=$(dpkg --print-architecture)
   mkdir -p "$host"/{bin,run/systemd/system,var/lib/dpkg}
   cp "$(find "$root/.tools/system/$architecture" -type f -path '*/bin/busybox')" "$host/bin/sh"
@@ -194,22 +196,22 @@ test_scripts() { # test_scripts deb|rpm NAME
   }
   [ "$2" != tiercel-aggregator ] || users="systemd-sysusers $2.conf;"
 
-  same installation "${users}systemctl daemon-reload;systemctl try-restart $2.service" \
+  assert_equal installation "${users}systemctl daemon-reload;systemctl try-restart $2.service" \
     "$(calls "${install[@]}")"
   [[ "$(calls "${install[@]}")" = *"try-restart $2.service" ]] ||
     fail 'the upgrade did not end with a restart'
-  # To the scripts, a missing executable looks like one that the agent protects.
+  # The maintainer scripts treat a missing executable like one that the agent has write-protected.
   rm "$host/usr/bin/$2"
   [[ "$(calls "${install[@]}")" = *"systemctl stop $2.service;"*"systemctl start $2.service" ]] ||
-    fail 'the upgrade did not stop and start a program whose executable cannot be written'
-  same removal "systemctl disable --now $2.service;systemctl daemon-reload" \
+    fail 'the upgrade did not stop and start a service whose executable is write-protected'
+  assert_equal removal "systemctl disable --now $2.service;systemctl daemon-reload" \
     "$(calls "${remove[@]}")"
-  same 'files that are left' '' "$(find "$host" -path "$host/usr/*tiercel*")"
+  assert_equal 'leftover files' '' "$(find "$host" -path "$host/usr/*tiercel*")"
   rm -r "$host"
 }
 
 test_tampering() {
-  step 'replaced images and charts are refused'
+  step 'tampered images and charts are rejected'
   local name
   for name in tiercel-agent tiercel-aggregator; do
     skopeo inspect --tls-verify=false --raw "docker://$REGISTRY/$name:$version" |
@@ -217,19 +219,19 @@ test_tampering() {
       curl --fail --silent --show-error --request PUT \
         --header 'Content-Type: application/vnd.oci.image.index.v1+json' --data-binary @- \
         "http://${REGISTRY/\//\/v2\/}/$name/manifests/$version"
-    refused 'no signatures found' verify "$REGISTRY/$name:$version"
+    expect_failure 'no signatures found' verify "$REGISTRY/$name:$version"
   done
   mkdir changed
-  (cd "$root" && pack_chart "$scratch/changed" 'registry: attacker.example.org')
+  (cd "$root" && pack_chart "$tmp_dir/changed" 'registry: attacker.example.org')
   helm push changed/*.tgz "oci://$REGISTRY/charts" >/dev/null 2>&1
-  refused 'no signatures found' verify "$REGISTRY/charts/tiercel:$version"
+  expect_failure 'no signatures found' verify "$REGISTRY/charts/tiercel:$version"
 }
 
 [ -e "$release/SHA256SUMS.sigstore.json" ] || fail "no release; run 'make release'"
-scratch=$(mktemp -d)
-cd "$scratch"
-# Without logins, and without anything that cosign has cached.
-export HOME=$scratch COSIGN_KEY=$scratch/cosign.key COSIGN_PASSWORD=
+tmp_dir=$(mktemp -d)
+cd "$tmp_dir"
+# Use a fresh HOME to avoid existing registry credentials and cosign caches.
+export HOME=$tmp_dir COSIGN_KEY=$tmp_dir/cosign.key COSIGN_PASSWORD=
 start_registry
 cosign generate-key-pair 2>/dev/null
 test_files

@@ -1,29 +1,29 @@
 #!/usr/bin/env bash
-# Follows the tutorials for hosts literally, with the packages in target/packages, on five new hosts
-# with systemd. Each command is typed in an SSH login of root. Any alert that the tutorials do not
-# announce fails the test, and so does any warning, also after all hosts were restarted.
+# Runs the host tutorials verbatim on five fresh systemd hosts, using the packages in
+# target/packages. Each command runs as root over SSH. Fails on any warning, or any alert that the
+# tutorials don't mention, both before and after rebooting all hosts.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export TIERCEL_LAB_DIR=$PWD/target/tutorials
 source dev/lab/lib.sh
 
 readonly aggregators=(aggregator-1 aggregator-2 aggregator-3) machines=(aggregator-1 aggregator-2 aggregator-3 web-1 web-2)
-readonly announced='Test of the receiver chat|Sensitive file read by unexpected program|Payment key read|Tiercel internal: rules changed'
+readonly expected_rules='Test alert for receiver chat|Sensitive file read by unexpected program|Payment key read|Tiercel internal: rules changed'
 
-address_of() { sed -n "s/ $1\..*//p" "$lab/etc-hosts"; } # address_of MACHINE
-patiently() { wait_until 180 "$@" || fail "no success within 3 minutes: $*"; }
+machine_address() { sed -n "s/ $1\..*//p" "$lab/etc-hosts"; } # machine_address MACHINE
+eventually() { wait_until 180 "$@" || fail "timed out after 3 minutes: $*"; }
 
 create_machine() { # create_machine MACHINE
   local root=$lab/hosts/$1/root
-  test_hosts add "$1" lab "$(address_of "$1")"
+  test_hosts add "$1" lab "$(machine_address "$1")"
   cp target/packages/tiercel*.deb "$root/root/"
   install -D -m 600 "$lab/keys/login.pub" "$root/root/.ssh/authorized_keys"
   cp "$lab/etc-hosts" "$root/etc/hosts"
-  # Nothing but the tutorials may happen.
+  # Disable background jobs so the tutorials are the only activity.
   rm -rf "$root"/etc/systemd/system/{timers.target.wants,multi-user.target.wants/{apache2,anacron,cron}.service}
 }
 
-on_all_at_once() { # on_all_at_once boot|shutdown
+on_all_machines() { # on_all_machines boot|shutdown
   printf '%s\n' "${machines[@]}" | xargs --max-procs=0 --max-args=1 dev/hosts/hosts.sh "$lab" "$1"
 }
 
@@ -36,19 +36,19 @@ clean_up() {
 }
 
 as_root() { # as_root MACHINE SCRIPT
-  test_hosts login "root@$(address_of "$1")" "set -eo pipefail; exec 2>&1; $2"
+  test_hosts login "root@$(machine_address "$1")" "set -eo pipefail; exec 2>&1; $2"
 }
 
-# follow MACHINE TEXT [SED_SCRIPT]: runs the blocks of the tutorial that contain the text. The script
-# of sed fills in what a reader pastes. The output is shown without its secrets, and kept in `printed`.
+# follow MACHINE TEXT [SED_SCRIPT]: runs the tutorial's code blocks that contain TEXT. SED_SCRIPT
+# fills in the placeholders. The output is saved to $lab/output and printed with secrets redacted.
 follow() {
   local commands
-  commands=$(documented "docs/tutorials/$tutorial.md" test-hosts "$2" | sed "${3:-}")
-  as_root "$1" "$commands" | tee "$lab/printed" |
+  commands=$(extract_doc_blocks "docs/tutorials/$tutorial.md" test-hosts "$2" | sed "${3:-}")
+  as_root "$1" "$commands" | tee "$lab/output" |
     sed -E 's/(--token|echo) [^ ]+/\1 TOKEN/; s/(#link=admin).*/\1.SECRET/'
 }
 
-printed_token() { grep -oP '(--token|^echo) \K\S+' "$lab/printed"; }
+printed_token() { grep -oP '(--token|^echo) \K\S+' "$lab/output"; }
 ctl() { on aggregator-1 tiercelctl "$@"; }
 is_in_chat() { grep -F '"receiver": "slack"' "$lab/received.jsonl" | grep -F "$1"; }
 
@@ -59,12 +59,12 @@ are_agents_healthy() { # are_agents_healthy NUMBER
 
 check_quiet() {
   local machine
-  patiently are_agents_healthy 4
-  for machine in "${aggregators[@]}"; do patiently on "$machine" tiercelctl cluster doctor; done
+  eventually are_agents_healthy 4
+  for machine in "${aggregators[@]}"; do eventually on "$machine" tiercelctl cluster doctor; done
   ctl alerts list --output json --limit 1000 |
     jq --raw-output '"\(.priority) \(.rule) on \(.hostname): \(.output)"' >"$lab/alerts"
   grep -q 'Payment key read' "$lab/alerts"
-  ! grep -vE "^\w+ ($announced) on (test-2|web-[12]):" "$lab/alerts" || fail 'these alerts are unexpected'
+  ! grep -vE "^\w+ ($expected_rules) on (test-2|web-[12]):" "$lab/alerts" || fail 'found unexpected alerts'
 }
 
 [ -e target/packages/SHA256SUMS ] || fail "no packages; run 'make packages'"
@@ -79,28 +79,28 @@ done >>"$lab/etc-hosts"
 touch "$lab/received.jsonl"
 test_hosts serve server python3 dev/lab/server.py "$lab/received.jsonl" /dev/null
 for machine in "${machines[@]}"; do create_machine "$machine"; done
-on_all_at_once boot
+on_all_machines boot
 
 tutorial=hosts
 step 'install the packages'
 for machine in "${aggregators[@]}"; do follow "$machine" 'apt install ./tiercel-aggregator' >/dev/null; done
 for machine in web-1 web-2 aggregator-{1,2}; do follow "$machine" 'apt install ./tiercel-agent' >/dev/null; done
 
-step 'four commands to the first alert in the chat'
+step 'get the first chat notification in four commands'
 follow aggregator-1 'tiercel-aggregator init'
 token=$(printed_token)
-# Two aggregators have agents, which must not mistake the following commands for an attack.
+# Two aggregator hosts also run agents, which must not mistake the following commands for an attack.
 for machine in web-1 aggregator-{1,2}; do follow "$machine" 'tiercel-agent join' "s|TOKEN|$token|"; done
 # `join` returns only when the agent is ready.
 on aggregator-2 curl --silent --fail --output /dev/null http://127.0.0.1:8765/readyz
-patiently are_agents_healthy 3
+eventually are_agents_healthy 3
 echo "http://$gateway/slack" | follow aggregator-1 'receiver add'
-is_in_chat 'Test of the receiver chat' >/dev/null
+is_in_chat 'Test alert for receiver chat' >/dev/null
 follow web-1 'cat /etc/shadow'
-patiently is_in_chat 'cat /etc/shadow'
+eventually is_in_chat 'cat /etc/shadow'
 follow aggregator-1 'incidents queue'
 
-step 'four more commands to three members'
+step 'scale to three members in four more commands'
 for machine in aggregator-{2,3}; do
   follow aggregator-1 'cluster add' "s/aggregator-2/$machine/"
   follow "$machine" 'tiercel-aggregator join' "s|TOKEN|$(printed_token)|"
@@ -108,44 +108,44 @@ done
 follow aggregator-3 'cluster doctor'
 
 tutorial=first-rule
-step 'a first rule without an edit on the node'
+step 'deploy a rule without editing files on the node'
 follow aggregator-1 'rules keygen'
-public_key=$(tail -n 1 "$lab/printed")
+public_key=$(tail -n 1 "$lab/output")
 follow aggregator-1 'token create'
 follow web-2 'tiercel-agent join' "s|TOKEN|$(printed_token)|; s|PUBLIC_KEY|$public_key|"
-patiently are_agents_healthy 4
+eventually are_agents_healthy 4
 follow aggregator-1 '- rule:'
 follow aggregator-1 'rules push'
 follow web-2 'cat /srv'
-patiently is_in_chat 'Payment key read'
+eventually is_in_chat 'Payment key read'
 check_quiet
 
 tutorial=incidents
-step 'investigate the incident of the first alert'
+step 'investigate the first incident'
 follow aggregator-1 'incidents queue'
 follow aggregator-1 'incidents list'
-incident=$(awk '/web-1, login of root/ { print $1 }' "$lab/printed")
+incident=$(awk '/web-1, login by root/ { print $1 }' "$lab/output")
 follow aggregator-1 'incidents show' "s|\bID\b|$incident|"
-grep -q 'cat /etc/shadow' "$lab/printed"
+grep -q 'cat /etc/shadow' "$lab/output"
 follow aggregator-1 'activity search' 's|HASH|/etc/shadow|'
-grep -q '^web-1 ' "$lab/printed"
+grep -q '^web-1 ' "$lab/output"
 for text in 'incidents acknowledge' 'incidents resolve'; do
   follow aggregator-1 "$text" "s|\bID\b|$incident|"
 done
 
-step 'all hosts are restarted'
-on_all_at_once shutdown
-on_all_at_once boot
+step 'reboot all hosts'
+on_all_machines shutdown
+on_all_machines boot
 for machine in web-1 web-2 aggregator-{1,2}; do
-  patiently on "$machine" curl --silent --fail http://127.0.0.1:8765/readyz
+  eventually on "$machine" curl --silent --fail http://127.0.0.1:8765/readyz
 done
-# The cluster reports a missing agent or a degraded component only after a minute.
+# The cluster takes a minute to report a missing agent or a degraded component.
 sleep 75
 check_quiet
 
-step 'the others notify while the first member is down'
+step 'notifications continue while the first member is down'
 on aggregator-1 systemctl stop tiercel-aggregator
-# The incident of web-1 is resolved, so this begins a thread. A reply could wait for five minutes.
+# web-1's incident is resolved, so this starts a new thread. A reply could take five minutes.
 as_root web-1 'tac /etc/shadow >/dev/null'
-patiently is_in_chat 'tac /etc/shadow'
+eventually is_in_chat 'tac /etc/shadow'
 step passed

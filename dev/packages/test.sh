@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# Tests the packages in target/packages as the only software of a Debian 12 container with systemd:
-# installs them, lets the host join, reads a protected file, upgrades the agent while alerts wait in
-# its spool, restores a backup, and removes everything.
+# Tests the packages in target/packages in a minimal Debian 12 container with systemd: installs
+# them, enrolls the host, reads a sensitive file, upgrades the agent with alerts still in its spool,
+# restores a backup, and uninstalls everything.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source dev/shell.sh
 source dev/packages/container.sh
 
-# follow CHAPTER [TEXT]: runs the commands of a chapter in the container, which is also the host
-# that `ssh` connects to
+# follow CHAPTER [TEXT]: runs a chapter's commands in the container, with `ssh` stubbed to run its
+# command locally
 follow() {
   local commands
-  commands=$(documented docs/*/"$1.md" test-packages "${2:-}")
+  commands=$(extract_doc_blocks docs/*/"$1.md" test-packages "${2:-}")
   inside bash -eo pipefail -c "cd /root; ssh() { \"\${@:2}\"; }; $commands"
 }
 
@@ -31,8 +31,8 @@ echo 'Environment=TIERCEL_AGENT__OUTPUTS__GRPC__ENABLED=true' >>"$root/$drop_in"
 inside systemctl daemon-reload
 token=$(inside tiercelctl agents token create | sed -n 's/.*--token //p')
 ! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" ||
-  fail 'the certificate is not for this address'
-refused 'Forbidden: unknown, used, revoked or expired agent token; ' inside tiercel-agent join --server aggregator-1.example.org:2802 \
+  fail 'join accepted a certificate that is not valid for the server address'
+expect_failure 'Forbidden: unknown, used, revoked or expired agent token; ' inside tiercel-agent join --server aggregator-1.example.org:2802 \
   --token "unknown:${token#*:}"
 
 # The service reads only /etc/tiercel/agent.yaml, so systemd skips it after this command.
@@ -42,7 +42,7 @@ uplink:
   aggregators: [aggregator-1.example.org:5050]
   tls: {ca_file: /root/elsewhere-ca.pem, cert_file: /root/elsewhere.pem, key_file: /root/elsewhere.pem}
 END
-refused 'the service is not running' inside tiercel-agent join --config /root/elsewhere.yaml \
+expect_failure 'the service is not running' inside tiercel-agent join --config /root/elsewhere.yaml \
   --server aggregator-1.example.org:2802 --token "$token"
 
 inside tiercel-agent join --server wrong.example.org:2802 --token "$token" | grep 'not joined yet'
@@ -52,15 +52,15 @@ follow install 'token create'
 expect has_alert 'tac /etc/shadow'
 inside tiercel-agent join --server aggregator-1.example.org:2802 --token "$token" |
   grep 'the token was not used'
-refused 'another cluster' inside tiercel-agent join --server aggregator-1.example.org:2802 \
+expect_failure 'another cluster' inside tiercel-agent join --server aggregator-1.example.org:2802 \
   --token "${token%%:*}:b3RoZXI="
 expect inside sh -c 'tiercelctl agents list | grep -q connected'
-# The agent's score includes 0.2 for CAP_NET_ADMIN, which it drops after its start, and 0.2 for
-# RestrictSUIDSGID, which would forbid openat2.
+# The agent's score includes 0.2 for CAP_NET_ADMIN, which it drops after startup, and 0.2 for
+# omitting RestrictSUIDSGID, which would block openat2.
 inside systemd-analyze security --threshold=34 tiercel-agent | tail -n 1 ||
-  fail 'the agent is exposed more than 3.4'
+  fail 'the agent exposure score exceeds 3.4'
 inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 ||
-  fail 'the aggregator is exposed more than 2.0'
+  fail 'the aggregator exposure score exceeds 2.0'
 
 say 'detect'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
@@ -70,7 +70,7 @@ inside test -S /run/falco/falco.sock
 inside systemctl reload tiercel-agent
 follow sizing
 
-say 'upgrade while alerts wait in the spool'
+say 'upgrade with alerts still in the spool'
 inside systemctl stop tiercel-aggregator
 inside systemd-run --quiet --wait -p StandardOutput=null head -n 1 /etc/shadow
 inside sh -c 'dpkg -i /root/tiercel-agent_*.deb' >/dev/null
@@ -80,7 +80,7 @@ expect has_alert 'head -n 1 /etc/shadow'
 say 'upgrade the aggregator, back up and restore'
 follow upgrading
 follow backup
-# A manual backup has the incidents, but not the history, from which findings are listed.
+# List incidents rather than findings: findings come from the history, which manual backups omit.
 inside tiercelctl incidents list --output json | grep -c 'Sensitive file read'
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tail -n 1 /etc/shadow
@@ -88,11 +88,11 @@ expect has_alert 'tail -n 1 /etc/shadow'
 
 say 'purge'
 inside sh -c 'dpkg --purge tiercel-agent tiercel-aggregator tiercelctl; rm -rf /var/backups/tiercel /etc/systemd/system/tiercel-agent.service.d' >/dev/null
-left=$(inside find / -xdev -name '*tiercel*' -not -path '/root/*' -not -path '/var/lib/dpkg/*' \
+leftovers=$(inside find / -xdev -name '*tiercel*' -not -path '/root/*' -not -path '/var/lib/dpkg/*' \
   -not -path '/proc/*')
-[ -z "$left" ] || fail "files are left: $left"
+[ -z "$leftovers" ] || fail "leftover files: $leftovers"
 
-say 'archives, also without any distribution'
+say 'install from archives, and run them in an empty chroot'
 follow install 'tar -C'
 inside tiercel-agent doctor
 mkdir "$root/empty"

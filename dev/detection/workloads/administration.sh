@@ -1,4 +1,4 @@
-# Inspects processes, disks, sockets, logs, accounts and packages, as an administrator does.
+# Inspects processes, disks, sockets, logs, accounts and packages, as an administrator would.
 repeatable=yes
 
 work() {

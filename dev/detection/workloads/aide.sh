@@ -1,4 +1,4 @@
-# AIDE compares /etc and /root with its database.
+# AIDE checks /etc and /root against its database.
 tolerated=Warning
 
 prepare() {

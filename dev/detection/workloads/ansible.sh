@@ -1,4 +1,4 @@
-# A controller configures this machine over SSH, as the account `ansible`.
+# An Ansible controller configures the host over SSH as the `ansible` user.
 tolerated=Warning
 
 prepare() {
@@ -30,9 +30,9 @@ work() {
     ansible-playbook --inventory server, --user ansible /srv/play.yml'
 }
 
-# The intruder becomes the account, and gives a script the name of the tool.
-reported=('Sensitive file read by unexpected program' 'SSH authorized keys changed')
-intrude() {
+# The attacker switches to the `ansible` user, then runs a script named after the tool.
+expected_rules=('Sensitive file read by unexpected program' 'SSH authorized keys changed')
+attack() {
   runuser -u ansible -- sudo cat /etc/shadow >/dev/null
   printf '#!/bin/sh\necho "# a key" | tee -a /root/.ssh/authorized_keys\n' | install /dev/stdin /srv/ansible
   /srv/ansible

@@ -1,4 +1,4 @@
-# Apache serves a CGI program in shell and a site with TLS, and its logs are rotated.
+# Apache serves a shell CGI script and a TLS site, then logrotate rotates its logs.
 tolerated=Warning
 
 prepare() {
@@ -17,5 +17,5 @@ work() {
   logrotate --force /etc/logrotate.conf
 }
 
-reported=('Suspicious command run by a web server')
-intrude() { curl --silent --data 'localhost; id' http://localhost/cgi-bin/lookup; }
+expected_rules=('Suspicious command run by a web server')
+attack() { curl --silent --data 'localhost; id' http://localhost/cgi-bin/lookup; }

@@ -1,4 +1,4 @@
-# Nightly backup: archive, checksum, copy, restore, and removal of the oldest.
+# A nightly backup: archive, checksum, mirror, restore and prune.
 repeatable=yes
 
 work() {
@@ -11,8 +11,8 @@ work() {
   (cd mirror && sha256sum --quiet -c ./*.sum)
   mkdir restored && tar -C restored -xzf mirror/3.tar.gz && diff -r data restored/data
   rm mirror/1.*
-  # Without sensitive files, because the default rules report archives of them.
-  # The exit code 1 only says that another program has changed /etc meanwhile.
+  # Exclude sensitive files, because archiving them triggers a default rule. Exit code 1 just means
+  # that /etc changed while tar was reading it.
   tar -czf etc.tar.gz --warning=no-file-changed --exclude=shadow* --exclude=gshadow* --exclude=opasswd --exclude=sudoers* \
     --exclude=ssl --exclude='ssh_host_*_key' -C / etc || [ $? = 1 ]
 }

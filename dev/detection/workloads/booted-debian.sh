@@ -1,5 +1,5 @@
-# Boots Debian 13 with systemd: logins with SSH, sudo, timers, services with a dynamic user,
-# upgrades, and the shutdown.
+# Boots Debian 13 with systemd and exercises SSH logins, sudo, timers, DynamicUser services, package
+# upgrades and shutdown.
 repeatable=yes
 
 # The guest is nested in the test host, so that the agents see its whole boot and shutdown.

@@ -1,4 +1,4 @@
-# A nightly job saves /etc and /root with borg and with tar.
+# A nightly job backs up /etc and /root with Borg and tar.
 tolerated=Warning
 
 prepare() {
@@ -9,6 +9,6 @@ prepare() {
 
 work() { run_job nightly-backup; }
 
-# The intruder runs the script of the job.
-reported=('Sensitive file read by unexpected program')
-intrude() { /usr/local/sbin/nightly-backup; }
+# The attacker runs the job's script directly.
+expected_rules=('Sensitive file read by unexpected program')
+attack() { /usr/local/sbin/nightly-backup; }

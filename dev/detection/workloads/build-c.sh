@@ -1,4 +1,4 @@
-# Builds, tests, installs and packs a C program with a library.
+# Builds, tests, installs and packages a C program with a library.
 repeatable=yes
 
 work() {

@@ -1,5 +1,4 @@
-# Builds an image that adds configuration and programs. Its entrypoint writes more configuration at
-# each start.
+# Builds an image that adds config files and binaries. Its entrypoint writes more config at startup.
 repeatable=yes
 
 prepare() { configure_podman; }

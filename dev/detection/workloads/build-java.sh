@@ -1,4 +1,4 @@
-# Compiles, packs and runs a Java program that starts a child process.
+# Compiles, packages and runs a Java program that starts a child process.
 repeatable=yes
 
 work() {

@@ -1,4 +1,4 @@
-# certbot gets a certificate from the test CA pebble, and renews it.
+# Certbot obtains and renews a certificate from the Pebble test CA.
 tolerated=Warning
 
 export REQUESTS_CA_BUNDLE=/srv/pebble.pem
@@ -20,5 +20,5 @@ work() {
   test -e /etc/letsencrypt/archive/shop.example.org/privkey2.pem
 }
 
-reported=('Sensitive file read by unexpected program')
-intrude() { certbot renew --force-renewal --no-random-sleep-on-renew --pre-hook 'cat /etc/shadow >/dev/null'; }
+expected_rules=('Sensitive file read by unexpected program')
+attack() { certbot renew --force-renewal --no-random-sleep-on-renew --pre-hook 'cat /etc/shadow >/dev/null'; }

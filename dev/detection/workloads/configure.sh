@@ -1,4 +1,4 @@
-# Typical configure script: many small compilations, here-documents and tests of the results.
+# Mimics a configure script, which compiles and runs many small test programs from heredocs.
 repeatable=yes
 
 work() {

@@ -1,4 +1,4 @@
-# Imports an image with podman, runs containers, executes a command in one and removes them.
+# Imports an image with Podman, runs containers, execs into one, and cleans up.
 repeatable=yes
 
 prepare() { configure_podman; }

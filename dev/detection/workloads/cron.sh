@@ -1,4 +1,4 @@
-# Starts cron, and waits for a job.
+# Starts cron and waits for a job to run.
 repeatable=yes
 
 prepare() {

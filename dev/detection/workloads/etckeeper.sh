@@ -1,4 +1,4 @@
-# etckeeper commits the changes of /etc, as the job of its timer.
+# etckeeper's timer job commits changes to /etc.
 tolerated=Warning
 
 prepare() {
@@ -12,8 +12,8 @@ work() {
   git -C /etc log --oneline | grep daily
 }
 
-reported=('Sensitive file read by unexpected program')
-intrude() {
+expected_rules=('Sensitive file read by unexpected program')
+attack() {
   printf '#!/bin/sh\ncat /etc/shadow >/dev/null\n' | install /dev/stdin /srv/etckeeper
   /srv/etckeeper
 }

@@ -1,4 +1,4 @@
-# ufw loads the firewall, and fail2ban bans an address.
+# ufw loads the firewall rules, and fail2ban bans an address.
 tolerated=Warning
 
 prepare() { ufw allow ssh >/dev/null; }
@@ -14,8 +14,8 @@ work() {
   systemctl restart fail2ban
 }
 
-reported=('Firewall disabled' 'Logging or security service stopped')
-intrude() {
+expected_rules=('Firewall disabled' 'Logging or security service stopped')
+attack() {
   ufw disable
   systemctl disable --now syslog.socket rsyslog
 }

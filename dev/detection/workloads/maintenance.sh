@@ -1,7 +1,7 @@
-# Runs the daily maintenance jobs of the machine.
+# Runs the daily system maintenance jobs.
 repeatable=yes
 
-# These jobs aren't part of a stock Debian, and their tools have their own workloads.
+# These jobs aren't part of stock Debian, and their tools have their own workloads.
 prepare() { rm /etc/cron.daily/{00logwatch,debsums,etckeeper,rkhunter}; }
 
 work() {

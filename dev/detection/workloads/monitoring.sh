@@ -1,4 +1,4 @@
-# Monit and the node exporter watch Redis, dnsmasq and a program of Supervisor.
+# Monit and the node exporter monitor a host running Redis, dnsmasq and a Supervisor worker.
 tolerated=Warning
 
 prepare() {

@@ -1,4 +1,4 @@
-# A Munin server polls this node. The node answers from a fork whose input and output are the connection.
+# A Munin server polls the host. munin-node forks a child with the socket as its stdin and stdout.
 tolerated=Warning
 
 work() {
@@ -7,9 +7,9 @@ work() {
   printf 'fetch load\nquit\n' | nc localhost 4949 | grep load.value
 }
 
-# A script takes the name of the node.
-reported=('Standard streams redirected to a network connection')
-intrude() {
+# A script masquerades as munin-node.
+expected_rules=('Standard streams redirected to a network connection')
+attack() {
   install /dev/stdin /srv/munin-node <<'END'
 #!/usr/bin/perl
 use IO::Socket;

@@ -1,4 +1,4 @@
-# nginx serves a site with TLS behind HAProxy, and both are reloaded.
+# nginx serves a TLS site behind HAProxy, and both are reloaded.
 tolerated=Warning
 
 prepare() {

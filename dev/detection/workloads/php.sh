@@ -1,4 +1,4 @@
-# An application in PHP-FPM calls a web service, sends mail, and fills its cache.
+# A PHP-FPM application calls a web service, sends email and writes to its cache.
 tolerated=Warning
 
 prepare() {
@@ -29,8 +29,8 @@ work() {
   request order.php | grep done
 }
 
-reported=('Script written to a web root' 'Shell started by a web server')
-intrude() {
+expected_rules=('Script written to a web root' 'Shell started by a web server')
+attack() {
   systemctl start postfix php8.4-fpm
   request upload.php
 }

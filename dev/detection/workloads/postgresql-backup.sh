@@ -1,4 +1,4 @@
-# PostgreSQL with two usual archive commands, a dump and a base backup.
+# Runs PostgreSQL with two common archive commands, then takes a dump and a base backup.
 repeatable=yes
 
 work() {

@@ -1,5 +1,5 @@
-# PostgreSQL archives its log with three usual commands, and with that of CloudNativePG, for whose
-# program `true` stands in.
+# PostgreSQL archives its WAL with three common archive commands, plus the one CloudNativePG uses.
+# CloudNativePG's binary is stubbed with `true`.
 tolerated=Warning
 
 sql() { (cd / && runuser -u postgres -- psql --quiet --no-align --tuples-only --command "$1"); }
@@ -30,5 +30,5 @@ work() {
   archive_with 'test ! -f /tmp/%f && cp %p /tmp/%f'
 }
 
-reported=('Program started by a database server')
-intrude() { sql "copy (select 1) to program 'pgbackrest --config=/etc/pgbackrest.conf archive-push 000000010000000000000001; id'"; }
+expected_rules=('Program started by a database server')
+attack() { sql "copy (select 1) to program 'pgbackrest --config=/etc/pgbackrest.conf archive-push 000000010000000000000001; id'"; }

@@ -1,4 +1,4 @@
-# Logs in with SSH, runs a command and copies files. The server listens on loopback with temporary
+# Logs in over SSH, runs a command and copies files. The server listens on loopback with temporary
 # keys.
 repeatable=yes
 

@@ -1,4 +1,4 @@
-# An administrator saves /etc and /root with restic.
+# An administrator backs up /etc and /root with restic.
 tolerated=Warning
 
 export RESTIC_PASSWORD=none RESTIC_REPOSITORY=/srv/restic
@@ -10,8 +10,8 @@ prepare() {
 
 work() { restic backup --quiet /etc /root; }
 
-reported=('Sensitive file read by unexpected program')
-intrude() {
+expected_rules=('Sensitive file read by unexpected program')
+attack() {
   cp /usr/bin/cat /srv/restic/restic
   /srv/restic/restic /etc/shadow >/dev/null
 }

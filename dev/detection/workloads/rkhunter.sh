@@ -1,4 +1,4 @@
-# rkhunter checks accounts, start files and the configuration of servers. It exits with 1 after warnings.
+# rkhunter checks accounts, startup files and server configuration. It exits with 1 on warnings.
 tolerated=Warning
 
 work() {

@@ -1,4 +1,4 @@
-# Somebody uses a shell for the first time, fetches a page with wget, and pipes a document into Python.
+# A user opens a shell for the first time, fetches a page with wget, and pipes JSON into Python.
 tolerated=Warning
 
 prepare() { echo 'machine example.org' >.netrc; }

@@ -1,4 +1,4 @@
-# A monitoring script that systemd starts for each connection, as it starts the agent of Checkmk.
+# A socket-activated monitoring script that runs once per connection, like the Checkmk agent.
 tolerated=Warning
 
 prepare() {
@@ -29,7 +29,7 @@ work() {
   nc -d server 6556 | grep Linux
 }
 
-intrude() {
+attack() {
   echo id | nc -N server 6557
 }
-reported=('Shell attached to a network connection')
+expected_rules=('Shell attached to a network connection')

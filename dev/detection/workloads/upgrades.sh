@@ -35,5 +35,5 @@ work() {
   id shop2
 }
 
-reported=('Command execution via a package manager option')
-intrude() { apt-get -qq update -o 'APT::Update::Pre-Invoke::=cat /etc/shadow >/dev/null'; }
+expected_rules=('Command execution via a package manager option')
+attack() { apt-get -qq update -o 'APT::Update::Pre-Invoke::=cat /etc/shadow >/dev/null'; }

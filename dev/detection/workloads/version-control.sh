@@ -1,4 +1,4 @@
-# Creates a repository, a clone, branches and a merge.
+# Creates a Git repository, then clones, branches and merges.
 repeatable=yes
 
 work() {
@@ -11,7 +11,7 @@ work() {
   done
   git clone -q --bare . ../server.git
   git clone -q ../server.git ../copy && cd ../copy
-  git checkout -q -b topic && echo more >>file1 && git commit -q -a -m "Say more" &&
+  git checkout -q -b topic && echo more >>file1 && git commit -q -a -m "Update file1" &&
     git push -q origin topic
   git checkout -q main && git merge -q --no-ff -m "Merge topic" topic && git log --oneline --graph
   git gc -q && git fsck

@@ -1,4 +1,4 @@
-# Python web server that starts a program for a request, with clients.
+# Sends requests to a Python web server that spawns a subprocess for one endpoint.
 repeatable=yes
 
 work() {

@@ -1,6 +1,6 @@
-# Configuration of the agents in the virtual machine.
+# Agent configuration for the test VM.
 rules: {files: [/guest/rules.yaml]}
-# An emulator is slow.
+# Allow for slow emulation.
 hashes: {alert_timeout: 10s}
 outputs: {stdout: {enabled: true, format: json}}
 uplink: {aggregators: []}

@@ -1,9 +1,9 @@
-# What the scenarios share: checks, the agent, containers, and the comparison of alerts.
+# Shared scenario helpers: assertions, agent control, containers and alert comparison.
 #
-# A scenario says which alerts it expects, each as "RULE|CONTAINER ID|COMMAND LINE". When the agent
-# has stopped, its alerts must be exactly those.
+# A scenario declares each alert it expects as "RULE|CONTAINER ID|COMMAND LINE". After the agent
+# stops, the actual alerts must match exactly.
 
-# The files of an agent begin with this path. Each nested node has its own.
+# Path prefix for the agent's result files. Each nested node has its own.
 results=/results/${NODE:-host}
 
 readonly shadow_rule='Sensitive file read by unexpected program'
@@ -13,7 +13,7 @@ readonly drop_rule='Tiercel internal: syscall event drop'
 say() { echo "guest: ${NODE:+node $NODE: }$*"; }
 failed() { echo "guest: FAILED: ${NODE:+node $NODE: }$*"; }
 
-# Ends the scenario, because its other checks would make no sense.
+# Fails a check and exits, for when the remaining checks would be meaningless.
 abort() {
   failed "$*"
   exit 1
@@ -23,12 +23,12 @@ check() { # check DESCRIPTION COMMAND...
   if "${@:2}"; then say "ok: $1"; else failed "$1"; fi
 }
 
-# Prints the first lines of its input, as details of a check.
+# Prints the first few lines of stdin as context for a check.
 show() { head -n 8 | sed "s/^/guest:     ${1:-}/"; }
 
-# Waits a second without starting a program. In an emulator, each start keeps the agents busy.
-pause() { read -r -t 1 -u "$silent" || true; }
-exec {silent}<> <(:)
+# Sleeps for a second without spawning a process. Under emulation, every exec keeps the agents busy.
+pause() { read -r -t 1 -u "$idle_fd" || true; }
+exec {idle_fd}<> <(:)
 
 wait_until() { # wait_until SECONDS COMMAND...
   local deadline=$((SECONDS + $1))
@@ -42,13 +42,13 @@ wait_until() { # wait_until SECONDS COMMAND...
 
 mapfile -t capabilities </guest/capabilities
 
-# The chart mounts these directories of the node into the pod.
+# Mirrors the Helm chart's hostPath mounts.
 mount_host_directories() {
   mount --bind -o ro /etc /host/etc
   mount --bind -o ro /run /host/run
 }
 
-# Replaces this shell with the agent, which has the privileges and the limits of the chart's pod.
+# Execs the agent with the same privileges and limits as the Helm chart's pod.
 exec_agent() { # exec_agent ARGUMENT...
   [ -z "${pod_cgroup:-}" ] || echo 0 >"$pod_cgroup/cgroup.procs"
   HOST_ROOT=/host exec unshare --mount --propagation unchanged prlimit --memlock=65536 \
@@ -61,9 +61,9 @@ doctor() { (exec_agent doctor) &>"$results.doctor.log"; }
 
 get() { busybox wget -q -O - "http://127.0.0.1:8765$1" 2>/dev/null; }
 is_ready() { get /readyz >/dev/null; }
-# 223D is the port 8765, and 0A is the state of a socket that listens.
+# 0x223D is port 8765, and 0x0A is TCP_LISTEN.
 is_listening() { [[ $(</proc/net/tcp) == *':223D 00000000:0000 0A'* ]]; }
-has_ended() { [ ! -e "/proc/$agent" ]; }
+has_exited() { [ ! -e "/proc/$agent" ]; }
 
 start_agent() {
   : >"$results.expected"
@@ -71,20 +71,20 @@ start_agent() {
   exec_agent run --config /guest/agent.yaml >"$results.alerts" 2>"$results.log" &
   agent=$!
 
-  # The agent listens when it has loaded its programs. It must be ready soon afterwards.
+  # The agent starts listening once its BPF programs are loaded, and should be ready soon after.
   local started=$SECONDS
-  wait_until 600 eval 'has_ended || is_listening'
-  if ! has_ended && wait_until 90 is_ready; then
-    say "ok: /readyz is 200 after $((SECONDS - started)) s"
+  wait_until 600 eval 'has_exited || is_listening'
+  if ! has_exited && wait_until 90 is_ready; then
+    say "ok: /readyz returns 200 after $((SECONDS - started)) s"
     return
   fi
 
-  failed "/readyz is 200"
+  failed "/readyz returns 200"
   grep -v INFO "$results.log" | show
-  ! has_ended || abort "the agent keeps running"
+  ! has_exited || abort "the agent keeps running"
 }
 
-# Prints the number of dropped events of all classes.
+# Prints the total number of dropped events across all classes.
 count_drops() {
   get /metrics | busybox awk '/^tiercel_agent_events_dropped_total/ { sum += $2; found = 1 }
     END { print found ? sum : "unknown" }'
@@ -95,39 +95,39 @@ count_skipped_runs() { get /metrics | busybox awk '/^tiercel_agent_bpf_runs_skip
 check_no_drops() {
   local drops
   drops=$(count_drops)
-  check "no event is dropped (counted: $drops)" test "$drops" = 0
+  check "no events are dropped (got $drops)" test "$drops" = 0
 }
 
 stop_agent() {
   kill -TERM "$agent"
   check "the agent exits with 0" wait "$agent"
-  check "the agent reports the signal that stops it" test "$(count_alerts "\"rule\":\"$signal_rule")" = 1
+  check "the agent reports the SIGTERM" test "$(count_alerts "\"rule\":\"$signal_rule")" = 1
 }
 
 ## Alerts
 
 expect() { echo "$1|$2|$3" >>"$results.expected"; } # expect RULE CONTAINER-ID COMMAND-LINE
 
-# Allows any number of an alert.
+# Allows an alert to occur any number of times.
 allow() { echo "$1|$2|$3" >>"$results.allowed"; } # allow RULE CONTAINER-ID COMMAND-LINE
 
 count_alerts() { grep -c -F "$1" "$results.alerts"; } # count_alerts TEXT
 
 has_alerts() { [ "$(count_alerts "$2")" -ge "$1" ]; } # has_alerts COUNT TEXT
 
-# Waits until the agent has evaluated all events so far, which can take long in an emulator. The
-# last event is a marked open, and the agent evaluates events in their order.
+# Waits for the agent to process all pending events, which can be slow under emulation. Events are
+# evaluated in order, so a marked open serves as a sentinel.
 wait_for_backlog() { # wait_for_backlog NAME
   local prefix=/marked/after-$1/
   expect 'Marked open' host "marked-opens $prefix 1 0 opens ${prefix}1"
   marked-opens "$prefix" 1 0
-  wait_until 240 has_alerts 1 "file=$prefix" || failed "the agent catches up with the events"
+  wait_until 240 has_alerts 1 "file=$prefix" || failed "the agent clears its event backlog"
 }
 
 wait_for_expected_alerts() { wait_until 30 has_alerts "$(wc -l <"$results.expected")" '"rule":'; }
 
-# Writes the differences from the expected alerts to $results.missing and $results.unexpected.
-# Marked opens have the same command line, so their path is appended to it.
+# Diffs the actual and expected alerts into $results.missing and $results.unexpected. Marked opens
+# share a command line, so the path is appended to distinguish them.
 compare_alerts() {
   jq -r --arg signal "$signal_rule" 'select(.rule != $signal) | .output_fields as $fields
     | "\(.rule)|\($fields["container.id"])|\($fields["proc.cmdline"])"
@@ -141,11 +141,11 @@ compare_alerts() {
 }
 
 check_no_unexpected_alerts() {
-  check "no other alert appears (seen: $(wc -l <"$results.unexpected"))" test ! -s "$results.unexpected"
+  check "no unexpected alerts (got $(wc -l <"$results.unexpected"))" test ! -s "$results.unexpected"
   uniq -c "$results.unexpected" | sort -rn | show 'unexpected:'
 }
 
-# Stops the agent, and checks that it has raised exactly the expected alerts.
+# Stops the agent and checks that it raised exactly the expected alerts.
 stop_and_check_alerts() {
   wait_for_expected_alerts
   check_no_drops
@@ -155,17 +155,17 @@ stop_and_check_alerts() {
   local expected missing
   expected=$(wc -l <"$results.expected")
   missing=$(wc -l <"$results.missing")
-  check "$((expected - missing)) of $expected expected alerts appear" test "$missing" -eq 0
+  check "$((expected - missing)) of $expected expected alerts are raised" test "$missing" -eq 0
   show 'missing: ' <"$results.missing"
   check_no_unexpected_alerts
 }
 
 ## Containers
 
-# Prints a container ID that repeats a word of four hexadecimal digits.
+# Prints a container ID made by repeating four hex digits.
 container_id() { printf "$1%.0s" {1..16}; }
 
-# Creates the bundle of a container with busybox. Do that before the agent starts.
+# Creates an OCI bundle for a BusyBox container. Call this before starting the agent.
 create_container() { # create_container ID CGROUP COMMAND...
   local bundle=/containers/$1 arguments
   arguments=$(printf '"%s",' "${@:3}")
@@ -191,35 +191,35 @@ create_container() { # create_container ID CGROUP COMMAND...
 END
 }
 
-# Runs a container to its end, and writes its output to /containers/ID/output.
+# Runs a container to completion and writes its output to /containers/ID/output.
 run_container() { # run_container ID
   runc run --bundle "/containers/$1" "$1" </dev/null &>"/containers/$1/output" && return
-  failed "the container ${1:0:12} runs"
+  failed "container ${1:0:12} runs"
   show <"/containers/$1/output"
 }
 
 ## Preemption
 
-# A kernel ignores a mode that it does not have, and the scenario would then prove nothing.
+# The kernel ignores unsupported preemption modes, which would make the scenario pass vacuously.
 require_preemption_mode() {
   local modes mode=${VARIANT%-perf}
   mount -t debugfs debugfs /sys/kernel/debug
   modes=$(</sys/kernel/debug/sched/preempt)
-  [[ $modes == *"($mode)"* ]] || abort "the kernel preempts in mode $mode (modes: $modes)"
+  [[ $modes == *"($mode)"* ]] || abort "the preemption mode is $mode (modes: $modes)"
 }
 
-permits_perf_events() { [[ $VARIANT == *-perf ]]; }
+allows_perf_events() { [[ $VARIANT == *-perf ]]; }
 
-# The agent must use a perf event for system calls if it may, and otherwise say how to permit that.
-check_hook_of_syscalls() {
+# The agent must hook syscalls with a perf event if allowed, or else log how to allow perf events.
+check_syscall_hook() {
   local state=tp_btf
-  ! permits_perf_events || state=perf_event
-  check "the hook for system calls is $state" \
+  ! allows_perf_events || state=perf_event
+  check "the syscall hook is $state" \
     grep -q -x -F "tiercel_agent_hook_state{hook=\"sys_exit\",state=\"$state\"} 1" <(get /metrics)
-  permits_perf_events || check "the agent says how to permit perf events" grep -q perf_event_paranoid "$results.log"
+  allows_perf_events || check "the agent logs how to allow perf events" grep -q perf_event_paranoid "$results.log"
 }
 
-# Runs marked-opens without privileges, and waits for its alerts.
+# Runs marked-opens as an unprivileged user and waits for its alerts.
 open_marked_paths() { # open_marked_paths RUN COUNT LOOPS
   local prefix=/marked/$1/
   local command="marked-opens $prefix $2 $3"

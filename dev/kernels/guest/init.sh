@@ -1,5 +1,5 @@
 #!/bin/bash
-# Init process of the virtual machine: mounts file systems, runs one scenario, and powers off.
+# The VM's init process: mounts filesystems, runs one scenario and powers off.
 export PATH=/usr/sbin:/usr/bin HOME=/root LC_ALL=C
 
 mount -t proc proc /proc
@@ -13,11 +13,11 @@ mount -t tmpfs tmpfs /run
 mount -t securityfs securityfs /sys/kernel/security
 mount -t tracefs tracefs /sys/kernel/tracing
 mount -t bpf bpf /sys/fs/bpf
-# The scenario for cgroups mounts a layout of its own.
+# The cgroups scenario mounts its own layout.
 [ "$SCENARIO" = cgroups ] || mount -t cgroup2 cgroup2 /sys/fs/cgroup
 busybox ip link set lo up
 
-printf '\nguest: Linux %s is up after %s s\n' "$(uname -r)" "$(cut -d ' ' -f 1 /proc/uptime)"
+printf '\nguest: Linux %s booted in %s s\n' "$(uname -r)" "$(cut -d ' ' -f 1 /proc/uptime)"
 bash -u -c 'source /guest/common.sh; source "/guest/scenarios/$SCENARIO.sh"; say finished'
 
 tail -n 40 /results/*.log 2>/dev/null

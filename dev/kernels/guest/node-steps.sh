@@ -1,4 +1,4 @@
-# What a nested node does. The names of the nodes are hexadecimal digits.
+# Steps that run inside a nested node. Each node's name is a hex digit.
 
 node_id() { container_id "${1}001"; }
 agent_id() { container_id "${1}002"; }
@@ -14,7 +14,7 @@ set_up_node() {
   mount -t bpf bpf /sys/fs/bpf
   mount_host_directories
 
-  # The cgroups have the names that systemd and containerd give them in a node of kind.
+  # Use the same cgroup names as systemd and containerd on a kind node.
   local pods=/kubelet.slice/kubelet-kubepods.slice
   pod_cgroup=/sys/fs/cgroup$pods/cri-containerd-$(agent_id "$NODE").scope
   mkdir -p /sys/fs/cgroup/init.scope "$pod_cgroup"
@@ -38,6 +38,6 @@ attack_node() {
 
 check_node() {
   stop_and_check_alerts
-  check "the alert has the PID $older_pid of this node" \
+  check "the alert has the node-local PID $older_pid" \
     grep -q -F "command=bash /guest/older-process.sh $NODE pid=$older_pid " "$results.alerts"
 }

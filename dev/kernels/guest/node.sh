@@ -1,11 +1,11 @@
-# Init process of a nested node. It runs the steps that the scenario `nested` sends to it.
+# A nested node's init process. Runs the steps sent by the `nested` scenario.
 source /guest/common.sh
 source /guest/node-steps.sh
 
-# The pipe stays open for writing too, so that it has no end between two steps.
+# Open the FIFO read-write to avoid EOF between steps.
 exec {steps}<>"$results.steps"
 
-# The scenario must not wait forever for a node that has given up.
+# Keep acknowledging steps after an abort so the scenario doesn't hang.
 trap 'while echo >"$results.done"; do read -r -u "$steps"; done' EXIT
 
 while read -r -u "$steps" step; do

@@ -1,3 +1,3 @@
-# A process of a nested node that is older than the agent. It attacks when it is told to.
+# Starts on a nested node before the agent does, then waits for a trigger to read /etc/shadow.
 read -r <"/results/$1.attack"
 : </etc/shadow

@@ -1,4 +1,4 @@
-# The agent has the default rules. It sees only the PID namespace of its host.
+# The agent uses the default rules and sees only its own host's PID namespace.
 uplink:
   aggregators: ["aggregator:5050"]
   server_name: localhost

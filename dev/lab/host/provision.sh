@@ -1,4 +1,4 @@
-# Sets up a host of the lab after its boot, and starts its agent last.
+# Provisions a freshly booted lab host, then starts its agent.
 #
 #   provision.sh HOST
 set -euo pipefail
@@ -14,7 +14,7 @@ add_user() { # add_user NAME PUBLIC_KEY...
 
 echo '127.0.0.1 localhost' | cat - hosts >/etc/hosts
 
-# Only the scenarios decide when something happens. They may restart cron as often as they like.
+# Stop background jobs so only scenarios cause activity, and lift cron's restart rate limit.
 systemctl stop '*.timer' anacron.service
 mkdir /etc/systemd/system/cron.service.d
 printf '[Unit]\nStartLimitIntervalSec=0\n' >/etc/systemd/system/cron.service.d/lab.conf

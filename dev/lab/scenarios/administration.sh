@@ -1,4 +1,4 @@
-# Alice maintains all hosts from the client A, with one connection for each command.
+# Alice does maintenance on all hosts from client A, using one connection per command.
 
 for host in "${hosts[@]}"; do
   login A "alice@$host" 'uptime; df -h /'
@@ -9,4 +9,4 @@ done
 login A alice@web-1 'echo "ServerTokens Prod" | sudo tee /etc/apache2/conf-enabled/tokens.conf'
 login A alice@web-1 'sudo systemctl reload apache2'
 login A alice@db-1 'echo "@yearly df -h" | sudo crontab -'
-login A alice@app-1 "$(commands_to_add_administrator bob)"
+login A alice@app-1 "$(add_admin_commands bob)"

@@ -1,4 +1,4 @@
-# A pipeline installs a release on app-1 from the client B: a program, its settings and its unit.
+# A pipeline deploys a binary, its config file and its systemd unit to app-1 from client B.
 
 login B deploy@app-1 '
   sudo install /usr/bin/true /usr/local/bin/shop

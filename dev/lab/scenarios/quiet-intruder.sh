@@ -1,7 +1,7 @@
-# An intrusion that raises nothing worse than warnings. Somebody logs in to web-1 from the client D
-# with the key of the pipeline, collects secrets, adds a key and removes the shell history.
+# An intrusion that triggers nothing above warning priority. An attacker logs in to web-1 from
+# client D with the pipeline's key, collects secrets, adds an SSH key and clears the shell history.
 
-client=${intruder_client:-D} user=${intruder_user:-deploy}
+client=${attacker_client:-D} user=${attacker_user:-deploy}
 
 login "$client" "$user@web-1" '
   sudo find /home /var/www -name id_ed25519

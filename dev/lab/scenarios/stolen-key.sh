@@ -1,8 +1,8 @@
-# An intrusion. Somebody logs in to app-1 from the client C with the key of Alice, and types what
-# she typed when she added a colleague. Then the intruder prepares a rootkit, which is empty.
+# An attacker logs in to app-1 from client C with Alice's key and runs the same commands she used to
+# add a colleague. The attacker then simulates a rootkit by creating an empty preload file.
 
-client=${intruder_client:-C} user=${intruder_user:-alice}
+client=${attacker_client:-C} user=${attacker_user:-alice}
 
-login "$client" "$user@app-1" "$(commands_to_add_administrator mallory)"
+login "$client" "$user@app-1" "$(add_admin_commands mallory)"
 login "$client" "$user@app-1" 'sudo touch /etc/ld.so.preload'
 login "$client" "$user@app-1" 'sudo tee /var/log/wtmp </dev/null'

@@ -1,4 +1,4 @@
-# A timer of systemd starts a report that reads /etc/shadow, on all hosts.
+# On every host, a systemd timer runs a report that reads /etc/shadow.
 
 last_run() { # last_run HOST
   on "$1" systemctl show --value --property=ExecMainExitTimestampMonotonic password-report.service

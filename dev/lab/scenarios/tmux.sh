@@ -1,4 +1,4 @@
-# Alice starts tmux on db-1 from the client A, and logs out. Later she types in it from B.
+# Alice starts tmux on db-1 from client A and logs out. Later, she sends it commands from client B.
 
 login A alice@db-1 'tmux new-session -d -s work'
 login B alice@db-1 '

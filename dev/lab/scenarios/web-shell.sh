@@ -1,6 +1,5 @@
-# An intrusion. Somebody injects commands into the CGI program of web-1, runs a downloaded program,
-# moves on to db-1 with the key of the web server, and leaves a cron job behind. The downloaded
-# program is a copy of `sleep`.
+# An attacker injects commands into web-1's CGI script, downloads and runs a payload, pivots to db-1
+# with the web server's key, and installs a cron job. The payload is a copy of `sleep`.
 
 inject() { # inject COMMAND
   outside curl --silent --show-error --fail --interface "${clients[C]}" --data-binary "nobody; $1" \

@@ -1,4 +1,4 @@
-# The agent recognises containers in each layout of cgroups: v1, hybrid and v2.
+# Checks that the agent identifies containers under each cgroup layout: v1, hybrid and v2.
 
 mount_v1_controllers() {
   local controller
@@ -13,7 +13,7 @@ mount_v1_controllers() {
 attack_in_container() { # attack_in_container ID PATTERN
   expect "$shadow_rule" "${1:0:12}" 'cat /etc/shadow /proc/self/cgroup'
   run_container "$1"
-  check "the container is in the cgroup $2" grep -q -x "$2" "/containers/$1/output"
+  check "the container is in cgroup $2" grep -q -x "$2" "/containers/$1/output"
 }
 
 case $VARIANT in
@@ -24,14 +24,14 @@ case $VARIANT in
     mount -t cgroup2 cgroup2 /sys/fs/cgroup/unified
     ;;
   v2) mount -t cgroup2 cgroup2 /sys/fs/cgroup ;;
-  *) abort "the layout '$VARIANT' is known" ;;
+  *) abort "unknown cgroup layout '$VARIANT'" ;;
 esac
 
 first=$(container_id c001)
 second=$(container_id c002)
 for id in "$first" "$second"; do create_container "$id" "/docker/$id" cat /etc/shadow /proc/self/cgroup; done
 mount_host_directories
-# A scope has code of its own in the BPF programs. This one contains all processes.
+# Exercise the BPF code path for scoped capture, using a scope that covers every process.
 [ "$VARIANT" != v2 ] || export TIERCEL_AGENT__CAPTURE__SCOPE__CGROUP=/sys/fs/cgroup
 start_agent
 
@@ -41,9 +41,9 @@ else
   attack_in_container "$first" "0::/docker/$first"
 fi
 
-# Older runtimes move a container only in the controllers of v1. In the unified hierarchy it stays
-# in the cgroup of the runtime. runc does the same if it does not see that hierarchy. The agent
-# still sees it, because it has its own mount namespace.
+# Older runtimes move a container only in the v1 hierarchies, leaving it in the runtime's cgroup in
+# the unified hierarchy. Unmounting the unified hierarchy makes runc do the same. The agent is
+# unaffected because it has its own mount namespace.
 if [ "$VARIANT" = hybrid ]; then
   service=/system.slice/containerd.service
   mkdir -p "/sys/fs/cgroup/unified$service"

@@ -1,5 +1,5 @@
-# Two nodes that are containers, like those of kind, share the kernel with their host. Each of the
-# three has an agent. A node reports only its own attacks, and no agent accuses another.
+# Two containerized nodes, as in kind, share a kernel with their host, and all three run an agent.
+# Each node must report only its own attacks, and the agents must not alert on each other.
 
 source /guest/node-steps.sh
 readonly nodes=(a b)
@@ -16,7 +16,7 @@ start_node() { # start_node NAME
   ) &
 }
 
-# Lets each node run a function of node-steps.sh, one node after the other.
+# Runs a function from node-steps.sh on each node in turn.
 on_nodes() { # on_nodes STEP
   local node
   for node in "${nodes[@]}"; do
@@ -25,7 +25,7 @@ on_nodes() { # on_nodes STEP
   done
 }
 
-# The nodes mount their file systems before the agent of the host would report that.
+# Set up the nodes before starting the host's agent, which would alert on their mounts.
 for node in "${nodes[@]}"; do start_node "$node"; done
 on_nodes set_up_node
 mount_host_directories
@@ -36,23 +36,23 @@ on_nodes start_agent
 sleep "$QUIET_SECONDS"
 for name in host "${nodes[@]}"; do
   count=$(wc -l <"/results/$name.alerts")
-  check "the agent of $name is quiet for $QUIET_SECONDS s (alerts: $count)" test "$count" -eq 0
+  check "the agent on $name is quiet for $QUIET_SECONDS s (alerts: $count)" test "$count" -eq 0
 done
 
 expect "$shadow_rule" host 'cat /etc/shadow'
 cat /etc/shadow >/dev/null
 on_nodes attack_node
 
-# For the host, the nodes are containers, so it reports their attacks too.
+# The host sees the nodes as containers, so it reports their attacks too.
 for node in "${nodes[@]}"; do
   outer=$(node_id "$node")
   inner=$(inner_id "$node")
   expect "$shadow_rule" "${outer:0:12}" "bash /guest/older-process.sh $node"
   expect "$shadow_rule" "${inner:0:12}" 'cat /etc/shadow'
-  # runc mounts the file systems of the inner container, and does so from within the node.
+  # runc mounts the inner container's filesystems from inside the node.
   allow 'File system mounted in a container' "${outer:0:12}" 'exe init'
 done
 
-# The host stops first. Otherwise it would report the signals to the other agents.
+# Stop the host's agent first, or it would report the signals sent to the other agents.
 stop_and_check_alerts
 on_nodes check_node

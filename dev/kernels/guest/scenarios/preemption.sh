@@ -1,7 +1,7 @@
-# No event is lost or corrupted when one process preempts the BPF program of another.
+# Checks that no events are lost or corrupted when one process preempts another's BPF program.
 
-# Reads the shadow file 100 times beside a search. Each read has a command line of its own.
-read_beside_search() { # read_beside_search RUN
+# Reads /etc/shadow 100 times during a recursive grep. Each read has a unique command line.
+read_during_search() { # read_during_search RUN
   local number
   rm -f /run/reads-done
   until [ -e /run/reads-done ]; do grep -r -c absent /sys/module /sys/devices/virtual &>/dev/null; done &
@@ -19,11 +19,11 @@ read_beside_search() { # read_beside_search RUN
 require_preemption_mode
 mount_host_directories
 start_agent
-check_hook_of_syscalls
+check_syscall_hook
 
 for run in $(seq "$RUNS"); do
   started=$SECONDS
-  read_beside_search "$run"
+  read_during_search "$run"
   open_marked_paths "$run" 1000 1
 
   reads=$(count_alerts "command=cat /etc/shadow /read/$run/")
@@ -32,5 +32,5 @@ for run in $(seq "$RUNS"); do
     test "$reads $opens" = '100 1000'
 done
 
-say "the kernel has skipped $(count_skipped_runs) runs of programs"
+say "the kernel skipped $(count_skipped_runs) BPF program runs"
 stop_and_check_alerts

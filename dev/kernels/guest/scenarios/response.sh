@@ -1,5 +1,5 @@
-# Response with the privileges of the chart: a login is isolated, paused and killed. Then a wrong
-# policy kills on every exec, which only a machine of its own can bear.
+# Tests response actions with the Helm chart's privileges: isolates, pauses and kills a login. Then
+# tests a runaway policy that kills on every exec, which is only safe in a dedicated VM.
 
 capabilities+=(kill)
 mount_host_directories
@@ -19,7 +19,7 @@ response:
 END
 }
 
-# Unless a check fails, these functions start no program.
+# These helpers don't spawn any processes unless a check fails.
 has_record() { [[ $(<"$results.alerts") == *$1* ]]; } # has_record PATTERN
 
 check_record() { # check_record PATTERN
@@ -27,21 +27,21 @@ check_record() { # check_record PATTERN
   has_record "$1" || grep 'response:' "$results.log" | show
 }
 
-grows() { # grows FILE
+is_growing() { # is_growing FILE
   local before
   before=$(<"$1") && pause && pause && pause && [ "$(<"$1")" != "$before" ]
 }
 
-stays() { pause && pause && ! grows "$1"; }
+is_stalled() { pause && pause && ! is_growing "$1"; }
 is_empty() { [[ $(<"$1/cgroup.events") == *'populated 0'* ]]; }
 
-## A login
+## Responding to a login
 
-# The peer has a network namespace of its own, and writes what it gets to /received.
+# The peer runs in its own network namespace and writes incoming data to /received.
 unshare --net busybox sleep 9999 &
 peer=$!
 wait_until 30 eval '[ "$(readlink /proc/$peer/ns/net)" != "$(readlink /proc/self/ns/net)" ]'
-busybox ip link add near type veth || abort "the kernel has veth; delete target/kernels to fetch it"
+busybox ip link add near type veth || abort "the veth module is missing; delete target/kernels and retry"
 busybox ip link set veth0 netns "$peer"
 busybox ip address add 10.9.0.1/24 dev near
 busybox ip link set near up
@@ -70,39 +70,39 @@ start_agent
   setsid --fork busybox sleep 9999
   while read -r command; do eval "$command"; done </commands
 ) &
-check "the connection works" wait_until 60 grows /received
+check "the connection works" wait_until 60 is_growing /received
 
 in_login '/bin/true isolate'
 check_record 'isolated the login'
-check "the connection stops" stays /received
-check "the login runs" grows /runs
-check_record 'no longer isolated: its time is over'
-check "the connection continues" wait_until 90 grows /received
+check "the connection stalls" is_stalled /received
+check "the login keeps running" is_growing /runs
+check_record 'no longer isolated: the action expired'
+check "the connection recovers" wait_until 90 is_growing /received
 
 in_login '/bin/true pause'
 check_record 'paused the login'
-check "the login stops" stays /runs
+check "the login is paused" is_stalled /runs
 responder=$(grep -l -x tiercel-respond /proc/[0-9]*/comm | cut -d / -f 3)
 kill -STOP "$agent"
 kill -KILL "$responder" "$agent"
 wait "$agent" 2>/dev/null
-check "the pause outlives the responder" stays /runs
+check "the pause outlives the responder" is_stalled /runs
 start_agent
 check_record 'no longer paused: the responder was restarted'
-check "the login runs again" grows /runs
+check "the login resumes" is_growing /runs
 
 in_login '/bin/true kill'
 check_record 'killed the login'
-check "the login is empty" wait_until 30 is_empty "$session"
-check "the peer runs" test -e "/proc/$peer"
+check "the login's cgroup is empty" wait_until 30 is_empty "$session"
+check "the peer is still running" test -e "/proc/$peer"
 stop_agent
 
-## A wrong policy
+## Runaway policy
 
 rm -r /var/lib/tiercel/response
 cat >/guest/rules.yaml <<'END'
 - rule: Exec
-  desc: Every exec, except for the commands with which this scenario waits for the agent.
+  desc: Every exec, except the commands that this scenario uses to poll the agent.
   condition: evt.type in (execve, execveat) and not proc.cmdline startswith "busybox wget"
   output: Exec %proc.cmdline
   priority: NOTICE
@@ -114,7 +114,7 @@ cp /usr/bin/sleep /tmp/kubelet
 start_agent
 
 run_container "$container"
-check "runc has started the container" test "$(<"/containers/$container/output")" = started
+check "runc starts the container" test "$(<"/containers/$container/output")" = started
 check_record 'refused to kill process*a container runtime'
 
 for _ in 1 2; do
@@ -122,8 +122,8 @@ for _ in 1 2; do
   check "a copy of sleep named kubelet is killed" test $? = 137
 done 2>/dev/null
 /tmp/kubelet 5
-check "the budget ends the policy" test $? = 0
-check_record 'Tiercel response budget used up'
+check "the policy stops killing once the budget is exhausted" test $? = 0
+check_record 'Tiercel response budget exhausted'
 
 stop_agent
 start_agent

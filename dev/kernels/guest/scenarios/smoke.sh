@@ -1,4 +1,4 @@
-# The agent starts as in the chart's pod, and reports harmless attacks and nothing else.
+# Starts the agent as the Helm chart would, and checks that it reports only the simulated attacks.
 
 attack() { # attack RULE COMMAND...
   expect "$1" host "${2##*/} ${*:3}"
@@ -12,7 +12,7 @@ create_container "$linker" "/system.slice/docker-$linker.scope" ln -s /etc/shado
 cp /usr/bin/true /dev/shm/dropped
 cp /usr/bin/true /root/backdoor
 touch /root/.bash_history
-busybox rmmod overlay # An attack loads this module again.
+busybox rmmod overlay # One of the attacks reloads this module.
 rm -f /etc/resolv.conf
 echo 'nameserver 127.0.0.1' >/etc/resolv.conf
 resolver
@@ -28,7 +28,7 @@ attack 'Setuid bit set on a file' chmod u+s /root/backdoor
 attack 'Shell history cleared' rm /root/.bash_history
 attack 'Kernel module loaded by unexpected program' busybox insmod /overlay.ko
 
-# Nothing listens at the address that the resolver returns.
+# Nothing is listening on the resolved address.
 expect 'Named connection' host 'busybox nc named.test 80'
 busybox nc named.test 80 2>/dev/null
 
@@ -38,5 +38,5 @@ expect 'Link to a sensitive file created' "${linker:0:12}" 'ln -s /etc/shadow /l
 run_container "$linker"
 
 stop_and_check_alerts
-read -r hash_of_cat _ < <(sha256sum /usr/bin/cat)
-check "the agent hashes programs" grep -q -F "\"proc.exe.sha256\":\"$hash_of_cat" "$results.alerts"
+read -r cat_hash _ < <(sha256sum /usr/bin/cat)
+check "the agent hashes executables" grep -q -F "\"proc.exe.sha256\":\"$cat_hash" "$results.alerts"
