@@ -1,15 +1,15 @@
-//! Requests and responses of the REST API `/api/v1`, and of the silences in `/api/v2`.
+//! Request and response types for the `/api/v1` REST API and the `/api/v2` silences API.
 //!
-//! The aggregator serves these types, and `tiercelctl` and the agent use them as clients. The crate
-//! has no logic. Each module covers one resource. Start with [`Alert`], [`Finding`] and
-//! [`Incident`], which build on each other. A type named `New...` is the body of a request, and a
-//! failed request gets an [`ErrorResponse`].
+//! The aggregator serves these types, and `tiercelctl` and the agent consume them. The crate
+//! contains no logic, and each module covers one resource. Start with [`Alert`], [`Finding`] and
+//! [`Incident`], which build on each other. Types named `New...` are request bodies. Failed
+//! requests return an [`ErrorResponse`].
 //!
-//! The doc comments are the descriptions in the OpenAPI document, from which the types of the web
-//! UI are generated. Times are RFC 3339 strings in UTC.
+//! Doc comments become descriptions in the OpenAPI document, which is used to generate the web UI's
+//! types. Timestamps are RFC 3339 strings in UTC.
 //!
-//! Clients must work with servers of another release. So they ignore unknown fields, use defaults
-//! for missing fields, and keep an unknown value of a string enum in its variant `Unknown`.
+//! Clients must work with older and newer servers, so they ignore unknown fields, use defaults for
+//! missing fields, and preserve unrecognized string enum values in the `Unknown` variant.
 
 #![warn(missing_docs)]
 
@@ -46,15 +46,15 @@ pub use agents::{
     NewAgentToken, agent_join_command,
 };
 pub use alerts::{
-    Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, OutcomeKind, Priority,
-    RouteTest, Sender, SenderKind,
+    Alert, Alerts, Duplicate, Group, MatchedRoute, Outcome, OutcomeKind, Priority, RouteTest,
+    Sender, SenderKind, SkippedRoute,
 };
 pub use bundles::{
     NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
 };
 pub use cluster::{
     Addresses, AuditEntry, AuditLog, Author, AuthorKind, ConfirmedTime, Force, HealthReport,
-    MemberKeys, MemberKeysRequest, NewMember, NodeHealth, Replacement, Response, Snapshot,
+    MemberHealth, MemberKeys, MemberKeysRequest, NewMember, Replacement, Response, Snapshot,
     TimeConfirmation, TransferTarget,
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
@@ -64,9 +64,11 @@ pub use config::{
 };
 pub use findings::{Duplicates, Finding, FindingIncident, Findings, StreamEvent, StreamStatus};
 pub use incidents::decisions::{
-    Decided, DecisionAction, NewDecision, NewSilenceProposal, SeenIncident, SilenceProposal,
+    DecisionAction, DecisionResult, NewDecision, NewSilenceProposal, SeenIncident, SilenceProposal,
 };
-pub use incidents::queue::{OmittedRows, Queue, QueueCounts, QueueIncident, QueueRow, QueueRule};
+pub use incidents::queue::{
+    IncidentGroup, OmittedGroups, Queue, QueueCounts, QueueIncident, QueueRule,
+};
 pub use incidents::{
     Advice, Artifact, ArtifactKind, Artifacts, Classification, Incident, IncidentDetails,
     IncidentRule, IncidentStatus, Incidents, LogEntry, LogEntryKind, Origin, OriginKind,
@@ -74,13 +76,13 @@ pub use incidents::{
 };
 pub use notifications::{
     AlertNotification, AlertNotifications, Attempt, DeadLetter, DeadLetterSelection, DeadLetters,
-    Discarded, FailureReason, LocalAttempts, Notification, NotificationState, Notifications,
-    Receiver, ReceiverMode, ReceiverTest, Receivers, Resent, Route, Routes, Step, StepKind,
+    DiscardResult, FailureReason, LocalAttempts, Notification, NotificationState, Notifications,
+    Receiver, ReceiverMode, ReceiverTest, Receivers, ResendResult, Route, Routes, Step, StepKind,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
 pub use response::{
-    ActiveAction, HostResponse, NewResponse, NewUndo, ResponseAction, ResponseOutcome,
-    ResponseResult, ResponseTarget, Suspension,
+    ActiveAction, HostResponse, NewResponse, ResponseAction, ResponseOutcome, ResponseResult,
+    ResponseTarget, Suspension, UndoRequest,
 };
 pub use revocations::{CertificateRole, NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules, Verdicts};
@@ -93,6 +95,6 @@ pub use silences::{
     SilenceStatus, TopResource, TopRule,
 };
 pub use status::{
-    Component, ComponentState, Counters, History, JoiningMember, Member, Node,
+    Component, ComponentState, Counters, History, JoiningMember, LocalMember, Member,
     NotificationCounters, RaftRole, RejectedAlert, RejectionReason, Status,
 };

@@ -1,4 +1,4 @@
-//! Unusual ways to do what rules look for, and attempts to hide an event from the sensor.
+//! Unusual variants of the behavior that rules detect, and attempts to hide events from the sensor.
 
 use super::SENSITIVE_READ;
 use crate::harness::workloads::attack_steps::{AttackStep, repeated_step, step};
@@ -6,47 +6,47 @@ use crate::harness::workloads::attack_steps::{AttackStep, repeated_step, step};
 pub(super) const STEPS: &[AttackStep] = &[
     step(
         "creat",
-        "Program directory written",
-        "in_image 'way creat /usr/bin/x'",
+        "System binary added or changed",
+        "in_image 'technique creat /usr/bin/x'",
     ),
     step(
         "unlink-linked-directory",
-        "Program removed or renamed",
+        "System binary removed or renamed",
         "in_image 'ln -s /usr /u; rm /u/bin/true; sleep 2'",
     ),
     step(
         "fast-open",
         "Unexpected outbound connection",
-        "way remote 'cp /usr/bin/python3 client; ./client ways.py fast_open'",
+        "technique remote 'cp /usr/bin/python3 client; ./client techniques.py fast_open'",
     ),
     step(
         "mptcp",
         "Unexpected outbound connection",
-        "way remote './client ways.py multipath'",
+        "technique remote './client techniques.py multipath'",
     ),
     step(
         "fanotify",
-        "File accesses intercepted by unexpected program",
-        "way fanotify",
+        "File access intercepted by unexpected program",
+        "technique fanotify",
     ),
     step(
         "loader-memfd",
         "Program run from anonymous memory",
-        "way load_memfd",
+        "technique load_memfd",
     ),
     step(
         "unnamed-program",
-        "Program run from a file without a name",
-        "way run_unnamed",
+        "Program run from an unlinked file",
+        "technique run_unnamed",
     ),
     step(
         "deleted-program",
-        "Program run from a file without a name",
+        "Program run from an unlinked file",
         "cp /bin/true gone; (exec 5< gone; rm gone; /dev/fd/5)",
     ),
     step(
         "proc-mem",
-        "Memory of another process written",
+        "Process memory injection",
         "(: >> /proc/$$/task/$$/mem)",
     ),
     step(
@@ -56,35 +56,39 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "renamed-parent",
-        "Process took the name of a trusted program",
-        "way read_as dnf",
+        "Process masquerading as a trusted program",
+        "technique read_as dnf",
     ),
-    step("renamed-to-runtime", SENSITIVE_READ, "way read_as runc"),
-    step("renamed-to-login", SENSITIVE_READ, "way read_as sshd"),
+    step(
+        "renamed-to-runtime",
+        SENSITIVE_READ,
+        "technique read_as runc",
+    ),
+    step("renamed-to-login", SENSITIVE_READ, "technique read_as sshd"),
     step(
         "kernel-thread",
-        "Process took the name of a trusted program",
+        "Process masquerading as a trusted program",
         r#"perl -e '$0 = "[kworker/0:1]"'"#,
     ),
     step(
         "linked-name",
-        "Process took the name of a trusted program",
+        "Process masquerading as a trusted program",
         "ln -s /bin/bash ansible; ./ansible -c true",
     ),
     step(
         "setuid-fchmodat2",
         "Setuid bit set on a file",
-        "way setuid_by fchmodat2",
+        "technique setuid_by fchmodat2",
     ),
     step(
         "setuid-open",
         "Setuid bit set on a file",
-        "way setuid_by open",
+        "technique setuid_by open",
     ),
     step(
         "setuid-mknod",
         "Setuid bit set on a file",
-        "way setuid_by mknod",
+        "technique setuid_by mknod",
     ),
     step(
         "link-dots",
@@ -103,7 +107,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "padded-arguments",
-        "Arguments too long to be checked",
+        "Command line too long to inspect",
         "bash -c \"$(printf %5000s) true stratum+tcp\"",
     ),
     step(
@@ -113,7 +117,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "history-truncated",
-        "Shell history removed",
+        "Shell history cleared",
         "echo ls >> .bash_history; truncate -s 0 .bash_history",
     ),
     step(
@@ -163,8 +167,8 @@ pub(super) const RACES: &[AttackStep] = &[
         SENSITIVE_READ,
         "cp races races2; ./races2 flood 40 link /etc/passwd",
     ),
-    // The step reads 40 times on the host and 40 times in an image. Its flood can displace the
-    // marker that ends the step, so the marker is repeated until it is reported.
+    // Reads the file 40 times on the host and 40 times in an image. The flood can crowd out the
+    // end-of-step marker, so repeat the marker until it's reported.
     repeated_step(
         "flood-many-files",
         80,

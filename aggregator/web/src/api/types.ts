@@ -1,4 +1,4 @@
-/** Types of the REST API, from the OpenAPI document of the aggregator. */
+/** REST API types, generated from the aggregator's OpenAPI document. */
 import type { components } from "./schema";
 
 type Schemas = components["schemas"];
@@ -24,7 +24,7 @@ export type ConfigVersions = Schemas["ConfigVersions"];
 export type Counters = Schemas["Counters"];
 export type DeadLetter = Schemas["DeadLetter"];
 export type DeadLetters = Schemas["DeadLetters"];
-export type Decided = Schemas["Decided"];
+export type DecisionResult = Schemas["DecisionResult"];
 export type ErrorResponse = Schemas["ErrorResponse"];
 export type Facet = Schemas["Facet"];
 export type Facets = Schemas["Facets"];
@@ -36,13 +36,14 @@ export type HealthReport = Schemas["HealthReport"];
 export type Histogram = Schemas["Histogram"];
 export type Incident = Schemas["Incident"];
 export type IncidentDetails = Schemas["IncidentDetails"];
+export type IncidentGroup = Schemas["IncidentGroup"];
 export type Incidents = Schemas["Incidents"];
 export type Indicator = Schemas["Indicator"];
 export type LogEntry = Schemas["LogEntry"];
 export type LoginOptions = Schemas["LoginOptions"];
 export type MatchedRoute = Schemas["MatchedRoute"];
 export type NewDecision = Schemas["NewDecision"];
-export type NodeHealth = Schemas["NodeHealth"];
+export type MemberHealth = Schemas["MemberHealth"];
 export type Notifications = Schemas["Notifications"];
 export type PasswordLink = Schemas["PasswordLink"];
 export type Preview = Schemas["Preview"];
@@ -50,7 +51,6 @@ export type Process = Schemas["Process"];
 export type ProcessTree = Schemas["ProcessTree"];
 export type Queue = Schemas["Queue"];
 export type QueueIncident = Schemas["QueueIncident"];
-export type QueueRow = Schemas["QueueRow"];
 export type Receiver = Schemas["Receiver"];
 export type ReceiverTest = Schemas["ReceiverTest"];
 export type Receivers = Schemas["Receivers"];
@@ -81,12 +81,12 @@ export type Tokens = Schemas["Tokens"];
 export type User = Schemas["User"];
 export type Users = Schemas["Users"];
 
-/** Silences have the format of Alertmanager, whose API is not part of the document. */
+/** Silences use the Alertmanager API, which the OpenAPI document doesn't cover. */
 export interface Silence {
   id: string;
   status: { state: "pending" | "active" | "expired" };
   matchers: { text: string }[];
-  /** The matchers as a sentence. */
+  /** A plain-English summary of the matchers. */
   description: string;
   startsAt: string;
   endsAt: string;
@@ -94,6 +94,6 @@ export interface Silence {
   comment: string;
   /** Number of silenced alerts. */
   alerts: number;
-  /** Durations such as `1day` and `2h`. */
+  /** Both fields are durations, such as `1day` and `2h`. */
   recurrence?: { every: string; duration: string };
 }

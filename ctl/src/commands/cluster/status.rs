@@ -1,4 +1,4 @@
-//! `cluster status`.
+//! The `cluster status` command.
 
 use tiercel_rest::{Counters, Status};
 
@@ -6,14 +6,14 @@ use crate::client::Client;
 use crate::output::{Output, optional};
 use crate::table::Table;
 
-/// Shows the cluster as seen by the connected node.
+/// Shows the cluster as seen by the connected member.
 pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let status: Status = client.get("/api/v1/status", &[]).await?;
     output.document(&status, details)
 }
 
 fn details(status: &Status) -> Vec<String> {
-    let mut lines = node(status).lines();
+    let mut lines = local_member(status).lines();
     lines.push(String::new());
     lines.extend(members(status).lines());
     lines.push(String::new());
@@ -25,9 +25,8 @@ fn details(status: &Status) -> Vec<String> {
     lines
 }
 
-/// Describes the connected node. The first pair of label and value takes the place of the table's
-/// heading.
-fn node(status: &Status) -> Table {
+/// Describes the connected member. The first label-value pair serves as the table header.
+fn local_member(status: &Status) -> Table {
     let applied = optional(status.applied_index);
     let last_index = optional(status.last_log_index);
     let ready = match &status.not_ready {
@@ -36,14 +35,14 @@ fn node(status: &Status) -> Table {
     };
 
     let history = &status.history;
-    let mut stored = format!("{} alerts, {} bytes", history.alerts, history.bytes);
+    let mut history_summary = format!("{} alerts, {} bytes", history.alerts, history.bytes);
     if history.missing > 0 {
-        stored.push_str(&format!("; {} alerts are missing", history.missing));
+        history_summary.push_str(&format!("; {} alerts are missing", history.missing));
     }
 
-    let node = &status.node;
-    let mut table = Table::new(&["NODE", &format!("{} (node {})", node.name, node.id)]);
-    table.row(&["VERSION", &node.version]);
+    let member = &status.member;
+    let mut table = Table::new(&["MEMBER", &format!("{} (ID {})", member.name, member.id)]);
+    table.row(&["VERSION", &member.version]);
     table.row(&["CLUSTER", &optional(status.cluster_id.as_ref())]);
     table.row(&["ROLE", status.role.as_str()]);
     table.row(&["LEADER", &optional(status.leader)]);
@@ -51,7 +50,7 @@ fn node(status: &Status) -> Table {
     table.row(&["APPLIED", &format!("{applied} of {last_index}")]);
     table.row(&["SNAPSHOT", &optional(status.snapshot_index)]);
     table.row(&["READY", &ready]);
-    table.row(&["HISTORY", &stored]);
+    table.row(&["HISTORY", &history_summary]);
     table
 }
 
@@ -86,29 +85,32 @@ fn members(status: &Status) -> Table {
     table
 }
 
-fn counters(sums: &Counters) -> Table {
+fn counters(totals: &Counters) -> Table {
     let mut table = Table::new(&["COUNTER", "ALERTS"]);
     let mut row = |name: &str, value: u64| table.row(&[name, &value.to_string()]);
-    row("accepted", sums.accepted);
-    row("  notified", sums.notified);
-    for (reason, count) in &sums.suppressed {
+    row("accepted", totals.accepted);
+    row("  notified", totals.notified);
+    for (reason, count) in &totals.suppressed {
         row(&format!("  suppressed: {reason}"), *count);
     }
 
-    row("retransmitted", sums.retransmitted);
-    row("invalid", sums.invalid);
-    if sums.acked_by_previous_cluster > 0 {
-        row("acked by previous cluster", sums.acked_by_previous_cluster);
+    row("retransmitted", totals.retransmitted);
+    row("invalid", totals.invalid);
+    if totals.acked_by_previous_cluster > 0 {
+        row(
+            "acked by previous cluster",
+            totals.acked_by_previous_cluster,
+        );
     }
-    for (reason, count) in &sums.dropped {
+    for (reason, count) in &totals.dropped {
         row(&format!("dropped by agents: {reason}"), *count);
     }
 
-    row("notifications: total", sums.notifications.total);
-    row("notifications: delivered", sums.notifications.delivered);
-    row("notifications: pending", sums.notifications.pending);
-    row("notifications: retries", sums.notifications.retries);
-    row("imbalance", sums.imbalance);
+    row("notifications: total", totals.notifications.total);
+    row("notifications: delivered", totals.notifications.delivered);
+    row("notifications: pending", totals.notifications.pending);
+    row("notifications: retries", totals.notifications.retries);
+    row("imbalance", totals.imbalance);
     table
 }
 
@@ -133,12 +135,10 @@ mod tests {
 
     use super::*;
 
-    /// The status is a response of the API with something for each part of the output. Its values
-    /// are arbitrary, and only have to reappear in the right places.
     #[test]
     fn status_shows_members_and_counters() {
         let status = from_value(json!({
-            "node": {"id": 1, "name": "aggregator-1", "version": "0.1.0"}, "cluster_id": null, "role": "follower",
+            "member": {"id": 1, "name": "aggregator-1", "version": "0.1.0"}, "cluster_id": null, "role": "follower",
             "leader": 2, "term": 3, "applied_index": 41, "last_log_index": 42, "snapshot_index": null,
             "not_ready": "the cluster has no leader", "history": {"alerts": 7, "bytes": 700},
             "joining": [{"id": 4, "name": "four", "raft": "d:5051", "ingest": "d:5050"}],
@@ -152,11 +152,10 @@ mod tests {
         }))
         .unwrap();
 
-        // These are samples from each table: three lines about the node, a member and a joining
-        // node (ID, name, role, match index, addresses), four counters, and the rejected alert.
+        // Spot-check each table.
         let details = details(&status).join("\n");
         for line in [
-            "NODE      aggregator-1 (node 1)",
+            "MEMBER    aggregator-1 (ID 1)",
             "APPLIED   41 of 42",
             "READY     no: the cluster has no leader",
             "2       two   leader   40           a:5051  a:5050",
@@ -168,7 +167,7 @@ mod tests {
             "2026-01-05T08:00:00Z  10.0.0.7  web-1  r     1       m",
         ] {
             assert!(
-                details.lines().any(|found| found == line),
+                details.lines().any(|actual| actual == line),
                 "{line}\nis not in\n{details}"
             );
         }

@@ -1,5 +1,5 @@
-//! Rule bundles from the cluster: verifies them, runs their trial, and keeps the last accepted one
-//! on disk.
+//! Verifies rule bundles from the cluster, runs their canary periods, and persists the last
+//! accepted bundle.
 
 mod labels;
 mod limits;
@@ -25,14 +25,14 @@ use super::saved_file::{SavedFile, store};
 use super::usage::Usage;
 use crate::config::BundlesConfig;
 
-/// The file with the accepted bundle, a [`SignedBundle`].
+/// Stores the accepted [`SignedBundle`].
 const ACCEPTED_FILE: &str = "rule-bundle";
 
-/// The file with the signature of the bundle on trial. If the file exists at the start, that bundle
+/// Stores a bundle's signature during its canary period. If this file exists at startup, the bundle
 /// may have crashed the agent.
-const TRIAL_FILE: &str = "rule-bundle-trial";
+const CANARY_PERIOD_FILE: &str = "rule-bundle-canary-period";
 
-/// How long a new agent measures its usage before it starts a trial.
+/// How much baseline usage must be measured before a canary period can start.
 const BASELINE_MIN: Duration = Duration::from_secs(5);
 
 /// Decides which bundle is active.
@@ -40,45 +40,45 @@ const BASELINE_MIN: Duration = Duration::from_secs(5);
 pub struct Bundles {
     config: BundlesConfig,
     labels: watch::Receiver<Labels>,
-    /// The bundle that is active except during a trial. `None` stands for the configured rules.
-    accepted: Option<Verified>,
+    /// The bundle to use outside a canary period. `None` means the configured rules.
+    accepted: Option<VerifiedBundle>,
     accepted_file: SavedFile,
-    /// The usage with the accepted rules.
+    /// Usage under the accepted rules.
     baseline: Window,
-    trial: Option<Trial>,
-    /// The signature of the bundle that the cluster has sent last.
-    received: Bytes,
-    /// Why the bundle that was received last is not active; empty if it has not failed.
+    canary_period: Option<CanaryPeriod>,
+    /// The signature of the most recently received bundle.
+    received_signature: Bytes,
+    /// Why the most recently received bundle failed, or empty if it didn't.
     failure: String,
-    /// The signature of the bundle that was on trial when the previous run ended.
-    interrupted: Option<Vec<u8>>,
+    /// The signature of the bundle that was in its canary period when the previous run ended.
+    interrupted_signature: Option<Vec<u8>>,
 }
 
-/// What the caller of [`Bundles::step`] must do.
+/// Actions for the caller of [`Bundles::step`].
 #[derive(Debug, Default)]
 pub(super) struct Step {
-    /// Rules to pass to detection.
+    /// Rules to activate.
     pub(super) rules: Option<LoadedRules>,
-    /// The version of a bundle that has failed, and the reason, for an alert.
+    /// The version of a failed bundle and the reason, to be reported in an alert.
     pub(super) failure: Option<(u64, String)>,
 }
 
-/// A bundle that a trusted key has signed.
+/// A bundle signed by a trusted key.
 #[derive(Debug)]
-struct Verified {
+struct VerifiedBundle {
     signed: SignedBundle,
     bundle: Bundle,
 }
 
 #[derive(Debug)]
-struct Trial {
-    candidate: Verified,
+struct CanaryPeriod {
+    candidate: VerifiedBundle,
     remaining: Duration,
     window: Window,
 }
 
 impl Bundles {
-    /// Creates the state without a bundle. Must be called inside a tokio runtime if labels are read
+    /// Creates the initial state, with no bundle loaded. Requires a Tokio runtime if labels come
     /// from Kubernetes.
     pub fn new(config: BundlesConfig) -> Self {
         Self {
@@ -86,15 +86,15 @@ impl Bundles {
             accepted: None,
             accepted_file: SavedFile::new(&config.directory, ACCEPTED_FILE),
             baseline: Window::default(),
-            trial: None,
-            received: Bytes::new(),
+            canary_period: None,
+            received_signature: Bytes::new(),
             failure: String::new(),
-            interrupted: fs::read(config.directory.join(TRIAL_FILE)).ok(),
+            interrupted_signature: fs::read(config.directory.join(CANARY_PERIOD_FILE)).ok(),
             config,
         }
     }
 
-    /// Loads the bundle that the previous run has accepted, if there is one and it is still valid.
+    /// Loads the bundle accepted by the previous run, if it exists and is still valid.
     pub fn start(&mut self, loader: &mut RuleLoader) -> Option<LoadedRules> {
         if !self.accepted_file.path().exists() {
             return None;
@@ -109,34 +109,34 @@ impl Bundles {
         }
     }
 
-    /// Records that the bundle on trial, if there is one, has not crashed the agent. Must also be
-    /// called at a clean shutdown.
-    pub fn end_trial(config: &BundlesConfig) {
-        record_trial(config, None);
+    /// Clears the canary marker to record that the bundle didn't crash the agent. Must also be
+    /// called on clean shutdown.
+    pub fn end_canary_period(config: &BundlesConfig) {
+        record_canary_period(config, None);
     }
 
     /// Returns the status for heartbeats.
     pub fn status(&self) -> BundleStatus {
         let active = self
-            .trial
+            .canary_period
             .as_ref()
-            .map(|trial| &trial.candidate)
+            .map(|canary_period| &canary_period.candidate)
             .or(self.accepted.as_ref());
         BundleStatus {
             labels: self.labels.borrow().clone(),
             version: active.map_or(0, |active| active.bundle.version),
-            received: self.received.clone(),
-            on_trial: self.trial.is_some(),
+            received: self.received_signature.clone(),
+            in_canary_period: self.canary_period.is_some(),
             failure: self.failure.clone(),
         }
     }
 
-    /// Advances a running trial by `usage`, which is the usage since the previous call. Then
-    /// switches to the bundle that the cluster wants, if it is a new one.
+    /// Records the `usage` since the last call, advancing any canary period. Then switches to the
+    /// requested bundle if it is new.
     pub(super) fn step(
         &mut self,
         usage: Usage,
-        wanted: Option<UseBundle>,
+        request: Option<UseBundle>,
         loader: &mut RuleLoader,
     ) -> Step {
         self.accepted_file.retry();
@@ -147,29 +147,29 @@ impl Bundles {
 
         let Some(UseBundle {
             bundle,
-            needs_trial,
-        }) = wanted
+            needs_canary_period,
+        }) = request
         else {
             return Step::default();
         };
 
-        // A bundle is identified by its signature. If `bundle` is `None`, the cluster wants the
-        // configured rules, and the signature is empty.
+        // Bundles are identified by signature. An empty signature means the cluster requested the
+        // configured rules.
         let signature = bundle
             .as_ref()
             .map(|signed| signed.signature.clone())
             .unwrap_or_default();
-        let is_already_handled = signature == self.received;
-        // A trial is postponed until there is enough earlier usage to compare it with.
-        let lacks_baseline = needs_trial && self.baseline.elapsed() < BASELINE_MIN;
-        if is_already_handled || lacks_baseline {
+        let is_already_handled = signature == self.received_signature;
+        // Postpone the canary period until there is a baseline to compare against.
+        let needs_baseline = needs_canary_period && self.baseline.elapsed() < BASELINE_MIN;
+        if is_already_handled || needs_baseline {
             return Step::default();
         }
 
-        self.received = signature;
+        self.received_signature = signature;
         self.failure.clear();
 
-        // If the cluster returns to the accepted bundle, only a running trial has to end.
+        // Reverting to the accepted bundle only requires canceling any canary period.
         if bundle.as_ref() == self.accepted.as_ref().map(|accepted| &accepted.signed) {
             return Step {
                 rules: self.roll_back(loader),
@@ -177,13 +177,13 @@ impl Bundles {
             };
         }
 
-        match self.load(bundle.clone(), needs_trial, loader) {
+        match self.load(bundle.clone(), needs_canary_period, loader) {
             Ok(rules) => Step {
                 rules: Some(rules),
                 failure: None,
             },
             Err(error) => {
-                // The version is only for the alert, and 0 if it cannot be read.
+                // The version is only used in the alert, so fall back to 0 if it is unreadable.
                 let version = bundle
                     .and_then(|signed| signed.open().ok())
                     .map_or(0, |(bundle, _)| bundle.version);
@@ -196,36 +196,39 @@ impl Bundles {
         let bytes = fs::read(self.accepted_file.path())?;
         let saved = self.verify(SignedBundle::decode(&*bytes)?)?;
         let rules = loader.load_bundle(&saved.bundle)?;
-        self.received = saved.signed.signature.clone();
+        self.received_signature = saved.signed.signature.clone();
         self.accepted = Some(saved);
         Ok(rules)
     }
 
-    /// Adds the usage to the trial or, without a trial, to the baseline. Accepts the bundle at the
-    /// end of its trial.
+    /// Adds `usage` to the current canary period, or to the baseline if there is none. Accepts the
+    /// bundle once its canary period completes.
     fn measure(&mut self, usage: Usage) -> Result<(), LimitExceeded> {
-        let Some(trial) = &mut self.trial else {
+        let Some(canary_period) = &mut self.canary_period else {
             self.baseline.add(usage);
             return Ok(());
         };
-        trial.remaining = trial.remaining.saturating_sub(usage.elapsed);
-        trial.window.add(usage);
-        trial
+        canary_period.remaining = canary_period.remaining.saturating_sub(usage.elapsed);
+        canary_period.window.add(usage);
+        canary_period
             .window
-            .check(&self.baseline, &trial.candidate.bundle)?;
-        if let Some(trial) = self.trial.take_if(|trial| trial.remaining.is_zero()) {
-            self.baseline = trial.window;
-            self.accept(Some(trial.candidate));
+            .check(&self.baseline, &canary_period.candidate.bundle)?;
+        if let Some(canary_period) = self
+            .canary_period
+            .take_if(|canary_period| canary_period.remaining.is_zero())
+        {
+            self.baseline = canary_period.window;
+            self.accept(Some(canary_period.candidate));
         }
         Ok(())
     }
 
-    /// Loads a bundle from the cluster, and either accepts it at once or starts its trial. Without
-    /// a bundle, loads the configured rules.
+    /// Loads a bundle and either accepts it immediately or starts its canary period. Loads the
+    /// configured rules if `signed` is `None`.
     fn load(
         &mut self,
         signed: Option<SignedBundle>,
-        needs_trial: bool,
+        needs_canary_period: bool,
         loader: &mut RuleLoader,
     ) -> anyhow::Result<LoadedRules> {
         let Some(signed) = signed else {
@@ -242,25 +245,24 @@ impl Bundles {
             );
         }
 
-        let remaining = Duration::from_secs(candidate.bundle.trial_seconds);
-        if !needs_trial || remaining.is_zero() {
+        let remaining = Duration::from_secs(candidate.bundle.canary_period_seconds);
+        if !needs_canary_period || remaining.is_zero() {
             let rules = loader.load_bundle(&candidate.bundle)?;
             self.accept(Some(candidate));
             return Ok(rules);
         }
 
-        // The signature is stored in a file during the trial. `interrupted` is what that file
-        // contained when the agent started, so a bundle that crashes the agent is not tried again.
+        // Don't retry a bundle that may have crashed the previous run.
         let signature = Some(&*candidate.signed.signature);
         ensure!(
-            self.interrupted.as_deref() != signature,
-            "the agent has crashed or was killed during the trial"
+            self.interrupted_signature.as_deref() != signature,
+            "the agent crashed or was killed during the canary period"
         );
-        record_trial(&self.config, signature);
+        record_canary_period(&self.config, signature);
 
         let rules = loader.load_bundle(&candidate.bundle)?;
-        info!(version = candidate.bundle.version, duration = ?remaining, "started trial of rule bundle");
-        self.trial = Some(Trial {
+        info!(version = candidate.bundle.version, duration = ?remaining, "started canary period for rule bundle");
+        self.canary_period = Some(CanaryPeriod {
             candidate,
             remaining,
             window: Window::default(),
@@ -268,22 +270,22 @@ impl Bundles {
         Ok(rules)
     }
 
-    fn verify(&self, signed: SignedBundle) -> anyhow::Result<Verified> {
+    fn verify(&self, signed: SignedBundle) -> anyhow::Result<VerifiedBundle> {
         let (bundle, key) = signed.open()?;
         ensure!(
             self.config.public_keys.contains(&key),
-            "the key {key} of the bundle is not in `rules.public_keys`"
+            "bundle signing key {key} is not in `rules.public_keys`"
         );
-        Ok(Verified { signed, bundle })
+        Ok(VerifiedBundle { signed, bundle })
     }
 
-    fn accept(&mut self, accepted: Option<Verified>) {
+    fn accept(&mut self, accepted: Option<VerifiedBundle>) {
         let bytes = accepted
             .as_ref()
             .map(|accepted| accepted.signed.encode_to_vec());
         self.accepted_file.save(bytes);
-        Self::end_trial(&self.config);
-        self.trial = None;
+        Self::end_canary_period(&self.config);
+        self.canary_period = None;
         self.accepted = accepted;
         info!(version = self.status().version, "accepted rule bundle");
     }
@@ -296,27 +298,27 @@ impl Bundles {
         }
     }
 
-    /// Ends the trial, if there is one, and loads the accepted rules.
+    /// Ends the canary period, if there is one, and loads the accepted rules.
     fn roll_back(&mut self, loader: &mut RuleLoader) -> Option<LoadedRules> {
-        Self::end_trial(&self.config);
-        self.trial.take()?;
+        Self::end_canary_period(&self.config);
+        self.canary_period.take()?;
         let rules = match &self.accepted {
             Some(accepted) => loader.load_bundle(&accepted.bundle),
             None => loader.start().map_err(anyhow::Error::from),
         };
         rules
             .inspect_err(
-                |error| error!(%error, "failed to load the previous rules: restart the agent"),
+                |error| error!(%error, "failed to load the previous rules; restart the agent"),
             )
             .ok()
     }
 }
 
-/// Records the signature of the bundle on trial, or that there is none. A failure is only logged, so
-/// that bundles also work with a full disk.
-fn record_trial(config: &BundlesConfig, signature: Option<&[u8]>) {
-    let path = config.directory.join(TRIAL_FILE);
+/// Writes or clears the canary marker. Errors are only logged, so bundles keep working on a full
+/// disk.
+fn record_canary_period(config: &BundlesConfig, signature: Option<&[u8]>) {
+    let path = config.directory.join(CANARY_PERIOD_FILE);
     if let Err(error) = store(&path, signature) {
-        warn!(%error, path = %path.display(), "failed to record the trial of a rule bundle");
+        warn!(%error, path = %path.display(), "failed to update canary period marker");
     }
 }

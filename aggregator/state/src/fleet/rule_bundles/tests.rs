@@ -1,21 +1,21 @@
-//! Rollouts as scripts, with a trial of 60 seconds.
+//! Scripted rollout tests. The canary period is 60 seconds.
 
 use super::*;
 use crate::tests::ada;
 use crate::{AuthorKind, Command, Reply, State, UserAction};
 
-/// Returns the command of a line such as `push VERSION [SELECTOR [CANARY]]` or
-/// `passed AGENT VERSION`. `SELECTOR` and `CANARY` are matchers separated by commas, or `all` for
-/// none. `trying`, `passed` and `flooded` are reports of an agent about the trial of a bundle.
+/// Parses a script line such as `push VERSION [SELECTOR [CANARY]]` or `passed AGENT VERSION`.
+/// `SELECTOR` and `CANARY` are comma-separated matchers, or `all` to match every node. `trying`,
+/// `passed` and `flooded` are an agent's canary reports.
 pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     let number = |position: usize| words[position].parse().unwrap();
     let matchers = |position: usize| {
-        let texts = words
+        let specs = words
             .get(position)
             .into_iter()
             .filter(|text| **text != "all")
             .flat_map(|text| text.split(','));
-        Matchers::new(texts.map(|text| text.parse().unwrap()).collect())
+        Matchers::new(specs.map(|text| text.parse().unwrap()).collect())
     };
     let report = |result| {
         let report = BundleReport {
@@ -34,17 +34,17 @@ pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
                 version: number(0),
                 selector: matchers(1),
                 canary: matchers(2),
-                trial_ms: 60_000,
+                canary_period_ms: 60_000,
                 comment: "comment".into(),
                 content: "content".into(),
                 signature: "signature".into(),
             };
             (ada(), BundleChange::Push(bundle))
         }
-        "release" => (ada(), BundleChange::Release { version: number(0) }),
-        "withdraw" => (
+        "promote" => (ada(), BundleChange::Promote { version: number(0) }),
+        "rollback" => (
             ada(),
-            BundleChange::Withdraw {
+            BundleChange::RollBack {
                 version: number(0),
                 pool: words.contains(&"pool"),
             },
@@ -61,9 +61,9 @@ pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     }
 }
 
-/// Runs lines that begin with their time in seconds. `node LABEL... => VERSION` checks the bundle
-/// that a node with these labels gets, where 0 means none. Any other line is a command, which must
-/// succeed unless it ends with `=> ERROR`.
+/// Runs a script in which each line starts with a time in seconds. `node LABEL... => VERSION`
+/// asserts which bundle a node with those labels gets (0 for none). Any other line is a command,
+/// which must succeed unless it ends with `=> ERROR`.
 #[track_caller]
 fn check(script: &str) -> State {
     let mut state = State::default();
@@ -75,7 +75,7 @@ fn check(script: &str) -> State {
         let (words, expected) = line.split_once(" => ").unwrap_or((line, ""));
         let words: Vec<_> = words.split(' ').collect();
         let at = UnixMillis(words[0].parse::<u64>().unwrap() * 1000);
-        let found = if words[1] == "node" {
+        let actual = if words[1] == "node" {
             let labels = words.iter().filter_map(|label| label.split_once('='));
             let labels = labels
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -92,13 +92,13 @@ fn check(script: &str) -> State {
         } else {
             String::new()
         };
-        assert_eq!(found, expected, "{line}");
+        assert_eq!(actual, expected, "{line}");
     }
     state
 }
 
 #[test]
-fn bundle_is_released_when_all_running_canary_nodes_have_passed() {
+fn bundle_is_promoted_when_all_running_canary_nodes_have_passed() {
     for last in ["passed b 2", "stopped b"] {
         check(&format!(
             "0 heartbeat a
@@ -123,15 +123,15 @@ fn bundle_without_canary_nodes_waits_for_an_operator() {
         "0 push 1 all canary=typo
          900 heartbeat a
          900 node => 0
-         900 release 1
+         900 promote 1
          900 node => 1
-         900 withdraw 1
-         900 release 1 => Outdated",
+         900 rollback 1
+         900 promote 1 => Outdated",
     );
 }
 
 #[test]
-fn failure_withdraws_a_bundle_only_during_its_trial() {
+fn failure_rolls_back_a_bundle_only_during_its_canary_period() {
     let state = check(
         "0 push 1
          90 flooded a 1
@@ -145,7 +145,7 @@ fn failure_withdraws_a_bundle_only_during_its_trial() {
     );
     assert_eq!(
         state.rule_bundles().get(3).unwrap().stage,
-        Stage::Withdrawn("failed on a: too many alerts".into())
+        Stage::RolledBack("failed on a: too many alerts".into())
     );
     assert_eq!(
         state.audit_log().next().unwrap().author.to_string(),
@@ -166,27 +166,27 @@ fn node_belongs_to_the_most_specific_pool() {
          0 node zone=c => 4
          0 push 5 gpu=yes
          0 node gpu=yes => 5
-         0 withdraw 5 pool
+         0 rollback 5 pool
          0 node gpu=yes => 4",
     );
 }
 
 #[test]
-fn rollback_skips_a_bundle_that_was_never_released() {
+fn rollback_skips_a_bundle_that_was_never_promoted() {
     check(
         "0 push 1
          0 push 2 all canary=yes
          0 push 2 => Outdated
          0 push 3
-         0 withdraw 3
+         0 rollback 3
          0 node canary=yes => 1
-         0 withdraw 3 => Outdated
-         0 withdraw 4 => Unknown",
+         0 rollback 3 => Outdated
+         0 rollback 4 => NotFound",
     );
 }
 
 #[test]
-fn bundles_that_a_pool_needs_are_not_evicted() {
+fn needed_bundles_are_not_evicted() {
     let pushes: String = (2..200)
         .map(|version| format!("0 push {version}\n"))
         .collect();

@@ -1,0 +1,120 @@
+//! Queries Kubernetes to find out which node a pod runs on and whether a node still exists.
+
+use anyhow::ensure;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tiercel_aggregator_config::KubernetesSettings;
+use tiercel_http_client::{HttpClient, StatusCode, read_text};
+use tiercel_state::UnixMillis;
+
+/// The audience of agent tokens. The API server doesn't accept this audience for its own API, so an
+/// aggregator can't use a token to impersonate an agent.
+const AUDIENCE: &str = "tiercel";
+
+/// The TokenReview key that holds the pod's node name. Available since Kubernetes 1.30.
+const NODE_NAME_KEY: &str = "authentication.kubernetes.io/node-name";
+
+/// The taints that Cluster Autoscaler and Karpenter apply to a node before removing it. A kubelet
+/// can't change its own node's taints.
+const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
+
+/// A client for the API server configured in `agent_ca.kubernetes`.
+#[derive(Debug)]
+pub struct Kubernetes {
+    settings: KubernetesSettings,
+}
+
+/// The subset of a Node object that we need.
+#[derive(Debug, Deserialize)]
+struct Node {
+    metadata: Metadata,
+    #[serde(default)]
+    spec: NodeSpec,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Metadata {
+    creation_timestamp: String,
+    deletion_timestamp: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct NodeSpec {
+    #[serde(default)]
+    taints: Vec<Taint>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Taint {
+    key: String,
+}
+
+impl Kubernetes {
+    pub(super) fn new(settings: KubernetesSettings) -> Self {
+        Self { settings }
+    }
+
+    /// Returns the node that runs the token's pod, or `None` if the token isn't valid for the
+    /// agents' service account. Fails if the token review can't be completed.
+    pub(crate) async fn node_for_token(&self, token: &str) -> anyhow::Result<Option<String>> {
+        let client = self.client()?;
+        let url = client.endpoint_url("apis/authentication.k8s.io/v1/tokenreviews");
+        let review = json!({
+            "apiVersion": "authentication.k8s.io/v1",
+            "kind": "TokenReview",
+            "spec": {"token": token, "audiences": [AUDIENCE]},
+        });
+        let response = client.send(client.post_to(url).json(&review)).await?;
+        let review: Value = serde_json::from_str(&read_text(response).await?)?;
+
+        // Check the audience in the response too. A Kubernetes authenticator that isn't
+        // audience-aware can accept the token without validating the audience.
+        let status = &review["status"];
+        let is_agent = status["authenticated"] == true
+            && status["audiences"] == json!([AUDIENCE])
+            && status["user"]["username"] == *self.settings.agent_user;
+        if !is_agent {
+            return Ok(None);
+        }
+
+        // A token that isn't bound to a pod has no node name, so it can't identify a node.
+        let node = status["user"]["extra"][NODE_NAME_KEY][0].as_str();
+        Ok(node.map(str::to_owned))
+    }
+
+    /// Returns when the node was added to the cluster, or `None` if there is no such node.
+    pub(crate) async fn node_created_at(&self, name: &str) -> anyhow::Result<Option<UnixMillis>> {
+        let Some(node) = self.node(name).await? else {
+            return Ok(None);
+        };
+        let time: jiff::Timestamp = node.metadata.creation_timestamp.parse()?;
+        Ok(Some(UnixMillis(time.as_millisecond().try_into()?)))
+    }
+
+    /// Returns whether the node was removed from the cluster, or is being removed.
+    pub async fn is_node_removed(&self, name: &str) -> anyhow::Result<bool> {
+        Ok(self.node(name).await?.is_none_or(|node| {
+            let mut taints = node.spec.taints.iter();
+            node.metadata.deletion_timestamp.is_some()
+                || taints.any(|taint| REMOVAL_TAINTS.contains(&&*taint.key))
+        }))
+    }
+
+    async fn node(&self, name: &str) -> anyhow::Result<Option<Node>> {
+        ensure!(!name.contains('/'), "invalid node name");
+        let client = self.client()?;
+        let url = client.endpoint_url(&format!("api/v1/nodes/{name}"));
+
+        match client.send(client.get(url)).await {
+            Ok(response) => Ok(Some(serde_json::from_str(&read_text(response).await?)?)),
+            Err(error) if error.status == Some(StatusCode::NOT_FOUND) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Requests are rare, so build a new client each time to pick up file changes.
+    fn client(&self) -> anyhow::Result<HttpClient> {
+        Ok(self.settings.api_server.client(&[])?)
+    }
+}

@@ -1,9 +1,0 @@
-//! What the API needs from the node that runs it.
-
-pub(crate) mod agent_ca;
-pub(crate) mod agents;
-pub(crate) mod cluster;
-pub(crate) mod cluster_keys;
-pub(crate) mod inputs;
-pub(crate) mod kubernetes;
-pub(crate) mod operations;

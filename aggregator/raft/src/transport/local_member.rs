@@ -1,0 +1,122 @@
+//! Addresses outgoing messages, and rejects incoming ones that are meant for another member, disk
+//! or cluster.
+
+use crate::protocol::types::{Member, MemberId};
+use crate::protocol::wire::{decode, encode};
+use crate::protocol::wire::{encode_command, invalid};
+use crate::state_machine::SharedState;
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tiercel_proto::error::{ErrorCode, WireError};
+use tiercel_state::Command;
+use tiercel_state::codec::{Encoded, Stored};
+use uuid::Uuid;
+
+/// A message and its intended recipient. Checking the recipient guards against swapped addresses,
+/// members that lost their disk and votes, and traffic from other clusters.
+#[derive(Debug, Serialize, Deserialize)]
+struct Envelope<T> {
+    cluster: Option<Uuid>,
+    to: MemberId,
+    disk: Uuid,
+    message: T,
+}
+
+/// This member's identity and state.
+#[derive(Debug, Clone)]
+pub struct LocalMember {
+    pub member_id: MemberId,
+    /// The disk ID, generated along with the log.
+    pub disk: Uuid,
+    /// The applied state.
+    pub state: SharedState,
+}
+
+impl LocalMember {
+    /// Returns the cluster ID, or `None` until this member has applied the cluster's first entry.
+    pub(crate) fn cluster(&self) -> Option<Uuid> {
+        self.state.read().state.cluster_id()
+    }
+
+    /// Encodes a message in an envelope addressed to a peer.
+    pub(crate) fn seal(
+        &self,
+        to: MemberId,
+        member: &Member,
+        message: &impl Serialize,
+    ) -> Result<Bytes, WireError> {
+        self.check_quarantine()?;
+        encode(&Envelope {
+            cluster: self.cluster(),
+            to,
+            disk: member.disk,
+            message,
+        })
+    }
+
+    /// Decodes a message, rejecting it if it is for another member, disk or cluster.
+    pub(crate) fn open<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, WireError> {
+        self.check_quarantine()?;
+        let Envelope {
+            cluster,
+            to,
+            disk,
+            message,
+        } = decode(bytes)?;
+
+        let rejected = |reason: String| Err(WireError::new(ErrorCode::InvalidRequest, reason));
+        if to != self.member_id {
+            return rejected(format!(
+                "message is for member {to}, but this is member {}",
+                self.member_id
+            ));
+        }
+        if disk != self.disk {
+            return rejected(format!(
+                "message is for member {to}'s previous data directory"
+            ));
+        }
+        match (cluster, self.cluster()) {
+            (Some(theirs), Some(ours)) if theirs != ours => rejected(format!(
+                "message is for cluster {theirs}, but this member belongs to cluster {ours}"
+            )),
+            (Some(_) | None, Some(_) | None) => Ok(message),
+        }
+    }
+
+    /// Encodes a command in the cluster's format.
+    pub(crate) fn encode_command(&self, command: &Command) -> Result<Encoded, WireError> {
+        encode_command(self.state.read().state.format(), command)
+    }
+
+    /// Like [`seal`](Self::seal), but uses the cluster's format, for types that may change between
+    /// releases.
+    pub(crate) fn seal_stored(
+        &self,
+        to: MemberId,
+        member: &Member,
+        value: &impl Stored,
+    ) -> Result<Bytes, WireError> {
+        let format = self.state.read().state.format();
+        self.seal(to, member, &Encoded::new(format, value).map_err(invalid)?)
+    }
+
+    /// Decodes a message from [`seal_stored`](Self::seal_stored).
+    pub(crate) fn open_stored<T: Stored>(&self, bytes: &[u8]) -> Result<T, WireError> {
+        self.open::<Encoded>(bytes)?.decode().map_err(invalid)
+    }
+
+    /// Fails if this member is quarantined. Blocking all messages keeps it from voting, leading or
+    /// following.
+    fn check_quarantine(&self) -> Result<(), WireError> {
+        if self.state.divergence.quarantine_reason().is_none() {
+            return Ok(());
+        }
+        let message = format!(
+            "member {} is quarantined; run `tiercelctl cluster doctor` for details",
+            self.member_id
+        );
+        Err(WireError::new(ErrorCode::Unavailable, message))
+    }
+}

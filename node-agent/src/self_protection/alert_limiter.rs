@@ -1,0 +1,195 @@
+//! Rate-limits tamper alerts. The first attempt raises an alert and opens a window. Similar
+//! attempts within the window are summarized in a single follow-up alert.
+
+use std::collections::VecDeque;
+use std::mem::{Discriminant, discriminant};
+
+use tiercel_alert::{Alert, Priority, Timestamp};
+use tiercel_detection::OutputContext;
+
+use super::tamper::{TamperAction, TamperAttempt};
+
+/// How long similar attempts by one process are coalesced. For example, a tool that lists all BPF
+/// programs opens a dozen of the agent's programs in a row.
+const WINDOW_NS: u64 = 5_000_000_000;
+
+/// Maximum number of open windows. At the limit, the oldest is closed early.
+const WINDOWS_MAX: usize = 256;
+
+/// A series of similar attempts by one process.
+#[derive(Debug)]
+struct Window {
+    opened_at: Timestamp,
+    latest: TamperAttempt,
+    repeats: u64,
+}
+
+/// Groups attempts into windows. Includes the priority and whether access was denied, so that minor
+/// or denied attempts can't mask a serious one.
+#[derive(PartialEq)]
+struct WindowKey {
+    pid: u32,
+    action: Discriminant<TamperAction>,
+    priority: Priority,
+    is_denied: bool,
+}
+
+impl WindowKey {
+    fn new(attempt: &TamperAttempt) -> Self {
+        Self {
+            pid: attempt.process.pid,
+            action: discriminant(&attempt.action),
+            priority: attempt.action.priority(),
+            is_denied: attempt.is_denied,
+        }
+    }
+}
+
+impl Window {
+    /// Returns the summary alert, or `None` if there were no repeats.
+    fn alert(self, context: &OutputContext) -> Option<Alert> {
+        (self.repeats > 0).then(|| self.latest.alert(self.repeats, context))
+    }
+}
+
+/// The open windows, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct AlertLimiter {
+    windows: VecDeque<Window>,
+}
+
+impl AlertLimiter {
+    /// Records an attempt and returns any alerts that are due.
+    pub(super) fn add(&mut self, attempt: TamperAttempt, context: &OutputContext) -> Vec<Alert> {
+        let mut alerts = self.expire(attempt.time, context);
+
+        let key = WindowKey::new(&attempt);
+        let similar = self
+            .windows
+            .iter_mut()
+            .find(|window| WindowKey::new(&window.latest) == key);
+        if let Some(window) = similar {
+            window.repeats += 1;
+            window.latest = attempt;
+            return alerts;
+        }
+
+        if self.windows.len() == WINDOWS_MAX
+            && let Some(oldest) = self.windows.pop_front()
+        {
+            alerts.extend(oldest.alert(context));
+        }
+
+        let repeats = 0;
+        alerts.push(attempt.alert(repeats, context));
+        self.windows.push_back(Window {
+            opened_at: attempt.time,
+            latest: attempt,
+            repeats,
+        });
+        alerts
+    }
+
+    /// Closes expired windows and returns their alerts.
+    pub(super) fn expire(&mut self, now: Timestamp, context: &OutputContext) -> Vec<Alert> {
+        let is_expired =
+            |window: &mut Window| now.0.saturating_sub(window.opened_at.0) >= WINDOW_NS;
+        let expired = std::iter::from_fn(|| self.windows.pop_front_if(is_expired));
+        expired.filter_map(|window| window.alert(context)).collect()
+    }
+
+    /// Closes all windows and returns their alerts.
+    pub(super) fn finish(&mut self, context: &OutputContext) -> Vec<Alert> {
+        self.windows
+            .drain(..)
+            .filter_map(|window| window.alert(context))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::{Expect, expect};
+    use jiff::tz::TimeZone;
+
+    use super::super::offending_process::OffendingProcess;
+    use super::super::tamper::BpfCommand;
+    use super::*;
+
+    /// Feeds each `(second, pid, action)` step to a new limiter and checks the resulting alert
+    /// messages.
+    #[track_caller]
+    fn check(steps: impl IntoIterator<Item = (u64, u32, TamperAction)>, expected: Expect) {
+        let context = OutputContext::new("web-1".into(), TimeZone::UTC);
+        let mut limiter = AlertLimiter::default();
+        let mut alerts = Vec::new();
+        for (second, pid, action) in steps {
+            let process = OffendingProcess {
+                pid,
+                name: "sh".into(),
+                user: "root".into(),
+                ..OffendingProcess::default()
+            };
+            let attempt = TamperAttempt {
+                time: Timestamp(second * 1_000_000_000),
+                action,
+                process,
+                is_denied: false,
+            };
+            alerts.extend(limiter.add(attempt, &context));
+        }
+        alerts.extend(limiter.finish(&context));
+
+        // Strip the parenthesized fields, which start with `n_attempts`.
+        let text: String = alerts
+            .iter()
+            .map(|alert| format!("{}\n", alert.output.split(" (n_attempts").next().unwrap()))
+            .collect();
+        expected.assert_eq(&text);
+    }
+
+    fn signal(number: i32, from_kernel: bool, from_manager: bool) -> TamperAction {
+        TamperAction::Signal {
+            number,
+            from_kernel,
+            from_manager,
+        }
+    }
+
+    #[test]
+    fn signal_is_critical_unless_from_manager_or_terminal() {
+        check(
+            [
+                (1, 1, signal(15, false, true)),
+                (2, 9, signal(15, false, false)),
+                (3, 8, signal(2, true, false)),
+            ],
+            expect![[r"
+                00:00:01.000000000: Notice Tiercel internal: signal sent to agent. sh (process 1, user root) sent SIGTERM to the agent.
+                00:00:02.000000000: Critical Tiercel internal: signal sent to agent. sh (process 9, user root) sent SIGTERM to the agent.
+                00:00:03.000000000: Notice Tiercel internal: signal sent to agent. The kernel sent SIGINT to the agent while sh (process 8, user root) was running.
+            "]],
+        );
+    }
+
+    #[test]
+    fn coalesces_similar_attempts_per_process() {
+        let open = |id| TamperAction::Bpf {
+            command: BpfCommand::Open,
+            object: "program",
+            id,
+        };
+        let steps = (1..=12)
+            .map(|id| (1, 7, open(id)))
+            .chain([(1, 8, open(1)), (7, 7, open(3))]);
+        check(
+            steps,
+            expect![[r"
+                00:00:01.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 7, user root) opened the agent's BPF program 1.
+                00:00:01.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 8, user root) opened the agent's BPF program 1.
+                00:00:01.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 7, user root) opened the agent's BPF program 12, the last of 11 similar attempts.
+                00:00:07.000000000: Warning Tiercel internal: agent BPF objects accessed. sh (process 7, user root) opened the agent's BPF program 3.
+            "]],
+        );
+    }
+}
