@@ -174,7 +174,7 @@ fn accesses_to_the_agent_are_reported() {
     // events.
     setup.wait_for_alert(
         "Tiercel internal: self-protection overloaded",
-        "events were dropped",
+        "events because too many processes accessed the agent",
     );
 
     // The alerts identify the attacking process and its user.

@@ -1755,7 +1755,10 @@ async fn cluster_operations_record_author() {
     assert_eq!(outcome["message"], "admin: Transfer { to: Some(2) }");
     let (_, outcome) =
         fetch_json(server.admin().delete(format!("{url}/members/3?force=true"))).await;
-    assert_eq!(outcome["message"], "admin: Remove { node: 3, force: true }");
+    assert_eq!(
+        outcome["message"],
+        "admin: Remove { member_id: 3, force: true }"
+    );
 
     // A viewer's token cannot change the cluster.
     let with_token = server
