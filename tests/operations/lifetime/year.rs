@@ -146,6 +146,10 @@ impl Year {
     /// Destroys all members right after a backup and restores to three new ones. The first reuses
     /// an address that the agents already know.
     fn restore(&mut self) {
+        // The last step can finish before its backup starts. Wait for that backup, so that the next
+        // one is due a day from now.
+        self.wait_for_backup_after("1 day ago");
+
         // A backup triggered by a full-day jump may still carry the time from before the jump, and
         // restoring it would correctly raise a warning. To avoid that, advance the last few minutes
         // separately.
@@ -153,17 +157,11 @@ impl Year {
         self.site.advance_clocks(DAY - LAST_SECONDS);
         let confirm = "tiercelctl cluster confirm-time";
         self.site.expect(confirm, "cluster time is");
-        let since = self.site.run("date -u +tiercel-%Y%m%dT%H%M%SZ.backup");
+        let since = self.site.run("date +@%s");
         self.site.advance_clocks(LAST_SECONDS);
         self.site.expect(confirm, "cluster time is");
         self.day += 1;
-
-        // Backups are named after their start time.
-        let find_latest = format!(
-            "find backups -name '*.backup' | sort | awk -F/ '$NF > \"{}\"' | tail -1 | grep .",
-            since.trim()
-        );
-        let backup = self.site.expect(&find_latest, "");
+        let backup = self.wait_for_backup_after(since.trim());
 
         let lost = self.site.members.clone();
         let listen = self.site.machine(&lost[0]).config["listen"].clone();
@@ -186,6 +184,17 @@ impl Year {
         self.site.add_voter("m8");
         self.site.add_voter("m9");
         self.check();
+    }
+
+    /// Waits for a backup that started after `time`, in `date -d` syntax, and returns its path.
+    fn wait_for_backup_after(&self, time: &str) -> String {
+        // Backups are named after their start time.
+        let find_latest = format!(
+            "since=$(date -u -d '{time}' +tiercel-%Y%m%dT%H%M%SZ.backup)
+             find backups -name '*.backup' | sort |
+               awk -F/ -v since=$since '$NF > since' | tail -1 | grep ."
+        );
+        self.site.expect(&find_latest, "")
     }
 
     /// Returns the sizes in bytes of the replicated state, a member's data directory and a node's
