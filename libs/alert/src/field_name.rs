@@ -201,7 +201,7 @@ impl FieldName {
             }
             // These fields must not affect the fingerprint, because their values change while the
             // API server is down. The workload is already part of the resource.
-            "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is_incomplete" => {
+            "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is.incomplete" => {
                 FieldClass::Volatile
             }
             name if INSTANCE.contains(name) => FieldClass::Instance,
@@ -317,6 +317,15 @@ mod tests {
             true,
             "proc.pid proc.apid[2] proc.tty evt.num fd.num fd.ino evt.count n_drops_buffer_total interval_start_ns s3.bytes
              fd.cport source_port evt.arg.fd proc.sid loginAttempts",
+        );
+    }
+
+    #[test]
+    fn fields_that_change_when_a_lookup_fails_are_volatile() {
+        check(
+            FieldClass::Volatile,
+            false,
+            "evt.is_incomplete k8smeta.workload.kind k8smeta.workload.name proc.exe.sha256",
         );
     }
 
