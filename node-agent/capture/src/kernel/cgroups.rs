@@ -1,6 +1,6 @@
 //! Resolves cgroup IDs to paths.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,8 @@ use crate::kernel_event::Text;
 /// few milliseconds.
 const DIRECTORIES_MAX: usize = 20_000;
 
-/// Maximum number of cached paths, beyond which the cache is cleared. Only cgroups with dropped
-/// events are looked up.
+/// Maximum number of cached paths, beyond which earlier lookups are evicted. Only cgroups with
+/// dropped events are looked up.
 const CACHED_PATHS_MAX: usize = 1_024;
 
 /// A cache of cgroup paths in the unified hierarchy, keyed by ID.
@@ -40,8 +40,10 @@ impl CgroupPaths {
 
     /// Resolves all uncached cgroups in a single search. Deleted cgroups are cached without a path.
     pub(super) fn look_up(&mut self, ids: impl IntoIterator<Item = u64>) {
-        let mut missing: Vec<u64> = ids
-            .into_iter()
+        let ids = BTreeSet::from_iter(ids);
+        let missing: Vec<u64> = ids
+            .iter()
+            .copied()
             .filter(|id| !self.cache.contains_key(id))
             .collect();
         if missing.is_empty() {
@@ -49,13 +51,12 @@ impl CgroupPaths {
         }
 
         if self.cache.len() + missing.len() > CACHED_PATHS_MAX {
-            self.cache.clear();
+            self.cache.retain(|id, _| ids.contains(id));
         }
         let found = match &self.root {
             Some(root) => search(root, &missing),
             None => BTreeMap::new(),
         };
-        missing.sort_unstable();
         self.cache
             .extend(missing.into_iter().map(|id| (id, found.get(&id).cloned())));
     }
@@ -116,5 +117,17 @@ mod tests {
             Some("/system.slice/web.service")
         );
         assert_eq!(paths.path_of(1), None);
+    }
+
+    #[test]
+    fn eviction_keeps_the_requested_paths() {
+        let mut paths = CgroupPaths::default();
+        let ids = 1..=CACHED_PATHS_MAX as u64;
+        paths.cache.extend(ids.map(|id| (id, Some("/web".into()))));
+
+        paths.look_up([1, u64::MAX]);
+
+        assert_eq!(paths.path_of(1).as_deref(), Some("/web"));
+        assert_eq!(paths.path_of(2), None);
     }
 }
