@@ -425,7 +425,7 @@ impl Slot {
             Link::Raw(link) => {
                 let raw = find::<RawTracePoint>(object, program.raw)?;
                 std::mem::forget(raw.take_link(link)?);
-                raw.attach(program.tracepoint).map(Link::Raw)
+                attach_raw(object, program).map(Link::Raw)
             }
             Link::PerfEvent(link) => {
                 std::mem::forget(find::<TracePoint>(object, perf_event::PROGRAM)?.take_link(link)?);
