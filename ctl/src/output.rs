@@ -147,13 +147,6 @@ pub(crate) fn optional(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Formats a count and a noun, such as `1 alert` or `2 alerts`.
-pub(crate) fn pluralize(count: impl Copy + ToString, noun: &str) -> String {
-    let count = count.to_string();
-    let suffix = if count == "1" { "" } else { "s" };
-    format!("{count} {noun}{suffix}")
-}
-
 /// Formats a JSON value, leaving strings unquoted.
 pub(crate) fn text(value: &Value) -> String {
     match value {

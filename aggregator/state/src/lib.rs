@@ -53,7 +53,6 @@ mod fleet;
 mod format;
 mod keys;
 mod notification;
-mod plural;
 mod policy;
 mod routing;
 mod spools;

@@ -17,6 +17,7 @@ use reqwest::{RequestBuilder, Response, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
+use tiercel_config::pluralize;
 use tiercel_http_client::Proxies;
 use tiercel_rest::{ErrorResponse, Login, Secret};
 use tiercel_tls::{ClientTls, Credentials, HandshakeError, Role, TlsFiles};
@@ -402,7 +403,7 @@ fn warn_if_expiring(credentials: &Credentials) {
     {
         crate::output::message(&format!(
             "warning: the client certificate expires in {}; renew it with `tiercel-certs renew`",
-            crate::output::pluralize(days, "day")
+            pluralize(days, "day")
         ));
     }
 }

@@ -2,12 +2,13 @@
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
+use tiercel_config::pluralize;
 use tiercel_rest::{
     DeadLetter, DeadLetterSelection, DeadLetters, DiscardResult, FailureReason, ResendResult,
 };
 
 use crate::client::{Client, query};
-use crate::output::{Output, optional, pluralize};
+use crate::output::{Output, optional};
 use crate::table::Table;
 
 const DEAD_LETTERS: &str = "/api/v1/dead-letters";

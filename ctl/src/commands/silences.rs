@@ -4,12 +4,13 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use tiercel_config::pluralize;
 use tiercel_rest::{
     Empty, NO_END, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceState,
 };
 
 use crate::client::Client;
-use crate::output::{Output, message, pluralize, warn};
+use crate::output::{Output, message, warn};
 use crate::table::Table;
 
 pub(super) const SILENCES: &str = "/api/v2/silences";

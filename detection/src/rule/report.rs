@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tiercel_config::pluralize;
 
 use crate::condition::LintWarningKind;
 
@@ -404,8 +405,9 @@ impl std::fmt::Display for LoadReport {
         }
         write!(
             f,
-            "{} rules loaded, {} enabled",
-            self.rules_loaded, self.rules_enabled
+            "{} loaded, {} enabled",
+            pluralize(self.rules_loaded, "rule"),
+            self.rules_enabled
         )
     }
 }

@@ -107,12 +107,8 @@ impl std::error::Error for ConfigErrors {}
 
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count = self.errors.len();
-        write!(
-            f,
-            "{count} {} in the configuration",
-            if count == 1 { "error" } else { "errors" }
-        )?;
+        let errors = crate::pluralize(self.errors.len(), "error");
+        write!(f, "{errors} in the configuration")?;
         for error in &self.errors {
             write!(
                 f,

@@ -4,9 +4,10 @@ use std::io::Write as _;
 
 use tiercel_agent::config::{CaptureSource, Config, ResponseSection};
 use tiercel_agent_capture::Scope;
+use tiercel_config::pluralize;
 use tiercel_tls::{Credentials, HttpsFiles, Role, check_validity};
 
-use super::shared::{ConfigArguments, load_rules, pluralize, stdout};
+use super::shared::{ConfigArguments, load_rules, stdout};
 
 /// Prints a summary of the configuration. Returns false if a rule is invalid, and an error if a
 /// certificate is invalid.
@@ -57,7 +58,7 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
         "  rules         {} of {} enabled, {}",
         loaded.report.rules_enabled,
         loaded.report.rules_loaded,
-        pluralize(loaded.report.errors().count(), "error", "errors")
+        pluralize(loaded.report.errors().count(), "error")
     )?;
     writeln!(out, "  aggregators   {aggregators}")?;
     if config.response != ResponseSection::Off {

@@ -11,10 +11,11 @@ use tiercel_agent_capture::{
     RequiredSyscalls, Scope, Source, Verdict,
 };
 use tiercel_agent_enrich::containers::{ContainerOptions, Runtime, Socket, runtimes};
+use tiercel_config::pluralize;
 use tiercel_detection::{LoadReport, RuleSet};
 use tiercel_health::State;
 
-use super::shared::{ConfigArguments, load_rules, pluralize, stdout};
+use super::shared::{ConfigArguments, load_rules, stdout};
 
 /// One row of the report.
 struct Check {
@@ -94,7 +95,7 @@ fn check(subject: &str, status: Status, detail: impl Into<String>) -> Check {
 fn indicators(config: &Config) -> Vec<Check> {
     let files = IndicatorFiles::read(config.indicator_files.clone());
     let lists = files.lists().0.into_iter().map(|list| {
-        let entries = pluralize(list.entry_count(), "entry", "entries");
+        let entries = pluralize(list.entry_count(), "indicator");
         let detail = format!("{}: {entries}", list.name());
         check("indicators", Status::Ok, detail)
     });
@@ -197,7 +198,7 @@ fn rules(report: &LoadReport) -> Check {
             Status::Limited,
             format!(
                 "{enabled}, {}: run `tiercel-agent check`",
-                pluralize(errors, "error", "errors")
+                pluralize(errors, "error")
             ),
         ),
     }

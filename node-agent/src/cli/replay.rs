@@ -13,6 +13,7 @@ use tiercel_agent::kubernetes_audit::{AuditFile, is_audit_log};
 use tiercel_agent::outputs::line;
 use tiercel_agent::rules::{self, builtin};
 use tiercel_agent_host::clock::now;
+use tiercel_config::pluralize;
 use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleSet};
 
 use super::shared::{OutputFormat, stdout};
@@ -61,7 +62,10 @@ fn replay_capture(
     let dropped =
         tiercel_agent::replay::replay(&arguments.file, rules, default_threads(), print)?.dropped;
     if dropped > 0 {
-        eprintln!("warning: {dropped} events are missing from this file");
+        eprintln!(
+            "warning: this file is missing {}",
+            pluralize(dropped, "event")
+        );
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use jiff::tz::TimeZone;
 use tiercel_agent::rules::{self, builtin};
 use tiercel_agent_capture::recorded_kinds;
+use tiercel_config::pluralize;
 use tiercel_detection::event::EventKind;
 use tiercel_detection::field::{Field, FieldFlags, FieldId};
 use tiercel_detection::rule::{Diagnostic, RuleOverride, Selector};
@@ -17,7 +18,7 @@ use tiercel_detection::{
 };
 
 use super::profile;
-use super::shared::{pluralize, stdout};
+use super::shared::stdout;
 
 /// The `rules` subcommands.
 #[derive(Debug, Subcommand)]
@@ -137,18 +138,14 @@ fn check(files: &[RuleFile], json: bool) -> anyhow::Result<bool> {
     let errors = report.errors().count();
     let warnings = report.warnings().count();
     if report.is_ok() {
-        writeln!(
-            out,
-            "ok, {}",
-            pluralize(report.rules_loaded, "rule", "rules")
-        )?;
+        writeln!(out, "ok, {}", pluralize(report.rules_loaded, "rule"))?;
     } else {
         writeln!(
             out,
             "{}, {}, {}",
-            pluralize(errors, "error", "errors"),
-            pluralize(warnings, "warning", "warnings"),
-            pluralize(report.rules_loaded, "valid rule", "valid rules")
+            pluralize(errors, "error"),
+            pluralize(warnings, "warning"),
+            pluralize(report.rules_loaded, "valid rule")
         )?;
     }
     Ok(report.is_ok())
@@ -185,7 +182,7 @@ fn list_rules(files: &[PathBuf]) -> anyhow::Result<bool> {
     writeln!(
         out,
         "{}, {} enabled",
-        pluralize(report.rules_loaded, "rule", "rules"),
+        pluralize(report.rules_loaded, "rule"),
         report.rules_enabled
     )?;
     Ok(report.is_ok())
@@ -264,7 +261,7 @@ fn test(files: &[RuleFile]) -> anyhow::Result<bool> {
     writeln!(
         out,
         "{} passed, {} failed; rules with no matching example: {untested} of {}",
-        pluralize(examples_run - failures.len(), "example", "examples"),
+        pluralize(examples_run - failures.len(), "example"),
         failures.len(),
         all_rules.len()
     )?;

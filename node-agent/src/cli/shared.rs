@@ -62,8 +62,3 @@ pub(super) fn is_broken_pipe(error: &anyhow::Error) -> bool {
         .downcast_ref::<io::Error>()
         .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }
-
-/// Formats a count with its noun, such as "1 rule" or "2 rules".
-pub(super) fn pluralize(count: usize, singular: &str, plural: &str) -> String {
-    format!("{count} {}", if count == 1 { singular } else { plural })
-}

@@ -7,6 +7,7 @@ use tiercel_agent_capture::{CgroupDrops, Class, DropReport};
 use tiercel_agent_enrich::containers::container_id_in_path;
 use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp, TokenBucket};
+use tiercel_config::pluralize;
 use tiercel_detection::OutputContext;
 
 use crate::config::{DropAction, DropPolicy};
@@ -253,8 +254,8 @@ impl Interval {
         let nanoseconds = self.end.0.saturating_sub(self.start.0);
         let seconds = nanoseconds.div_ceil(1_000_000_000);
         let mut message = format!(
-            "{DROP_RULE}. {} events dropped in the last {seconds}s.",
-            self.dropped.total()
+            "{DROP_RULE}. {} dropped in the last {seconds}s.",
+            pluralize(self.dropped.total(), "event")
         );
         if self.dropped.skipped > 0 {
             message += &format!(

@@ -18,10 +18,7 @@ pub(super) fn alert(repair: Repair, now: Timestamp, context: &OutputContext) -> 
             text("hook", hook),
         ),
         Repair::Maps(entries) => (
-            format!(
-                "{RULE}. {entries} entries were modified in the BPF maps that control event \
-                 capture."
-            ),
+            format!("{RULE}. The BPF maps that control event capture were modified."),
             number("entries", entries as u64),
         ),
     };

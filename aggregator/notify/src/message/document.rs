@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
+use tiercel_config::pluralize;
 use tiercel_state::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, Notification,
     RateLimitSummary, Sender, UnixMillis, rfc3339,
@@ -275,8 +276,9 @@ fn group_alert(group: &FindingGroup) -> Alert {
     let timestamp = group.until.timestamp().strftime("%H:%M:%S.%9f");
     let findings = group.finding_count();
     let output = format!(
-        "{timestamp}: {} {findings} findings ({}) {labels}{}",
+        "{timestamp}: {} {} ({}) {labels}{}",
         group.priority.name(),
+        pluralize(findings, "finding"),
         list_rules(group),
         quote_examples(group),
     );
@@ -399,12 +401,11 @@ fn summary_alert(summary: &RateLimitSummary) -> Alert {
     let time = Timestamp(summary.until.0.saturating_mul(1_000_000));
     let hosts = summary.hosts.len();
     let text = format!(
-        "{} alerts for rule \"{}\" on {}{hosts} host{} between {} and {} exceeded the rate limit \
-         (hosts={})",
-        summary.alerts,
+        "{} for rule \"{}\" on {}{} between {} and {} exceeded the rate limit (hosts={})",
+        pluralize(summary.alerts, "alert"),
         summary.rule,
         at_least_prefix(summary),
-        if hosts == 1 { "" } else { "s" },
+        pluralize(hosts, "host"),
         rfc3339(summary.since),
         rfc3339(summary.until),
         top_hosts(summary),

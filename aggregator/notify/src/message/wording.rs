@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use tiercel_alert::{Alert, OriginKind};
+use tiercel_config::pluralize;
 use tiercel_state::{
     Content, Finding, FindingGroup, FindingSpread, IncidentThread, Notification, RateLimitSummary,
     UnixMillis,
@@ -293,8 +294,8 @@ fn describe_rate_limit(summary: &RateLimitSummary) -> String {
 
     let hosts = long_text(&top_hosts(summary));
     format!(
-        "{} alerts exceeded the rate limit{examples}. Hosts: {hosts}.",
-        summary.alerts
+        "{} exceeded the rate limit{examples}. Hosts: {hosts}.",
+        pluralize(summary.alerts, "alert")
     )
 }
 

@@ -1,8 +1,8 @@
 //! Applies user actions.
 
+use tiercel_config::pluralize;
 use tiercel_tls::Role;
 
-use crate::plural::plural;
 use crate::{
     Author, Change, Effect, NewRevocation, Revocation, Silence, State, UserAction, UserActionError,
     rfc3339,
@@ -59,7 +59,7 @@ impl State {
                 let count = before - self.dead_letter_count();
                 let mut ids = Vec::from_iter(notifications.iter().map(ToString::to_string));
                 ids.extend(alerts.iter().map(ToString::to_string));
-                let discarded = format!("{}: {}", plural(count, "dead letter"), ids.join(", "));
+                let discarded = format!("{}: {}", pluralize(count, "dead letter"), ids.join(", "));
                 Change::new("discard dead letters", receiver, discarded, "")
             }
             UserAction::RetryNow { receiver } => {
@@ -98,7 +98,7 @@ impl State {
             }
             UserAction::ResentToArchive { receiver, alerts } => {
                 self.archives.remove_dead_letters(&receiver, &alerts);
-                let count = plural(alerts.len(), "alert");
+                let count = pluralize(alerts.len(), "alert");
                 Change::new("resend dead letters", receiver, "", count)
             }
             UserAction::RecordOnce(change) if self.was_recently_recorded(&author, &change) => {

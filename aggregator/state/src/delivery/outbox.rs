@@ -6,10 +6,10 @@ use std::sync::Arc;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
 use tiercel_alert::{Priority, Text};
+use tiercel_config::pluralize;
 
 use super::conversation::{Subject, SubjectKey};
 use super::digest::Digest;
-use crate::plural::plural;
 use crate::{MessageKey, NotificationEvent, NotificationId, Owner, Sender, UnixMillis};
 
 /// Undelivered notifications and their indexes. Conversation quotas bound the size.
@@ -139,16 +139,20 @@ impl OutboxEntry {
         let count = self.digest.len();
         let content = match (&self.subject.key, self.digest.single()) {
             (SubjectKey::Limit(rule), _) => {
-                format!("{rule} rate-limited, {}", plural(count, "alert"))
+                format!("{rule} rate-limited, {}", pluralize(count, "alert"))
             }
             (_, Some(entry)) => entry.rule.to_string(),
-            (SubjectKey::IncidentGroup(_), None) => plural(count, "finding"),
+            (SubjectKey::IncidentGroup(_), None) => pluralize(count, "finding"),
             (SubjectKey::Activity(_) | SubjectKey::Group(_), None) => {
                 let labels = self.subject.labels.iter();
                 let labels: Vec<String> = labels
                     .map(|(name, value)| format!("{name}={value}"))
                     .collect();
-                format!("group {}, {}", labels.join(" "), plural(count, "finding"))
+                format!(
+                    "group {}, {}",
+                    labels.join(" "),
+                    pluralize(count, "finding")
+                )
             }
         };
 

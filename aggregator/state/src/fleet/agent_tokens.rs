@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
+use tiercel_config::pluralize;
 
-use crate::plural::plural;
 use crate::{Change, SecretHash, UnixMillis, UserActionError};
 
 /// Maximum number of valid tokens, assuming one per group of hosts being provisioned.
@@ -38,7 +38,7 @@ impl AgentToken {
 impl fmt::Display for AgentToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.uses {
-            Some(uses) => formatter.write_str(&plural(uses, "use")),
+            Some(uses) => formatter.write_str(&pluralize(uses, "use")),
             None => formatter.write_str("unlimited uses"),
         }
     }

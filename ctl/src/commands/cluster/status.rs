@@ -1,5 +1,6 @@
 //! The `cluster status` command.
 
+use tiercel_config::pluralize;
 use tiercel_rest::{Counters, Status};
 
 use crate::client::Client;
@@ -35,9 +36,16 @@ fn local_member(status: &Status) -> Table {
     };
 
     let history = &status.history;
-    let mut history_summary = format!("{} alerts, {} bytes", history.alerts, history.bytes);
+    let mut history_summary = format!(
+        "{}, {} bytes",
+        pluralize(history.alerts, "alert"),
+        history.bytes
+    );
     if history.missing > 0 {
-        history_summary.push_str(&format!("; {} alerts are missing", history.missing));
+        history_summary.push_str(&format!(
+            "; {} missing",
+            pluralize(history.missing, "alert")
+        ));
     }
 
     let member = &status.member;

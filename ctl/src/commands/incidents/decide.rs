@@ -5,6 +5,7 @@ use std::time::SystemTime;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use tiercel_cli::escape_controls;
+use tiercel_config::pluralize;
 use tiercel_rest::{
     Classification, DecisionAction, DecisionResult, Incident, IncidentStatus, Incidents,
     MissingHost, NO_END, NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded,
@@ -147,7 +148,8 @@ async fn fetch_group_incidents(
     if page.total > page.incidents.len() {
         let remaining = page.total - page.incidents.len();
         warn(&[format!(
-            "the group has {remaining} more incidents; run the command again to include them"
+            "the group has {}; run the command again to include the rest",
+            pluralize(remaining, "more incident")
         )]);
     }
 
