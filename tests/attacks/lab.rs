@@ -485,7 +485,7 @@ fn long_intrusion_activity_survives_loss_of_agent_and_journal() {
         .unwrap();
     assert_eq!(results["searched"][1]["warnings"], json!([]));
     assert!(
-        text(&results["summary"]).starts_with("on 2 hosts; 3 of 3 searched"),
+        text(&results["summary"]).starts_with("found on 2 hosts; searched 3 of 3 hosts"),
         "{results}"
     );
     assert_eq!(

@@ -178,7 +178,7 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
         (&json!(sum), &json!(false))
     );
 
-    let found = fleet.search(&sum, "on 2 hosts; 2 of 2 searched, back to ");
+    let found = fleet.search(&sum, "found on 2 hosts; searched 2 of 2 hosts back to ");
     let renamed = format!("renamed 0.2 → {}", path("renamed"));
     assert_eq!(column(&found["matches"], "activity")[0], renamed);
     assert!(fleet.ctl(&["activity", "search", &sum]).contains(&renamed));
@@ -246,7 +246,7 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
     fs::remove_dir_all(fleet.scratch.join("web/spool")).unwrap();
     let running = fleet.cluster.get(0, &processes).unwrap();
     assert_eq!(column(&running["missing"], "hostname"), ["web"]);
-    fleet.search(&sum, "on 1 host; 1 of 2 searched");
+    fleet.search(&sum, "found on 1 host; searched 1 of 2 hosts");
 
     // Snapshots compact the activity out of the log, so the new member must copy it from its peers.
     for member in 0..3 {
@@ -435,7 +435,7 @@ fn incident_reports_disabled_journal() {
         "{gaps}"
     );
 
-    let found = fleet.search("uname", "not found; 0 of 1 searched");
+    let found = fleet.search("uname", "not found; searched 0 of 1 host");
     assert_eq!(column(&found["missing"], "reason"), ["journal is disabled"]);
     assert!(!fleet.scratch.join("web/spool/journal").exists());
 }

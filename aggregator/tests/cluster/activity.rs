@@ -269,7 +269,7 @@ fn check_search(count: usize) {
         let searched = count - 8;
         assert_eq!(
             results["summary"],
-            format!("on 3 hosts; {searched} of {count} searched, back to 14 November 2023")
+            format!("found on 3 hosts; searched {searched} of {count} hosts back to Nov 14, 2023")
         );
         assert_eq!(results["complete"], false);
 
@@ -334,7 +334,8 @@ fn scoped_user_sees_nothing_out_of_scope() {
             .await;
         let visible = format!("{results} {details} {running}");
         assert!(
-            visible.contains("on 1 host; 1 of 1 searched") && visible.contains("typed on node-000")
+            visible.contains("found on 1 host; searched 1 of 1 host")
+                && visible.contains("typed on node-000")
         );
         assert!(
             !visible.contains("node-001") && !visible.contains("node-002"),
@@ -346,7 +347,7 @@ fn scoped_user_sees_nothing_out_of_scope() {
         let (_, results) = fleet.search(&namespace_scoped).await;
         assert_eq!(
             results["summary"],
-            "on 1 host in your scope; other searched hosts are not shown"
+            "found on 1 host in your scope; other searched hosts are not shown"
         );
         for hidden in ["bank", "node-001", "node-002"] {
             assert!(!results.to_string().contains(hidden), "{results}");

@@ -47,9 +47,11 @@ const formatters = new Map<string, Intl.DateTimeFormat>();
 function formatTime(time: string | number, options: Intl.DateTimeFormatOptions): string {
   const zone = isUtc.value ? { timeZone: "UTC" } : {};
   const key = JSON.stringify([options, zone]);
-  const format = formatters.get(key) ?? new Intl.DateTimeFormat("en-GB", { ...options, ...zone });
+  const format =
+    formatters.get(key) ??
+    new Intl.DateTimeFormat("en-US", { hourCycle: "h23", ...options, ...zone });
   formatters.set(key, format);
-  return format.format(new Date(time)).replaceAll(",", "");
+  return format.format(new Date(time));
 }
 
 /** Formats a time as `02:14:07`. */
@@ -62,7 +64,7 @@ export function hourMinute(time: string | number): string {
   return formatTime(time, { hour: "2-digit", minute: "2-digit" });
 }
 
-/** Formats a date as `Monday 23 November`. */
+/** Formats a date as `Monday, November 23`. */
 export function day(time: string | number): string {
   return formatTime(time, { weekday: "long", day: "numeric", month: "long" });
 }
@@ -72,7 +74,7 @@ export function weekdayTime(time: string | number): string {
   return formatTime(time, { weekday: "short", hour: "2-digit", minute: "2-digit" });
 }
 
-/** Formats a time as `Tue 24 Nov 02:18:26`. */
+/** Formats a time as `Tue, Nov 24 02:18:26`. */
 export function dateTime(time: string | number): string {
   const date = formatTime(time, { weekday: "short", day: "numeric", month: "short" });
   return `${date} ${clock(time)}`;
@@ -83,7 +85,7 @@ export function endTime(reference: string, time: string): string {
   return day(time) === day(reference) ? clock(time) : dateTime(time);
 }
 
-/** Formats a time as `02:14` (today), `Mon 14:02` (within six days) or `22 Dec 14:02`. */
+/** Formats a time as `02:14` (today), `Mon 14:02` (within six days) or `Dec 22 14:02`. */
 export function shortTime(time: string, now = Date.now()): string {
   if (day(time) === day(now)) return hourMinute(time);
   if (Math.abs(now - Date.parse(time)) < 6 * DAY) return weekdayTime(time);

@@ -23,7 +23,7 @@ test("times before today include the day", () => {
   const now = Date.parse("2026-11-24T12:00:00Z");
   expect(shortTime("2026-11-24T11:14:07Z", now)).toMatch(/^\d\d:\d\d$/);
   expect(shortTime("2026-11-22T11:14:07Z", now)).toMatch(/^Sun \d\d:\d\d$/);
-  expect(shortTime("2026-11-01T11:14:07Z", now)).toMatch(/^1 Nov \d\d:\d\d$/);
+  expect(shortTime("2026-11-01T11:14:07Z", now)).toMatch(/^Nov 1 \d\d:\d\d$/);
 });
 
 test("deceptive characters are escaped", () => {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::Value;
-use tiercel_rest::{Group, OutcomeKind, Route, RouteTest, Routes};
+use tiercel_rest::{OutcomeKind, Route, RouteGroup, RouteTest, Routes};
 
 use crate::client::{Client, query};
 use crate::output::{Output, optional, warn};
@@ -181,7 +181,7 @@ fn format_path(steps: &[String]) -> String {
     steps.join(" > ")
 }
 
-fn format_group(group: &Group) -> String {
+fn format_group(group: &RouteGroup) -> String {
     let labels: Vec<String> = group
         .labels
         .iter()

@@ -221,7 +221,7 @@ fields! {
     FdContainerdirectory "fd.containerdirectory": Descriptor Text "CHARBUF" None [] "container ID and fd.directory, separated by a colon";
     FdContainername "fd.containername": Descriptor Text "CHARBUF" None [] "container ID and fd.name, separated by a colon";
     FdCport "fd.cport": Descriptor Port "PORT" None [] "client port";
-    FdCproto "fd.cproto": Descriptor Text "CHARBUF" None [] "service name of the client port";
+    FdCproto "fd.cproto": Descriptor Text "CHARBUF" None [] "client port, as a string";
     FdDev "fd.dev": Descriptor Signed "INT32" None [] "filesystem's device number";
     FdDevMajor "fd.dev.major": Descriptor Signed "INT32" None [] "filesystem's major device number";
     FdDevMinor "fd.dev.minor": Descriptor Signed "INT32" None [] "filesystem's minor device number";
@@ -237,25 +237,25 @@ fields! {
     FdLipName "fd.lip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "DNS name that resolved to the local address; requires dns.resolve_names_in_rules";
     FdLnet "fd.lnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the local address is in the given network";
     FdLport "fd.lport": Descriptor Port "PORT" None [] "local port";
-    FdLproto "fd.lproto": Descriptor Text "CHARBUF" None [] "service name of the local port";
+    FdLproto "fd.lproto": Descriptor Text "CHARBUF" None [] "local port, as a string";
     FdName "fd.name": Descriptor Text "CHARBUF" None [] "file path, or a connection's two endpoints";
     FdNameChanged "fd.name_changed": Descriptor Bool "BOOL" None [] "whether the event changed fd.name, which happens when a UDP socket switches peers";
     FdNameraw "fd.nameraw": Descriptor Text "CHARBUF" None [] "path as the program passed it";
     FdNet "fd.net": Descriptor Network "IPNET" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "whether the client or server address is in the given network";
     FdNum "fd.num": Descriptor Signed "INT64" None [] "descriptor number; -1 if the syscall that should have created it failed";
     FdPort "fd.port": Descriptor Port "PORT" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "client or server port";
-    FdProto "fd.proto": Descriptor Port "PORT" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "service name of the client or server port";
+    FdProto "fd.proto": Descriptor Port "PORT" None [FILTER_ONLY NO_RIGHT NO_TRANSFORM] "client or server port";
     FdRip "fd.rip": Descriptor Address "IPADDR" None [] "remote address";
     FdRipName "fd.rip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "DNS name that resolved to the remote address";
     FdRnet "fd.rnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the remote address is in the given network";
     FdRport "fd.rport": Descriptor Port "PORT" None [] "remote port";
-    FdRproto "fd.rproto": Descriptor Text "CHARBUF" None [] "service name of the remote port";
+    FdRproto "fd.rproto": Descriptor Text "CHARBUF" None [] "remote port, as a string";
     FdSip "fd.sip": Descriptor Address "IPADDR" None [] "server address";
     FdSipName "fd.sip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "DNS name that resolved to the server address";
     FdSnet "fd.snet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the server address is in the given network";
     FdSockfamily "fd.sockfamily": Descriptor Text "CHARBUF" None [] "ip or unix";
     FdSport "fd.sport": Descriptor Port "PORT" None [] "server port";
-    FdSproto "fd.sproto": Descriptor Text "CHARBUF" None [] "service name of the server port";
+    FdSproto "fd.sproto": Descriptor Text "CHARBUF" None [] "server port, as a string";
     FdType "fd.type": Descriptor Text "CHARBUF" None [] "file, directory, ipv4, ipv6, unix, pipe, event, signalfd, eventpoll, inotify, timerfd, netlink, bpf, io_uring, memfd, pidfd, ...";
     FdTypechar "fd.typechar": Descriptor Text "CHARBUF" None [] "fd.type as one character";
     FdTypes "fd.types": Descriptor Text "CHARBUF" Optional [NO_RIGHT LIST LATE] "types of all open descriptors, or the type of the given descriptor; 0 to 2 behave like \

@@ -95,8 +95,8 @@ fn check(subject: &str, status: Status, detail: impl Into<String>) -> Check {
 fn indicators(config: &Config) -> Vec<Check> {
     let files = IndicatorFiles::read(config.indicator_files.clone());
     let lists = files.lists().0.into_iter().map(|list| {
-        let entries = pluralize(list.entry_count(), "indicator");
-        let detail = format!("{}: {entries}", list.name());
+        let count = pluralize(list.entry_count(), "indicator");
+        let detail = format!("{}: {count}", list.name());
         check("indicators", Status::Ok, detail)
     });
     let problems = files

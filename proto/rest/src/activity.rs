@@ -217,7 +217,7 @@ pub struct NewActivitySearch {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ActivitySearch {
-    /// A one-line summary, such as `on 3 hosts; 48 of 50 searched, back to 21 December`.
+    /// A one-line summary, such as `found on 3 hosts; searched 48 of 50 hosts back to Dec 21`.
     pub summary: String,
     /// The matches, sorted by host, then newest first.
     pub matches: Vec<ActivityMatch>,

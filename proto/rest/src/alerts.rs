@@ -205,13 +205,13 @@ pub struct MatchedRoute {
     /// would be sent.
     pub notified_at: Option<String>,
     /// The group that the finding would join, if the route groups findings.
-    pub group: Option<Group>,
+    pub group: Option<RouteGroup>,
 }
 
 /// A group of findings that share a notification.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Group {
+pub struct RouteGroup {
     /// Labels that the findings have in common.
     pub labels: BTreeMap<String, String>,
     /// `group_wait` in milliseconds.

@@ -46,7 +46,7 @@ pub use agents::{
     NewAgentToken, agent_join_command,
 };
 pub use alerts::{
-    Alert, Alerts, Duplicate, Group, MatchedRoute, Outcome, OutcomeKind, Priority, RouteTest,
+    Alert, Alerts, Duplicate, MatchedRoute, Outcome, OutcomeKind, Priority, RouteGroup, RouteTest,
     Sender, SenderKind, SkippedRoute,
 };
 pub use bundles::{

@@ -109,7 +109,7 @@ async fn silenced_backup_command_still_pages_from_login() {
     let proposal = mark_expected(&scenario, json!({})).await;
     assert_eq!(
         proposal["description"],
-        "Silences \"Sensitive file read\" from scheduled job for root: tar czf /backup/etc.tgz /etc, on db-1, db-2 and web.1."
+        "Silences \"Sensitive file read\" from the scheduled job for root: tar czf /backup/etc.tgz /etc, on db-1, db-2 and web.1."
     );
     assert_eq!(
         proposal["matchers"],
@@ -449,7 +449,7 @@ async fn lab_with_silences() -> Scenario {
     let proposal = mark_expected(&scenario, json!({"hosts": ["*"]})).await;
     assert_eq!(
         proposal["description"],
-        "Silences routine administration (11 rules) from login by alice from 192.0.2.10, on all hosts."
+        "Silences routine administration (11 rules) during any login by alice from 192.0.2.10, on all hosts."
     );
     assert_eq!(proposal["days"], 30);
     scenario

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use tiercel_alert::Redactor;
+use tiercel_config::pluralize;
 use tiercel_detection::search::SearchCondition;
 use tiercel_proto::v1::{self, OriginFields, agent_request, agent_response};
 use tiercel_rest as rest;
@@ -224,8 +225,7 @@ impl<'a> Search<'a> {
         let hosts = BTreeSet::from_iter(result.matches.iter().map(|hit| &hit.hostname));
         let found = match hosts.len() {
             0 => "not found".to_owned(),
-            1 => "on 1 host".to_owned(),
-            count => format!("on {count} hosts"),
+            count => format!("found on {}", pluralize(count, "host")),
         };
 
         if !self.can_list_hosts {
@@ -234,8 +234,8 @@ impl<'a> Search<'a> {
 
         let searched = result.searched.len();
         let mut summary = format!(
-            "{found}; {searched} of {} searched",
-            searched + result.missing.len()
+            "{found}; searched {searched} of {}",
+            pluralize(searched + result.missing.len(), "host")
         );
         if let Some((&oldest, &newest)) = self
             .searched_since
@@ -243,21 +243,21 @@ impl<'a> Search<'a> {
             .min()
             .zip(self.searched_since.iter().max())
         {
-            summary += &format!(", back to {}", self.format_date(newest));
+            summary += &format!(" back to {}", self.format_date(newest));
             if newest.since_ms(oldest) > DAY_MS {
-                summary += &format!(" on all hosts and {} on some", self.format_date(oldest));
+                summary += &format!(", and some back to {}", self.format_date(oldest));
             }
         }
         summary
     }
 
-    /// Formats a timestamp as `21 December`, adding the time of day if it is within the last two
-    /// days.
+    /// Formats a timestamp as `Dec 21`, adding the time of day if it is recent or the year if it is
+    /// old.
     fn format_date(&self, time: UnixMillis) -> String {
         let format = match self.now.since_ms(time) / DAY_MS {
-            0..2 => "%-d %B, %H:%M UTC",
-            2..300 => "%-d %B",
-            _ => "%-d %B %Y",
+            0..2 => "%b %-d %H:%M UTC",
+            2..300 => "%b %-d",
+            _ => "%b %-d, %Y",
         };
         let milliseconds = i64::try_from(time.0).unwrap_or_default();
         let time = jiff::Timestamp::from_millisecond(milliseconds).unwrap_or_default();

@@ -220,7 +220,7 @@ fn describe_matched_route(
     target: &Target,
     explanation: &Explanation,
 ) -> rest::MatchedRoute {
-    let group = target.group.as_ref().map(|group| rest::Group {
+    let group = target.group.as_ref().map(|group| rest::RouteGroup {
         labels: group
             .labels
             .iter()

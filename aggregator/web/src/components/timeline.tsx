@@ -242,8 +242,3 @@ function useWidth(element: { current: HTMLElement | null }): number {
   }, [element]);
   return width;
 }
-
-/** Returns the number of bars that fit at about 8px each. */
-export function stepsFor(width: number): number {
-  return Math.max(24, Math.min(180, Math.round(width / 8)));
-}

@@ -397,7 +397,7 @@ test("a Falco incident shows its data gaps and supports indicator search", async
   // This cluster has no agents, so the result must show that no hosts were searched.
   const indicator = page.locator(".indicators dd", { hasText: "http://evil.test/x" });
   await indicator.getByRole("button", { name: "Where else?" }).click();
-  await indicator.getByText("not found; 0 of 0 searched").waitFor();
+  await indicator.getByText("not found; searched 0 of 0 hosts").waitFor();
   await checkAccessibility(page, "incident-falco");
 
   await page.keyboard.press("r");

@@ -9,7 +9,7 @@ use super::{AUDIT_POD, METACHARACTERS, POD, Predicate, administration, workload_
 /// Lists are truncated after this many values.
 const LISTED_MAX: usize = 3;
 
-/// Returns a sentence such as `Silences "Shell copied" from service nginx, on web-1.`
+/// Returns a sentence such as `Silences "Shell copied" from the service nginx, on web-1.`
 pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> String {
     let mut rest = RemainingMatchers(matchers.into_iter().collect());
 
@@ -32,7 +32,7 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
             .retain(|matcher| !matches!(matcher.parts(), (_, "=", "") | ("source", "=", _)));
     }
 
-    let origin = origin.map(|origin| format!(" from {origin}"));
+    let origin = origin.map(|origin| format!(" {origin}"));
     let conditions = Vec::from_iter(rest.0.iter().map(ToString::to_string)).join(" and ");
     let separator = if conditions.is_empty() { "" } else { " where " };
     format!(
@@ -101,7 +101,11 @@ impl RemainingMatchers<'_> {
 
         rest.0.retain(|matcher| !is_kind(matcher, kind));
         *self = rest;
-        Some(origin.describe())
+        let preposition = match kind {
+            OriginKind::Login => "during any",
+            _ => "from the",
+        };
+        Some(format!("{preposition} {}", origin.describe()))
     }
 
     fn take_workload(&mut self) -> Option<String> {
@@ -122,7 +126,7 @@ impl RemainingMatchers<'_> {
                 .iter()
                 .any(|predicate| is_same(matcher, predicate))
         });
-        Some(format!("workload {name}"))
+        Some(format!("from the workload {name}"))
     }
 }
 
@@ -200,7 +204,7 @@ mod tests {
         );
         assert_eq!(
             describe(&matchers),
-            "Silences all alerts from workload cart, on all hosts."
+            "Silences all alerts from the workload cart, on all hosts."
         );
     }
 }
