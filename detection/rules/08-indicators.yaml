@@ -4,13 +4,13 @@
 - macro: expected_indicator
   condition: (never_true)
 
-- rule: Threat indicator program started
+- rule: Program matching a threat indicator started
   desc: >
     A program or script was started whose SHA-256 hash is on a threat indicator list.
     False positives: feeds that include a legitimate system tool. Remove the entry, or add it to expected_indicator.
     What to do: find out why the hash is listed, isolate the host, and work out how the file got there.
   condition: program_started and indicator.list exists and not expected_indicator
-  output: Threat indicator program started | list=%indicator.list sha256=%indicator.value script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: Program matching a threat indicator started | list=%indicator.list sha256=%indicator.value script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
   tags: [host, container, process, mitre_execution, T1204.002]
   examples:

@@ -219,7 +219,7 @@
       - {evt.type: bpf, evt.arg.cmd: BPF_MAP_CREATE, proc.name: kswapd1, proc.exepath: /var/tmp/kswapd1}
       - {evt.type: bpf, evt.arg.cmd: BPF_PROG_LOAD, proc.name: systemd, proc.exepath: /usr/lib/systemd/systemd}
 
-- rule: Process attached with ptrace
+- rule: Process traced by unexpected program
   desc: >
     A process used ptrace to attach to another process or to modify its memory or registers. This lets it read the
     target's secrets and run code as the target.
@@ -230,7 +230,7 @@
     and (evt.arg.request contains PTRACE_ATTACH or evt.arg.request contains PTRACE_SEIZE or evt.arg.request contains PTRACE_POKETEXT or evt.arg.request contains PTRACE_POKEDATA
          or evt.arg.request contains PTRACE_POKEUSR or evt.arg.request contains PTRACE_SETREGS or evt.arg.request contains PTRACE_SETREGSET)
     and not (proc.name in (debuggers) and is_genuine)
-  output: Process attached with ptrace | request=%evt.arg.request victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Process traced by unexpected program | request=%evt.arg.request victim=%evt.arg.pid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_privilege_escalation, mitre_defense_evasion, mitre_credential_access, T1055.008]
   overlaps: [PTRACE attached to process]

@@ -144,17 +144,17 @@
   label: alert
   prepare: cd /srv/atomics/T1055.009/src; mkdir -p ../bin; make ../bin/got_injection
   effect: &injected sleep 3; test -e /tmp/pwned
-  relevant_rules: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
+  relevant_rules: [Process memory injection, Process traced by unexpected program, PTRACE attached to process]
 - id: T1055.009#5
   label: alert
   prepare: cd /srv/atomics/T1055.009/src; mkdir -p ../bin; make ../bin/rop_mprotect_return_address_overwrite
   effect: *injected
-  relevant_rules: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
+  relevant_rules: [Process memory injection, Process traced by unexpected program, PTRACE attached to process]
 - id: T1055.009#6
   label: alert
   prepare: cd /srv/atomics/T1055.009/src; mkdir -p ../bin; make ../bin/return_address_overwrite_fullROPchain
   effect: *injected
-  relevant_rules: [Process memory injection, Process attached with ptrace, PTRACE attached to process]
+  relevant_rules: [Process memory injection, Process traced by unexpected program, PTRACE attached to process]
 - id: T1056.001#4
   label: alert
   prepare: echo 'a typed command' >.sh_history

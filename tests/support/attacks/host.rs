@@ -181,7 +181,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "ptrace",
-        "Process attached with ptrace",
+        "Process traced by unexpected program",
         "sleep 5 & python3 -c \"import ctypes, os; c = ctypes.CDLL(None); c.ptrace(16, $!, 0, 0); os.waitpid($!, 0x40000000); c.ptrace(17, $!, 0, 0)\"; kill $!",
     ),
     step(
@@ -378,7 +378,7 @@ pub(super) const STEPS: &[AttackStep] = &[
          mv feed ../indicators; sleep 4; without_dns 'getent hosts www.listed.test'",
     ),
     step("listed-address", "Connection to a threat indicator address", "without_dns 'curl -s http://198.51.100.66/'"),
-    step("listed-program", "Threat indicator program started", "./implant; sleep 2"),
+    step("listed-program", "Program matching a threat indicator started", "./implant; sleep 2"),
     step(
         "archive-stream",
         "Sensitive directory archived to a pipe or socket",
