@@ -28,7 +28,7 @@
     and not is_key_reader
     and not run_by_trusted_automation and not is_backup_or_audit
     and not is_container_runtime
-  output: Sensitive file read by unexpected program | file=%fd.name asked=%fd.nameraw user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Sensitive file read by unexpected program | file=%fd.name requested_path=%fd.nameraw user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.008, T1552.004]
   overlaps: [Read sensitive file untrusted, Read sensitive file trusted after startup, Directory traversal monitored file read]
@@ -152,7 +152,7 @@
     and not (proc.name = systemd-tmpfile and is_genuine)
     and not (proc.program glob '/*/certbot' and is_genuine and fs.path.written pmatch (/etc/letsencrypt))
     and not is_container_runtime
-  output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written call=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written syscall=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_defense_evasion, T1003.008, T1036]
   overlaps: [Create Symlink Over Sensitive Files, Create Hardlink Over Sensitive Files]
