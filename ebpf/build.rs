@@ -29,12 +29,17 @@ fn main() -> anyhow::Result<()> {
     let clang = find_clang()?;
 
     for name in OBJECTS {
-        for (extension, define) in [
+        for (extension, direct_reads_flag) in [
             ("bpf.o", "-UDIRECT_READS"),
             ("direct.bpf.o", "-DDIRECT_READS"),
         ] {
             let object = directory.join(name).with_extension(extension);
-            compile(&clang, &format!("src/bpf/{name}.bpf.c"), define, &object)?;
+            compile(
+                &clang,
+                &format!("src/bpf/{name}.bpf.c"),
+                direct_reads_flag,
+                &object,
+            )?;
             strip(&object);
         }
     }
@@ -80,8 +85,12 @@ fn supports_bpf(clang: &str) -> bool {
         })
 }
 
-/// Compiles one source file. `variant` is the option that defines or undefines `DIRECT_READS`.
-fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::Result<()> {
+fn compile(
+    clang: &str,
+    source: &str,
+    direct_reads_flag: &str,
+    object: &Path,
+) -> anyhow::Result<()> {
     let arch =
         env::var("CARGO_CFG_TARGET_ARCH").context("failed to read the target architecture")?;
     let arch_define = match arch.as_str() {
@@ -95,13 +104,13 @@ fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::R
         }
     };
 
-    // The programs only need `asm/types.h` from this directory. It's identical on both
+    // The programs only need `asm/types.h` from this directory. That header is identical on both
     // architectures, so the host's copy also works for cross-compiling.
     let multiarch = format!("/usr/include/{}-linux-gnu", env::consts::ARCH);
     let output = Command::new(clang)
         .args(["-target", "bpf", "-mcpu=v3", "-O2", "-g"])
         .args(["-Wall", "-Wextra", "-Werror", "-Wno-unused-parameter"])
-        .args(["-fno-strict-aliasing", variant, arch_define])
+        .args(["-fno-strict-aliasing", direct_reads_flag, arch_define])
         .args(["-I", &multiarch])
         .args(["-c", source, "-o"])
         .arg(object)

@@ -1,10 +1,10 @@
-//! Embeds the default rules in the binary, sorted by filename.
+//! Embeds the built-in rules in the binary, sorted by filename.
 
 use std::fmt::Write as _;
 use std::path::Path;
 use std::{env, fs};
 
-/// Generates `builtin_rules.rs`, which embeds each default rule file's name and contents.
+/// Generates `builtin_rules.rs`, which embeds each built-in rule file's name and contents.
 fn main() {
     let rules_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../detection/rules");
     println!("cargo::rerun-if-changed={}", rules_dir.display());

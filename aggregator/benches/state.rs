@@ -1,4 +1,5 @@
-//! Measures the replicated state with many findings: its memory use and how long cloning blocks it.
+//! Benchmarks the replicated state with many findings: memory use, the time to apply an alert, and
+//! the cost of each snapshot step.
 //!
 //! Run with `cargo bench -p tiercel-aggregator --bench state`. Most measurements use CPU time,
 //! which is largely unaffected by other processes.
@@ -53,7 +54,7 @@ fn main() {
 
     let mut next_alert = 0;
     let resident_before = resident_bytes();
-    let micros_per_alert = admit(&mut state, &mut next_alert, FINDINGS);
+    let micros_per_alert = apply_alerts(&mut state, &mut next_alert, FINDINGS);
     let resident = resident_bytes() - resident_before;
     print_result(
         "memory per finding",
@@ -72,18 +73,19 @@ fn main() {
     let copy = state.clone();
     print_result(
         "apply alert after clone",
-        admit(&mut state, &mut next_alert, ALERTS_AFTER_CLONE),
+        apply_alerts(&mut state, &mut next_alert, ALERTS_AFTER_CLONE),
         "µs",
     );
 
-    let (encoded, encoding) = timed(|| postcard::to_stdvec(&copy).expect("state should serialize"));
+    let (encoded, encode_time) =
+        timed(|| postcard::to_stdvec(&copy).expect("state should serialize"));
     print_result("snapshot size", encoded.len() as f64 / 1e6, "MB");
-    print_result("encode snapshot", milliseconds(encoding), "ms");
-    let (_, hashing) = timed(|| digest(&SHA256, &encoded));
-    print_result("hash snapshot (SHA-256)", milliseconds(hashing), "ms");
-    let (_, decoding) =
+    print_result("encode snapshot", milliseconds(encode_time), "ms");
+    let (_, hash_time) = timed(|| digest(&SHA256, &encoded));
+    print_result("hash snapshot (SHA-256)", milliseconds(hash_time), "ms");
+    let (_, decode_time) =
         timed(|| postcard::from_bytes::<State>(&encoded).expect("snapshot should round-trip"));
-    print_result("decode snapshot", milliseconds(decoding), "ms");
+    print_result("decode snapshot", milliseconds(decode_time), "ms");
 }
 
 /// Times a clone of the state. Uses the wall clock because the kernel's CPU accounting is too
@@ -101,7 +103,7 @@ fn print_result(label: &str, value: f64, unit: &str) {
 }
 
 /// Applies `count` alerts, each with its own finding, and returns the microseconds per alert.
-fn admit(state: &mut State, next_alert: &mut u64, count: u64) -> f64 {
+fn apply_alerts(state: &mut State, next_alert: &mut u64, count: u64) -> f64 {
     let mut elapsed = Duration::ZERO;
     for _ in 0..count / ALERTS_PER_COMMAND {
         let command = command(*next_alert);

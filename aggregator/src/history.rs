@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tiercel_health::{LOSS_WARNING_DURATION, State};
-use tiercel_history::{Check, History, HistoryError, Members, Repair, Replica};
+use tiercel_history::{ConsistencyCheck, History, HistoryError, Members, RepairOutcome, Replica};
 use tiercel_proto::error::Chain;
 use tiercel_raft::{Cluster, PeerRequestError};
 use tokio_util::sync::CancellationToken;
@@ -83,7 +83,7 @@ pub fn start(
         check_interval,
         check_at: Instant::now(),
         passes: Passes::default(),
-        repair: Repair::Complete,
+        last_repair: RepairOutcome::Complete,
     };
     tokio::spawn(stop.run_until_cancelled_owned(task.run()));
 }
@@ -118,13 +118,15 @@ pub fn start_activity_repair(cluster: Cluster, history: &Arc<History>, stop: Can
 async fn repair_activity(replica: &Replica<Peers>) -> (Option<String>, Duration) {
     let problem = "missing incident activity";
     match replica.repair().await {
-        Ok(Repair::Copied { bytes, .. }) => (
+        Ok(RepairOutcome::Copied { bytes, .. }) => (
             Some(format!("{problem}; copying it from other members")),
             Duration::from_secs_f64(bytes as f64 / COPY_BYTES_PER_SECOND),
         ),
-        Ok(Repair::Waiting { reason, .. }) => (Some(format!("{problem}; {reason}")), RETRY_DELAY),
+        Ok(RepairOutcome::Waiting { reason, .. }) => {
+            (Some(format!("{problem}; {reason}")), RETRY_DELAY)
+        }
         // Lost activity can't be repaired. The affected incident pages show a notice instead.
-        Ok(Repair::Complete | Repair::Lost { .. }) => (None, IDLE_INTERVAL),
+        Ok(RepairOutcome::Complete | RepairOutcome::Lost { .. }) => (None, IDLE_INTERVAL),
         Err(error) => (Some(Chain(&error).to_string()), RETRY_DELAY),
     }
 }
@@ -136,20 +138,19 @@ struct RepairTask<M> {
     /// When the next pass starts.
     check_at: Instant,
     passes: Passes,
-    /// The previous round's repair result.
-    repair: Repair,
+    last_repair: RepairOutcome,
 }
 
 /// The results of the current and previous comparison passes.
 #[derive(Debug, Default)]
 struct Passes {
-    current: Check,
+    current: ConsistencyCheck,
     /// A difference found by an earlier pass. Kept until a pass compares every block with every
     /// member.
     difference: Option<String>,
     /// Members that the previous pass couldn't reach, each with its error and whether it was also
     /// unreachable in the pass before.
-    failures: BTreeMap<u64, (String, bool)>,
+    unreachable_members: BTreeMap<u64, (String, bool)>,
 }
 
 impl<M: Members> RepairTask<M> {
@@ -157,7 +158,7 @@ impl<M: Members> RepairTask<M> {
         loop {
             self.cluster
                 .components()
-                .progress(COMPONENT, PROGRESS_TIMEOUT);
+                .record_progress(COMPONENT, PROGRESS_TIMEOUT);
             let delay = self.round().await.unwrap_or_else(|error| {
                 let reason = Chain(&error).to_string();
                 self.cluster
@@ -176,21 +177,21 @@ impl<M: Members> RepairTask<M> {
         self.log_transition(&repair);
         let (repair_problem, mut delay) = match &repair {
             // The delay enforces the copy rate limit.
-            Repair::Copied { missing, bytes } => (
+            RepairOutcome::Copied { missing, bytes } => (
                 Some(format!(
                     "missing {missing}; copying them from other members"
                 )),
                 Duration::from_secs_f64(*bytes as f64 / COPY_BYTES_PER_SECOND),
             ),
-            Repair::Waiting { missing, reason } => {
+            RepairOutcome::Waiting { missing, reason } => {
                 (Some(format!("missing {missing}; {reason}")), RETRY_DELAY)
             }
             // Lost alerts can't be repaired, and `log_transition` already warned about them.
-            Repair::Lost { .. } | Repair::Complete => (None, IDLE_INTERVAL),
+            RepairOutcome::Lost { .. } | RepairOutcome::Complete => (None, IDLE_INTERVAL),
         };
 
         // Copying takes priority, so compare blocks only if this round copied nothing.
-        if !matches!(repair, Repair::Copied { .. }) && Instant::now() >= self.check_at {
+        if !matches!(repair, RepairOutcome::Copied { .. }) && Instant::now() >= self.check_at {
             let has_more_blocks = self.replica.check_next(&mut self.passes.current).await?;
             if !has_more_blocks {
                 let next_pass_delay = self.passes.finish(self.check_interval);
@@ -208,14 +209,14 @@ impl<M: Members> RepairTask<M> {
             Some(reason) => components.set(COMPONENT, State::Degraded, &reason),
             None => components.set(COMPONENT, State::Ok, ""),
         }
-        self.repair = repair;
+        self.last_repair = repair;
         Ok(delay)
     }
 
     /// Logs any change in the repair status since the previous round.
-    fn log_transition(&self, repair: &Repair) {
-        match (&self.repair, repair) {
-            (before, Repair::Lost { missing }) if before != repair => {
+    fn log_transition(&self, repair: &RepairOutcome) {
+        match (&self.last_repair, repair) {
+            (previous, RepairOutcome::Lost { missing }) if previous != repair => {
                 warn!(missing, "no member has these alerts in its history");
                 self.cluster.components().warn(
                     COMPONENT,
@@ -224,15 +225,15 @@ impl<M: Members> RepairTask<M> {
                 );
             }
             (
-                Repair::Complete,
-                Repair::Copied { missing, .. } | Repair::Waiting { missing, .. },
+                RepairOutcome::Complete,
+                RepairOutcome::Copied { missing, .. } | RepairOutcome::Waiting { missing, .. },
             ) => {
                 info!(
                     missing,
                     "history is missing alerts, copying them from other members"
                 );
             }
-            (before, Repair::Complete) if before != repair => {
+            (previous, RepairOutcome::Complete) if previous != repair => {
                 info!("history is complete again");
                 // Clear the warning about lost alerts.
                 self.cluster
@@ -247,7 +248,7 @@ impl<M: Members> RepairTask<M> {
 impl Passes {
     /// Finishes the current pass and returns the delay before the next.
     fn finish(&mut self, interval: Duration) -> Duration {
-        let Check {
+        let ConsistencyCheck {
             difference,
             failures,
             ..
@@ -256,22 +257,25 @@ impl Passes {
         // A pass that did not reach all members cannot prove that an earlier difference is gone.
         let earlier = self.difference.take().filter(|_| !failures.is_empty());
         self.difference = difference.or(earlier);
-        self.failures = failures
+        self.unreachable_members = failures
             .into_iter()
             .map(|(member_id, reason)| {
-                (member_id, (reason, self.failures.contains_key(&member_id)))
+                (
+                    member_id,
+                    (reason, self.unreachable_members.contains_key(&member_id)),
+                )
             })
             .collect();
 
-        if self.failures.is_empty() {
+        if self.unreachable_members.is_empty() {
             interval
         } else {
             interval.min(RECHECK_DELAY)
         }
     }
 
-    /// Describes any difference between the histories. Otherwise, reports a member that was
-    /// unreachable in two consecutive passes.
+    /// Describes any difference between the histories. If there is no difference, reports the first
+    /// of `members` that was unreachable in two consecutive passes.
     fn problem(&self, members: &[u64]) -> Option<String> {
         let hint = "stop the member that differs from the others, move its `history` directory aside, \
              and restart it";
@@ -282,7 +286,7 @@ impl Passes {
 
         let (reason, _) = members
             .iter()
-            .filter_map(|member_id| self.failures.get(member_id))
+            .filter_map(|member_id| self.unreachable_members.get(member_id))
             .find(|(_, is_repeated)| *is_repeated)?;
         Some(format!(
             "could not compare the history with all members: {reason}"
@@ -298,8 +302,8 @@ mod tests {
     fn incomplete_pass_keeps_difference_and_is_reported_if_repeated() {
         let (mut passes, interval) = (Passes::default(), Duration::from_hours(1));
 
-        // Finishes a pass, and returns the next delay and the problem without its hint.
-        let mut pass = |difference: Option<&str>, down: Option<u64>| {
+        // Returns the delay before the next pass, and the problem without its hint.
+        let mut finish_pass = |difference: Option<&str>, down: Option<u64>| {
             passes.current.difference = difference.map(str::to_owned);
             passes
                 .current
@@ -316,30 +320,30 @@ mod tests {
         };
 
         // A difference persists through an incomplete pass, and is cleared by a complete one.
-        assert_eq!(pass(Some("other"), None), (interval, "other".into()));
-        assert_eq!(pass(None, Some(2)), (RECHECK_DELAY, "other".into()));
-        assert_eq!(pass(None, None), (interval, String::new()));
+        assert_eq!(finish_pass(Some("other"), None), (interval, "other".into()));
+        assert_eq!(finish_pass(None, Some(2)), (RECHECK_DELAY, "other".into()));
+        assert_eq!(finish_pass(None, None), (interval, String::new()));
 
         // A member is reported only if it is down for two passes in a row.
-        assert_eq!(pass(None, Some(3)), (RECHECK_DELAY, String::new()));
+        assert_eq!(finish_pass(None, Some(3)), (RECHECK_DELAY, String::new()));
         assert_eq!(
-            pass(None, Some(2)),
+            finish_pass(None, Some(2)),
             (RECHECK_DELAY, String::new()),
             "a rolling restart"
         );
         assert_eq!(
-            pass(None, Some(2)),
+            finish_pass(None, Some(2)),
             (
                 RECHECK_DELAY,
                 "could not compare the history with all members: down".into()
             )
         );
-        assert_eq!(pass(None, None), (interval, String::new()));
+        assert_eq!(finish_pass(None, None), (interval, String::new()));
 
         // Member 4 has left the cluster, so it is never reported.
-        pass(None, Some(4));
+        finish_pass(None, Some(4));
         assert_eq!(
-            pass(None, Some(4)),
+            finish_pass(None, Some(4)),
             (RECHECK_DELAY, String::new()),
             "the member was removed"
         );

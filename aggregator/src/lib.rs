@@ -23,7 +23,7 @@
 //! - [`app`] creates the subsystems in `app/build.rs` and stops them in order in `app/running.rs`.
 //! - [`ingest`] identifies agents by their certificates and forwards their batches to the leader.
 //!   While the leader's history is congested, only critical alerts are proposed. `admission.rs`
-//!   rejects revoked and expired certificates, and `certificate_use.rs` detects a certificate
+//!   rejects revoked and expired certificates, and `shared_certificates.rs` detects a certificate
 //!   shared by two machines. `activity.rs` proposes journal activity a few messages at a time, and
 //!   `bundles.rs` sends a rule bundle when a heartbeat shows that the agent needs it.
 //! - [`dispatch`] runs one worker per receiver, with retries and a circuit breaker.

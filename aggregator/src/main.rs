@@ -2,8 +2,9 @@
 //!
 //! The member itself lives in the `tiercel_aggregator` library, and `cli` implements the
 //! subcommands. `cli/setup` turns a host into a member: `init` creates the CAs and bootstraps the
-//! cluster, and `join` uses a join token to fetch the CA keys from an existing member.
-//! Bootstrapping requires `cluster.bootstrap`, which neither command leaves in `aggregator.yaml`.
+//! cluster, and `join` uses a join token to fetch the CA keys from an existing member. Neither
+//! command leaves `cluster.bootstrap` set in `aggregator.yaml`, so a later start can't bootstrap
+//! another cluster.
 
 #![expect(
     clippy::print_stdout,

@@ -16,11 +16,12 @@ pub(crate) fn report<A: Actor<Context = Context<A>>>(
     components: Components,
     name: &'static str,
 ) {
-    // An actor timer would keep the actor alive after its last address is dropped.
+    // Use a task with a weak address, because an actor timer would keep the actor alive after its
+    // last address is dropped.
     let actor = ctx.address().downgrade();
     actix::spawn(async move {
         while actor.upgrade().is_some() {
-            components.progress(name, ACTOR_TIMEOUT);
+            components.record_progress(name, ACTOR_TIMEOUT);
             tokio::time::sleep(INTERVAL).await;
         }
     });

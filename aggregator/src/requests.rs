@@ -1,12 +1,12 @@
 //! Lets any member send a request to any agent.
 //!
 //! Each agent has a single stream to one member. A request is broadcast to all members, and each
-//! one relays it to the target agents that are connected to it. Requests bypass Raft, and nothing
-//! is stored.
+//! member relays it to the target agents connected there. Requests bypass Raft, and nothing is
+//! stored.
 //!
 //! Overflow policy: if an agent is slow, has too many pending requests or returns too much data,
-//! its response is replaced with an error. It can't delay the result past the deadline or affect
-//! other agents' responses.
+//! its response is replaced with an error. One agent can't delay the result past the deadline or
+//! affect other agents' responses.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -142,7 +142,7 @@ impl AgentRequests {
         for (_, response) in &mut responses {
             bytes += response.encoded_len();
             if bytes > TOTAL_RESPONSE_BYTES_MAX {
-                response.kind = Some(error("the combined agent responses are too large"));
+                response.kind = Some(error_reply("the combined agent responses are too large"));
             }
         }
         v1::AgentResponses {
@@ -225,7 +225,7 @@ impl Channel {
     async fn call(&self, mut request: v1::AgentRequest) -> Reply {
         let timeout = Duration::from_millis(request.timeout_millis.into());
         let Some((id, receiver)) = self.pending.lock().add() else {
-            return error("the agent has too many pending requests");
+            return error_reply("the agent has too many pending requests");
         };
         request.id = id;
 
@@ -234,13 +234,13 @@ impl Channel {
         };
         let stream = self.stream.upgrade();
         if stream.is_none_or(|stream| stream.try_send(Ok(message)).is_err()) {
-            return error("the agent is not reading from its connection");
+            return error_reply("the agent is not reading from its connection");
         }
 
         match tokio::time::timeout(timeout, receiver).await {
             Ok(Ok(reply)) => reply,
-            Ok(Err(_)) => error("the agent disconnected"),
-            Err(_) => error("the agent did not respond in time"),
+            Ok(Err(_)) => error_reply("the agent disconnected"),
+            Err(_) => error_reply("the agent did not respond in time"),
         }
     }
 }
@@ -269,8 +269,8 @@ impl Registration {
 
         let is_too_large = response.encoded_len() > RESPONSE_BYTES_MAX;
         let reply = match response.kind {
-            _ if is_too_large => error("the agent's response is too large"),
-            None => error("the agent's response is empty"),
+            _ if is_too_large => error_reply("the agent's response is too large"),
+            None => error_reply("the agent's response is empty"),
             Some(Reply::Error(mut reason)) => {
                 truncate_with_ellipsis(&mut reason, ERROR_BYTES_MAX);
                 Reply::Error(reason)
@@ -311,6 +311,6 @@ fn build_query(
     }
 }
 
-fn error(reason: &str) -> Reply {
+fn error_reply(reason: &str) -> Reply {
     Reply::Error(reason.to_owned())
 }

@@ -53,7 +53,7 @@ pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
 
 async fn send_watchdog(cluster: &Cluster, parser: &Parser, receiver: &Text) -> anyhow::Result<()> {
     let at = cluster.now();
-    let alert = alert(parser, receiver, at)
+    let alert = watchdog_alert(parser, receiver, at)
         .inspect_err(|error| error!(%error, "failed to create watchdog alert"))?;
     cluster
         .propose(Command::SendWatchdog { at, alert })
@@ -62,10 +62,10 @@ async fn send_watchdog(cluster: &Cluster, parser: &Parser, receiver: &Text) -> a
         .map(drop)
 }
 
-fn alert(parser: &Parser, receiver: &Text, at: UnixMillis) -> anyhow::Result<StoredAlert> {
+fn watchdog_alert(parser: &Parser, receiver: &Text, at: UnixMillis) -> anyhow::Result<StoredAlert> {
     let message =
         "The alert pipeline is working. If these notifications stop, check the aggregator cluster.";
-    let alert = parser.validate(
+    let alert = parser.parse_alert(
         &internal_alert(RULE, Priority::Informational, message, at),
         Sender::cluster(),
     )?;

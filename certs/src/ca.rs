@@ -63,8 +63,8 @@ impl Ca {
         // A path length of 0 forbids subordinate CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        // Restrict the agent CA to client authentication, so that browsers and other software that
-        // trusts the root CA won't accept server certificates from it.
+        // Restrict the agent CA to client authentication, so that software that trusts the root CA,
+        // such as a browser, won't accept server certificates issued by the agent CA.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
 
@@ -166,7 +166,7 @@ impl Ca {
             .or(certificate_domain)
             .unwrap_or(DEFAULT_TRUST_DOMAIN);
 
-        if let Some(reason) = reason_to_replace(&certificate, trust_domain) {
+        if let Some(reason) = reason_to_reissue(&certificate, trust_domain) {
             let ca = Self::self_signed(params, key, trust_domain, validity)?;
             return Ok((ca, Some(reason)));
         }
@@ -228,7 +228,7 @@ pub(crate) fn params_for(name: String, validity: Validity) -> CertificateParams 
 }
 
 /// Returns why a certificate can't serve as the CA for `trust_domain`, or `None` if it can.
-fn reason_to_replace(
+fn reason_to_reissue(
     certificate: &X509Certificate<'_>,
     trust_domain: &str,
 ) -> Option<&'static str> {

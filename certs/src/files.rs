@@ -22,7 +22,7 @@ pub struct KeyPairFiles {
 }
 
 impl KeyPairFiles {
-    /// Returns `ca.pem` and `ca.key`.
+    /// Returns the paths of `ca.pem` and `ca.key` in `dir`.
     pub fn ca(dir: &Path) -> Self {
         Self {
             certificate: dir.join("ca.pem"),
@@ -30,7 +30,8 @@ impl KeyPairFiles {
         }
     }
 
-    /// Returns `<role>-<name>.pem` and `.key`. The role is not repeated if the name starts with it.
+    /// Returns the paths of `<role>-<name>.pem` and `<role>-<name>.key` in `dir`. The role prefix
+    /// isn't repeated if `name` already has it.
     pub fn for_peer(dir: &Path, role: Role, name: &str) -> Self {
         let name = name.strip_prefix(&format!("{role}-")).unwrap_or(name);
         Self {

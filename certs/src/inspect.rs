@@ -23,7 +23,7 @@ pub struct Inspection {
     pub subject: String,
     pub issuer: String,
     pub is_ca: bool,
-    /// The peer identity, or `None` for a CA.
+    /// The peer identity, or `None` for a CA or a non-Tiercel certificate.
     pub identity: Option<Identity>,
     pub uris: Vec<String>,
     pub dns_names: Vec<String>,
@@ -115,12 +115,12 @@ impl Inspection {
         line("not before", &date(self.not_before));
         line(
             "not after",
-            &format_args!("{} ({})", date(self.not_after), self.remaining(now)),
+            &format_args!("{} ({})", date(self.not_after), self.format_time_left(now)),
         );
         text
     }
 
-    fn remaining(&self, now: SystemTime) -> String {
+    fn format_time_left(&self, now: SystemTime) -> String {
         let days = self.days_left(now);
         match days {
             _ if self.is_expired(now) => format!("EXPIRED {} ago", format_days(-(days + 1))),

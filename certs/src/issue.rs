@@ -117,7 +117,7 @@ pub struct SigningRequest {
 }
 
 impl SigningRequest {
-    /// Creates an ECDSA P-256 key, which never leaves this host.
+    /// Creates an ECDSA P-256 key and a signing request for it. The key never leaves this host.
     pub fn create() -> Result<Self, CertsError> {
         let key = KeyPair::generate()?;
         Ok(Self {
@@ -160,7 +160,7 @@ fn alternative_names(identity: &Identity, request: &Request) -> Result<Vec<SanTy
         add(SanType::IpAddress(Ipv6Addr::LOCALHOST.into()));
     }
     for name in &request.dns_names {
-        add(SanType::DnsName(dns_name(name)?.try_into()?));
+        add(SanType::DnsName(validate_dns_name(name)?.try_into()?));
     }
     for address in &request.addresses {
         add(SanType::IpAddress(*address));
@@ -169,7 +169,7 @@ fn alternative_names(identity: &Identity, request: &Request) -> Result<Vec<SanTy
     Ok(names)
 }
 
-fn dns_name(name: &str) -> Result<&str, CertsError> {
+fn validate_dns_name(name: &str) -> Result<&str, CertsError> {
     // Using an IP address as a DNS name would make clients fail with a misleading hostname
     // mismatch.
     let is_invalid =

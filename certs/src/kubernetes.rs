@@ -124,8 +124,9 @@ fn load_or_create_ca(
     Ok((ca, reason.is_some()))
 }
 
-/// Returns the aggregator Secret, with its certificates renewed if necessary. The token is never
-/// rotated, because aggregators read it only at startup and external senders have copies.
+/// Returns the aggregator Secret, with its certificates renewed if necessary. The HTTP input token
+/// is created once and never rotated, because aggregators read it only at startup and external
+/// senders have copies.
 fn renew(
     mut data: SecretData,
     ca: &Ca,

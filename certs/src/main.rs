@@ -236,7 +236,7 @@ fn init(
     existing: Option<&KeyPairFiles>,
     validity: Validity,
 ) -> Result<(), CertsError> {
-    let (ca, reason) = match existing {
+    let (ca, reissue_reason) = match existing {
         Some(existing) => Ca::import(existing, trust_domain, validity)?,
         None => {
             let trust_domain = trust_domain.unwrap_or(DEFAULT_TRUST_DOMAIN);
@@ -248,7 +248,7 @@ fn init(
     print_files(&files);
     print_files(&ca.create_agent_ca(dir, validity)?);
 
-    if let Some((existing, reason)) = existing.zip(reason) {
+    if let Some((existing, reason)) = existing.zip(reissue_reason) {
         let new = files.certificate.display();
         let old = existing.certificate.display();
         println!("reissued {old} as {new} with the same name and key: {reason}");

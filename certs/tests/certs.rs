@@ -340,7 +340,7 @@ fn errors_name_the_cause() {
 /// it uses X.509 version 3, can sign certificates, and has a trust domain in a `spiffe://` URI.
 #[test]
 fn imports_existing_ca() {
-    let replacement_notice = "reissued ca.crt as pki/ca.pem with the same name and key: ";
+    let reissue_notice = "reissued ca.crt as pki/ca.pem with the same name and key: ";
     for (script, options, reason) in [
         (
             "openssl req -x509 -newkey rsa:2048 -nodes -subj /O=Lab/CN=lab -keyout ca.key -out ca.crt",
@@ -348,7 +348,8 @@ fn imports_existing_ca() {
             "trust domain",
         ),
         (
-            // OpenSSL 3.2 and later need an option for version 1 that older releases don't support.
+            // OpenSSL 3.2 and later need `-x509v1` to create a version 1 certificate. Older
+            // releases don't support that option and use the fallback.
             "openssl genrsa -out ca.key 2048
             openssl req -x509v1 -config /dev/null -key ca.key -subj /C=DE/O=Lab/CN=lab -out ca.crt ||
                 openssl req -new -key ca.key -subj /C=DE/O=Lab/CN=lab |
@@ -381,7 +382,7 @@ fn imports_existing_ca() {
         let output = run(dir.path(), &format!("init --dir pki --ca-cert ca.crt --ca-key ca.key {options}"));
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success(), "{text}");
-        assert_eq!(text.contains(replacement_notice), !reason.is_empty(), "{text}");
+        assert_eq!(text.contains(reissue_notice), !reason.is_empty(), "{text}");
         assert!(text.contains(reason), "{text}");
 
         check(

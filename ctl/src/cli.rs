@@ -84,7 +84,7 @@ enum Command {
     /// List findings.
     #[command(subcommand, alias = "finding")]
     Findings(findings::FindingsCommand),
-    /// Show the queue, and list, show, export and triage incidents.
+    /// View the incident queue, and inspect, export and triage incidents.
     #[command(subcommand, alias = "incident")]
     Incidents(incidents::IncidentsCommand),
     /// List routes and test how an alert is routed.
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn decision_needs_either_ids_or_a_group() {
+    fn acknowledge_needs_either_ids_or_a_group() {
         assert!(parses("incidents acknowledge a-1-1-7 b-1-1-2@3"));
         assert!(parses("incidents acknowledge --group 1f"));
         assert!(!parses("incidents acknowledge"));
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn user_update_needs_a_consistent_change() {
+    fn user_update_rejects_missing_or_conflicting_flags() {
         assert!(!parses("user update ada"));
         assert!(!parses("user update ada --disable --enable"));
         assert!(parses("user update ada --role analyst --enable"));

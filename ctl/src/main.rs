@@ -8,8 +8,8 @@
 //! with [`output::Output`] as JSON, YAML or a [`table::Table`]. The self-contained [`import`]
 //! module converts Falco, falcosidekick and Alertmanager configuration.
 //!
-//! Rule bundles start in `commands/rules`, which reads the rule files, signs them and pushes them
-//! to the cluster.
+//! Rule bundles are built in `commands/rules`, which reads the rule files, signs them and pushes
+//! them to the cluster.
 
 mod cli;
 mod client;

@@ -49,7 +49,7 @@ fn main() {
         assert!(report.is_ok(), "{report}");
         let enabled = report.rules_enabled;
         let mut engine = Engine::new(rules, workload::context());
-        let load = started.elapsed().as_millis();
+        let load_ms = started.elapsed().as_millis();
         for (stream, events) in &streams {
             let Measurement {
                 ns,
@@ -58,7 +58,7 @@ fn main() {
             } = measure(&mut engine, events);
             let rate = 1e9 / ns;
             println!(
-                "{:<10} {load:>9} {stream:>10} {ns:>10.1} {rate:>12.0} {allocations:>14.3} {alerts:>7}",
+                "{:<10} {load_ms:>9} {stream:>10} {ns:>10.1} {rate:>12.0} {allocations:>14.3} {alerts:>7}",
                 format!("{name} {enabled}")
             );
         }

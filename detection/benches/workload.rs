@@ -325,7 +325,7 @@ pub(crate) fn mix() -> Vec<Event> {
 }
 
 /// Returns the official Falco rule files from the compatibility data, if available.
-pub(crate) fn official(names: &[&str]) -> Option<Vec<RuleFile>> {
+pub(crate) fn official_rules(names: &[&str]) -> Option<Vec<RuleFile>> {
     let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../.compat-data");
     let dir = std::env::var_os("TIERCEL_COMPAT_DIR")
         .map_or_else(default, PathBuf::from)
@@ -350,7 +350,7 @@ pub(crate) const ALL: &[&str] = &[
 ];
 
 /// Generates typical user-written rules. None of them match the events above.
-pub(crate) fn generated(count: usize) -> RuleFile {
+pub(crate) fn generated_rules(count: usize) -> RuleFile {
     let rules = (0..count).map(|number| {
         let condition = match number % 6 {
             0 => format!(

@@ -26,7 +26,7 @@ pub enum ExampleError {
     #[error("failed to parse fields: {0}{hint}", hint = hint(.0))]
     Field(#[from] FieldError),
     #[error("failed to parse fields: unknown event type {0}")]
-    Event(String),
+    UnknownEventType(String),
     /// The value doesn't match the field's type.
     #[error("failed to parse fields: {field} must be {expected}, not {value}")]
     Value {
@@ -142,7 +142,8 @@ impl FieldMap {
         if field.id == FieldId::EvtType {
             let name = value.as_str().unwrap_or_default();
             self.kind = Some(
-                EventKind::from_name(name).ok_or_else(|| ExampleError::Event(value.to_string()))?,
+                EventKind::from_name(name)
+                    .ok_or_else(|| ExampleError::UnknownEventType(value.to_string()))?,
             );
         }
         if matches!(field.id, FieldId::EvtTime | FieldId::EvtRawtime) {

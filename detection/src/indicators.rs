@@ -34,7 +34,7 @@ pub enum InvalidIndicator {
 #[derive(Debug, Default)]
 pub struct IndicatorList {
     name: Text,
-    /// Sorted entry keys.
+    /// The [`Indicator::key`] of every entry, sorted.
     keys: Vec<u64>,
     /// The distinct prefix lengths in the list.
     prefix_lengths: BTreeSet<u8>,
@@ -175,8 +175,8 @@ fn parse(word: &str) -> Result<Indicator<'_>, InvalidIndicator> {
 }
 
 /// Returns whether `text` is a domain with at least two labels and a TLD that starts with a letter.
-/// A single word is more likely a column header than a TLD, and a numeric last label suggests a
-/// mistyped IP address.
+/// A single word is more likely to be a column header than a TLD, and a numeric last label suggests
+/// a mistyped IP address.
 fn is_domain(text: &str) -> bool {
     let is_label = |label: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');

@@ -6,7 +6,7 @@ use crate::condition::ast::{Argument, Operand, Transformer};
 use crate::condition::{Source, compile_operand, parse_operand};
 use crate::field::{FieldFlags, FieldId, FieldRef, Fields, closest, longest_prefix};
 
-/// Maximum width of a token.
+/// Maximum field width, as in `%10proc.name`.
 const WIDTH_MAX: usize = 4096;
 
 /// An error parsing a format string.
@@ -416,7 +416,7 @@ mod tests {
             ],
         );
 
-        // The process has no ancestors. A list is printed in parentheses.
+        // The event has no value for `proc.aname`. Lists are printed in parentheses.
         check("*%proc.aname", "<NA>", &["proc.aname"]);
         check("%fd.types", "(file,ipv4)", &["fd.types"]);
     }

@@ -26,15 +26,15 @@ fn assert_no_allocations(files: &[RuleFile]) {
     .into_iter()
     .flatten()
     .collect();
-    let mut pass = || {
+    let mut evaluate_all = || {
         events
             .iter()
             .for_each(|event| engine.evaluate(event, &mut alerts))
     };
     // Warm up the reusable buffers.
-    pass();
+    evaluate_all();
     let before = counting::allocations();
-    pass();
+    evaluate_all();
     let allocation_count = counting::allocations() - before;
     assert!(alerts.is_empty(), "{} fired", alerts[0].rule);
     assert_eq!(
@@ -47,9 +47,9 @@ fn assert_no_allocations(files: &[RuleFile]) {
 
 #[test]
 fn non_matching_events_do_not_allocate() {
-    assert_no_allocations(&[workload::generated(600)]);
+    assert_no_allocations(&[workload::generated_rules(600)]);
     for names in [workload::ALL, workload::STABLE] {
-        let Some(files) = workload::official(names) else {
+        let Some(files) = workload::official_rules(names) else {
             return tiercel_skip::skip("Falco's rules are missing; run `make compat-data`");
         };
         assert_no_allocations(&files);

@@ -17,7 +17,7 @@ with all three rule sets running on the Tiercel agent:
 
 | Rule set | Malicious tests detected (out of 84) | Benign-looking tests flagged (out of 18) |
 |---|---|---|
-| Default rules | 74 (88%) | 0 |
+| Built-in rules | 74 (88%) | 0 |
 | Falco's stable rules | 7 (8%) | 0 |
 | Falco's stable, incubating and sandbox rules | 31 (37%) | 2 |
 
@@ -51,7 +51,7 @@ If you see a false positive, [add an exception](../tasks/writing-rules.md#disabl
 The following table is generated from the [MITRE ATT&CK](https://attack.mitre.org) tags on the built-in rules. Correlations are shown in
 *italics*. A tag means that the rule detects one way of using the technique, not every way.
 
-A few Linux techniques that are covered by two of SigmaHQ, Elastic and Falco have no built-in rule. System calls don't reveal clipboard
+A few Linux techniques have no built-in rule, even though two of SigmaHQ, Elastic and Falco cover them. System calls don't reveal clipboard
 access (T1115) or whether a remote login is legitimate (T1133). They show what happens after an exploit, but not the exploit itself
 (T1203, T1212), and they can't distinguish abuse of native APIs (T1106) or remote support tools (T1219) from normal use. There's also
 no rule for generated or fast-changing DNS names (T1568).

@@ -474,7 +474,8 @@ structures! {
         untracked: u64,
         /// Calls filtered out because no rule can match them: `[by value, by path]`.
         filtered: [u64; 2],
-        /// The number of times a standby ran a main program that the kernel skipped.
+        /// The number of times a standby program ran a main program that the kernel had skipped.
+        /// See `preemption.h`.
         reruns: u64,
     }
 
@@ -504,8 +505,8 @@ structures! {
         /// Possible alternatives by errno, with 0 for success. An out-of-range errno allows all
         /// alternatives.
         by_errno: [u32; 160],
-        /// Possible alternatives by the value that `choice` selects. The last row applies to all
-        /// larger values.
+        /// Possible alternatives by the value that `choice` selects. The last entry also applies to
+        /// all larger values.
         by_choice: [u32; 64],
         /// Bitmask tests on `bits_argument`.
         bits: [BitTest; 4],
@@ -605,7 +606,7 @@ pub const USER_PATH_RELATIVE: u32 = 2;
 pub const EXEC_WRITABLE: u32 = 1;
 /// [`ExecRecord::flags`]: the executable was created by memfd_create.
 pub const EXEC_FROM_MEMFD: u32 = 2;
-/// [`ExecRecord::flags`]: the executable granted privileges: setuid, setgid or capabilities.
+/// [`ExecRecord::flags`]: the exec gained privileges through setuid, setgid or file capabilities.
 pub const EXEC_PRIVILEGED: u32 = 4;
 
 /// The class for rare records that must not be lost.
@@ -614,9 +615,9 @@ pub const CLASS_CRITICAL: u8 = 0;
 pub const CLASS_NORMAL: u8 = 1;
 /// The class for high-volume records.
 pub const CLASS_BULK: u8 = 2;
-/// The [`CallPlan::class`] for frequent process records. They go to the critical ring buffer until
-/// they reach their quota, then spill over to the normal one. This class never appears in a record
-/// header.
+/// The [`CallPlan::class`] for frequent process records. These records go to the critical ring
+/// buffer until they reach their quota, then spill over to the normal ring buffer. This class never
+/// appears in a record header.
 pub const CLASS_PROCESS: u8 = 3;
 
 /// [`CallPlan::handler`]: the call is not captured.

@@ -79,10 +79,10 @@ pub static ISOLATION: Object = object!("isolation");
 const CALL_HELPER: u64 = 0x85;
 /// The low 32 bits of a kfunc call instruction (`BPF_PSEUDO_KFUNC_CALL`). The high 32 bits hold the
 /// function's BTF ID.
-const CALL_KERNEL_FUNCTION: u64 = 0x2085;
+const CALL_KFUNC: u64 = 0x2085;
 /// The kfuncs that the programs call, and their placeholder helper IDs from `kernel.h` or
 /// `preemption.h`. The real BTF IDs are only known at run time.
-const KERNEL_FUNCTIONS: [(&str, u64); 5] = [
+const KFUNCS: [(&str, u64); 5] = [
     (RDONLY_CAST, 0x7ca5_7ca5),
     ("bpf_preempt_disable", 0x7ca5_7ca6),
     ("bpf_preempt_enable", 0x7ca5_7ca7),
@@ -111,12 +111,12 @@ impl Object {
 /// and the programs never reach them.
 pub fn link(variant: &[u8], find_btf_id: impl Fn(&str) -> Option<u32>) -> Vec<u8> {
     let mut object = variant.to_vec();
-    for (name, placeholder) in KERNEL_FUNCTIONS {
+    for (name, placeholder) in KFUNCS {
         let Some(id) = find_btf_id(name) else {
             continue;
         };
         let placeholder_call = (placeholder << 32 | CALL_HELPER).to_le_bytes();
-        let real_call = (u64::from(id) << 32 | CALL_KERNEL_FUNCTION).to_le_bytes();
+        let real_call = (u64::from(id) << 32 | CALL_KFUNC).to_le_bytes();
 
         // Code sections are aligned within the file, so it can be scanned in instruction-sized
         // chunks.

@@ -83,7 +83,7 @@ pub const OWN_PROGRAM: u32 = 2;
 pub const OWN_MAP: u32 = 3;
 /// [`OwnObject::kind`]: a link, which keeps a program attached.
 pub const OWN_LINK: u32 = 4;
-/// [`OwnObject::kind`]: the parent process, which may stop the agent.
+/// [`OwnObject::kind`]: the parent process, which is allowed to stop the agent.
 pub const OWN_PARENT: u32 = 5;
 
 /// Counter index for events dropped because the ring buffer was full.

@@ -4,9 +4,10 @@
 //! Run with `make bench-sensor`. Requires root, a kernel with BTF, and an agent built with the same
 //! profile. Set `TIERCEL_BENCH_BASELINE` to another agent build to compare against it.
 //!
-//! Variants are interleaved, workloads are measured in CPU time, and the agent monitors only the
-//! workloads. The last rows come from the kernel's BPF program statistics, which are less noisy.
-//! The empty program shows the cost of collecting those statistics.
+//! To reduce noise, variants are interleaved, workloads are measured in CPU time, and the agent
+//! monitors only the workloads. The last rows of the output come from the kernel's BPF program
+//! statistics, which are less noisy still. The `empty` rows time a no-op BPF program, to show the
+//! cost of collecting those statistics.
 
 #![cfg_attr(
     not(target_arch = "x86_64"),
@@ -29,8 +30,8 @@ use jiff::Timestamp;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, EventCounts, Scope, Scratch, StaticProgram, binary, connect_loop,
-    cpu_time_ns, default_rules, exec_loop, idle_processes, missing_kernel_support, official_rules,
+    Agent, AgentSetup, EventCounts, Scope, Scratch, StaticProgram, binary, builtin_rules_dir,
+    connect_loop, cpu_time_ns, exec_loop, idle_processes, missing_kernel_support, official_rules,
     open_loop, peak_resident_mib, resident_mib, skip, watch_for,
 };
 
@@ -63,7 +64,7 @@ tar -C /usr/include -c linux | gzip -1 >headers.tar.gz
 
 /// Reference results for Falco 0.44.1 with its official rules, recorded with similar workloads on a
 /// different two-CPU machine.
-const FALCO: [(&str, &str); 10] = [
+const FALCO_RESULTS: [(&str, &str); 10] = [
     ("open /dev/null, ratio", "1.58"),
     ("fork and exec, ratio", "1.08"),
     ("connect, ratio", "1.17"),
@@ -90,8 +91,8 @@ struct Variant {
     rules: Vec<PathBuf>,
 }
 
-/// One variant's named results for one round. In a name, any prefix up to a tab is only there for
-/// uniqueness and isn't printed.
+/// The `(row name, value)` pairs from one round of one variant. If a name contains a tab, the text
+/// before it only makes the name unique and isn't printed.
 type Round = Vec<(String, f64)>;
 
 struct Bench {
@@ -119,7 +120,7 @@ fn main() -> anyhow::Result<()> {
             rounds.push(bench.measure(variant, &directory).context(variant.name)?);
         }
     }
-    print(&variants, &results);
+    print_table(&variants, &results);
     Ok(())
 }
 
@@ -167,14 +168,14 @@ fn variants(scratch: &Scratch) -> anyhow::Result<Vec<Variant>> {
     let agent = binary("tiercel-agent")?;
     let mut variants = vec![
         variant("one exec rule", &agent, &[]),
-        variant("default rules", &agent, &[default_rules()]),
+        variant("built-in rules", &agent, &[builtin_rules_dir()]),
     ];
     match official_rules() {
         Some(rules) => variants.push(variant("official rules", &agent, &rules)),
         None => skip("official rules", "TIERCEL_COMPAT_DIR has no `rules`"),
     }
     if let Some(baseline) = std::env::var_os("TIERCEL_BENCH_BASELINE") {
-        let rules = official_rules().unwrap_or_else(|| vec![default_rules()]);
+        let rules = official_rules().unwrap_or_else(|| vec![builtin_rules_dir()]);
         variants.push(variant("baseline, same rules", baseline.as_ref(), &rules));
     }
     Ok(variants)
@@ -235,7 +236,7 @@ impl Bench {
             ),
             (
                 "dropped events",
-                EventCounts::settled(&agent)?.dropped() as f64,
+                EventCounts::wait_until_settled(&agent)?.dropped() as f64,
             ),
         ];
         round.extend(others.map(|(name, value)| (name.to_owned(), value)));
@@ -277,9 +278,9 @@ impl Bench {
     /// Returns the CPU time of a workload's fastest run.
     fn fastest_ns(&self, workload: &Workload) -> anyhow::Result<f64> {
         (0..RUNS).try_fold(f64::INFINITY, |fastest, _| {
-            let before = children_ns()?;
+            let before = children_cpu_time_ns()?;
             self.run(workload)?;
-            Ok(fastest.min(children_ns()? - before))
+            Ok(fastest.min(children_cpu_time_ns()? - before))
         })
     }
 
@@ -349,7 +350,8 @@ impl Bench {
             .as_mut()
             .context("child process has no stdout")?
             .read_exact(&mut [0])?;
-        let result = EventCounts::settled(agent).and_then(|_| resident_mib(agent.daemon().pid()));
+        let result =
+            EventCounts::wait_until_settled(agent).and_then(|_| resident_mib(agent.daemon().pid()));
         drop(program.stdin.take());
         watch_for("the idle processes to exit", WORKLOAD_TIMEOUT, || {
             program.try_wait().transpose()
@@ -428,7 +430,7 @@ fn cpu_percent(pid: u32) -> anyhow::Result<f64> {
 }
 
 /// Returns the CPU time of all exited child processes.
-fn children_ns() -> anyhow::Result<f64> {
+fn children_cpu_time_ns() -> anyhow::Result<f64> {
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
     Ok(
         (usage.user_time().num_microseconds() + usage.system_time().num_microseconds()) as f64
@@ -449,7 +451,7 @@ fn summary(mut values: Vec<f64>) -> String {
 }
 
 /// Prints a table with one row per measurement and one column per variant.
-fn print(variants: &[Variant], results: &[Vec<Round>]) {
+fn print_table(variants: &[Variant], results: &[Vec<Round>]) {
     print!("{:<40}", "median (range)");
     variants
         .iter()
@@ -478,7 +480,7 @@ fn print(variants: &[Variant], results: &[Vec<Round>]) {
         }
         println!(
             "   {}",
-            FALCO
+            FALCO_RESULTS
                 .iter()
                 .find(|(label, _)| label == name)
                 .map_or("", |(_, value)| value)

@@ -16,7 +16,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Simulate attacks against the default rules, and print each alert with its latency and
+    /// Simulate attacks against the built-in rules, and print each alert with its latency and
     /// process. Briefly creates harmless files in /etc and /usr/bin, so don't run this in
     /// production.
     Attacks(attacks::AttacksArguments),

@@ -107,7 +107,7 @@ fn main() -> ExitCode {
 /// correlations and Sigma rules.
 fn run() -> anyhow::Result<()> {
     let temp_dir = tempfile::tempdir().context("failed to create a temporary directory")?;
-    let recording = find_recording(temp_dir.path())?;
+    let recording = find_or_create_capture_file(temp_dir.path())?;
     if let Some(recording) = &recording {
         measure_additions(recording)?;
     }
@@ -141,7 +141,7 @@ fn run() -> anyhow::Result<()> {
     );
     for (source, events) in &sources {
         for set in &sets {
-            evaluate(source, events, set);
+            measure_evaluation(source, events, set);
         }
     }
 
@@ -161,7 +161,10 @@ fn run() -> anyhow::Result<()> {
         "\n{:<22} {:>13} {:>13} {:>7} {:>21}",
         "replay", "1 core", "2 cores", "ratio", "two parallel replays"
     );
-    for file in recording.into_iter().chain(long_scap(temp_dir.path())?) {
+    for file in recording
+        .into_iter()
+        .chain(write_long_scap(temp_dir.path())?)
+    {
         official
             .iter()
             .try_for_each(|set| measure_scaling(&file, set))?;
@@ -197,11 +200,11 @@ fn rule_sets() -> anyhow::Result<Vec<Rules>> {
     files
         .into_iter()
         .flatten()
-        .map(|files| prepare(&files))
+        .map(|files| compile_rules(&files))
         .collect()
 }
 
-fn prepare(files: &[RuleFile]) -> anyhow::Result<Rules> {
+fn compile_rules(files: &[RuleFile]) -> anyhow::Result<Rules> {
     let (set, report) = RuleSet::load(files, &LoadOptions::default());
     anyhow::ensure!(report.is_ok(), "invalid rules:\n{report}");
     Ok(Rules {
@@ -211,7 +214,7 @@ fn prepare(files: &[RuleFile]) -> anyhow::Result<Rules> {
 }
 
 /// Evaluates only the event kinds that the rules need, as the agent does, and prints one table row.
-fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
+fn measure_evaluation(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     let kinds = set.required_kinds();
     let filters = set.value_filters();
     let mut engine = Engine::new(set.clone(), workload::context());
@@ -259,7 +262,7 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
     );
 }
 
-/// Measures how much the default correlations and SigmaHQ's rules slow down detection. Each round
+/// Measures how much the built-in correlations and SigmaHQ's rules slow down detection. Each round
 /// runs every rule set once, so fluctuations in machine speed affect all sets equally. The printed
 /// ratios are medians across rounds.
 fn measure_additions(recording: &Path) -> anyhow::Result<()> {
@@ -268,16 +271,16 @@ fn measure_additions(recording: &Path) -> anyhow::Result<()> {
         tiercel_skip::skip("correlations and Sigma rules: no rules in TIERCEL_COMPAT_DIR");
         return Ok(());
     };
-    let default_files = rules::builtin::files();
-    let default_rules = prepare(&default_files)?.set;
+    let builtin_files = rules::builtin::files();
+    let builtin_rules = compile_rules(&builtin_files)?.set;
     println!(
         "\n{:<36} {:>6} {:>12} {:>16} {:>16}",
         "recorded, 1 core", "rules", "events/s", "speed: evaluate", "full replay"
     );
 
-    // There are two base rule sets: Falco's official rules and our default rules. Each gets a
+    // There are two base rule sets: Falco's official rules and our built-in rules. Each gets a
     // baseline row and four rows with additions.
-    for (base, official) in [("official", &official[..]), ("default", &[])] {
+    for (base, official) in [("official", &official[..]), ("built-in", &[])] {
         let mut rows = Vec::new();
 
         // Mute the Sigma rules that the workload matches, so that only the last row includes the
@@ -289,9 +292,9 @@ fn measure_additions(recording: &Path) -> anyhow::Result<()> {
             (" + both", true, &sigma, &SIGMA_MATCHES),
             (" + both, with alerts", true, &sigma, &[]),
         ] {
-            // The default rules are always loaded, because they contain the correlations. Disable
-            // the correlations unless the row has them, and disable the other default rules if the
-            // base is the official rules.
+            // The built-in rules are always loaded, because they contain the correlations. Disable
+            // the correlations unless the row includes them, and disable the other built-in rules
+            // if the base is Falco's rule set.
             let should_disable = |rule: &&Rule| {
                 if rule.correlation.is_some() {
                     !has_correlations
@@ -299,7 +302,7 @@ fn measure_additions(recording: &Path) -> anyhow::Result<()> {
                     !official.is_empty()
                 }
             };
-            let disabled = default_rules
+            let disabled = builtin_rules
                 .rules()
                 .iter()
                 .filter(should_disable)
@@ -311,7 +314,7 @@ fn measure_additions(recording: &Path) -> anyhow::Result<()> {
                     enabled: false,
                 })
                 .collect();
-            let files = [&default_files[..], official, sigma].concat();
+            let files = [&builtin_files[..], official, sigma].concat();
             let (set, report) = RuleSet::load(
                 &files,
                 &LoadOptions {
@@ -422,7 +425,7 @@ fn measure_stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::R
 }
 
 /// Writes a long `.scap` file. Returns `None` if the source file is missing.
-fn long_scap(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
+fn write_long_scap(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     let Ok(bytes) = std::fs::read(data_directory().join(SCAP.0)) else {
         return Ok(None);
     };
@@ -588,7 +591,7 @@ impl Cost {
     }
 }
 
-fn load(files: Vec<PathBuf>) -> anyhow::Result<LoadedRules> {
+fn load_rules(files: Vec<PathBuf>) -> anyhow::Result<LoadedRules> {
     let config = RulesConfig {
         files,
         ..RulesConfig::default()
@@ -607,13 +610,13 @@ fn data_directory() -> PathBuf {
         .map_or_else(|| workspace().join(".compat-data"), PathBuf::from)
 }
 
-fn find_recording(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
+fn find_or_create_capture_file(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     if let Some(path) = env::var_os("TIERCEL_BENCH_RECORDING") {
         return Ok(Some(path.into()));
     }
     if nix::unistd::geteuid().is_root() {
         let path = directory.join("bench.tcap");
-        match make_recording(&path) {
+        match record_workload(&path) {
             Ok(()) => return Ok(Some(path)),
             Err(error) => println!("failed to create a capture file: {error:#}"),
         }
@@ -623,8 +626,8 @@ fn find_recording(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     Ok(bundled.into_iter().find(|path| path.is_file()))
 }
 
-/// Records only the workload's events.
-fn make_recording(path: &Path) -> anyhow::Result<()> {
+/// Runs [`WORKLOAD`] and records only its events to a capture file at `path`.
+fn record_workload(path: &Path) -> anyhow::Result<()> {
     // The shell waits in `read` until its standard input is closed.
     let mut workload = Command::new("sh")
         .args(["-c", &format!("read go; {WORKLOAD}")])
@@ -637,7 +640,7 @@ fn make_recording(path: &Path) -> anyhow::Result<()> {
         ring_buffer_size: KernelOptions::default().ring_buffer_size,
         scope: Scope::ProcessTree(workload.id()),
         environment: false,
-        paths: load(Vec::new())?.rules.literal_paths(),
+        paths: load_rules(Vec::new())?.rules.literal_paths(),
         bytes_max: u64::MAX,
     };
 

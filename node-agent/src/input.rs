@@ -33,7 +33,7 @@ pub struct Input {
     /// `tiercel_ebpf`, `recording` or `nodriver`.
     pub engine_name: &'static str,
     /// Boot time, in nanoseconds since the epoch.
-    pub boot_ns: u64,
+    pub booted_at_ns: u64,
     /// The self-protection BPF programs, if requested.
     pub(crate) self_protection: Option<Result<SelfProtectionPrograms, SelfProtectionError>>,
 }
@@ -50,14 +50,14 @@ impl Input {
     /// Captures live events from this host, including DNS traffic if `dns_thread` is given.
     ///
     /// # Errors
-    /// If the BPF programs cannot be loaded, or /proc cannot be read.
+    /// Returns an error if the BPF programs can't be loaded or `/proc` can't be read.
     pub fn live(
         options: &KernelOptions,
         config: &Config,
         dns_thread: Option<PrivilegedThread>,
     ) -> anyhow::Result<Self> {
-        // The kernel filter depends on container state, so start unfiltered and enable it once the
-        // existing containers are known.
+        // The kernel filter depends on container state, so start without the filter and enable it
+        // once the existing containers are known.
         let unfiltered = KernelOptions {
             syscalls: options.syscalls.clone().unfiltered(),
             ..options.clone()
@@ -108,8 +108,8 @@ impl Input {
             ..tiercel_agent_enrich::Options::for_scope(&options.scope)
         };
         let mut enricher = Enricher::new(&snapshot, Box::new(host), enrich_options);
-        // A process whose parent exited during the /proc scan may be missing from both the snapshot
-        // and the event stream.
+        // Resync the process table, because a process whose parent exited during the /proc scan may
+        // be missing from both the snapshot and the event stream.
         enricher.start_resync();
         source.add_container_processes(&enricher.container_processes_in_host_namespaces())?;
 
@@ -120,7 +120,7 @@ impl Input {
             enricher,
             context: local_context(&config.node_name),
             engine_name: "tiercel_ebpf",
-            boot_ns: snapshot.boot_offset_ns,
+            booted_at_ns: snapshot.boot_offset_ns,
             self_protection,
         })
     }
@@ -129,7 +129,7 @@ impl Input {
     /// across machines.
     ///
     /// # Errors
-    /// If the file is unreadable or corrupt.
+    /// Returns an error if the file is unreadable or corrupt.
     pub fn recording(path: &Path) -> anyhow::Result<Self> {
         let Recording {
             snapshot,
@@ -145,7 +145,7 @@ impl Input {
             ),
             context: OutputContext::new(snapshot.hostname.as_str().into(), TimeZone::UTC),
             engine_name: "recording",
-            boot_ns: snapshot.boot_offset_ns,
+            booted_at_ns: snapshot.boot_offset_ns,
             self_protection: None,
         })
     }
@@ -161,7 +161,7 @@ impl Input {
             ),
             context: local_context(node_name),
             engine_name: "nodriver",
-            boot_ns: now().0.saturating_sub(boot_ns()),
+            booted_at_ns: now().0.saturating_sub(boot_ns()),
             self_protection: None,
         }
     }

@@ -1,4 +1,5 @@
-//! No events are dropped between the source and a slow detector, even when capture stops.
+//! Tests that no events are dropped between the source and a slow detector, even when capture
+//! stops.
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail the test")]
 
@@ -25,17 +26,17 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct NumberedEvents {
     next: u64,
     last: u64,
-    batch: u64,
+    batch_size: u64,
     fails: bool,
     capabilities: CapabilityMatrix,
 }
 
 impl NumberedEvents {
-    fn up_to(last: u64, batch: u64) -> Self {
+    fn up_to(last: u64, batch_size: u64) -> Self {
         Self {
             next: 1,
             last,
-            batch,
+            batch_size,
             fails: false,
             capabilities: CapabilityMatrix::default(),
         }
@@ -44,7 +45,7 @@ impl NumberedEvents {
 
 impl Source for NumberedEvents {
     fn next_batch(&mut self, batch: &mut Vec<KernelEvent>) -> Result<ReadResult, SourceError> {
-        let end = self.last.min(self.next + self.batch - 1);
+        let end = self.last.min(self.next + self.batch_size - 1);
         let kernel_events = (self.next..=end).map(kernel_event);
         let before = batch.len();
         batch.extend(kernel_events);

@@ -20,7 +20,7 @@ use crate::v1::{Bundle, SignedBundle};
 /// Compressed size limit, chosen so that a Base64-encoded bundle fits in a REST request.
 const COMPRESSED_BYTES_MAX: usize = 180 << 10;
 
-/// Uncompressed size limit. The official rule files total 140 kB.
+/// Uncompressed size limit. For comparison, Falco's official rule files total 140 kB.
 pub const BUNDLE_BYTES_MAX: u64 = 4 << 20;
 
 /// Prepended to the content before signing, so that a signature made for another purpose is never

@@ -160,8 +160,8 @@ impl fmt::Display for Lane {
 /// The permanent ID of an alert.
 ///
 /// Its string form is `spool-generation-lane-sequence`, such as `7pSo2b9TNg1cedavCe7z-7-0-42`. The
-/// spool ID is base 62, which keeps the ID short in URLs and avoids escaping in chat messages and
-/// markup.
+/// spool ID is encoded in base 62, which keeps the ID short in URLs and avoids escaping in chat
+/// messages and markup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AlertId {
     /// The spool that assigned the sequence number.

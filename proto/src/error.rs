@@ -128,7 +128,8 @@ impl From<&Status> for WireError {
     }
 }
 
-/// Formats an error and its causes on one line, without repeating any cause.
+/// Formats an error and its causes on one line, skipping any cause that the preceding message
+/// already ends with.
 #[derive(Debug)]
 pub struct Chain<'a>(pub &'a (dyn Error + 'static));
 

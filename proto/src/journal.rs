@@ -163,9 +163,9 @@ pub fn is_sha256(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns whether `path` is in a directory where packages install programs, which makes its hash
-/// unlikely to identify an intrusion. This is only a hint: root can put any file there, so it
-/// doesn't prove that the program is harmless.
+/// Returns whether `path` is in a directory where packages install programs. The hash of such a
+/// program is unlikely to identify an intrusion. This is only a hint that the program is harmless,
+/// because root can put any file there.
 pub fn is_system_program(path: &str) -> bool {
     SYSTEM_DIRECTORIES
         .iter()
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn private_keys_are_secrets_and_public_ones_are_not() {
+    fn recognizes_secret_files() {
         for path in [
             "/etc/shadow",
             "/home/ann/.ssh/id_ed25519",

@@ -13,7 +13,8 @@ use tiercel_alert::{FieldValue, Text};
 use crate::journal::truncate_with_ellipsis;
 use crate::v1::{self, response_record};
 
-/// Size limits for a record's strings. Every member keeps records in memory.
+/// Size limits for a record's strings, which are needed because every member keeps records in
+/// memory.
 const NAME_BYTES_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 600;
 

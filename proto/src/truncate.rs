@@ -8,7 +8,7 @@ use prost::Message as _;
 use crate::v1;
 use crate::v1::field_value::Kind;
 
-/// Maximum size of an encoded alert. A typical alert from the official rules is about 1 KiB.
+/// Maximum size of an encoded alert. A typical alert is about 1 KiB.
 pub const ALERT_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum size of the rule name, hostname, source and field names. Some of these are used as keys
@@ -37,8 +37,8 @@ const VALUE_BYTES_MIN: usize = 256;
 const ELLIPSIS: &str = "…";
 
 impl v1::Alert {
-    /// Truncates names longer than [`NAME_BYTES_MAX`], then process details, then the longest
-    /// values, until the encoded alert fits in [`ALERT_BYTES_MAX`]. Lists what was truncated in
+    /// Truncates overlong names and process details, then shortens the longest values until the
+    /// encoded alert fits in [`ALERT_BYTES_MAX`]. Lists the truncated names and values in
     /// [`TRUNCATED_FIELD`].
     pub fn truncate(&mut self) {
         let mut truncated = Vec::new();

@@ -12,7 +12,7 @@ const TEXT_TAG: u32 = 6;
 /// The protobuf tag of `fields` in [`v1::Alert`].
 const FIELD_TAG: u32 = 7;
 
-/// An encoded [`v1::Alert`] without its processes.
+/// A borrowed view of an encoded [`v1::Alert`]. Doesn't include the alert's processes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlertView<'a> {
     /// Nanoseconds since the Unix epoch.

@@ -1,5 +1,5 @@
-//! Reading a sensitive file through an alias still triggers the rule, because paths are resolved
-//! from kernel objects.
+//! Tests that reading a sensitive file through an alias, such as a symlink, still triggers Falco's
+//! sensitive file rule, because the agent resolves paths from kernel objects.
 
 use std::process::Command;
 
@@ -7,8 +7,8 @@ use tiercel_tests::attacks::{ALIASES, PRELUDE};
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_rules};
 use tiercel_tests::harness::{Scratch, missing_kernel_support, official_rules, skip};
 
-/// The official rule doesn't cover `open_by_handle_at`. This rule is loaded last, so it only
-/// matches when the official one doesn't.
+/// Falco's rule doesn't cover `open_by_handle_at`. This rule is loaded last, so it only matches
+/// when Falco's doesn't.
 const HANDLE_RULE: &str = r"
 - rule: Read sensitive file by handle
   desc: Opens the file without a path.

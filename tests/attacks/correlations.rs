@@ -81,8 +81,8 @@ fn step_is_not_shadowed_by_a_rule_and_survives_reload() {
     );
 }
 
-/// Events from a UID with no account are delayed by the username lookup while later events are
-/// evaluated.
+/// An event from a UID with no account waits for its username lookup, and later events are
+/// evaluated in the meantime. Correlations must still see the events in their original order.
 #[test]
 fn delayed_event_is_correlated_in_order() {
     let opens = |user, early, late| {

@@ -210,7 +210,7 @@ fn mark_expected(lab: &Lab, options: &str) {
     lab.run(&Vec::from_iter(command.split(' '))).unwrap();
 }
 
-fn details(lab: &Lab, group: &Value) -> Value {
+fn first_incident_details(lab: &Lab, group: &Value) -> Value {
     let id = text(&group["incidents"][0]["id"]);
     lab.get(&format!("/api/v1/incidents/{id}")).unwrap()
 }
@@ -251,7 +251,10 @@ fn stolen_key_does_not_inherit_owners_triage_decision() {
     }
 
     // Each decision affected only its own incident, and the export includes the note.
-    assert_eq!(details(&lab, &owner)["incident"]["status"], "acknowledged");
+    assert_eq!(
+        first_incident_details(&lab, &owner)["incident"]["status"],
+        "acknowledged"
+    );
     let resolved = lab.get("/api/v1/incidents?classification=benign").unwrap();
     assert_eq!(names(items(&resolved["incidents"])), [login_from(Lab::B)]);
 
@@ -284,12 +287,12 @@ fn two_host_intrusion_creates_three_linked_groups() {
 
     // The cluster only gets an agent's rules, and their advice, after the first few heartbeats.
     let web_server = wait_for("rule advice", TIMEOUT, || {
-        let details = details(&lab, group("web-1, service apache2"));
+        let details = first_incident_details(&lab, group("web-1, service apache2"));
         (!items(&details["advice"]).is_empty()).then_some(details)
     })
     .unwrap();
-    let login = details(&lab, group("db-1, login by deploy from"));
-    let job = details(&lab, group("web-1, scheduled job for www-data"));
+    let login = first_incident_details(&lab, group("db-1, login by deploy from"));
+    let job = first_incident_details(&lab, group("web-1, scheduled job for www-data"));
     assert_eq!(groups.len(), 3, "{:?}", names(&groups));
     assert_eq!(
         web_server["entry_point"],
@@ -357,7 +360,8 @@ fn expected_work_is_quiet_and_intrusions_still_page() {
     mark_expected(&lab, "--silence=30days --administration --hosts=*");
     assert_eq!(items(&lab.get("/api/v2/silences").unwrap()).len(), 2);
 
-    // Alice now triggers other rules too, and works on db-1 and app-1 for the first time.
+    // The silences must also cover Alice's other administration work, which triggers different
+    // rules and reaches db-1 and app-1 for the first time.
     let pages = count_pages(&lab);
     for scenario in ["backup", "administration"] {
         assert!(!lab.run_scenario(scenario).unwrap().is_empty());
@@ -377,7 +381,7 @@ fn expected_work_is_quiet_and_intrusions_still_page() {
         lab.run(&["intrude", scenario, client, user]).unwrap();
         assert!(count_pages(&lab) > pages, "{scenario} from {client}");
 
-        let timeline = details(&lab, &open_groups(&lab)[0])["timeline"].take();
+        let timeline = first_incident_details(&lab, &open_groups(&lab)[0])["timeline"].take();
         let shows_silenced = items(&timeline)
             .iter()
             .any(|entry| entry["silenced"] == true);

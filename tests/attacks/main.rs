@@ -1,8 +1,8 @@
-//! Runs attacks against the default rules, Falco's rules and the agent itself.
+//! Runs attacks against the built-in rules, Falco's rules and the agent itself.
 
 mod aliases;
+mod builtin_rules;
 mod correlations;
-mod default_rules;
 mod known_attacks;
 mod lab;
 mod self_protection;

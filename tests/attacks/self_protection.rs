@@ -23,14 +23,14 @@ use tiercel_tls::Role;
 const ATTACK_TIMEOUT: Duration = Duration::from_secs(30);
 const ALERT_TIMEOUT: Duration = Duration::from_secs(20);
 
-const FILES: &str = "Tiercel internal: agent files modified";
-const GAP: &str = "Tiercel internal: monitoring gap";
+const FILES_MODIFIED: &str = "Tiercel internal: agent files modified";
+const MONITORING_GAP: &str = "Tiercel internal: monitoring gap";
 
 /// CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH, CAP_SYS_PTRACE, CAP_PERFMON, CAP_BPF.
 const RETAINED_CAPABILITIES: u64 = 1 << 1 | 1 << 2 | 1 << 19 | 1 << 38 | 1 << 39;
 
 /// A rule that never matches, so that all alerts come from self-protection.
-const RULE: &str = "
+const NEVER_MATCHES: &str = "
 - rule: Nothing
   desc: Never matches.
   condition: evt.type = procexit and proc.name = no-such-program
@@ -72,9 +72,10 @@ impl Setup {
             return None;
         }
         let scratch = Scratch::new("self-protection").unwrap();
-        let rules = vec![scratch.write("rule.yaml", RULE).unwrap()];
+        let rules = vec![scratch.write("rule.yaml", NEVER_MATCHES).unwrap()];
         let scope = json!({ "process_tree": std::process::id() });
-        // Nothing listens here; only the spool is needed.
+        // The uplink is configured only so that the agent has a spool. Nothing listens on its
+        // address.
         let pki = Pki::create(&scratch.join("pki")).unwrap();
         let uplink = Some((
             vec![free_address().unwrap()],
@@ -129,7 +130,7 @@ impl Setup {
         self.agent.daemon().pid()
     }
 
-    fn alerts(&self) -> Vec<Value> {
+    fn internal_alerts(&self) -> Vec<Value> {
         let alerts = self.agent.alerts();
         alerts
             .into_iter()
@@ -139,7 +140,7 @@ impl Setup {
 
     /// Runs a Python program against the agent and returns the program's PID.
     fn python(&self, program: &str) -> u64 {
-        attacks::python(&self.agent, program).unwrap()
+        attacks::run_python(&self.agent, program).unwrap()
     }
 
     fn shell(&self, script: &str) {
@@ -223,13 +224,13 @@ fn benign_accesses_trigger_no_alert() {
     // the harmless events were processed.
     setup.python("open(f'/proc/{agent}/mem', 'rb')");
     wait_for("the last alert", ALERT_TIMEOUT, || {
-        (!setup.alerts().is_empty()).then_some(())
+        (!setup.internal_alerts().is_empty()).then_some(())
     })
     .unwrap();
 
     // The only alerts are for that attack and for this test's SIGTERM.
     setup.agent.terminate().unwrap();
-    let alerts = setup.alerts();
+    let alerts = setup.internal_alerts();
     let outputs: Vec<_> = alerts.iter().map(|alert| &alert["output"]).collect();
     assert_eq!(alerts.len(), 2, "{outputs:#?}");
     assert_eq!(alerts[0]["output_fields"]["file"], "mem");
@@ -253,7 +254,7 @@ fn without_syscalls_only_signals_are_reported() {
     setup.python("open(f'/proc/{agent}/mem', 'r+b'); os.kill(agent, 19); os.kill(agent, 18)");
     setup.wait_for_alert(SIGNAL, "sent SIGSTOP");
     let rules: Vec<_> = setup
-        .alerts()
+        .internal_alerts()
         .iter()
         .map(|alert| alert["rule"].clone())
         .collect();
@@ -274,8 +275,9 @@ fn rules_and_self_protection_share_one_perf_event() {
     check_shared_program("rules_and_self_protection_share_one_perf_event", "tracefs");
 }
 
-/// Starts an agent with `filesystem` mounted in place of tracefs, and counts its `sys_exit`
-/// programs.
+/// Starts an agent with `filesystem` mounted in place of tracefs. Checks that it uses a single
+/// `sys_exit` program (plus any standbys) and reports tampering, whether or not its rules need
+/// syscalls.
 fn check_shared_program(test: &str, filesystem: &str) {
     if missing_kernel_support().is_none() {
         mount_privately(filesystem, "/sys/kernel/tracing");
@@ -284,13 +286,17 @@ fn check_shared_program(test: &str, filesystem: &str) {
         return;
     };
 
-    // The sensor adds three standbys on kernels that can preempt the program. This symbol
-    // identifies those kernels.
+    // On kernels that can preempt the `sys_exit` program, the agent also attaches three standby
+    // programs. Only those kernels have the symbol below.
     let symbols = std::fs::read_to_string("/proc/kallsyms").unwrap();
     let is_preemptible = symbols.contains(" trace_call_bpf_faultable\n");
     let standbys = if is_preemptible { 3 } else { 0 };
 
-    for (rules, need_syscalls) in [(RULE, false), (READ_HOSTS, true), (RULE, false)] {
+    for (rules, need_syscalls) in [
+        (NEVER_MATCHES, false),
+        (READ_HOSTS, true),
+        (NEVER_MATCHES, false),
+    ] {
         setup.change_rules(rules, need_syscalls);
         assert_eq!(
             setup.sys_exit_programs(),
@@ -302,7 +308,7 @@ fn check_shared_program(test: &str, filesystem: &str) {
             alert["rule"] == ACCESSED && alert["output_fields"]["proc.pid"] == attacker
         };
         wait_for("the alert", ALERT_TIMEOUT, || {
-            setup.alerts().iter().any(matches).then_some(())
+            setup.internal_alerts().iter().any(matches).then_some(())
         })
         .unwrap();
     }
@@ -351,7 +357,7 @@ fn changes_to_agent_files_are_reported() {
     ];
     for (script, program, action, file, priority) in changes {
         setup.shell(&script);
-        let alert = setup.wait_for_alert(FILES, &format!("{action} "));
+        let alert = setup.wait_for_alert(FILES_MODIFIED, &format!("{action} "));
         let fields = &alert["output_fields"];
         assert_eq!(
             (&fields["proc.name"], &alert["priority"]),
@@ -386,7 +392,7 @@ fn sigkill_is_reported_after_restart() {
     })
     .unwrap();
     setup.agent.restart().unwrap();
-    let alert = setup.wait_for_alert(GAP, "sent SIGKILL to the agent");
+    let alert = setup.wait_for_alert(MONITORING_GAP, "sent SIGKILL to the agent");
     assert_eq!(
         (&alert["priority"], &alert["output_fields"]["proc.name"]),
         (&json!("Critical"), &json!("sh"))
@@ -399,9 +405,9 @@ fn sigkill_is_reported_after_restart() {
     setup.shell("kill -STOP $AGENT; kill -CONT $AGENT");
     setup.wait_for_alert(SIGNAL, "sent SIGSTOP");
     let count = setup
-        .alerts()
+        .internal_alerts()
         .iter()
-        .filter(|alert| alert["rule"] == GAP)
+        .filter(|alert| alert["rule"] == MONITORING_GAP)
         .count();
     assert_eq!(count, 1, "a clean shutdown must not be reported");
 }
@@ -534,7 +540,7 @@ fn output_program_has_the_initial_privileges() {
 
 /// Each entry is (Python expression that must fail, expected rule, expected substring of the
 /// alert).
-const DENIED: &[(&str, &str, &str)] = &[
+const DENIED_ACCESSES: &[(&str, &str, &str)] = &[
     ("os.kill(agent, 9)", SIGNAL, "sent SIGKILL"),
     ("call(TGKILL, agent, agent, 19)", SIGNAL, "sent SIGSTOP"),
     (
@@ -567,21 +573,29 @@ const DENIED: &[(&str, &str, &str)] = &[
         BPF,
         "opened the agent's BPF link",
     ),
-    ("open('rule.yaml', 'a')", FILES, "rule.yaml"),
-    ("os.truncate('rule.yaml', 0)", FILES, "rule.yaml"),
-    ("os.link('rule.yaml', 'link')", FILES, "rule.yaml"),
+    ("open('rule.yaml', 'a')", FILES_MODIFIED, "rule.yaml"),
+    ("os.truncate('rule.yaml', 0)", FILES_MODIFIED, "rule.yaml"),
+    ("os.link('rule.yaml', 'link')", FILES_MODIFIED, "rule.yaml"),
     (
         "os.rename('other', 'agent/agent.yaml')",
-        FILES,
+        FILES_MODIFIED,
         "agent.yaml",
     ),
-    ("os.remove('agent/agent.yaml')", FILES, "agent.yaml"),
-    ("os.rename('agent/spool', 'agent/moved')", FILES, "spool"),
-    ("os.rmdir('agent/spool')", FILES, "spool"),
-    ("open('agent/spool/new', 'w')", FILES, "spool"),
+    (
+        "os.remove('agent/agent.yaml')",
+        FILES_MODIFIED,
+        "agent.yaml",
+    ),
+    (
+        "os.rename('agent/spool', 'agent/moved')",
+        FILES_MODIFIED,
+        "spool",
+    ),
+    ("os.rmdir('agent/spool')", FILES_MODIFIED, "spool"),
+    ("open('agent/spool/new', 'w')", FILES_MODIFIED, "spool"),
     (
         "open([f'{root}/{name}' for root, _, files in os.walk('agent/spool') for name in files][-1], 'a')",
-        FILES,
+        FILES_MODIFIED,
         "spool",
     ),
 ];
@@ -633,13 +647,13 @@ fn enforcement_denies_accesses_except_by_the_parent() {
 
     // Each attack must return -1 or raise `PermissionError`, and its alert must state that the
     // kernel denied it.
-    for (access, rule, text) in DENIED {
+    for (access, rule, text) in DENIED_ACCESSES {
         let attacker = setup.python(&format!(
             "{chdir}\ntry: assert {access} == -1\nexcept PermissionError: pass"
         ));
         let by_attacker = |alert: &Value| alert["output_fields"]["proc.pid"] == attacker;
         let alert = wait_for(access, ALERT_TIMEOUT, || {
-            setup.alerts().into_iter().find(by_attacker)
+            setup.internal_alerts().into_iter().find(by_attacker)
         })
         .unwrap();
         let output = alert["output"].as_str().unwrap();

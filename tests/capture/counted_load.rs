@@ -40,9 +40,9 @@ struct Workload {
     /// How many times the program repeats its operation.
     count: u64,
     program: StaticProgram,
-    /// Expected number of events other than opens.
+    /// The expected number of events in the rare class, which here means everything except opens.
     rare: u64,
-    /// Expected number of open events, which are in the bulk class.
+    /// The expected number of events in the bulk class, which here means opens.
     bulk: u64,
 }
 
@@ -78,7 +78,7 @@ fn every_call_is_received_or_counted_as_dropped() {
     let agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
 
     for workload in workloads(&scratch) {
-        run(workload, &agent, &scope, &scratch);
+        check_workload(workload, &agent, &scope, &scratch);
     }
 }
 
@@ -120,7 +120,7 @@ fn workloads(scratch: &Scratch) -> [Workload; 3] {
 }
 
 /// Runs a workload and compares the event counters before and after.
-fn run(workload: Workload, agent: &Agent, scope: &Scope, scratch: &Scratch) {
+fn check_workload(workload: Workload, agent: &Agent, scope: &Scope, scratch: &Scratch) {
     let Workload {
         name,
         count,
@@ -137,13 +137,15 @@ fn run(workload: Workload, agent: &Agent, scope: &Scope, scratch: &Scratch) {
     .unwrap();
 
     // The program waits for a byte on stdin, so its startup events aren't counted.
-    let before = EventCounts::settled(agent).unwrap();
+    let before = EventCounts::wait_until_settled(agent).unwrap();
     let started = Instant::now();
     process.stdin.take().unwrap().write_all(b"!").unwrap();
     let status = wait_for("exit", WORKLOAD_TIMEOUT, || process.try_wait().unwrap()).unwrap();
     let elapsed = started.elapsed();
     assert!(status.success(), "{name}: {status}");
-    let counts = EventCounts::settled(agent).unwrap().since(&before);
+    let counts = EventCounts::wait_until_settled(agent)
+        .unwrap()
+        .since(&before);
     println!(
         "{name}: {count} in {elapsed:?}, {}ns each; {counts:?}",
         elapsed.as_nanos() / u128::from(count)

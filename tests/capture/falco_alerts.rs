@@ -16,7 +16,8 @@ use serde_json::Value;
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_rules};
 use tiercel_tests::harness::{Agent, missing_kernel_support, official_rules, skip};
 
-/// An attack step and the rules it should trigger, sorted by name and including duplicates.
+/// An attack step and the rules it should trigger on the host and in a container. Each list is
+/// sorted by name and has one entry per alert.
 struct Step {
     name: &'static str,
     script: &'static str,
@@ -204,7 +205,7 @@ const STEPS: &[Step] = &[
     ),
 ];
 
-/// Steps that are known to differ from Falco, and why. Remove a step once it passes.
+/// Steps whose alerts are known to differ from Falco's, and why. Remove a step once it passes.
 const KNOWN_DIFFERENCES_ON_HOST: &[(&str, &str)] = &[];
 const KNOWN_DIFFERENCES_IN_CONTAINER: &[(&str, &str)] = &[];
 
@@ -224,7 +225,7 @@ fn steps_trigger_the_same_rules_as_falco_on_the_host() {
     let alerts = test
         .run(STEPS.iter().map(|step| (step.name, step.script)))
         .unwrap();
-    compare(&alerts, "host", |step| step.host, KNOWN_DIFFERENCES_ON_HOST);
+    assert_expected_rules(&alerts, "host", |step| step.host, KNOWN_DIFFERENCES_ON_HOST);
     check_text_line(&test.agent);
     check_json_line(&alerts);
 }
@@ -238,7 +239,7 @@ fn steps_trigger_the_same_rules_as_falco_in_a_container() {
     let alerts = test
         .run_in_container(PROGRAMS, STEPS.iter().map(|step| (step.name, step.script)))
         .unwrap();
-    compare(
+    assert_expected_rules(
         &alerts,
         "container",
         |step| step.container,
@@ -271,7 +272,7 @@ fn rules_or_skip(test: &str) -> Option<Vec<PathBuf>> {
 
 /// Asserts that every step triggered its expected rules, except for the steps in
 /// `known_differences`, which must still differ.
-fn compare(
+fn assert_expected_rules(
     alerts: &[Value],
     title: &str,
     expected: fn(&Step) -> &'static [&'static str],
@@ -305,7 +306,7 @@ fn compare(
     );
 }
 
-/// Checks that the first alert's text output matches Falco's format.
+/// Checks that the text output of the `cat /etc/shadow` alert matches Falco's format.
 fn check_text_line(agent: &Agent) {
     let pattern = Regex::new(concat!(
         r"^\d\d:\d\d:\d\d\.\d{9}: Warning Sensitive file opened for reading by non-trusted program",
@@ -344,7 +345,8 @@ fn check_json_line(alerts: &[Value]) {
                   k8s.ns.name k8s.pod.name proc.aname[2] proc.aname[3] proc.aname[4] proc.cmdline proc.exepath proc.name \
                   proc.pname proc.tty user.loginuid user.name user.uid";
 
-    // The hash is our only addition, and is missing if it was not ready in time.
+    // The executable's hash is the only field that Tiercel adds. It's omitted if it wasn't computed
+    // in time.
     let actual = keys(&alert["output_fields"]).unwrap();
     assert_eq!(actual.replace(" proc.exe.sha256", ""), fields);
     assert_eq!(alert["priority"], "Warning");

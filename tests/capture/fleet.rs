@@ -15,7 +15,8 @@ use tiercel_tls::{Role, TlsFiles};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The last rule never matches. It makes the kernel capture the files that the default rules watch.
+/// The last rule never matches. It makes the agent capture opens under `.ssh`, as the built-in
+/// rules would.
 const RULES: &str = "
 - {rule: Alarm, desc: d, condition: evt.type = execve and proc.args startswith alarm, output: o %proc.cmdline, priority: WARNING}
 - {rule: Implant, desc: d, condition: evt.type = execve and proc.name = implant, output: o %proc.cmdline, priority: CRITICAL}
@@ -62,13 +63,13 @@ impl Fleet {
     }
 
     /// Starts an agent that connects to `member`, and waits until the cluster lists it.
-    pub(crate) fn node(&self, name: &str, member: usize, journal: Value) -> Node {
+    pub(crate) fn start_node(&self, name: &str, member: usize, journal: Value) -> Node {
         let test = self.scratch.path().file_name().unwrap().to_string_lossy();
         let scope = Scope::create(&format!("{test}-{name}")).unwrap();
-        self.node_with(name, member, scope, |config| config["journal"] = journal)
+        self.start_node_with(name, member, scope, |config| config["journal"] = journal)
     }
 
-    pub(crate) fn node_with(
+    pub(crate) fn start_node_with(
         &self,
         name: &str,
         member: usize,

@@ -46,7 +46,7 @@ impl Fleet {
 
     /// Retries a journal search until the result's summary starts with `summary`.
     #[track_caller]
-    fn search(&self, text: &str, summary: &str) -> Value {
+    fn search_until(&self, text: &str, summary: &str) -> Value {
         let request = json!({ "text": text });
         let search = || {
             self.cluster
@@ -68,7 +68,7 @@ fn commands(details: &Value) -> Vec<&str> {
     column(&details["activity"]["commands"], "command")
 }
 
-fn command<'a>(details: &'a Value, text: &str) -> &'a Value {
+fn find_command<'a>(details: &'a Value, text: &str) -> &'a Value {
     let index = commands(details).iter().position(|line| *line == text);
     &details["activity"]["commands"][index.unwrap()]
 }
@@ -89,12 +89,13 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
     let Some(mut fleet) = Fleet::start("journal-intrusion", 3) else {
         return;
     };
-    let mut web = fleet.node("web", 1, json!({}));
-    let database = fleet.node("database", 2, json!({}));
+    let mut web = fleet.start_node("web", 1, json!({}));
+    let database = fleet.start_node("database", 2, json!({}));
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = server.local_addr().unwrap().port();
 
-    // Run the same file on the other host, under a name that doesn't match any rule.
+    // Create the implant's binary, and first run it on `database` under a name that doesn't match
+    // any rule.
     let program = [
         fs::read("/bin/sleep").unwrap(),
         b"unique to this test".to_vec(),
@@ -105,8 +106,9 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
 
     // The twentieth command, `true alarm`, is the first to trigger an alert. The implant holds a
     // connection open, and exits after 300 seconds in case the test fails to kill it.
-    let quiet = |numbers: std::ops::Range<u32>| numbers.map(|number| format!("sleep 0.0{number}"));
-    let mut expected = Vec::from_iter(quiet(10..24));
+    let filler_commands =
+        |numbers: std::ops::Range<u32>| numbers.map(|number| format!("sleep 0.0{number}"));
+    let mut expected = Vec::from_iter(filler_commands(10..24));
     expected.extend(
         [
             "mkdir .ssh",
@@ -119,7 +121,7 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
         ]
         .map(|line| line.replace("PORT", &port.to_string())),
     );
-    expected.extend(quiet(30..38));
+    expected.extend(filler_commands(30..38));
     expected.push("implant 300".to_owned());
 
     let script = expected
@@ -137,10 +139,13 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
     // The incident lists every command, including those that didn't trigger alerts.
     assert_eq!(expected.len(), 30);
     assert_in_order(&commands(&details).join("\n"), &expected);
-    assert_eq!(command(&details, "ls absent")["failure"], "exit status 2");
-    assert_eq!(command(&details, "true alarm")["findings"], json!([0]));
     assert_eq!(
-        command(&details, &expected[20])["connections"],
+        find_command(&details, "ls absent")["failure"],
+        "exit status 2"
+    );
+    assert_eq!(find_command(&details, "true alarm")["findings"], json!([0]));
+    assert_eq!(
+        find_command(&details, &expected[20])["connections"],
         json!([format!("127.0.0.1:{port}")])
     );
 
@@ -168,22 +173,26 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
     let hash = indicators
         .find(|indicator| indicator["source"] == path("implant"))
         .unwrap();
-    let sum = Command::new("sha256sum")
+    let output = Command::new("sha256sum")
         .arg(path("program"))
         .output()
         .unwrap();
-    let sum = String::from_utf8_lossy(&sum.stdout[..64]).into_owned();
+    let sha256 = String::from_utf8_lossy(&output.stdout[..64]).into_owned();
     assert_eq!(
         (&hash["value"], &hash["routine"]),
-        (&json!(sum), &json!(false))
+        (&json!(sha256), &json!(false))
     );
 
-    let found = fleet.search(&sum, "found on 2 hosts; searched 2 of 2 hosts back to ");
+    let found = fleet.search_until(&sha256, "found on 2 hosts; searched 2 of 2 hosts back to ");
     let renamed = format!("renamed 0.2 → {}", path("renamed"));
     assert_eq!(column(&found["matches"], "activity")[0], renamed);
-    assert!(fleet.ctl(&["activity", "search", &sum]).contains(&renamed));
+    assert!(
+        fleet
+            .ctl(&["activity", "search", &sha256])
+            .contains(&renamed)
+    );
     let audit = fleet.cluster.get(0, "/api/v1/audit").unwrap().to_string();
-    assert!(audit.contains("search activity") && audit.contains(&sum));
+    assert!(audit.contains("search activity") && audit.contains(&sha256));
 
     let metrics = database.agent.metrics().unwrap();
     assert!(metric_sum(&metrics, "tiercel_agent_journal_entries_total") > 0);
@@ -192,10 +201,10 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
         0
     );
 
-    // The password doesn't appear in the journal or the activity. The search covers compressed
-    // files too.
-    fleet.search("deploy:***", "on 1 host");
-    fleet.search(PASSWORD, "not found; 2 of 2");
+    // The password doesn't appear in the journal or the activity. Use a journal search to check
+    // this, because it also reads the compressed journal files.
+    fleet.search_until("deploy:***", "on 1 host");
+    fleet.search_until(PASSWORD, "not found; 2 of 2");
     assert!(!details.to_string().contains(PASSWORD));
 
     // Once `database` has an incident too, the two incidents are related, because both ran a file
@@ -246,9 +255,10 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
     fs::remove_dir_all(fleet.scratch.join("web/spool")).unwrap();
     let running = fleet.cluster.get(0, &processes).unwrap();
     assert_eq!(column(&running["missing"], "hostname"), ["web"]);
-    fleet.search(&sum, "found on 1 host; searched 1 of 2 hosts");
+    fleet.search_until(&sha256, "found on 1 host; searched 1 of 2 hosts");
 
-    // Snapshots compact the activity out of the log, so the new member must copy it from its peers.
+    // Take a snapshot on every member to compact the activity out of the log. The replacement
+    // member must then copy the activity from its peers.
     for member in 0..3 {
         fleet
             .cluster
@@ -275,7 +285,7 @@ fn restarted_agent_resumes_sending_and_reports_gap() {
         return;
     };
     let json_file = fleet.scratch.join("journal.jsonl");
-    let mut web = fleet.node("web", 0, json!({ "json_file": json_file }));
+    let mut web = fleet.start_node("web", 0, json!({ "json_file": json_file }));
     fleet.run(&web, "uname -r; /bin/true alarm");
     let id = fleet.wait_for_incident("web");
     fleet.wait_for_command(0, &id, "uname -r");
@@ -284,7 +294,7 @@ fn restarted_agent_resumes_sending_and_reports_gap() {
     web.agent.restart().unwrap();
     fleet.run(&web, "uname -m");
     let details = fleet.wait_for_command(0, &id, "uname -m");
-    assert_eq!(command(&details, "uname -r")["runs"], 1);
+    assert_eq!(find_command(&details, "uname -r")["runs"], 1);
     let gaps = details["activity"]["gaps"].to_string();
     assert!(gaps.contains("the agent was not running"), "{gaps}");
 
@@ -307,10 +317,10 @@ fn journal_failure_is_reported_and_does_not_block_alerts() {
         return;
     };
     let disk = SmallDisk::mount(&fleet.scratch.join("disk"), 2 << 20).unwrap();
-    let web = fleet.node("web", 0, json!({ "directory": disk.path() }));
+    let web = fleet.start_node("web", 0, json!({ "directory": disk.path() }));
 
     // Triggers alerts until the health report contains `text`. The agent must remain ready.
-    let alarm_until = |text: &str| {
+    let alert_until = |text: &str| {
         let has_text = || {
             let before = web.agent.alerts().len();
             fleet.run(&web, "/bin/true alarm");
@@ -318,7 +328,7 @@ fn journal_failure_is_reported_and_does_not_block_alerts() {
                 (web.agent.alerts().len() > before).then_some(())
             })
             .unwrap();
-            get(web.agent.status(), "/readyz")
+            get(web.agent.status_address(), "/readyz")
                 .ok()
                 .filter(|(_, report)| report.contains(text))
         };
@@ -328,25 +338,26 @@ fn journal_failure_is_reported_and_does_not_block_alerts() {
 
     // New commands reach the incident even when the disk is full.
     disk.fill().unwrap();
-    alarm_until("No space left on device");
+    alert_until("No space left on device");
     fleet.run(&web, "uname -s");
     fleet.wait_for_command(0, &fleet.wait_for_incident("web"), "uname -s");
     disk.free().unwrap();
 
-    let hung = web.agent.daemon().pause_thread("journal").unwrap();
-    alarm_until("the journal is stalled");
-    drop(hung);
+    let paused_thread = web.agent.daemon().pause_thread("journal").unwrap();
+    alert_until("the journal is stalled");
+    drop(paused_thread);
 
-    // The search detects the corruption and still finds the intact entries.
+    // With a corrupt segment in the journal, a search warns about gaps and still finds the intact
+    // entries.
     fleet.run(&web, "uname -v");
-    fleet.search("uname -v", "on 1 host");
+    fleet.search_until("uname -v", "on 1 host");
     fs::write(disk.path().join("0000000001-quota.segment"), "no record").unwrap();
-    let found = fleet.search("uname -v", "on 1 host");
+    let found = fleet.search_until("uname -v", "on 1 host");
     assert_eq!(
         found["searched"][0]["warnings"],
         json!(["its journal has gaps"])
     );
-    alarm_until("is corrupt");
+    alert_until("is corrupt");
 }
 
 #[test]
@@ -369,7 +380,7 @@ fn container_incident_excludes_commands_from_other_containers() {
             &format!("Docker cannot run a container here: {reason}"),
         );
     }
-    let _web = fleet.node_with("web", 0, Scope::ProcessTree, |config| {
+    let _web = fleet.start_node_with("web", 0, Scope::ProcessTree, |config| {
         config["containers"] = engine.config_section();
         config["containers"]["metadata_timeout"] = "10s".into();
     });
@@ -403,7 +414,7 @@ fn container_incident_excludes_commands_from_other_containers() {
     let running = fleet.cluster.get(0, &processes).unwrap();
     assert_eq!(column(&running["processes"], "command"), ["sleep 300"]);
 
-    let found = fleet.search("sleep 200", "on 1 host");
+    let found = fleet.search_until("sleep 200", "on 1 host");
     assert!(
         column(&found["matches"], "origin").contains(&"container blog"),
         "{found:#}"
@@ -416,7 +427,7 @@ fn incident_reports_disabled_journal() {
     let Some(fleet) = Fleet::start("journal-off", 1) else {
         return;
     };
-    let web = fleet.node("web", 0, json!({ "enabled": false }));
+    let web = fleet.start_node("web", 0, json!({ "enabled": false }));
     fleet.run(&web, "uname -r; /bin/true alarm");
 
     let path = format!("/api/v1/incidents/{}", fleet.wait_for_incident("web"));
@@ -435,7 +446,7 @@ fn incident_reports_disabled_journal() {
         "{gaps}"
     );
 
-    let found = fleet.search("uname", "not found; searched 0 of 1 host");
+    let found = fleet.search_until("uname", "not found; searched 0 of 1 host");
     assert_eq!(column(&found["missing"], "reason"), ["journal is disabled"]);
     assert!(!fleet.scratch.join("web/spool/journal").exists());
 }

@@ -1,4 +1,5 @@
-//! Tests how the agent captures container and process activity, including under load.
+//! End-to-end tests with a real agent: container and process capture, load, incidents, the journal,
+//! redaction and response actions.
 
 mod containers;
 mod counted_load;

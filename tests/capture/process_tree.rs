@@ -1,5 +1,5 @@
-//! Checks that every member can show a container process's ancestry, as well as the agent's rules
-//! and missing hooks.
+//! Checks that every member can show a container process's ancestry and the agent's rules, and that
+//! the cluster reports the agent's missing hooks.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -35,7 +35,7 @@ const RULES: &str = "
 /// its child later reads `/etc/group`.
 const SCRIPT: &str = "sh -c 'cat /etc/passwd; (sleep 1; cat /etc/group) & exit'; sleep 2; :";
 
-fn commands(tree: &Value) -> Vec<(Option<u64>, String, usize)> {
+fn summarize_processes(tree: &Value) -> Vec<(Option<u64>, String, usize)> {
     let describe = |process: &Value| {
         let command = process["command"].as_str().unwrap().to_owned();
         (
@@ -53,8 +53,8 @@ fn commands(tree: &Value) -> Vec<(Option<u64>, String, usize)> {
 }
 
 #[test]
-fn every_member_shows_who_started_a_process() {
-    const TEST: &str = "every_member_shows_who_started_a_process";
+fn every_member_shows_process_ancestry() {
+    const TEST: &str = "every_member_shows_process_ancestry";
     if let Some(reason) = missing_kernel_support() {
         return skip(TEST, &reason);
     }
@@ -114,16 +114,19 @@ fn every_member_shows_who_started_a_process() {
             "/api/v1/alerts/{}/process-tree",
             alerts[1]["id"].as_str().unwrap()
         ));
-        let processes = commands(&tree);
+        let processes = summarize_processes(&tree);
         println!("member {member}: {processes:#?}");
 
         // The ancestry leads from the alerting `cat` through the inner shell to the server.
-        let alerted = usize::try_from(tree["alerted"].as_u64().unwrap()).unwrap();
+        let alerting_cat = usize::try_from(tree["alerted"].as_u64().unwrap()).unwrap();
         let parent_of = |index: usize| processes[index].0;
         let command_of = |index: usize| processes[index].1.as_str();
-        let alert_count = processes[alerted].2;
-        assert_eq!((command_of(alerted), alert_count), ("cat /etc/passwd", 1));
-        let shell = usize::try_from(parent_of(alerted).unwrap()).unwrap();
+        let alert_count = processes[alerting_cat].2;
+        assert_eq!(
+            (command_of(alerting_cat), alert_count),
+            ("cat /etc/passwd", 1)
+        );
+        let shell = usize::try_from(parent_of(alerting_cat).unwrap()).unwrap();
         assert!(
             command_of(shell).starts_with("sh -c cat /etc/passwd"),
             "{processes:#?}"

@@ -90,7 +90,7 @@ fn password_in_a_command_is_masked_everywhere() {
         assert!(!text.contains(PASSWORD), "{destination}: {text}");
     }
 
-    // This covers the spool, the Raft log, and the agent and aggregator logs.
+    // Search the files on disk too: the spool, the Raft log, and the agent and aggregator logs.
     assert!(files_with(masked, scratch.path()).contains("spool"));
     assert_eq!(files_with(PASSWORD, scratch.path()), "");
 }

@@ -19,20 +19,20 @@ use tiercel_tests::harness::{binary, run_with_timeout};
 const JOBS: u64 = 2;
 
 /// How long to inject faults for each seed.
-const SECONDS: u64 = 3;
+const FAULT_SECONDS: u64 = 3;
 
 /// Long enough for a busy machine, and for retries to a failed receiver, which can be a minute
 /// apart.
 const TIMEOUT: Duration = Duration::from_secs(280);
 
 #[track_caller]
-fn check(seeds: RangeInclusive<u64>) {
+fn run_seeds(seeds: RangeInclusive<u64>) {
     let mut command = Command::new(binary("tiercel-loadtest").unwrap());
     command.arg("chaos");
     for (name, value) in [
         ("--seed", *seeds.start()),
         ("--seeds", seeds.end() - seeds.start() + 1),
-        ("--seconds", SECONDS),
+        ("--seconds", FAULT_SECONDS),
         ("--jobs", JOBS),
     ] {
         command.args([name, &value.to_string()]);
@@ -48,40 +48,40 @@ fn check(seeds: RangeInclusive<u64>) {
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_48_to_49() {
-    check(48..=49);
+    run_seeds(48..=49);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_50_to_51() {
-    check(50..=51);
+    run_seeds(50..=51);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_52_to_55() {
-    check(52..=55);
+    run_seeds(52..=55);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_56_to_59() {
-    check(56..=59);
+    run_seeds(56..=59);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_60_to_63() {
-    check(60..=63);
+    run_seeds(60..=63);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_64_to_67() {
-    check(64..=67);
+    run_seeds(64..=67);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_68_to_71() {
-    check(68..=71);
+    run_seeds(68..=71);
 }
 
 #[test]
 fn nothing_is_lost_or_notified_twice_with_seeds_72_to_75() {
-    check(72..=75);
+    run_seeds(72..=75);
 }

@@ -209,7 +209,8 @@ fn check_exactly_once(cluster: &Cluster, agent: &Agent) {
     );
     let history = history.unwrap();
 
-    // One accepted alert is internal. The rest come from test events.
+    // One accepted alert is the agent's internal report of the kill. The rest come from test
+    // events.
     let internal: Vec<_> = history
         .iter()
         .filter(|alert| alert["source"] == "internal")

@@ -22,8 +22,8 @@ use tiercel_tls::{Role, TlsFiles};
 
 const ALERTS: u64 = 12_000;
 
-/// Alerts per second. Low enough that the storm is still running when the leader is killed.
-const RATE: u64 = 3_000;
+/// Low enough that the agent is still sending alerts when the leader is killed.
+const ALERTS_PER_SECOND: u64 = 3_000;
 
 /// The leader is killed once this many alerts are acked.
 const KILL_AFTER: u64 = 3_000;
@@ -102,7 +102,7 @@ fn start_storm(scratch: &Scratch, addresses: &[SocketAddr], tls: &TlsFiles) -> D
     }
     for (name, value) in [
         ("--alerts", ALERTS),
-        ("--rate", RATE),
+        ("--rate", ALERTS_PER_SECOND),
         ("--timeout", STORM_TIMEOUT.as_secs()),
     ] {
         arguments.extend([name.to_owned(), value.to_string()]);

@@ -20,25 +20,25 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 const RULES: &str = "
 - rule: Critical file read
-  desc: Matches every file read.
+  desc: Matches reads in the critical directory.
   condition: evt.type in (open, openat) and fd.directory endswith /critical
   output: Critical file read | file=%fd.filename
   priority: CRITICAL
 - rule: Other file read
-  desc: Same as above, at a lower priority.
+  desc: Matches reads in the other directory, at a lower priority.
   condition: evt.type in (open, openat) and fd.directory endswith /other
   output: Other file read | file=%fd.filename
   priority: ERROR
 ";
 
-struct Setup {
+struct Fixture {
     scope: Scope,
     scratch: Scratch,
     output: PathBuf,
 }
 
-impl Setup {
-    fn read(&self, file: &str) {
+impl Fixture {
+    fn trigger_alert(&self, file: &str) {
         let path = self.scratch.write(file, "").unwrap();
         assert!(
             run_with_timeout(self.scope.command(Path::new("/bin/cat")).arg(path), TIMEOUT)
@@ -51,7 +51,7 @@ impl Setup {
     /// Returns the file name and ID of each alert in the fallback output, including its rotated
     /// file.
     fn alerts(&self) -> Vec<(String, String)> {
-        let contents = [self.rotated(), self.output.clone()]
+        let contents = [self.rotated_output(), self.output.clone()]
             .map(|path| std::fs::read_to_string(path).unwrap_or_default());
         let alerts = contents
             .iter()
@@ -68,7 +68,7 @@ impl Setup {
             .collect()
     }
 
-    fn rotated(&self) -> PathBuf {
+    fn rotated_output(&self) -> PathBuf {
         self.output.with_extension("1")
     }
 
@@ -126,7 +126,7 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
         config["outputs"]["file"] = fallback
     });
     let mut agent = agent.unwrap();
-    let setup = Setup {
+    let fixture = Fixture {
         scope,
         scratch,
         output,
@@ -134,30 +134,30 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
 
     // Both reads trigger an alert, but only the critical alert goes to the fallback output. The
     // agent must not write it again after a restart.
-    setup.read("other/1");
-    setup.read("critical/1");
-    setup.wait_for_alerts(1, &agent);
+    fixture.trigger_alert("other/1");
+    fixture.trigger_alert("critical/1");
+    fixture.wait_for_alerts(1, &agent);
     agent.terminate().unwrap();
     agent.restart().unwrap();
 
     // Rotate the output the way logrotate does. SIGUSR1 must not kill the agent. Keep triggering
     // critical alerts until the agent reopens the file.
-    std::fs::rename(&setup.output, setup.rotated()).unwrap();
+    std::fs::rename(&fixture.output, fixture.rotated_output()).unwrap();
     kill(
         Pid::from_raw(i32::try_from(agent.daemon().pid()).unwrap()),
         Signal::SIGUSR1,
     )
     .unwrap();
     let mut count = 1;
-    while !setup.output.exists() {
+    while !fixture.output.exists() {
         assert!(
             count < 10,
             "the file was not reopened{}",
             agent.daemon().log_tail()
         );
         count += 1;
-        setup.read(&format!("critical/{count}"));
-        setup.wait_for_alerts(count, &agent);
+        fixture.trigger_alert(&format!("critical/{count}"));
+        fixture.wait_for_alerts(count, &agent);
     }
 
     // Bring the cluster back and let the spool drain.
@@ -167,9 +167,12 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
         (metric_sum(&metrics, "tiercel_agent_spool_alerts_pending") == 0).then_some(metrics)
     });
     let metrics = acked.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
-    let written = setup.alerts();
-    println!("fallback output: {written:?}");
-    let files: Vec<_> = written.iter().map(|(file, _)| file.clone()).collect();
+    let fallback_alerts = fixture.alerts();
+    println!("fallback output: {fallback_alerts:?}");
+    let files: Vec<_> = fallback_alerts
+        .iter()
+        .map(|(file, _)| file.clone())
+        .collect();
     assert_eq!(
         files,
         (1..=count).map(|file| file.to_string()).collect::<Vec<_>>(),
@@ -181,25 +184,25 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     );
 
     // The cluster has the same critical alerts as the fallback output.
-    let counted = wait_for("the alerts in the history", TIMEOUT, || {
+    let cluster_alerts = wait_for("the alerts in the history", TIMEOUT, || {
         let history = cluster.history(0).ok()?;
         let critical_alerts = history
             .iter()
             .filter(|alert| alert["rule"] == "Critical file read");
-        let counted: Vec<_> = critical_alerts
+        let alerts: Vec<_> = critical_alerts
             .map(|alert| (field(alert, "fd.filename"), text(&alert["id"])))
             .collect();
-        (counted.len() >= written.len()).then_some(counted)
+        (alerts.len() >= fallback_alerts.len()).then_some(alerts)
     });
-    let counted = counted.unwrap();
+    let cluster_alerts = cluster_alerts.unwrap();
     assert_eq!(
-        counted.len(),
-        written.len(),
-        "the cluster should count each alert once: {counted:?}"
+        cluster_alerts.len(),
+        fallback_alerts.len(),
+        "the cluster should count each alert once: {cluster_alerts:?}"
     );
     assert_eq!(
-        counted.into_iter().collect::<BTreeMap<_, _>>(),
-        written.into_iter().collect(),
+        cluster_alerts.into_iter().collect::<BTreeMap<_, _>>(),
+        fallback_alerts.into_iter().collect(),
         "the alert IDs should match"
     );
 }

@@ -51,7 +51,7 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     let mut agent = start_agent(&scratch, &cluster, &pki);
 
     // The agent's `/rules` page includes the digest of its active rules.
-    let rules = || get(agent.status(), "/rules").unwrap().1;
+    let rules = || get(agent.status_address(), "/rules").unwrap().1;
     let old_rules = rules();
     let heartbeat_digest = || {
         Some(
@@ -132,9 +132,10 @@ fn start_agent(scratch: &Scratch, cluster: &Cluster, pki: &Pki) -> Agent {
         config["rules"]["watch"] = true.into();
         config["outputs"] = json!({ "stdout": { "enabled": false } });
 
-        // Events are evaluated in order, so a critical event queues behind a full ring buffer plus
-        // 16 batches of the same size. At the default size that's 100,000 events, which take a
-        // debug build anywhere from ten seconds to over a minute.
+        // Shrink the ring buffer. Events are evaluated in order, so a critical event queues behind
+        // a full ring buffer plus 16 batches, each as large as the buffer. At the default size
+        // that's 100,000 events, which a debug build needs anywhere from ten seconds to over a
+        // minute to evaluate.
         config["capture"]["ring_buffer_size"] = "32KiB".into();
     };
     Agent::start_with(&scratch.join("agent"), &setup, configure).unwrap()

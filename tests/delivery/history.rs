@@ -1,5 +1,5 @@
-//! Runs real aggregators with corrupt and stalled disks. Every member must either serve all acked
-//! alerts or report what it's missing.
+//! Runs real aggregators whose history is corrupt or whose history writer has stalled. Every member
+//! must either serve all acked alerts or report what it's missing.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -45,9 +45,9 @@ impl Members {
         }
     }
 
-    fn post_alerts(&self, member: usize, numbers: Range<usize>, bytes: usize) {
+    fn post_alerts(&self, member: usize, numbers: Range<usize>, padding_bytes: usize) {
         for number in numbers {
-            let fields = json!({"number": number, "evt.time": "x".repeat(bytes)});
+            let fields = json!({"number": number, "evt.time": "x".repeat(padding_bytes)});
             let alert = json!({"rule": "Test", "priority": "Notice", "output": "test", "output_fields": fields});
             wait_for("an ack", TIMEOUT, || {
                 self.cluster
@@ -60,7 +60,7 @@ impl Members {
     }
 
     /// Runs `tiercelctl` for up to three seconds and returns its stderr.
-    fn warnings(&self, arguments: &str) -> String {
+    fn ctl_stderr(&self, arguments: &str) -> String {
         let server = format!("--server=https://{}", self.cluster.api_addresses()[0]);
         let mut ctl = Command::new("timeout");
         ctl.arg("3")
@@ -78,17 +78,17 @@ impl Members {
 
     /// Returns the number of test alerts that a member finds and, if the result is incomplete, the
     /// reason.
-    fn find(&self, member: usize) -> anyhow::Result<(u64, Value)> {
+    fn count_alerts(&self, member: usize) -> anyhow::Result<(u64, Value)> {
         let facets = self
             .cluster
             .get(member, "/api/v1/facets?field=rule&condition=rule%3DTest")?;
         Ok((facets["alerts"].as_u64().unwrap(), facets["reason"].clone()))
     }
 
-    fn wait_for_all(&self, member: usize, alerts: u64) {
+    fn wait_for_complete_history(&self, member: usize, alerts: u64) {
         let has_all = || {
             let (found, status) = (
-                self.find(member)?,
+                self.count_alerts(member)?,
                 self.cluster.get(member, "/api/v1/status")?,
             );
             ensure!(found == (alerts, Value::Null), "{found:?}");
@@ -129,7 +129,7 @@ impl Members {
 fn corrupt_segment_is_detected_and_repaired_in_background() {
     let member_count = 3;
     let members = Members::start(
-        "damaged-segment",
+        "corrupt-segment",
         member_count,
         |_| json!({"cluster": {"checksum_interval": "1s"}}),
     );
@@ -137,10 +137,11 @@ fn corrupt_segment_is_detected_and_repaired_in_background() {
     let padding_bytes = 10;
     members.post_alerts(0, 0..50, padding_bytes);
 
-    // Corrupt each member's history in turn. No search runs before the repair, so only the periodic
-    // checksums can detect the corruption. The member must then copy all 50 alerts from its peers.
+    // Corrupt each member's history in turn. No search runs between the corruption and the repair,
+    // so only the periodic checksums can detect the problem. The member must then copy all 50
+    // alerts from its peers.
     for member in 0..3 {
-        members.wait_for_all(member, 50);
+        members.wait_for_complete_history(member, 50);
         members.corrupt_history(member);
         let log = || members.cluster.member(member).daemon().log();
         wait_for("the repair", TIMEOUT, || {
@@ -183,7 +184,7 @@ fn follower_whose_history_stalls_for_a_minute_catches_up() {
     std::thread::sleep(Duration::from_secs(60).saturating_sub(stalled_at.elapsed()));
 
     // A search on the follower finds nothing and reports why.
-    let (found, reason) = members.find(follower).unwrap();
+    let (found, reason) = members.count_alerts(follower).unwrap();
     assert!(
         found == 0
             && reason
@@ -195,7 +196,7 @@ fn follower_whose_history_stalls_for_a_minute_catches_up() {
 
     // The follower catches up even though its queue dropped alerts.
     drop(stalled);
-    members.wait_for_all(follower, 200);
+    members.wait_for_complete_history(follower, 200);
     let dropped = &members.cluster.get(follower, "/api/v1/status").unwrap()["history"]["dropped"];
     assert!(
         dropped.as_u64().unwrap() > 0,
@@ -232,7 +233,7 @@ fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
         "{page}"
     );
     for command in ["alerts list", "alerts tail --interval 100ms"] {
-        let warnings = members.warnings(command);
+        let warnings = members.ctl_stderr(command);
         assert_eq!(
             warnings
                 .matches("this member's history is missing up to 20 alerts")
@@ -273,7 +274,7 @@ fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
     );
     member.restart().unwrap();
     members.post_alerts(0, 20..25, padding_bytes);
-    members.wait_for_all(0, 25);
+    members.wait_for_complete_history(0, 25);
 }
 
 #[test]

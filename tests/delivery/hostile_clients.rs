@@ -24,7 +24,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scope, Scratch, default_rules,
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scope, Scratch, builtin_rules_dir,
     free_address, get, metric_sum, missing_kernel_support, peak_resident_mib, resident_mib, skip,
     wait_for,
 };
@@ -85,7 +85,8 @@ impl Target {
     }
 
     async fn connect(&self) -> Option<Box<dyn Stream>> {
-        // With a small buffer, unread responses stay in the server instead of the kernel.
+        // Use a small receive buffer, so that unread responses pile up in the server's memory
+        // instead of in the kernel.
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_recv_buffer_size(4096).unwrap();
         socket.bind((self.source, 0).into()).unwrap();
@@ -123,7 +124,7 @@ impl Target {
     }
 
     /// Sends the same bytes on many connections, and keeps them open without reading.
-    async fn send_on(&self, connections: usize, bytes: &[u8]) -> Vec<ConnectionGuard> {
+    async fn flood(&self, connections: usize, bytes: &[u8]) -> Vec<ConnectionGuard> {
         let send = async |_| {
             let mut stream = self.connect().await?;
             drop(timeout(STALL_TIMEOUT, stream.write_all(bytes)).await);
@@ -205,7 +206,6 @@ async fn open_all(
     guards
 }
 
-/// Aborts an HTTP/2 connection task when dropped.
 struct AbortOnDrop(tokio::task::AbortHandle);
 
 impl Drop for AbortOnDrop {
@@ -343,8 +343,8 @@ impl<'a> Victim<'a> {
         assert!(growth < GROWTH_MIB_MAX, "{name}: grew by {growth:.0} MiB");
     }
 
-    /// Runs all HTTP/1.1 attacks. The listener reads up to `body_bytes` at `post_path` and serves
-    /// its largest response at `get_path`.
+    /// Runs all HTTP/1.1 attacks. `post_path` must accept request bodies of up to `body_bytes`, and
+    /// `get_path` should return the listener's largest response.
     fn withstand_http(&self, target: &Target, post_path: &str, body_bytes: usize, get_path: &str) {
         self.withstand_slow_requests(target, post_path, body_bytes);
         self.withstand_amplification(target, post_path, get_path);
@@ -352,13 +352,13 @@ impl<'a> Victim<'a> {
 
     /// Attacks with requests that never complete.
     fn withstand_slow_requests(&self, target: &Target, post_path: &str, body_bytes: usize) {
-        self.withstand("silent connections", target.send_on(FLOOD_CONNECTIONS, b""));
+        self.withstand("silent connections", target.flood(FLOOD_CONNECTIONS, b""));
 
         // These sizes are just under the listener limits.
         for kib in [7, 31] {
             let headers = format!("GET / HTTP/1.1\r\ncookie: {}", "x".repeat(kib << 10));
             let name = format!("slow {kib} KiB headers");
-            self.withstand(&name, target.send_on(FLOOD_CONNECTIONS, headers.as_bytes()));
+            self.withstand(&name, target.flood(FLOOD_CONNECTIONS, headers.as_bytes()));
         }
 
         // Withhold the last byte of each body. Small bodies tie up the most connections, and large
@@ -367,37 +367,31 @@ impl<'a> Victim<'a> {
             let mut request = request_with_body(post_path, "", &vec![b' '; bytes]);
             request.pop();
             let name = format!("slow {} KiB bodies", bytes >> 10);
-            self.withstand(&name, target.send_on(connections, &request));
+            self.withstand(&name, target.flood(connections, &request));
         }
     }
 
     /// Attacks with small requests that cost the server far more than their size.
     fn withstand_amplification(&self, target: &Target, post_path: &str, get_path: &str) {
         let request = compressed_request(post_path, &" ".repeat(16 << 20));
-        self.withstand("compressed bodies", target.send_on(32, &request));
+        self.withstand("compressed bodies", target.flood(32, &request));
 
         let requests = format!("GET {get_path} HTTP/1.1\r\nhost: a\r\n\r\n").repeat(20);
-        self.withstand("unread responses", target.send_on(300, requests.as_bytes()));
+        self.withstand("unread responses", target.flood(300, requests.as_bytes()));
     }
 
-    /// Attacks a gRPC listener without a certificate.
+    /// Attacks a gRPC listener as a client that has no certificate.
     fn withstand_grpc_outsider(&self, address: SocketAddr) {
         let outsider = Target::plain(address);
-        self.withstand(
-            "silent connections",
-            outsider.send_on(FLOOD_CONNECTIONS, b""),
-        );
+        self.withstand("silent connections", outsider.flood(FLOOD_CONNECTIONS, b""));
 
         let hello = incomplete_client_hello();
-        self.withstand(
-            "slow handshakes",
-            outsider.send_on(FLOOD_CONNECTIONS, &hello),
-        );
+        self.withstand("slow handshakes", outsider.flood(FLOOD_CONNECTIONS, &hello));
     }
 
-    /// Attacks a gRPC listener with a valid certificate.
+    /// Attacks a gRPC listener as a client that has a valid certificate.
     fn withstand_grpc_insider(&self, insider: &Target, path: &str, message_bytes: u32) {
-        self.withstand("idle connections", insider.send_on(500, b""));
+        self.withstand("idle connections", insider.flood(500, b""));
 
         let streams = Streams::with_incomplete_message(20, path, message_bytes);
         self.withstand("slow messages", insider.open_streams(20, &streams));
@@ -464,7 +458,7 @@ impl Aggregator {
 
         Self {
             anonymous: ClientTls::anonymous(&scratch.join("pki/ca.pem")).unwrap(),
-            agent: client(&pki, Role::Agent, "web-1"),
+            agent: client_tls(&pki, Role::Agent, "web-1"),
             cluster,
             pki,
             api_http,
@@ -475,14 +469,15 @@ impl Aggregator {
 
     /// Runs attacks and checks that rejected connections show up in the metrics.
     fn attack(&self, attacks: impl FnOnce(&Victim<'_>)) {
-        self.attack_without_rejections(attacks);
+        self.attack_ignoring_rejections(attacks);
 
         let metrics = self.cluster.metrics(0).unwrap();
         assert!(metric_sum(&metrics, "tiercel_aggregator_connections_rejected_total") > 0);
     }
 
-    /// Runs attacks that might not reach the listener's limits.
-    fn attack_without_rejections(&self, attacks: impl FnOnce(&Victim<'_>)) {
+    /// Runs attacks without checking for rejected connections, for attacks that might not reach the
+    /// listener's limits.
+    fn attack_ignoring_rejections(&self, attacks: impl FnOnce(&Victim<'_>)) {
         let check_service = || self.check_service();
         let pid = self.cluster.member(0).daemon().pid();
         attacks(&Victim::new(pid, &self.runtime, &check_service));
@@ -522,7 +517,7 @@ impl Aggregator {
     }
 }
 
-fn client(pki: &Pki, role: Role, name: &str) -> ClientTls {
+fn client_tls(pki: &Pki, role: Role, name: &str) -> ClientTls {
     ClientTls::new(&Credentials::load(pki.issue(role, name).unwrap(), role).unwrap())
 }
 
@@ -603,7 +598,7 @@ fn http_input_withstands_amplification() {
     let aggregator = Aggregator::start("hostile-input");
     let target = Target::plain(aggregator.cluster.http_input_addresses()[0]);
 
-    aggregator.attack_without_rejections(|victim| {
+    aggregator.attack_ignoring_rejections(|victim| {
         victim.withstand_amplification(&target, "/", "/metrics");
 
         // As parsed JSON, each of these small objects would take more than 400 bytes.
@@ -633,7 +628,7 @@ fn ingest_withstands_clients_without_a_certificate() {
 #[test]
 fn ingest_withstands_a_hostile_agent() {
     let aggregator = Aggregator::start("hostile-ingest");
-    let attacker = client(&aggregator.pki, Role::Agent, "web-2");
+    let attacker = client_tls(&aggregator.pki, Role::Agent, "web-2");
     let target = Target::with_tls(aggregator.cluster.ingest_addresses()[0], &attacker, "h2");
 
     aggregator.attack(|victim| {
@@ -647,8 +642,9 @@ fn agents_that_share_a_certificate_keep_their_connections() {
     let address = aggregator.cluster.ingest_addresses()[0];
     let target = Target::with_tls(address, &aggregator.agent, "h2");
 
-    // The cluster accepts alerts from 64 agents with one certificate.
-    let guards = aggregator.runtime.block_on(target.send_on(64, b""));
+    // The cluster accepts alerts from up to 64 agents that share a certificate, so the listener
+    // must allow that many connections.
+    let guards = aggregator.runtime.block_on(target.flood(64, b""));
     aggregator.check_service();
 
     assert_eq!(guards.len(), 64);
@@ -670,7 +666,7 @@ fn raft_withstands_clients_without_a_certificate() {
 #[test]
 fn raft_withstands_a_hostile_member() {
     let aggregator = Aggregator::start("hostile-raft");
-    let attacker = client(&aggregator.pki, Role::Aggregator, "aggregator-9");
+    let attacker = client_tls(&aggregator.pki, Role::Aggregator, "aggregator-9");
     let target = Target::with_tls(aggregator.cluster.raft_addresses()[0], &attacker, "h2");
 
     aggregator
@@ -696,7 +692,7 @@ fn agent_withstands_hostile_clients() {
     let grpc = free_address().unwrap();
     let grpc_tls = server_tls_section(&pki.issue(Role::Aggregator, "grpc").unwrap());
     let setup = AgentSetup {
-        rules: vec![default_rules()],
+        rules: vec![builtin_rules_dir()],
         scope: scope.section(),
         uplink: None,
     };
@@ -708,10 +704,10 @@ fn agent_withstands_hostile_clients() {
 
     // All three listeners must keep serving legitimate clients during each attack.
     let runtime = Runtime::new().unwrap();
-    let exporter = client(&pki, Role::Client, "exporter");
+    let exporter = client_tls(&pki, Role::Client, "exporter");
     let check_service = || {
         let health = b"GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n";
-        runtime.block_on(Target::plain(agent.status()).check_request(health));
+        runtime.block_on(Target::plain(agent.status_address()).check_request(health));
 
         let batch = json!({"kind": "EventList", "items": []});
         runtime.block_on(Target::plain(webhook).check_post("/audit", &batch));
@@ -723,13 +719,13 @@ fn agent_withstands_hostile_clients() {
 
     // Attack the status server, the audit webhook and the gRPC output.
     victim.withstand_http(
-        &Target::plain(agent.status()),
+        &Target::plain(agent.status_address()),
         "/healthz",
         8 << 20,
         "/metrics",
     );
     victim.withstand_http(&Target::plain(webhook), "/audit", 12 << 20, "/audit");
-    let attacker = Target::with_tls(grpc, &client(&pki, Role::Client, "attacker"), "h2");
+    let attacker = Target::with_tls(grpc, &client_tls(&pki, Role::Client, "attacker"), "h2");
     victim.withstand_grpc_outsider(grpc);
     victim.withstand_grpc_insider(&attacker, "/falco.outputs.service/sub", 4 << 10);
 

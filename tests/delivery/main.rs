@@ -1,8 +1,8 @@
-//! Checks that no alert is lost or duplicated between the agent and the receiver, no matter what
-//! fails.
+//! Tests alert delivery from agents to receivers under faults, overload and attacks, as well as
+//! TLS, certificate revocation, rule bundles and upgrades.
 
 mod chaos;
-mod damaged_spool;
+mod corrupt_spool;
 mod exactly_once;
 mod failover;
 mod fallback;

@@ -18,7 +18,7 @@ use crate::rule_bundles::wait_for_readyz;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-const REJECTED: &str = "this agent's certificate was revoked";
+const REVOKED_MESSAGE: &str = "this agent's certificate was revoked";
 
 /// Three members that issue certificates, and the operators `ada` and `eve`.
 struct Fleet {
@@ -61,7 +61,7 @@ impl Fleet {
     /// Retries shell commands as `ada` until they succeed and print `expected`. `$server` is the
     /// first member's API address.
     #[track_caller]
-    fn expect(&self, commands: &str, expected: &str) {
+    fn run_until(&self, commands: &str, expected: &str) {
         let bin_dir = binary("tiercelctl").unwrap().with_file_name("");
         let server = self.cluster.api_addresses()[0];
         let script = format!(
@@ -87,13 +87,18 @@ impl Fleet {
         assert!(result.is_ok(), "{commands}\nexpected: {expected}\n{text}");
     }
 
-    /// Starts an agent named `web` that uses the certificate `DIRECTORY.pem` and initially connects
-    /// to `member`.
-    fn agent(&self, directory: &str, member: usize, join: Value) -> Agent {
-        self.agent_with_uplink(self.cluster.ingest_addresses()[member], directory, join)
+    /// Starts an agent named `web` that uses the certificate in `<directory>.pem` and initially
+    /// connects to `member`.
+    fn start_agent(&self, directory: &str, member: usize, join: Value) -> Agent {
+        self.start_agent_with_uplink(self.cluster.ingest_addresses()[member], directory, join)
     }
 
-    fn agent_with_uplink(&self, aggregator: SocketAddr, directory: &str, join: Value) -> Agent {
+    fn start_agent_with_uplink(
+        &self,
+        aggregator: SocketAddr,
+        directory: &str,
+        join: Value,
+    ) -> Agent {
         let pem_file = self.scratch.join(&format!("{directory}.pem"));
         let tls = TlsFiles {
             ca: self.scratch.join("pki/ca.pem"),
@@ -122,21 +127,21 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
     // The real node joins with the shared token. `old.json` holds a second token that predates the
     // revocation.
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("token")});
-    fleet.expect(
+    fleet.run_until(
         "cp shared token; tiercelctl agents token create --uses 9 -o json > old.json",
         "",
     );
-    let node = fleet.agent("node", 0, join);
-    fleet.expect("tiercelctl agents list", "connected");
+    let node = fleet.start_agent("node", 0, join);
+    fleet.run_until("tiercelctl agents list", "connected");
 
     // Two thieves copy the node's certificate and connect to the other two members.
-    fleet.expect(
+    fleet.run_until(
         "for copy in first second; do cp node.pem $copy.pem; done",
         "",
     );
     let thieves = [
-        fleet.agent("first", 1, Value::Null),
-        fleet.agent("second", 2, Value::Null),
+        fleet.start_agent("first", 1, Value::Null),
+        fleet.start_agent("second", 2, Value::Null),
     ];
     for thief in &thieves {
         wait_for("the thief", TIMEOUT, || {
@@ -150,33 +155,33 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
     }
 
     // A mistyped name is rejected. Revoking `web` locks out both the thieves and the real node.
-    fleet.expect("! tiercelctl revoke agent wbe", "use --force");
-    fleet.expect(
+    fleet.run_until("! tiercelctl revoke agent wbe", "use --force");
+    fleet.run_until(
         "tiercelctl revoke agent web --reason 'found a miner'",
         "revoked",
     );
     thieves
         .iter()
-        .for_each(|thief| wait_for_readyz(thief, REJECTED));
+        .for_each(|thief| wait_for_readyz(thief, REVOKED_MESSAGE));
 
     // The real node automatically tries to rejoin, but its token predates the revocation. The
     // revocation list and the audit log both record the reason, and the list also names the
     // operator.
     wait_for_readyz(&node, "this token may predate the revocation");
-    fleet.expect("tiercelctl agents list", "stopped");
-    fleet.expect(
+    fleet.run_until("tiercelctl agents list", "stopped");
+    fleet.run_until(
         "tiercelctl revocations | grep ada | grep miner; tiercelctl cluster audit | grep miner",
         "revoke agent",
     );
 
-    // A thief can't rejoin with a token that predates the revocation. The command runs with a
-    // private `/run`, and its quote is left open so that more options can be appended.
+    // A thief can't rejoin with a token that predates the revocation. The `rejoin` command runs
+    // with a private `/run`, and omits its closing quote so that more options can be appended.
     let as_root = unshare_root_option();
     let rejoin = format!(
         "unshare {as_root} --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join --server $server"
     );
     let read_token = |file| format!("$(sed -n 's/.*\"token\": *\"\\([^\"]*\\).*/\\1/p' {file})");
-    fleet.expect(
+    fleet.run_until(
         &format!(
             "! {rejoin} --config first/agent.yaml --token {}\"",
             read_token("old.json")
@@ -185,18 +190,18 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
     );
 
     // A new token lets the real node rejoin.
-    fleet.expect(
+    fleet.run_until(
         "tiercelctl agents token create -o json > new.json; tiercelctl cluster snapshot",
         "",
     );
-    fleet.expect(
+    fleet.run_until(
         &format!(
             "{rejoin} --config node/agent.yaml --token {}\"",
             read_token("new.json")
         ),
         "joined as web",
     );
-    fleet.expect("tiercelctl agents list", "connected");
+    fleet.run_until("tiercelctl agents list", "connected");
 
     // The stolen certificate is still rejected after the member restarts from its snapshot.
     drop(thieves);
@@ -207,17 +212,17 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
         fleet.scratch.join("third.pem"),
     )
     .unwrap();
-    wait_for_readyz(&fleet.agent("third", 0, Value::Null), REJECTED);
+    wait_for_readyz(&fleet.start_agent("third", 0, Value::Null), REVOKED_MESSAGE);
 }
 
 #[test]
 fn agent_that_joined_but_never_connected_is_revoked_without_force() {
     let fleet = Fleet::start("revoke-unconnected");
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("shared")});
-    let _node = fleet.agent_with_uplink(free_address().unwrap(), "node", join);
+    let _node = fleet.start_agent_with_uplink(free_address().unwrap(), "node", join);
 
-    fleet.expect("tiercelctl cluster audit", "join agent");
-    fleet.expect("tiercelctl revoke agent web", "revoked");
+    fleet.run_until("tiercelctl cluster audit", "join agent");
+    fleet.run_until("tiercelctl revoke agent web", "revoked");
 }
 
 #[test]
@@ -227,31 +232,31 @@ fn revoked_preloaded_token_stays_revoked_after_a_restart() {
         fleet.cluster.member_mut(0).terminate().unwrap();
         fleet.cluster.member_mut(0).restart().unwrap();
     };
-    fleet.expect(
+    fleet.run_until(
         "tiercelctl agents token list",
         "preloaded  unlimited  never",
     );
-    fleet.expect("tiercelctl agents token revoke preloaded", "revoked");
-    fleet.expect("tiercelctl cluster snapshot", "");
+    fleet.run_until("tiercelctl agents token revoke preloaded", "revoked");
+    fleet.run_until("tiercelctl cluster snapshot", "");
     restart(&mut fleet);
 
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("shared")});
-    let node = fleet.agent("node", 0, join);
+    let node = fleet.start_agent("node", 0, join);
     wait_for_readyz(&node, "revoked or expired agent token");
-    fleet.expect("tiercelctl agents token list", "no tokens");
+    fleet.run_until("tiercelctl agents token list", "no tokens");
 
     // A new token in the same file works.
-    fleet.expect("printf rotated >> shared", "");
+    fleet.run_until("printf rotated >> shared", "");
     restart(&mut fleet);
-    fleet.expect("tiercelctl agents list", "connected");
+    fleet.run_until("tiercelctl agents list", "connected");
 }
 
 #[test]
 fn revoked_client_is_disconnected_and_rejected_by_all_members() {
     let fleet = Fleet::start("revoke-client");
     let eve = "TIERCEL_CERT=pki/client-eve.pem TIERCEL_KEY=pki/client-eve.key tiercelctl";
-    fleet.expect("! tiercelctl revoke client eve", "use --force");
-    fleet.expect(&format!("{eve} agents token create"), "join");
+    fleet.run_until("! tiercelctl revoke client eve", "use --force");
+    fleet.run_until(&format!("{eve} agents token create"), "join");
     let revoke = "tiercelctl revoke client eve";
     let event = r#"{"event": {"rule": "Forged", "priority": "Critical", "output": "o", "source": "syscall"}}"#;
     let post = "curl -sS --cacert pki/ca.pem --cert pki/client-eve.pem --key pki/client-eve.key -X POST -T - \
@@ -259,38 +264,38 @@ fn revoked_client_is_disconnected_and_rejected_by_all_members() {
     let script = format!(
         "{eve} alerts tail & (printf ' '; sleep 2; {revoke} >&2; echo '{event}') | {post} >response; ! wait $!"
     );
-    fleet.expect(&script, "the client certificate has been revoked");
-    fleet.expect("cat response", "permissions changed during the request");
+    fleet.run_until(&script, "the client certificate has been revoked");
+    fleet.run_until("cat response", "permissions changed during the request");
     for member in fleet.cluster.api_addresses() {
-        fleet.expect(
+        fleet.run_until(
             &format!("! {eve} --server https://{member} agents list"),
             "the client certificate has been revoked",
         );
     }
-    fleet.expect("tiercelctl revocations", "client");
+    fleet.run_until("tiercelctl revocations", "client");
 }
 
 #[test]
 fn revoked_member_cannot_query_former_peers() {
     let mut fleet = Fleet::start("revoke-member");
-    fleet.expect(
+    fleet.run_until(
         "! tiercelctl revoke aggregator aggregator-3",
         "remove or replace the member first",
     );
     fleet.cluster.member_mut(2).kill().unwrap();
-    fleet.expect("tiercelctl cluster remove aggregator-3", "removed member 3");
-    fleet.expect("! tiercelctl revoke aggregator agregator-3", "use --force");
+    fleet.run_until("tiercelctl cluster remove aggregator-3", "removed member 3");
+    fleet.run_until("! tiercelctl revoke aggregator agregator-3", "use --force");
     let query = "raft=$(tiercelctl cluster status | awk '$2 == \"aggregator-2\" { print $5 }'); \
                curl -si --http2 --cacert pki/ca.pem --cert pki/*aggregator-3.pem --key pki/*aggregator-3.key -X POST \
                -H content-type:application/grpc https://$raft/tiercel.v1.Raft/PeerInfo | tr -d '\\r'";
-    fleet.expect(
+    fleet.run_until(
         &format!("{query} | grep grpc-message | grep -v revoked"),
         "grpc-message",
     );
-    fleet.expect(
+    fleet.run_until(
         "tiercelctl revoke aggregator aggregator-3 --reason stolen; tiercelctl revocations",
         "stolen",
     );
-    fleet.expect(query, "revoked");
-    fleet.expect("tiercelctl cluster wait", "aggregator-1, aggregator-2");
+    fleet.run_until(query, "revoked");
+    fleet.run_until("tiercelctl cluster wait", "aggregator-1, aggregator-2");
 }

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Defines the shell function `rule NAME [CONDITION [KEYS]]`, which prints a rule. By default, the
 /// rule detects `env NAME`.
-const FUNCTIONS: &str = r#"rule() {
+const SHELL_FUNCTIONS: &str = r#"rule() {
   echo "- {rule: $1, desc: d, condition: '${2:-evt.type = execve and proc.args = $1}', output: o, priority: INFO, $3}"
 }"#;
 
@@ -65,7 +65,7 @@ impl Fleet {
             .args([
                 "-ec",
                 &format!(
-                    "exec 2>&1; PATH={}:$PATH\n{FUNCTIONS}\n{commands}",
+                    "exec 2>&1; PATH={}:$PATH\n{SHELL_FUNCTIONS}\n{commands}",
                     bin_dir.display()
                 ),
             ])
@@ -85,7 +85,7 @@ impl Fleet {
     }
 
     #[track_caller]
-    fn check(&self, commands: &str, expected: &str) {
+    fn assert_output(&self, commands: &str, expected: &str) {
         let output = self.run(commands);
         assert!(
             output.contains(expected),
@@ -94,7 +94,7 @@ impl Fleet {
     }
 
     /// Starts an agent that initially connects to `member`.
-    fn agent(&self, name: &str, member: usize, labels: Value, scope: &Scope) -> Agent {
+    fn start_agent(&self, name: &str, member: usize, labels: Value, scope: &Scope) -> Agent {
         let uplink = Some((
             vec![self.cluster.ingest_addresses()[member]],
             self.pki.issue(Role::Agent, name).unwrap(),
@@ -132,7 +132,7 @@ impl Fleet {
         );
     }
 
-    fn serve(&self, program: &str, arguments: &[&str], address: SocketAddr) -> Daemon {
+    fn start_server(&self, program: &str, arguments: &[&str], address: SocketAddr) -> Daemon {
         let daemon =
             Daemon::start(program, Path::new(program), arguments, self.scratch.path()).unwrap();
         assert!(
@@ -152,9 +152,9 @@ fn count_alerts(agent: &Agent, rule: &str) -> usize {
         .count()
 }
 
-/// Runs `env RULE` until the agent detects it.
+/// Runs `env <rule>` until the agent raises a new alert for `rule`.
 #[track_caller]
-fn detect(agent: &Agent, rule: &str, scope: &Scope) {
+fn assert_detects(agent: &Agent, rule: &str, scope: &Scope) {
     let before = count_alerts(agent, rule);
     let is_detected = || {
         scope.command(Path::new("env")).arg(rule).output().unwrap();
@@ -183,11 +183,11 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
     fleet.run("rule Gpu | tiercelctl rules push - --selector pool=gpu --canary-period 0s");
 
     // Each agent connects to a different member.
-    let canary = fleet.agent("canary", 0, json!({"canary": true}), &scope);
-    let mut web = fleet.agent("web", 1, json!({}), &scope);
-    let gpu = fleet.agent("gpu", 2, json!({"canary": true, "pool": "gpu"}), &scope);
+    let canary = fleet.start_agent("canary", 0, json!({"canary": true}), &scope);
+    let mut web = fleet.start_agent("web", 1, json!({}), &scope);
+    let gpu = fleet.start_agent("gpu", 2, json!({"canary": true, "pool": "gpu"}), &scope);
     fleet.wait_for_versions([1, 1, 2]);
-    detect(&gpu, "Gpu", &scope);
+    assert_detects(&gpu, "Gpu", &scope);
 
     // Generate file opens that all agents can see, for up to a minute.
     let opens = "for round in $(seq 600); do cat $(yes /dev/null | head -n 20); sleep 0.1; done";
@@ -227,7 +227,7 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
 
     // The canary is back at version 1.
     fleet.wait_for_versions([1, 1, 2]);
-    detect(&canary, "First", &scope);
+    assert_detects(&canary, "First", &scope);
     let alerts_at_rollback = count_alerts(&canary, "Every open");
 
     // Version 4 is good and reaches all agents. That includes `gpu`, because the GPU pool's bundle
@@ -266,7 +266,7 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_rolled_back() {
     println!("{}", fleet.run("tiercelctl rules status"));
     (0..3).for_each(|member| fleet.cluster.member_mut(member).kill().unwrap());
     web.kill().and_then(|()| web.restart()).unwrap();
-    detect(&web, "Second", &scope);
+    assert_detects(&web, "Second", &scope);
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn push_requires_flag_to_remove_rules() {
     }
     let scope = Scope::create("removals").unwrap();
     let fleet = Fleet::start("removals", 1);
-    let agent = fleet.agent("web", 0, json!({}), &scope);
+    let agent = fleet.start_agent("web", 0, json!({}), &scope);
     let wait_for_rule = |name: &str| {
         let path = format!("/api/v1/rules/{name}");
         wait_for(name, TIMEOUT, || {
@@ -295,22 +295,22 @@ fn push_requires_flag_to_remove_rules() {
     let push = "tiercelctl rules push --canary-period 0s";
     fleet.run("rule First > a.yaml");
     for options in ["", "--builtin", "--dry-run", "--selector pool=gpu"] {
-        fleet.check(
+        fleet.assert_output(
             &format!("! {push} a.yaml {options}"),
             "rules: Local\n  nodes: web",
         );
     }
-    fleet.check(&format!("{push} local.yaml a.yaml"), "pushed version 1");
+    fleet.assert_output(&format!("{push} local.yaml a.yaml"), "pushed version 1");
 
     // Removing rules from the previous bundle also requires `--remove-rules`.
     wait_for_rule("First");
     fleet.run("rule Second > a.yaml");
-    fleet.check(&format!("! {push} a.yaml"), "rules: First, Local");
-    fleet.check(
+    fleet.assert_output(&format!("! {push} a.yaml"), "rules: First, Local");
+    fleet.assert_output(
         &format!("{push} a.yaml --remove-rules"),
         "rules: First, Local",
     );
-    detect(&agent, "Second", &scope);
+    assert_detects(&agent, "Second", &scope);
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn only_valid_changes_become_versions() {
     // Invalid files and arguments are rejected. The last file is only missing a built-in macro, so
     // it's valid with `--builtin`.
     let assert_rejected = |file: &str, error| {
-        fleet.check(
+        fleet.assert_output(
             &format!("{file} > a.yaml; ! tiercelctl rules push a.yaml"),
             error,
         )
@@ -330,27 +330,27 @@ fn only_valid_changes_become_versions() {
     assert_rejected("rule A '' 'enabled: false'", "no rules are enabled");
     assert_rejected("true", "a.yaml is empty");
     assert_rejected("rule A 'program_started and proc.name = a'", "--builtin");
-    fleet.check(
+    fleet.assert_output(
         "env -u TIERCEL_SIGNING_KEY tiercelctl rules push a.yaml --builtin --dry-run",
         "the bundle is valid",
     );
-    fleet.check("! tiercelctl rules push rules", "contains no files");
-    fleet.check(
+    fleet.assert_output("! tiercelctl rules push rules", "contains no files");
+    fleet.assert_output(
         "! tiercelctl rules push local.yaml local.yaml",
         "duplicate file name local.yaml",
     );
-    fleet.check(
+    fleet.assert_output(
         "! tiercelctl rules push local.yaml --selector gpu",
         "pool=gpu",
     );
 
     // Pushing the same rules doesn't create a version, even when they're wrapped in a ConfigMap.
-    fleet.check(
+    fleet.assert_output(
         "rule A > a.yaml; ln -s ../a.yaml rules; tiercelctl rules push rules",
         "pushed version 1",
     );
     let config_map = r"printf 'kind: ConfigMap\ndata:\n  README: text\n  a.yaml: |\n    '; rule A";
-    fleet.check(
+    fleet.assert_output(
         &format!("({config_map}) | tiercelctl rules push -"),
         "no changes since version 1",
     );
@@ -360,28 +360,29 @@ fn only_valid_changes_become_versions() {
     fleet.run(
         "openssl pkey -in rules.key -noout; openssl genpkey -algorithm ed25519 -out rules.key",
     );
-    fleet.check("tiercelctl rules push rules", "pushed version 2");
+    fleet.assert_output("tiercelctl rules push rules", "pushed version 2");
     fleet.run("rule B > a.yaml; tiercelctl rules push rules --canary canary=true");
-    fleet.check(
+    fleet.assert_output(
         "tiercelctl rules diff 3 | cut -c -11",
         "+++ a.yaml\n@@ -1 +1 @@\n-- {rule: A\n+- {rule: B\n",
     );
 
-    // States are listed newest first. Version 3 is waiting for its canary nodes, and version 2 is
-    // in its canary period on all nodes. Promoting version 3 starts its canary period and
-    // supersedes version 2. `rollback --pool` rolls back every version that targets the same nodes.
+    // States are listed newest first. Version 3 is waiting for its canary nodes (`canary`), and
+    // version 2 is in its canary period on all nodes (`verifying`). Promoting version 3 moves it to
+    // `verifying` and supersedes version 2. `rollback --pool` rolls back every version that targets
+    // the same nodes.
     let states = "tiercelctl rules status | awk '{print $3}' | xargs";
-    fleet.check(states, "canary verifying superseded");
-    fleet.check(
+    fleet.assert_output(states, "canary verifying superseded");
+    fleet.assert_output(
         &format!("tiercelctl rules promote 3; {states}"),
         "verifying superseded superseded",
     );
-    fleet.check(
+    fleet.assert_output(
         &format!("tiercelctl rules rollback 3 --pool; {states}"),
         "rolled_back rolled_back rolled_back",
     );
-    fleet.check("! tiercelctl rules rollback 3", "already been rolled back");
-    fleet.check("tiercelctl cluster audit", "roll back rule bundle");
+    fleet.assert_output("! tiercelctl rules rollback 3", "already been rolled back");
+    fleet.assert_output("tiercelctl cluster audit", "roll back rule bundle");
 }
 
 #[test]
@@ -394,7 +395,7 @@ fn bundle_includes_correlations_and_sigma_rules_from_subdirectories() {
     }
     let scope = Scope::create("sigma").unwrap();
     let fleet = Fleet::start("sigma", 1);
-    let agent = fleet.agent("web", 0, json!({}), &scope);
+    let agent = fleet.start_agent("web", 0, json!({}), &scope);
 
     // The directory contains a Sigma rule, a correlation and an unrelated YAML file.
     let files = r#"mkdir -p rules/linux/a; echo 'title: not a rule' > rules/linux/mkdocs.yml
@@ -402,18 +403,18 @@ fn bundle_includes_correlations_and_sigma_rules_from_subdirectories() {
           detection: {s: {CommandLine: env Sigma}, condition: s}}' > rules/linux/a/sigma.yml
         echo '- {correlation: Twice, desc: d, output: o, priority: INFO, within: 1m, by: [],
           steps: [{condition: evt.type = execve and proc.args = Twice, count: 2}]}' > rules/twice.yaml"#;
-    fleet.check(
+    fleet.assert_output(
         &format!("{files}; tiercel-agent rules check rules"),
         "ok, 2 rules",
     );
-    fleet.check(
+    fleet.assert_output(
         "tiercelctl rules push rules --remove-rules",
         "pushed version 1",
     );
 
     ["Sigma", "Twice"]
         .into_iter()
-        .for_each(|rule| detect(&agent, rule, &scope));
+        .for_each(|rule| assert_detects(&agent, rule, &scope));
 
     // The stored alert credits the Sigma rule's author.
     let alerts = || fleet.run("tiercelctl alerts list -o json");
@@ -427,7 +428,7 @@ fn bundle_includes_correlations_and_sigma_rules_from_subdirectories() {
 
 /// Uploads `$file` to `$repository` the way falcoctl does. `$login` is the `Authorization` header
 /// value.
-const UPLOAD: &str = r#"
+const UPLOAD_SCRIPT: &str = r#"
 send() { curl -fsS --noproxy '*' -H "Authorization: $login" "$@"; }
 blob() {
   digest=sha256:$(sha256sum "$1" | cut -d ' ' -f 1)
@@ -458,20 +459,20 @@ fn falcoctl_artifact_is_pulled_from_a_registry() {
 
     // A Python file server provides the token and the redirected downloads. The registry's `silly`
     // auth provider accepts any token.
-    let [registry, files] = [(); 2].map(|()| free_address().unwrap());
+    let [registry, file_server_address] = [(); 2].map(|()| free_address().unwrap());
     let [storage, config] =
         ["storage", "registry.yaml"].map(|name| fleet.scratch.join(name).display().to_string());
-    let port = files.port().to_string();
+    let port = file_server_address.port().to_string();
     let settings = json!({
         "version": "0.1",
         "http": {"addr": registry},
         "storage": {"filesystem": {"rootdirectory": storage}},
-        "auth": {"silly": {"realm": format!("http://{files}/token"), "service": "registry"}},
+        "auth": {"silly": {"realm": format!("http://{file_server_address}/token"), "service": "registry"}},
         "middleware": {"storage": [{"name": "redirect", "options": {"baseurl": format!("http://localhost:{port}")}}]},
     });
     fs::write(&config, settings.to_string()).unwrap();
     fleet.run(r#"mkdir storage; echo '{"token": "any"}' > storage/token"#);
-    let files = fleet.serve(
+    let file_server = fleet.start_server(
         "python3",
         &[
             "-m",
@@ -482,46 +483,46 @@ fn falcoctl_artifact_is_pulled_from_a_registry() {
             &storage,
             &port,
         ],
-        files,
+        file_server_address,
     );
-    let _registry = fleet.serve("docker-registry", &["serve", &config], registry);
+    let _registry = fleet.start_server("docker-registry", &["serve", &config], registry);
 
     // Upload `local.yaml` as an artifact tagged 5. This leaves the `manifest`, `config` and `layer`
     // files behind for the checks below.
     fleet.run(&format!(
-        "file=local.yaml login='Bearer any' repository=http://{registry}/v2/team/rules{UPLOAD}"
+        "file=local.yaml login='Bearer any' repository=http://{registry}/v2/team/rules{UPLOAD_SCRIPT}"
     ));
 
     // Pulling works by tag and by digest, and fails for an unknown tag. The file server's log shows
     // the token request and the redirected download.
     let push = format!("tiercelctl rules push oci://{registry}/team/rules");
-    fleet.check(
+    fleet.assert_output(
         &format!("{push}:5; tiercelctl rules diff 1"),
         "+- {rule: Local",
     );
-    let requests = files.log();
+    let requests = file_server.log();
     assert!(
         requests.contains("scope=repository%3Ateam%2Frules%3Apull") && requests.contains("/blobs/"),
         "{requests}"
     );
-    fleet.check(
+    fleet.assert_output(
         &format!("{push}@sha256:$(sha256sum manifest | cut -c -64)"),
         "no changes since version 1",
     );
-    fleet.check(&format!("! {push}:6"), "404");
+    fleet.assert_output(&format!("! {push}:6"), "404");
 
     // A layer that was replaced in the registry is rejected.
     fleet.run(
         "cp config storage/docker/registry/v2/blobs/sha256/*/$(sha256sum layer | cut -c -64)/data",
     );
-    fleet.check(&format!("! {push}:5"), "layer digest does not match");
+    fleet.assert_output(&format!("! {push}:5"), "layer digest does not match");
 }
 
 /// Waits until the agent's `/readyz` response contains `text`.
 #[track_caller]
 pub(crate) fn wait_for_readyz(agent: &Agent, text: &str) {
     let state = || {
-        get(agent.status(), "/readyz")
+        get(agent.status_address(), "/readyz")
             .map(|(_, body)| body)
             .unwrap_or_default()
     };
@@ -569,7 +570,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
         rule Local 'spawned_process and proc.args = Local' > local.yaml"#
     ));
     let start_registry = || {
-        fleet.serve(
+        fleet.start_server(
             "docker-registry",
             &["serve", config.to_str().unwrap()],
             address,
@@ -581,7 +582,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
         let repository = format!("http://{address}/v2/mirror/falcosecurity/rules/falco-rules");
         let login = "\"Basic $(printf ann:%s $(cat password) | base64)\"";
         fleet.run(&format!(
-            "file=falco_rules.yaml login={login} repository={repository}; {commands}{UPLOAD}"
+            "file=falco_rules.yaml login={login} repository={repository}; {commands}{UPLOAD_SCRIPT}"
         ));
     };
 
@@ -636,12 +637,13 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
     let registry = start_registry();
     upload("");
     let mut agent = start_agent("first", vec![fleet.scratch.join("local.yaml")]);
-    detect(&agent, "Local", &scope);
+    assert_detects(&agent, "Local", &scope);
     assert_eq!(
         read_shadow(&agent, "Read sensitive file untrusted")["output_fields"]["by"],
         "cat"
     );
-    let rules: Value = serde_json::from_str(&get(agent.status(), "/rules").unwrap().1).unwrap();
+    let rules: Value =
+        serde_json::from_str(&get(agent.status_address(), "/rules").unwrap().1).unwrap();
     assert!(
         rules["inactive"]
             .get("Read sensitive file trusted after startup")
@@ -660,7 +662,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
     // The agent picks up a new upload, but keeps its cached copy if the upload is invalid. The
     // final upload removes the invalid line.
     upload("rule Newer >> $file");
-    detect(&agent, "Newer", &scope);
+    assert_detects(&agent, "Newer", &scope);
     upload("echo '- required_engine_version: 99.0.0' >> $file");
     wait_for_readyz(
         &agent,
@@ -672,7 +674,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
     drop(registry);
     agent.terminate().unwrap();
     agent.restart().unwrap();
-    detect(&agent, "Newer", &scope);
+    assert_detects(&agent, "Newer", &scope);
     wait_for_readyz(&agent, "the cached rules are active: failed to pull");
     // The cluster's view can lag: if the first heartbeat was sent before the failure, the change
     // isn't recorded until 10 seconds after that heartbeat.
@@ -690,7 +692,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
     let mut second = start_agent("second", Vec::new());
     wait_for_readyz(&second, "the built-in rules are active: failed to pull");
     assert!(
-        get(second.status(), "/rules")
+        get(second.status_address(), "/rules")
             .unwrap()
             .1
             .contains("Sensitive file read by unexpected program")
@@ -710,7 +712,7 @@ fn agent_tracks_falco_rules_and_survives_registry_outage() {
     // Once the registry is back, the `second` agent pulls the rules. It reports the nonexistent
     // file, rule and tag, even after a restart.
     let _registry = start_registry();
-    detect(&second, "Newer", &scope);
+    assert_detects(&second, "Newer", &scope);
     wait_for_readyz(&second, "no artifact contains absent.yaml");
     second.terminate().unwrap();
     second.restart().unwrap();
@@ -761,7 +763,7 @@ fn agent_detects_and_spools_before_joining() {
         config["uplink"]["join"] = join
     })
     .unwrap();
-    detect(&agent, "Local", &scope);
+    assert_detects(&agent, "Local", &scope);
     wait_for_readyz(&agent, "the agent has not joined yet");
 
     // Once both files exist, the agent tries to join, but the cluster is still down.

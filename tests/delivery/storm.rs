@@ -1,5 +1,6 @@
-//! An event storm in one cgroup must not hide critical events in another. All of the victim's execs
-//! and probes are reported, dropped events are counted, and the offending cgroup is identified.
+//! An event storm in one cgroup must not hide critical events from a victim process in another. The
+//! agent must report all of the victim's execs and privileged syscalls ("probes"), count the
+//! dropped events, and identify the offending cgroup.
 
 #![cfg(target_arch = "x86_64")]
 #![expect(
@@ -58,7 +59,7 @@ const RULES: &str = "
 const RING_BUFFER_SIZE: &str = "256KiB";
 
 const PROBES: [&str; 4] = ["Probe ptrace", "Probe bpf", "Probe module", "Probe mount"];
-/// Number of rounds the victim runs. Each round makes every privileged syscall once.
+/// Number of rounds the victim runs. Each round makes each probe syscall once.
 const ROUNDS: u64 = 25;
 const EXECS_PER_ROUND: u64 = 40;
 
@@ -107,8 +108,12 @@ fn storm_does_not_hide_events_of_another_cgroup() {
 
     // The storm floods the agent with opens while the victim, in another cgroup, makes execs and
     // privileged syscalls. Both wait for a byte on stdin before they start.
-    let storm = start(storm(), &scratch.join("storm"), &storm_scope);
-    let victim = start(victim(&scratch), &scratch.join("victim"), &victim_scope);
+    let storm = start(storm_program(), &scratch.join("storm"), &storm_scope);
+    let victim = start(
+        victim_program(&scratch),
+        &scratch.join("victim"),
+        &victim_scope,
+    );
     let mut children = [storm, victim];
 
     // A storm can briefly stall the detection thread. Pause the thread to make that deterministic.
@@ -127,7 +132,7 @@ fn storm_does_not_hide_events_of_another_cgroup() {
     }
 
     // Each of the victim's actions raised an alert, even though storm events were dropped.
-    let counts = EventCounts::settled(&agent).unwrap();
+    let counts = EventCounts::wait_until_settled(&agent).unwrap();
     println!("{counts:?}");
     check_victim(&agent.alerts());
     assert!(
@@ -171,7 +176,7 @@ fn start(program: StaticProgram, path: &Path, scope: &Scope) -> Child {
 }
 
 /// Returns a program whose processes open files and fork in loops.
-fn storm() -> StaticProgram {
+fn storm_program() -> StaticProgram {
     let mut program = StaticProgram::default();
     let path = program.add_string("/dev/null");
     program.wait_for_start();
@@ -192,7 +197,7 @@ fn storm() -> StaticProgram {
 }
 
 /// Returns a program that performs 1,000 numbered execs, interleaved with privileged syscalls.
-fn victim(scratch: &Scratch) -> StaticProgram {
+fn victim_program(scratch: &Scratch) -> StaticProgram {
     // The exec target exits immediately.
     let marked = scratch.join("marked");
     StaticProgram::default().write(&marked).unwrap();

@@ -18,14 +18,14 @@ use tokio_stream::StreamExt;
 const LOG_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A single aggregator and a PKI for issuing valid and invalid certificates.
-struct Setup {
+struct Fixture {
     scratch: Scratch,
     pki: Pki,
     cluster: Cluster,
     runtime: Runtime,
 }
 
-impl Setup {
+impl Fixture {
     fn new(name: &str) -> Self {
         let scratch = Scratch::new(name).unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -43,11 +43,11 @@ impl Setup {
         }
     }
 
-    fn ca(&self) -> std::path::PathBuf {
+    fn ca_file(&self) -> std::path::PathBuf {
         self.scratch.join("pki/ca.pem")
     }
 
-    fn ingest(&self) -> SocketAddr {
+    fn ingest_address(&self) -> SocketAddr {
         self.cluster.ingest_addresses()[0]
     }
 
@@ -74,7 +74,7 @@ impl Setup {
             .save(&self.scratch.join(directory), role, name)
             .unwrap();
         TlsFiles {
-            ca: self.ca(),
+            ca: self.ca_file(),
             certificate: files.certificate,
             key: files.key,
         }
@@ -84,7 +84,9 @@ impl Setup {
     #[track_caller]
     fn check_rejected(&self, client: &ClientTls, reason: &str) {
         let lines_before = self.log_lines().len();
-        let result = self.runtime.block_on(send_alert(client, self.ingest()));
+        let result = self
+            .runtime
+            .block_on(send_alert(client, self.ingest_address()));
         assert!(
             result.is_err(),
             "the alert should have been rejected: {reason}"
@@ -122,7 +124,7 @@ impl Setup {
     }
 }
 
-fn client(files: TlsFiles, role: Role) -> ClientTls {
+fn client_tls(files: TlsFiles, role: Role) -> ClientTls {
     ClientTls::new(&Credentials::load(files, role).unwrap())
 }
 
@@ -164,7 +166,7 @@ pub(super) async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyho
             .and_then(|response| response.kind)
         {
             Some(forward_response::Kind::Ack(ack)) => return Ok(ack),
-            // Sent after each membership change.
+            // Skip the member list, which the aggregator sends after each membership change.
             Some(forward_response::Kind::Members(_)) => {}
             other => anyhow::bail!("expected an ack, got {other:?}"),
         }
@@ -173,28 +175,31 @@ pub(super) async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyho
 
 #[test]
 fn ingest_requires_valid_agent_certificate() {
-    let setup = Setup::new("tls-ingest");
+    let fixture = Fixture::new("tls-ingest");
     let now = SystemTime::now();
-    let cluster_ca = Ca::load(&setup.scratch.join("pki")).unwrap();
+    let cluster_ca = Ca::load(&fixture.scratch.join("pki")).unwrap();
     let untrusted_ca = Ca::create("tiercel", Validity::days(now, 1)).unwrap();
     let valid = Validity::days(now, 1);
 
     // Try the wrong role, an untrusted CA with the same name as ours, an expired certificate and no
     // certificate.
-    let wrong_role = client(setup.pki.issue(Role::Client, "ops").unwrap(), Role::Client);
-    setup.check_rejected(
+    let wrong_role = client_tls(
+        fixture.pki.issue(Role::Client, "ops").unwrap(),
+        Role::Client,
+    );
+    fixture.check_rejected(
         &wrong_role,
         "certificate for spiffe://tiercel/client/admin/ops has the wrong role, expected agent",
     );
-    let untrusted = client(
-        setup.forge(&untrusted_ca, "untrusted", Role::Agent, "web-1", valid),
+    let untrusted = client_tls(
+        fixture.forge(&untrusted_ca, "untrusted", Role::Agent, "web-1", valid),
         Role::Agent,
     );
-    setup.check_rejected(&untrusted, "certificate was issued by an unknown CA");
+    fixture.check_rejected(&untrusted, "certificate was issued by an unknown CA");
     let days_ago = 3;
     let expired_validity = Validity::expired(now, days_ago);
-    let expired = client(
-        setup.forge(
+    let expired = client_tls(
+        fixture.forge(
             &cluster_ca,
             "expired",
             Role::Agent,
@@ -206,52 +211,60 @@ fn ingest_requires_valid_agent_certificate() {
 
     // An expired certificate passes the handshake so that it can be renewed, but it can't be used
     // to send alerts.
-    let result = setup.runtime.block_on(send_alert(&expired, setup.ingest()));
+    let result = fixture
+        .runtime
+        .block_on(send_alert(&expired, fixture.ingest_address()));
     let reason = format!("{:#}", result.unwrap_err());
     assert!(reason.contains("certificate expired at"), "{reason}");
 
-    let anonymous = ClientTls::anonymous(&setup.ca()).unwrap();
-    setup.check_rejected(&anonymous, "no certificate presented");
+    let anonymous = ClientTls::anonymous(&fixture.ca_file()).unwrap();
+    fixture.check_rejected(&anonymous, "no certificate presented");
 
     // Plain HTTP/2 and HTTP/1.1 are rejected too.
     for greeting in [
         "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         "POST / HTTP/1.1\r\nHost: aggregator\r\n\r\n",
     ] {
-        let lines_before = setup.log_lines().len();
-        let mut socket = TcpStream::connect(setup.ingest()).unwrap();
+        let lines_before = fixture.log_lines().len();
+        let mut socket = TcpStream::connect(fixture.ingest_address()).unwrap();
         socket.write_all(greeting.as_bytes()).unwrap();
-        setup.check_logged(lines_before, "peer does not use TLS");
+        fixture.check_logged(lines_before, "peer does not use TLS");
     }
     assert_eq!(
-        setup.cluster.get(0, "/api/v1/counters").unwrap()["accepted"],
+        fixture.cluster.get(0, "/api/v1/counters").unwrap()["accepted"],
         0
     );
 
     // The same alert is accepted with a valid certificate.
-    let agent = client(setup.pki.issue(Role::Agent, "web-1").unwrap(), Role::Agent);
-    let ack = setup
+    let agent = client_tls(
+        fixture.pki.issue(Role::Agent, "web-1").unwrap(),
+        Role::Agent,
+    );
+    let ack = fixture
         .runtime
-        .block_on(send_alert(&agent, setup.ingest()))
+        .block_on(send_alert(&agent, fixture.ingest_address()))
         .unwrap();
     assert_eq!(ack.sequence, 1);
     assert_eq!(
-        setup.cluster.get(0, "/api/v1/counters").unwrap()["accepted"],
+        fixture.cluster.get(0, "/api/v1/counters").unwrap()["accepted"],
         1
     );
 }
 
 #[test]
 fn raft_listener_rejects_agents() {
-    let setup = Setup::new("tls-raft");
-    let agent = client(setup.pki.issue(Role::Agent, "web-1").unwrap(), Role::Agent);
-    let lines_before = setup.log_lines().len();
-    let raft = raft_address(&setup.scratch.join("aggregator-1/aggregator.yaml"));
-    let connection = setup
+    let fixture = Fixture::new("tls-raft");
+    let agent = client_tls(
+        fixture.pki.issue(Role::Agent, "web-1").unwrap(),
+        Role::Agent,
+    );
+    let lines_before = fixture.log_lines().len();
+    let raft = raft_address(&fixture.scratch.join("aggregator-1/aggregator.yaml"));
+    let connection = fixture
         .runtime
         .block_on(agent.connect(&raft, Some("localhost")));
     assert!(connection.is_err(), "an agent was accepted as a member");
-    setup.check_logged(
+    fixture.check_logged(
         lines_before,
         "certificate for spiffe://tiercel/agent/web-1 has the wrong role, expected aggregator",
     );

@@ -17,14 +17,15 @@ use tiercel_tests::harness::{
 const BUILD_TIMEOUT: Duration = Duration::from_secs(900);
 const STEP_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// A cluster with a silence, an acknowledgment, and alerts whose receiver is down.
-struct Setup {
+/// A cluster with a silence, an acknowledged incident, and notifications that are pending because
+/// the receiver is down.
+struct Fixture {
     cluster: Cluster,
-    alerts: u64,
+    alerts_sent: u64,
     _scratch: Scratch,
 }
 
-impl Setup {
+impl Fixture {
     /// Starts three members with data that must survive an upgrade: an alert, an acknowledged
     /// incident and a silence.
     fn start() -> Self {
@@ -37,14 +38,14 @@ impl Setup {
             rate_per_minute: 60,
         };
         let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-        let mut setup = Self {
+        let mut fixture = Self {
             cluster,
-            alerts: 0,
+            alerts_sent: 0,
             _scratch: scratch,
         };
-        setup.post_and_verify_alert(0);
-        let incident = setup.wait_for("the alert in the history", || {
-            setup
+        fixture.post_and_verify_alert(0);
+        let incident = fixture.wait_for("the alert in the history", || {
+            fixture
                 .cluster
                 .history(0)
                 .ok()?
@@ -52,13 +53,16 @@ impl Setup {
                 .map(|alert| alert["incident"].clone())
         });
         let decision = json!({ "incidents": [{"id": incident}], "action": "acknowledge" });
-        setup
+        fixture
             .cluster
             .post(0, "/api/v1/incidents/decisions", &decision)
             .unwrap();
         let silence = json!({ "matchers": ["rule=Silenced"], "endsAt": "2099-01-01T00:00:00Z" });
-        setup.cluster.post(0, "/api/v2/silences", &silence).unwrap();
-        setup
+        fixture
+            .cluster
+            .post(0, "/api/v2/silences", &silence)
+            .unwrap();
+        fixture
     }
 
     #[track_caller]
@@ -73,12 +77,12 @@ impl Setup {
     /// data.
     #[track_caller]
     fn post_and_verify_alert(&mut self, index: usize) {
-        self.alerts += 1;
+        self.alerts_sent += 1;
 
         // Use a different host for each alert to avoid reopening the acknowledged incident.
         let alert = json!({
-            "hostname": format!("web-{}", self.alerts), "output": "it happened", "output_fields": {"proc.name": "cat"}, "priority": "Warning",
-            "rule": format!("Rule {}", self.alerts), "source": "syscall", "tags": [], "time": "2026-11-23T10:33:53Z",
+            "hostname": format!("web-{}", self.alerts_sent), "output": "it happened", "output_fields": {"proc.name": "cat"}, "priority": "Warning",
+            "rule": format!("Rule {}", self.alerts_sent), "source": "syscall", "tags": [], "time": "2026-11-23T10:33:53Z",
         });
         self.wait_for("an alert to be accepted", || {
             (self.cluster.post_alert(index, &alert).ok()? == 200).then_some(())
@@ -93,12 +97,12 @@ impl Setup {
     fn has_all_data(&self, member: usize) -> bool {
         let get = |path| self.cluster.get(member, path).unwrap_or_default();
         let len = |list: &Value| list.as_array().map_or(0, Vec::len);
-        let is_complete = get("/api/v1/counters")["accepted"].as_u64() >= Some(self.alerts)
-            && get("/api/v1/notifications")["total"].as_u64() >= Some(self.alerts);
+        let is_complete = get("/api/v1/counters")["accepted"].as_u64() >= Some(self.alerts_sent)
+            && get("/api/v1/notifications")["total"].as_u64() >= Some(self.alerts_sent);
         // The silence and the acknowledgment don't exist yet when the first alert is checked.
         let has_decisions = len(&get("/api/v2/silences")) == 1
             && get("/api/v1/incidents?status=acknowledged")["total"] == 1;
-        is_complete && (has_decisions || self.alerts == 1)
+        is_complete && (has_decisions || self.alerts_sent == 1)
     }
 
     /// Restarts a member with another release, and checks that every member still has all data and
@@ -136,37 +140,37 @@ fn build_next_release() -> PathBuf {
 fn upgrade_is_lossless_and_reversible_until_finalized() {
     let current = binary("tiercel-aggregator").unwrap();
     let next = build_next_release();
-    let mut setup = Setup::start();
+    let mut fixture = Fixture::start();
 
     // The upgrade cannot be finalized while the third member runs the old release.
-    setup.install(0, &next);
-    setup.install(1, &next);
-    let error = format!("{:#}", setup.finalize().unwrap_err());
+    fixture.install(0, &next);
+    fixture.install(1, &next);
+    let error = format!("{:#}", fixture.finalize().unwrap_err());
     assert!(
         error.contains("member 3 is running an older release"),
         "{error}"
     );
-    setup.install(2, &next);
+    fixture.install(2, &next);
 
     // Members can be downgraded until the upgrade is finalized.
-    setup.install(0, &current);
-    setup.install(0, &next);
-    let response = setup.wait_for("the upgrade to be finalized", || setup.finalize().ok());
+    fixture.install(0, &current);
+    fixture.install(0, &next);
+    let response = fixture.wait_for("the upgrade to be finalized", || fixture.finalize().ok());
     assert!(response.to_string().contains("format 7"), "{response}");
-    setup.post_and_verify_alert(0);
+    fixture.post_and_verify_alert(0);
 
     // Finalizing bumped the data format from 6 to 7, so the old release refuses to start.
-    setup
+    fixture
         .cluster
         .member_mut(0)
         .replace_binary(&current)
         .unwrap();
     let exited = wait_for("the old release to exit", STEP_TIMEOUT, || {
-        (!setup.cluster.member_mut(0).is_running()).then_some(())
+        (!fixture.cluster.member_mut(0).is_running()).then_some(())
     });
     exited.unwrap();
-    let log = setup.cluster.member(0).daemon().log();
+    let log = fixture.cluster.member(0).daemon().log();
     let reason = "found format 7, but this release (0.1.0) only supports formats up to 6; install release 0.2.0 or later";
     assert!(log.contains(reason), "{log}");
-    setup.install(0, &next);
+    fixture.install(0, &next);
 }

@@ -17,13 +17,13 @@ const SURVIVOR: usize = 0;
 
 const WATCHDOG: &str = "Tiercel internal: watchdog";
 
-struct Setup {
+struct Fixture {
     cluster: Cluster,
     receiver: WebhookReceiver,
     _scratch: Scratch,
 }
 
-impl Setup {
+impl Fixture {
     fn start() -> Self {
         let scratch = Scratch::new("watchdog").unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
@@ -77,70 +77,70 @@ fn watchdog_and_notifications_stop_without_a_quorum() {
         alert("Container escape", "Critical"),
         alert("Odd file", "Warning"),
     );
-    let mut setup = Setup::start();
+    let mut fixture = Fixture::start();
 
     // Wait for a watchdog notification from the healthy cluster, then kill two of the three
     // members.
-    setup.wait_for("a watchdog notification", || {
-        (!setup.notifications(WATCHDOG).is_empty()).then_some(())
+    fixture.wait_for("a watchdog notification", || {
+        (!fixture.notifications(WATCHDOG).is_empty()).then_some(())
     });
     for position in (0..3).filter(|position| *position != SURVIVOR) {
-        setup.cluster.member_mut(position).kill().unwrap();
+        fixture.cluster.member_mut(position).kill().unwrap();
     }
 
-    // Without a quorum, no alert is accepted, so a real sender would retry. Treat a failed request
-    // as a 503.
-    let post = |alert| {
+    // Without a quorum, the survivor must not accept any alert. A real sender would keep retrying.
+    // A request that fails outright counts as a 503.
+    let assert_not_accepted = |alert| {
         assert_ne!(
-            setup.cluster.post_alert(SURVIVOR, alert).unwrap_or(503),
+            fixture.cluster.post_alert(SURVIVOR, alert).unwrap_or(503),
             200
         )
     };
-    setup.wait_for("quorum loss", || {
-        post(&critical);
-        let status = setup.cluster.get(SURVIVOR, "/api/v1/status").ok()?;
+    fixture.wait_for("quorum loss", || {
+        assert_not_accepted(&critical);
+        let status = fixture.cluster.get(SURVIVOR, "/api/v1/status").ok()?;
         (status["ready"] == false).then_some(())
     });
 
     // Nothing is sent for the next two seconds, which is twice the watchdog interval.
-    let watchdogs = setup.notifications(WATCHDOG).len();
+    let watchdogs = fixture.notifications(WATCHDOG).len();
     for _ in 0..4 {
-        post(&warning);
-        post(&critical);
+        assert_not_accepted(&warning);
+        assert_not_accepted(&critical);
         std::thread::sleep(Duration::from_millis(500));
     }
     assert_eq!(
-        setup.notifications(WATCHDOG).len(),
+        fixture.notifications(WATCHDOG).len(),
         watchdogs,
         "the watchdog must stop without quorum"
     );
-    assert_eq!(setup.notifications("Container escape").len(), 0);
-    assert_eq!(setup.notifications("Odd file").len(), 0);
+    assert_eq!(fixture.notifications("Container escape").len(), 0);
+    assert_eq!(fixture.notifications("Odd file").len(), 0);
 
     // Once quorum is restored, both alerts are accepted and delivered.
     for position in (0..3).filter(|position| *position != SURVIVOR) {
-        setup.cluster.member_mut(position).restart().unwrap();
+        fixture.cluster.member_mut(position).restart().unwrap();
     }
     for alert in [&critical, &warning] {
-        setup.wait_for("a quorum", || {
-            (setup.cluster.post_alert(SURVIVOR, alert).ok()? == 200).then_some(())
+        fixture.wait_for("a quorum", || {
+            (fixture.cluster.post_alert(SURVIVOR, alert).ok()? == 200).then_some(())
         });
     }
-    setup.wait_for("the critical alert", || {
-        (!setup.notifications("Container escape").is_empty()).then_some(())
+    fixture.wait_for("the critical alert", || {
+        (!fixture.notifications("Container escape").is_empty()).then_some(())
     });
-    setup.wait_for("the other alert", || {
-        (!setup.notifications("Odd file").is_empty()).then_some(())
+    fixture.wait_for("the other alert", || {
+        (!fixture.notifications("Odd file").is_empty()).then_some(())
     });
-    setup.wait_for("a new watchdog notification", || {
-        (setup.notifications(WATCHDOG).len() > watchdogs).then_some(())
+    fixture.wait_for("a new watchdog notification", || {
+        (fixture.notifications(WATCHDOG).len() > watchdogs).then_some(())
     });
     assert_eq!(
-        setup.notifications("Container escape").len(),
+        fixture.notifications("Container escape").len(),
         1,
         "retried alerts should be deduplicated"
     );
 
-    let counters = setup.cluster.get(SURVIVOR, "/api/v1/counters").unwrap();
+    let counters = fixture.cluster.get(SURVIVOR, "/api/v1/counters").unwrap();
     assert_eq!(counters["imbalance"], 0, "{counters}");
 }

@@ -1,5 +1,5 @@
-//! An injected fault is reported everywhere within a minute, clears once it's fixed, and doesn't
-//! cause any alerts to be lost.
+//! Injects faults and checks that each one shows up in every health report within a minute, clears
+//! once it's fixed, and doesn't cause any alerts to be lost.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
@@ -382,8 +382,9 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
     )
     .unwrap();
 
-    // Succeeds if the webhook received a `rule` alert for the named component.
-    let is_notified = |name: &str, rule: &str| {
+    // Succeeds if the webhook received a notification that mentions both the component `name` and
+    // `rule`.
+    let check_notified = |name: &str, rule: &str| {
         let is_match =
             |body: &Value| body.to_string().contains(name) && body.to_string().contains(rule);
         ensure!(
@@ -423,7 +424,7 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
                 !is_fatal || cluster.leader().is_some_and(|leader| leader != stuck),
                 "the stuck member is still the leader"
             );
-            is_notified(name, "component failed")
+            check_notified(name, "component failed")
         };
         wait_for_success(name, TIMEOUT, check_reported).unwrap();
         assert_eq!(cluster.get(stuck, "/readyz").is_err(), is_fatal, "{name}");
@@ -434,7 +435,7 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
         drop(paused);
         let check_recovered = || {
             check_component(&cluster, stuck, name, "ok", "")
-                .and_then(|()| is_notified(name, "component recovered"))
+                .and_then(|()| check_notified(name, "component recovered"))
         };
         wait_for_success(name, TIMEOUT, check_recovered).unwrap();
     }
@@ -467,14 +468,15 @@ fn archive_flushes_on_batch_size_or_interval() {
         assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
     };
 
-    // Returns the number of objects written, once the archive has processed `expected` alerts.
-    let archived = |expected: u64| {
+    // Returns the number of objects written, or an error unless the archive has processed exactly
+    // `expected` alerts.
+    let objects_after = |expected: u64| {
         let receivers = cluster.get(0, "/api/v1/receivers")?;
         ensure!(
             receivers["receivers"][1]["archived"] == expected,
             "{receivers}"
         );
-        Ok(store.deliveries_len())
+        Ok(store.delivery_count())
     };
 
     // Five alerts fill the first object. The sixth is written after the interval. B does not match,
@@ -483,15 +485,15 @@ fn archive_flushes_on_batch_size_or_interval() {
         .into_iter()
         .for_each(post);
     assert_eq!(
-        wait_for_success("a full object", TIMEOUT, || archived(5)).unwrap(),
+        wait_for_success("a full object", TIMEOUT, || objects_after(5)).unwrap(),
         1
     );
     assert_eq!(
-        wait_for_success("the interval", TIMEOUT, || archived(7)).unwrap(),
+        wait_for_success("the interval", TIMEOUT, || objects_after(7)).unwrap(),
         2
     );
 
-    // An alert that does not match cannot be resent to the bucket either.
+    // Resending can't bypass the bucket's matchers.
     let excluded = cluster.get(0, "/api/v1/alerts?rule=B").unwrap()["alerts"][0]["id"].clone();
     let error = cluster
         .post(

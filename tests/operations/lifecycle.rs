@@ -1,5 +1,5 @@
-//! Runs `make lifecycle`, which uses operator commands to create, reconfigure, restore and upgrade
-//! a cluster, and checks that no alert is lost.
+//! Runs the scripts in `dev/lifecycle`, which use operator commands to create, reconfigure, restore
+//! and upgrade a cluster.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tiercel_tests::harness::{Scratch, binary, run_with_timeout, skip};
 
-/// The script takes 90 seconds on a busy machine. `timeout` also terminates the script's child
-/// processes.
+/// The argument for `timeout`, which terminates the script along with its child processes. The
+/// script takes 90 seconds on a busy machine.
 const TIMEOUT_SECONDS: &str = "270";
 
 /// The steps and their checks are in `dev/lifecycle/lifecycle.sh`, which fails if an alert is lost.
@@ -48,7 +48,8 @@ fn cluster_lifecycle_loses_no_alerts() {
     println!("{}", text[summary_start..].trim_end());
 }
 
-/// The steps and their checks are in `dev/lifecycle/setup.sh`.
+/// Sets up three hosts using only commands, without editing any file by hand. The steps and their
+/// checks are in `dev/lifecycle/setup.sh`.
 #[test]
 fn three_hosts_are_set_up_without_an_editor() {
     if !nix::unistd::geteuid().is_root() {

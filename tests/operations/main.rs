@@ -1,5 +1,5 @@
-//! Tests for operator-facing features: the web UI, REST API, Helm chart, dashboards, config import
-//! and documentation.
+//! Tests for operator-facing features, such as the web UI, REST API, health reporting, Helm chart,
+//! dashboards, config import and documentation.
 
 mod docs;
 mod health;

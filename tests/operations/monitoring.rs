@@ -14,8 +14,8 @@ use regex::Regex;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, Pki, Scratch, WebhookReceiver,
-    default_rules, free_address, get, metric_sum, missing_kernel_support, run_with_timeout, skip,
-    wait_for,
+    builtin_rules_dir, free_address, get, metric_sum, missing_kernel_support, run_with_timeout,
+    skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -52,7 +52,8 @@ fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
     ]
 }
 
-/// Returns metrics that are not exported. Metrics used with `increase` also need an initial sample.
+/// Returns the metrics that `page` doesn't declare. A metric used with `increase` also counts as
+/// missing if it has no initial sample.
 fn missing_metrics(page: &str, [referenced, increasing]: &[BTreeSet<String>; 2]) -> Vec<String> {
     let is_declared = |name: &&String| {
         let family = name.strip_suffix("_bucket").unwrap_or(name);
@@ -176,8 +177,8 @@ fn dashboard_queries() -> Vec<String> {
         }
     }
 
-    // Our own dashboards have queries in their panels and variables. `label_values` exists only in
-    // Grafana, so it becomes a query for the metric with that label.
+    // Our own dashboards have queries in their panels and variables. `label_values(metric, label)`
+    // exists only in Grafana, so replace it with a query for series that have the label.
     let label_values = Regex::new(r"^label_values\((\w+), (\w+)\)$").unwrap();
     for file in fs::read_dir(prometheus_dir().join("../helm/tiercel/dashboards")).unwrap() {
         let dashboard: Value =
@@ -276,7 +277,7 @@ fn start_prometheus(
     let config = json!({
         "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
         "rule_files": [prometheus_dir().join("tiercel-rules.yaml")],
-        "scrape_configs": [job("aggregator", cluster.http_input_addresses()), job("agent", vec![agent.status()])],
+        "scrape_configs": [job("aggregator", cluster.http_input_addresses()), job("agent", vec![agent.status_address()])],
     });
     let config = scratch
         .write("prometheus.yaml", &config.to_string())
@@ -305,7 +306,8 @@ fn trigger_alerts(cluster: &Cluster, number: usize) {
     for priority in ["Critical", "Error", "Notice"] {
         let fields = json!({ "k8s.ns.name": "shop", "k8s.pod.name": "payment-1" });
         let alert = json!({
-            // The first alert of each rule triggers a notification immediately.
+            // Use a new rule name each time, because a rule's first alert triggers a notification
+            // immediately.
             "rule": format!("Rule {number}"), "priority": priority, "source": "syscall", "hostname": "node-1",
             "output": "Something happened", "output_fields": fields, "time": jiff::Timestamp::now().to_string(),
         });
@@ -340,7 +342,8 @@ fn alerts_and_dashboards_find_their_metrics() {
         "{page}"
     );
 
-    // Raft starts first, and its metrics would stay empty if the recorder were installed later.
+    // Check that the metrics recorder is installed before Raft starts. Otherwise, the Raft metrics
+    // would stay empty.
     for metric in [
         "tiercel_aggregator_raft_leader_changes_total",
         "tiercel_aggregator_raft_log_fsync_duration_seconds_count",
@@ -363,7 +366,7 @@ fn alerts_and_dashboards_find_their_metrics() {
     let agent = Agent::start(
         &scratch.join("agent"),
         &AgentSetup {
-            rules: vec![default_rules()],
+            rules: vec![builtin_rules_dir()],
             scope,
             uplink,
         },
@@ -396,7 +399,7 @@ fn alerts_and_dashboards_find_their_metrics() {
 }
 
 /// All members count the same alerts, and dashboards sum over all targets, so only one scraped
-/// member may export these counters. A single alert must always sum to 1.
+/// member may export the Falco-compatible event counters. A single alert must always sum to 1.
 #[test]
 fn only_one_scraped_member_exports_event_counters() {
     let scratch = Scratch::new("one-exporter").unwrap();
@@ -439,7 +442,8 @@ fn only_one_scraped_member_exports_event_counters() {
     }
 
     // Behind a load balancer, all members are scraped at one address and count as one target, so
-    // each must export. The `Host` header makes the leader see the same address as `first`.
+    // each member must export the counters. The `Host` header makes the leader see the same address
+    // as `first`.
     let mut curl = Command::new("curl");
     curl.args([
         "-s",

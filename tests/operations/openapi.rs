@@ -1,4 +1,4 @@
-//! Uses Schemathesis to send valid and invalid requests to every route in the OpenAPI document.
+//! Uses Schemathesis to send valid and invalid requests to the routes in the OpenAPI document.
 
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 

@@ -10,13 +10,14 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Container, Host, Pki, Rootfs, Scope, Scratch,
-    WebhookReceiver, binary, default_rules, free_address, missing_kernel_support, skip, wait_for,
+    WebhookReceiver, binary, builtin_rules_dir, free_address, missing_kernel_support, skip,
+    wait_for,
 };
 use tiercel_tls::Role;
 
 const PASSWORD: &str = "test-only password";
 
-fn sources() -> PathBuf {
+fn web_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../aggregator/web")
 }
 
@@ -34,7 +35,7 @@ fn missing_tools(package: &str) -> Option<&'static str> {
     if major.is_none_or(|major| major < 20) {
         return Some("Node 20 or newer is not installed");
     }
-    (!sources().join("node_modules").join(package).exists())
+    (!web_dir().join("node_modules").join(package).exists())
         .then_some("npm packages are missing; run `make setup`")
 }
 
@@ -56,7 +57,7 @@ fn chromium() -> Option<PathBuf> {
 #[track_caller]
 fn run(command: &mut Command) {
     assert!(
-        command.current_dir(sources()).status().unwrap().success(),
+        command.current_dir(web_dir()).status().unwrap().success(),
         "{command:?} failed"
     );
 }
@@ -69,8 +70,9 @@ fn web_ui_sources_are_valid_and_built() {
     run(Command::new("npm").args(["test", "--silent"]));
 }
 
-/// Starts a cluster with one user per role. Skips the test if the browser tooling is missing.
-fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Cluster)> {
+/// Starts a cluster with one user per role. Skips the test and returns `None` if the browser
+/// tooling is missing.
+fn start_cluster(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Cluster)> {
     let missing = missing_tools("vitest")
         .or_else(|| chromium().is_none().then_some("Chromium is not installed"));
     if let Some(reason) = missing {
@@ -108,7 +110,7 @@ fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Clu
 #[test]
 fn analyst_finds_simulated_attacks_in_a_browser() {
     let Some((scratch, pki, _receiver, cluster)) =
-        start("analyst_finds_simulated_attacks_in_a_browser", 1)
+        start_cluster("analyst_finds_simulated_attacks_in_a_browser", 1)
     else {
         return;
     };
@@ -151,7 +153,7 @@ fn analyst_finds_simulated_attacks_in_a_browser() {
 #[test]
 fn analyst_triages_incidents_in_a_browser() {
     let Some((_scratch, pki, _receiver, cluster)) =
-        start("analyst_triages_incidents_in_a_browser", 1)
+        start_cluster("analyst_triages_incidents_in_a_browser", 1)
     else {
         return;
     };
@@ -165,7 +167,7 @@ fn responder_stops_a_container_in_a_browser() {
     if let Some(reason) = missing_kernel_support() {
         return skip(TEST, &reason);
     }
-    let Some((scratch, pki, _receiver, cluster)) = start(TEST, 1) else {
+    let Some((scratch, pki, _receiver, cluster)) = start_cluster(TEST, 1) else {
         return;
     };
     let scope = Scope::create("web-response").unwrap();
@@ -212,7 +214,7 @@ fn responder_stops_a_container_in_a_browser() {
 
         let result = browser_tests("response", &cluster, &pki)
             .env("TIERCEL_CONTAINER_CGROUP", &cgroup)
-            .current_dir(sources())
+            .current_dir(web_dir())
             .status();
         drop(std::fs::write(cgroup.join("cgroup.kill"), "1"));
         assert!(result.unwrap().success());
@@ -222,7 +224,8 @@ fn responder_stops_a_container_in_a_browser() {
 /// Starts three members and an agent for `tests/browser/pages.test.ts`, which has the assertions.
 #[test]
 fn web_ui_works_in_a_browser() {
-    let Some((scratch, pki, _receiver, cluster)) = start("web_ui_works_in_a_browser", 3) else {
+    let Some((scratch, pki, _receiver, cluster)) = start_cluster("web_ui_works_in_a_browser", 3)
+    else {
         return;
     };
 
@@ -233,12 +236,12 @@ fn web_ui_works_in_a_browser() {
         pki.issue(Role::Agent, "web-1").unwrap(),
     ));
     let setup = AgentSetup {
-        rules: vec![default_rules()],
+        rules: vec![builtin_rules_dir()],
         scope: Value::Null,
         uplink,
     };
     let _agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
-        config["capture"] = json!({ "source": "recording", "recording": sources().join("../../dev/demo/demo.tcap") });
+        config["capture"] = json!({ "source": "recording", "recording": web_dir().join("../../dev/demo/demo.tcap") });
         config["kubernetes_audit"] = json!({ "webhook": { "listen": audit_webhook } });
     })
     .unwrap();
@@ -334,7 +337,7 @@ fn check_oidc(case: &str, oidc: &Value) {
     // The login assertions are in the script.
     let output = Command::new("node")
         .args(["tests/oidc/cases.mjs", case])
-        .current_dir(sources())
+        .current_dir(web_dir())
         .env(
             "AGGREGATOR",
             format!("https://{}", cluster.api_addresses()[0]),
@@ -349,13 +352,13 @@ fn check_oidc(case: &str, oidc: &Value) {
         .output()
         .unwrap();
     let log = cluster.member(0).daemon().log();
-    let logged: Vec<_> = log
+    let logged_failures: Vec<_> = log
         .lines()
         .filter(|line| line.contains("OpenID Connect login failed"))
         .collect();
     assert!(
         output.status.success(),
-        "{}\n{logged:#?}",
+        "{}\n{logged_failures:#?}",
         String::from_utf8_lossy(&output.stderr)
     );
 
@@ -366,8 +369,8 @@ fn check_oidc(case: &str, oidc: &Value) {
         .lines()
         .filter_map(|line| line.strip_prefix("rejected: "))
         .collect();
-    assert_eq!(logged.len(), reasons.len(), "{logged:#?}");
-    for (line, reason) in logged.iter().zip(reasons) {
+    assert_eq!(logged_failures.len(), reasons.len(), "{logged_failures:#?}");
+    for (line, reason) in logged_failures.iter().zip(reasons) {
         assert!(line.contains(reason), "expected `{reason}` in {line}");
     }
 }

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::sources::{code_lines, is_test, members, read, root, source_files};
+use crate::sources::{code_lines, is_test, read, root, source_files, workspace_members};
 
 /// Forbids a set of words in non-test code under the given paths.
 struct Rule {
@@ -415,7 +415,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
 fn crates_depend_only_on_lower_layers() {
     let mut names_by_directory = BTreeMap::new();
     let mut direct_dependencies = BTreeMap::new();
-    for member in members() {
+    for member in workspace_members() {
         let manifest = read(&root().join(&member).join("Cargo.toml"));
         let name = manifest
             .lines()
@@ -462,7 +462,7 @@ fn crates_depend_only_on_lower_layers() {
                 if !allowed.split(' ').any(|allowed| allowed == dependency) {
                     writeln!(
                         errors,
-                        "{member} must not depend on {dependency}, which {dependent} uses"
+                        "{member} must not depend on {dependency} (via {dependent})"
                     )
                     .expect("writing to a string");
                 }

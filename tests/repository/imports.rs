@@ -6,11 +6,11 @@ use std::path::Path;
 
 use regex::Regex;
 
-use crate::sources::{code_lines, is_test, members, read, root, source_files};
+use crate::sources::{code_lines, is_test, read, root, source_files, workspace_members};
 
 #[test]
 fn directories_have_no_import_cycles() {
-    let sources = members().into_iter().map(|member| {
+    let sources = workspace_members().into_iter().map(|member| {
         let directory = if member == "tests" { "support" } else { "src" };
         root().join(member).join(directory)
     });
@@ -30,7 +30,7 @@ fn directories_have_no_import_cycles() {
 
 #[test]
 fn handlers_do_not_use_each_other() {
-    let imports = imports(&root().join("aggregator/api/src"));
+    let imports = find_imports(&root().join("aggregator/api/src"));
 
     // A handler is a direct child of `v1` or `compat`, such as `v1::alerts`.
     let enclosing_handler = |module: &Module| {
@@ -151,7 +151,7 @@ type Graph<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
 /// Returns the shortest import cycle among each module's children. Files in the same directory may
 /// import each other, except at the crate root.
 fn find_cycles(source: &Path) -> Vec<Vec<String>> {
-    let imports = imports(source);
+    let imports = find_imports(source);
     let mut graphs = BTreeMap::<&[String], Graph<'_>>::new();
     for Import { from, to, location } in &imports {
         let Some(depth) = from.iter().zip(to).position(|(from, to)| from != to) else {
@@ -198,7 +198,7 @@ fn shortest_cycle<'a>(graph: &Graph<'a>, start: &'a str, next: &'a str) -> Optio
 
 /// Returns a crate's internal imports, excluding tests. Re-exports are resolved to the defining
 /// module.
-fn imports(source: &Path) -> Vec<Import> {
+fn find_imports(source: &Path) -> Vec<Import> {
     // The first group matches a `use` declaration, and the second an inline `crate::` or `super::`
     // path.
     let import_pattern =
@@ -242,8 +242,8 @@ fn imports(source: &Path) -> Vec<Import> {
                 code[..tree.start()].matches('\n').count() + 1
             );
             let is_top_level_use = captures.get(1).is_some() && !captures[0].starts_with(' ');
-            for (path, name) in flatten(tree.as_str()) {
-                let to = absolute(&from, &path);
+            for (path, name) in flatten_use_tree(tree.as_str()) {
+                let to = resolve_path(&from, &path);
 
                 // Skip imports from other crates. `to` resolves every path relative to `from`, so a
                 // path is internal only if it starts with a child module, `crate` or `super`.
@@ -291,7 +291,7 @@ fn imports(source: &Path) -> Vec<Import> {
 
 /// Expands a use tree such as `a::{b, c::{self, d as e}}` into paths and the names they're bound
 /// to.
-fn flatten(tree: &str) -> Vec<(Vec<&str>, &str)> {
+fn flatten_use_tree(tree: &str) -> Vec<(Vec<&str>, &str)> {
     let mut paths = Vec::new();
     let mut path = Vec::new();
     let mut prefixes = vec![0];
@@ -317,7 +317,7 @@ fn flatten(tree: &str) -> Vec<(Vec<&str>, &str)> {
     paths
 }
 
-fn absolute(module: &Module, path: &[&str]) -> Module {
+fn resolve_path(module: &Module, path: &[&str]) -> Module {
     let mut absolute = module.clone();
     for name in path {
         match *name {

@@ -1,4 +1,4 @@
-//! Checks on the structure of the source tree.
+//! Checks the structure of the source tree and tests the scripts that support the test suite.
 
 mod architecture;
 mod imports;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Path prefix for third-party sources that the patches modify.
-const EXTERNAL: &str = "openraft/";
+const THIRD_PARTY_PREFIX: &str = "openraft/";
 
 fn patches(root: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(root.join("tests/mutants")).expect("the mutants directory exists");
@@ -29,7 +29,12 @@ fn every_mutant_applies_and_names_an_existing_test() {
 
         // Exclude changes to third-party sources, which aren't in this repository.
         let check = Command::new("git")
-            .args(["apply", "--check", "--exclude", &format!("{EXTERNAL}*")])
+            .args([
+                "apply",
+                "--check",
+                "--exclude",
+                &format!("{THIRD_PARTY_PREFIX}*"),
+            ])
             .arg(&patch)
             .current_dir(root)
             .output()

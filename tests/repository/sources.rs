@@ -26,7 +26,8 @@ pub(crate) fn is_test(file: &Path) -> bool {
             .any(|parent| parent.contains(&declaration))
 }
 
-/// Returns numbered lines, excluding comments, package descriptions and inline test modules.
+/// Returns the lines before the first inline test module, with their line numbers. Strips comments,
+/// and skips a manifest's `name` and `description` lines.
 pub(crate) fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut lines = text.lines().enumerate().peekable();
     std::iter::from_fn(move || {
@@ -73,7 +74,7 @@ pub(crate) fn read(file: &Path) -> String {
 }
 
 /// Returns the directories of all crates, relative to the root.
-pub(crate) fn members() -> Vec<String> {
+pub(crate) fn workspace_members() -> Vec<String> {
     let manifest = read(&root().join("Cargo.toml"));
     let list = manifest
         .split_once("members = [")

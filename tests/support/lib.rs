@@ -4,7 +4,7 @@
 //! [`harness::Cluster`], which both run their processes as a [`harness::Daemon`].
 //!
 //! [`attacks`] contains harmless attack simulations, grouped by [`attacks::Suite`], and reports
-//! which ones the default rules detect. The tests themselves are in the directories next to
+//! which ones the built-in rules detect. The tests themselves are in the directories next to
 //! `support`.
 
 pub mod attacks;

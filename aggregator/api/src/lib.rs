@@ -104,8 +104,8 @@ pub struct Api {
 
 impl Api {
     /// Looks up alerts by ID and appends the ones that match `filter` to `found`. Checks the local
-    /// history first, because it gets new alerts sooner and doesn't depend on the database. This
-    /// function blocks.
+    /// history before the search backend, because the history gets new alerts sooner and doesn't
+    /// depend on an external database. This function blocks.
     fn find_alerts(
         &self,
         ids: &[AlertId],

@@ -89,7 +89,7 @@ impl FakeCluster {
 
 impl FakeCluster {
     /// Adds a failed component.
-    pub fn fail(&self, name: &str, reason: &str) {
+    pub fn fail_component(&self, name: &str, reason: &str) {
         let component = tiercel_health::Component {
             name: name.to_owned(),
             state: tiercel_health::State::Failed,
@@ -412,7 +412,7 @@ pub fn receivers(text: &str) -> Receivers {
 ///
 /// Panics if the series is missing or its value is not an integer.
 #[track_caller]
-pub fn sample(metrics: &str, series: &str) -> u64 {
+pub fn metric_value(metrics: &str, series: &str) -> u64 {
     let value = metrics
         .lines()
         .find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok());

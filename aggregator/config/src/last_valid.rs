@@ -29,9 +29,10 @@ struct Location {
 }
 
 impl Config {
-    /// Like [`Self::load`], but falls back to the last valid file, if any, and records the errors
-    /// in [`Self::file_errors`]. If the only errors are unreadable files, the member-specific
-    /// sections still come from the current file.
+    /// Like [`Self::load`], but falls back to the last valid version of the file, if any, and
+    /// records the errors in [`Self::file_errors`]. If the only problem is that files referenced by
+    /// the configuration can't be read, the member-specific sections still come from the current
+    /// version.
     pub fn load_for_startup(path: &Path) -> anyhow::Result<Self> {
         let text = fs::read_to_string(path)
             .with_context(|| format!("failed to read configuration {}", path.display()))?;
@@ -59,9 +60,9 @@ fn fall_back_to_copy(path: &Path, text: &str, errors: &[String]) -> Option<Confi
         SharedConfig::absent()
     };
 
-    // Any error other than an unreadable file, such as bad indentation, can hide a whole section.
-    // That section's defaults could disable authentication or shorten retention, so use the saved
-    // copy instead.
+    // Errors such as bad indentation can hide a whole section, whose defaults could then disable
+    // authentication or shorten retention. Use the saved copy unless all of the errors are I/O
+    // errors.
     let local_text = if are_all_io_errors(errors) {
         text
     } else {

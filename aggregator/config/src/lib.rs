@@ -97,7 +97,7 @@ pub struct Config {
     /// The ClickHouse search backend, or `None` to search this member's local history.
     pub clickhouse: Option<ClickHouseOptions>,
     /// The backup schedule, if backups are enabled.
-    pub backups: Option<Schedule>,
+    pub backups: Option<BackupSchedule>,
     /// REST API authentication.
     pub api: ApiSettings,
     /// Operator warnings supplied by the file's author, such as the Helm chart.
@@ -208,7 +208,7 @@ pub struct ApiToken {
 
 /// The `backup` section: when and where backups are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Schedule {
+pub struct BackupSchedule {
     /// Time between backups.
     pub interval: Duration,
     /// Directory that backups are written to.

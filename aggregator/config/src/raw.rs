@@ -290,11 +290,11 @@ pub(super) struct RawRoute {
     /// A condition on the alert's output fields, in rule syntax, such as `k8s.ns.name = prod and
     /// proc.name in (shells)`. Not allowed on the root route.
     pub(super) condition: Option<Located<String>>,
-    /// Names of the `time_intervals` when the route is active. It sends no notifications at other
-    /// times. Default: always active.
+    /// Names of the `time_intervals` during which the route is active. The route sends no
+    /// notifications at other times. Default: always active.
     #[serde(default)]
     pub(super) active_time_intervals: Vec<Located<String>>,
-    /// Names of the `time_intervals` when the route is muted. Default: never muted.
+    /// Names of the `time_intervals` during which the route is muted. Default: never muted.
     #[serde(default)]
     pub(super) mute_time_intervals: Vec<Located<String>>,
     /// Receiver name. Required on the root route.
@@ -552,7 +552,7 @@ pub(super) enum RawClientRole {
     /// Read-only access.
     #[default]
     Viewer,
-    /// Can also silence and acknowledge alerts, and resend notifications.
+    /// Can also triage incidents, silence alerts and resend notifications.
     Analyst,
     /// Can also kill, pause and isolate targets on nodes that allow it.
     Responder,

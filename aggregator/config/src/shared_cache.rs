@@ -32,8 +32,8 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// Fails if any part of it is unusable by the current user, such as an unreadable receiver
-    /// secret.
+    /// Fails if the current user can't use part of the configuration, for example because a
+    /// receiver's secret file is unreadable.
     pub fn check_active_shared(&self) -> anyhow::Result<SharedCheck> {
         if !self.shared.is_absent() {
             return Ok(SharedCheck::InFile);

@@ -1,5 +1,5 @@
-//! Activates each shared configuration version as soon as this member applies it, and submits local
-//! file changes to the cluster.
+//! Activates each shared configuration version as soon as it is replicated to this member, and
+//! submits local file changes to the cluster.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -78,8 +78,8 @@ pub fn start(
     Ok(())
 }
 
-/// Waits until this member can route alerts. If its file has no shared sections, it must first
-/// receive the state from the leader, which only causes a delay on first startup.
+/// Waits until this member can route alerts. A member whose file has no shared sections must first
+/// receive them from the leader. This only delays the member's first startup.
 pub async fn wait_for_routes(cluster: &Cluster, current: &CurrentConfig, secrets: &SecretFiles) {
     let mut logged_at = Instant::now();
     while current.get().is_absent() {
@@ -231,7 +231,7 @@ impl FileWatcher {
         loop {
             self.cluster
                 .components()
-                .progress(COMPONENT, PROGRESS_TIMEOUT);
+                .record_progress(COMPONENT, PROGRESS_TIMEOUT);
             let delay = if self.unsubmitted.is_some() {
                 RETRY_INTERVAL
             } else {

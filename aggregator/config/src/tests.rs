@@ -129,7 +129,7 @@ fn tokens_have_a_name_and_a_role() {
 }
 
 #[test]
-fn oidc_issuer_requires_tls() {
+fn remote_oidc_issuer_requires_tls() {
     for (url, is_valid) in [
         ("https://sso.example", true),
         ("http://localhost:8080", true),
@@ -499,7 +499,7 @@ receivers: [{name: chat, stdout: {}}]
     expect![[r#"
         6 errors in the configuration
 
-        error: expected `monday` or `monday:friday`, found `friday:monday`
+        error: expected weekdays such as `monday` or `monday:friday`, found `friday:monday`
          --> aggregator.yaml:6:34
           |
         6 |     time_intervals: [{weekdays: ["friday:monday"], times: [{start_time: "09:00", end_time: "8:00"}], location: Europe/Berlni}]
@@ -638,7 +638,7 @@ receivers:
 }
 
 #[test]
-fn missing_file_only_disables_its_receiver() {
+fn shared_config_reports_errors_and_keeps_usable_receivers() {
     // The file for `b` is missing, but `a` still works.
     let text = "route: {receiver: a}\nreceivers:\n  - {name: a, stdout: {}}\n  - {name: b, webhook: {url_file: /nowhere}}\n";
     let (config, errors, _) = read_shared("version 1", text);
@@ -798,8 +798,9 @@ fn locates_missing_misspelled_and_wrongly_typed_keys() {
 
     let mut problems = Vec::new();
     for (parent, key) in keys {
-        // Parses the example with this key replaced, or removed if `None`. `WRONG` becomes a nested
-        // list, which no key accepts. Returns that value's `FILE:LINE:` and the errors.
+        // Parses the example with this key replaced by `key_and_value`, or removed if that is
+        // `None`. The value `WRONG` becomes a nested list, which no key accepts. Returns the list's
+        // `FILE:LINE:` location and the errors.
         let parse_with = |key_and_value: Option<(&str, Value)>| {
             let mut changed = example.clone();
             let entries = changed

@@ -93,7 +93,7 @@ fn parse_period(raw: RawPeriod, document: &mut Document) -> Period {
             .collect(),
         weekdays: parse_ranges(
             &raw.weekdays,
-            "`monday` or `monday:friday`",
+            "weekdays such as `monday` or `monday:friday`",
             |text| index_of_name(&WEEKDAYS, text),
             document,
         ),

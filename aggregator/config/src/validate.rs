@@ -26,8 +26,8 @@ use crate::raw::{
 };
 use crate::time_intervals::{find_intervals, time_intervals};
 use crate::{
-    AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, Cluster, Config,
-    DEFAULT_DATA_DIR, HttpInputTls, KubernetesSettings, Listen, OidcRole, OidcSettings, Schedule,
+    AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, BackupSchedule, Cluster,
+    Config, DEFAULT_DATA_DIR, HttpInputTls, KubernetesSettings, Listen, OidcRole, OidcSettings,
     SharedConfig, TlsFiles, Watchdog,
 };
 
@@ -36,8 +36,8 @@ const fn seconds(seconds: u64) -> TimeSpan {
 }
 
 const DURATION_MIN: TimeSpan = TimeSpan(Duration::from_millis(1));
-/// Maximum window or interval. This bounds memory use because findings are kept for twice their
-/// window or interval.
+/// Maximum for any configured window or interval. This bounds memory use because findings are kept
+/// for twice their window or interval.
 const WINDOW_MAX: TimeSpan = seconds(24 * 3600);
 const WINDOW_RANGE: RangeInclusive<TimeSpan> = DURATION_MIN..=WINDOW_MAX;
 
@@ -76,7 +76,7 @@ const ROUTE_DEPTH_MAX: usize = 16;
 const ROUTING_RESULTS: [&str; 3] = ["outcome", "notified", "fingerprint"];
 const RESOLVE_TIMEOUT_DEFAULT: TimeSpan = seconds(300);
 
-/// Each backup needs memory for a copy of the whole state.
+/// Backups can't be too frequent because each one needs memory for a copy of the whole state.
 const BACKUP_INTERVAL_MIN: TimeSpan = seconds(60);
 const BACKUP_INTERVAL_DEFAULT: TimeSpan = seconds(24 * 3600);
 const BACKUPS_KEPT_DEFAULT: BackupRetention = BackupRetention::Newest(14);
@@ -128,7 +128,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         cluster: cluster(raw.cluster, document),
         clickhouse: clickhouse(&raw.history, document),
         retention: retention(raw.history, document),
-        backups: raw.backup.map(|backup| schedule(backup, document)),
+        backups: raw.backup.map(|backup| backup_schedule(backup, document)),
         api: ApiSettings {
             tokens: tokens(raw.api.tokens, document),
             agent_token_file,
@@ -229,7 +229,7 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
 
 /// Archives bypass routing, so only notification receivers can be unused.
 fn is_unused(receiver: &str, config: &SharedConfig) -> bool {
-    let routes = config.router.root.all();
+    let routes = config.router.root.flatten();
     let is_routed = routes.iter().any(|(_, route)| &*route.receiver == receiver);
     let is_watchdog = config
         .watchdog
@@ -488,8 +488,9 @@ struct ReceiverNames<'a> {
 }
 
 impl ReceiverNames<'_> {
-    /// Checks that a receiver exists and sends notifications.
-    fn find(&self, name: &Located<String>, document: &mut Document) -> Text {
+    /// Returns the receiver name, reporting an error if the receiver doesn't exist or is an
+    /// archive.
+    fn resolve(&self, name: &Located<String>, document: &mut Document) -> Text {
         if !self.names.contains(&name.value.as_str()) {
             document.unknown_name(name, "receiver", &self.names);
         } else if self
@@ -575,7 +576,7 @@ fn route(
     let settings = RouteSettings {
         receiver: raw.receiver.map_or_else(
             || parent.receiver.clone(),
-            |name| definitions.receivers.find(&name, document),
+            |name| definitions.receivers.resolve(&name, document),
         ),
         labels: match raw.group_by {
             None => parent.labels.clone(),
@@ -749,13 +750,13 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
     Some(ClickHouseOptions { http, table })
 }
 
-fn schedule(raw: RawBackup, document: &mut Document) -> Schedule {
+fn backup_schedule(raw: RawBackup, document: &mut Document) -> BackupSchedule {
     let keep = raw.keep.map_or(BACKUPS_KEPT_DEFAULT, |text| {
         backup_retention(&text, document)
     });
     let TimeSpan(interval) =
         document.in_range(raw.interval, BACKUP_INTERVAL_MIN.., BACKUP_INTERVAL_DEFAULT);
-    Schedule {
+    BackupSchedule {
         interval,
         directory: raw.directory,
         keep,
@@ -794,7 +795,7 @@ fn watchdog(raw: RawWatchdog, receivers: &ReceiverNames<'_>, document: &mut Docu
         )
         .0;
     Watchdog {
-        receiver: receivers.find(&raw.receiver, document),
+        receiver: receivers.resolve(&raw.receiver, document),
         interval,
     }
 }

@@ -6,12 +6,12 @@ use rustc_hash::FxHashMap;
 use crate::HistoryAlert;
 use crate::record::Key;
 
-/// The cache is cleared when it exceeds this size. It fits a few thousand alerts; a web UI page
-/// needs up to 600.
+/// The cache is cleared when it exceeds this size, which is enough for a few thousand alerts. A web
+/// UI page needs up to 600.
 const BYTES_MAX: usize = 8 << 20;
 
-/// Larger reads from a single block bypass the cache. Their decompression cost is already
-/// amortized, and caching them would let an export evict everything else.
+/// Reads of more than this many alerts from a single block aren't cached. Their decompression cost
+/// is already amortized, and caching them would let an export evict everything else.
 const BLOCK_ALERTS_MAX: usize = 64;
 
 /// Alerts by position. Alerts are immutable, so entries are never invalidated. Callers must get

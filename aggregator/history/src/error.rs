@@ -51,14 +51,14 @@ impl HistoryError {
     }
 }
 
-/// An error handling another member's request. The message includes the cause chain because it is
-/// sent back to that member.
+/// An error that occurred while handling another member's request. Only the message is sent back to
+/// that member, so it includes the cause chain.
 #[derive(Debug, thiserror::Error)]
 pub enum RespondError {
     #[error("failed to decode request: {0}")]
     Decode(postcard::Error),
-    #[error("content not found on this member")]
-    UnknownContent,
+    #[error("store not found on this member")]
+    UnknownStore,
     #[error("{}", Chain(.0))]
     Read(HistoryError),
     #[error(transparent)]

@@ -57,7 +57,7 @@ impl Filter {
             .any(|field| field.name() == name)
     }
 
-    /// Whether all alerts match.
+    /// Whether the filter has no conditions, and therefore matches every alert.
     pub(super) fn is_empty(&self) -> bool {
         self.conditions.is_empty() && self.processes.is_none()
     }
@@ -93,8 +93,8 @@ impl Filter {
             return rows;
         }
 
-        // Evaluate subconditions separately if they share no fields. Combined, they would have far
-        // more value combinations.
+        // Evaluate subconditions separately if they share no fields. Evaluating them together would
+        // mean testing far more combinations of values.
         match condition.independent_parts() {
             Some(Parts::All(conditions)) => {
                 return conditions.iter().fold(rows, |rows, condition| {
@@ -102,14 +102,14 @@ impl Filter {
                 });
             }
             Some(Parts::Any(conditions)) => {
-                let mut is_found = vec![false; part.keys.len()];
+                let mut row_matches = vec![false; part.keys.len()];
                 for row in conditions
                     .iter()
                     .flat_map(|condition| self.select_by_condition(part, condition, rows.clone()))
                 {
-                    is_found[row as usize] = true;
+                    row_matches[row as usize] = true;
                 }
-                rows.retain(|row| is_found[*row as usize]);
+                rows.retain(|row| row_matches[*row as usize]);
                 return rows;
             }
             None => {}

@@ -56,7 +56,7 @@ pub use error::{HistoryError, RespondError};
 pub use filter::{Filter, ProcessFilter};
 pub use query::{Page, Query};
 pub use record::{Cursor, HistoryAlert, ParseCursorError, Position};
-pub use replica::{ArchivePage, Check, Lookup, Members, Repair, Replica};
+pub use replica::{ArchivePage, ConsistencyCheck, Lookup, Members, RepairOutcome, Replica};
 pub use retention::Retention;
 pub use series::{OTHER, SeriesCount, SeriesLabels};
 pub use store::{ACTIVITY_DIRECTORY, DIRECTORY, HistoryStats, Totals};
@@ -69,7 +69,7 @@ use tiercel_state::{AlertSink, ArchiveCursor, Record, UnixMillis};
 use queue::{CONGESTED_BYTES, QUEUED_BYTES_MAX};
 use record::{Row, Span};
 use segment::Segments;
-use store::{Content, Store};
+use store::{Store, StoreKind};
 
 /// Number of blocks that a backup copies between progress reports.
 const COPY_BATCH_BLOCKS: usize = 1_000;
@@ -131,7 +131,7 @@ impl History {
         Ok((
             Self {
                 store,
-                activity: Arc::new(Store::open_for(Content::Activity, data_dir, retention)?),
+                activity: Arc::new(Store::open_for(StoreKind::Activity, data_dir, retention)?),
                 writers: Mutex::default(),
             },
             writer,
@@ -141,19 +141,19 @@ impl History {
     /// Prepares the history in `data_dir` for a new Raft log whose clock starts at `now`.
     ///
     /// A bad clock can leave segments with future-dated alerts. Alerts are ordered by time, so the
-    /// new log's alerts would appear to be stored already. To prevent this, those segments are
-    /// renamed and no longer read.
+    /// new log's alerts would sort before them and be mistaken for alerts that are already stored.
+    /// To prevent this, those segments are renamed and no longer read.
     pub fn prepare_for_new_log(
         data_dir: &Path,
         retention: Retention,
         now: UnixMillis,
     ) -> Result<(), HistoryError> {
-        for content in Content::ALL {
-            if content.open(data_dir, retention)?.exclude_after(now)? {
+        for kind in StoreKind::ALL {
+            if kind.open(data_dir, retention)?.exclude_after(now)? {
                 // The metric series file records the last counted alert's position, which is also
                 // in the future.
                 drop(std::fs::remove_file(
-                    content.directory(data_dir).join(series::FILE_NAME),
+                    kind.directory(data_dir).join(series::FILE_NAME),
                 ));
             }
         }
@@ -167,12 +167,12 @@ impl History {
         retention: Retention,
         now: UnixMillis,
     ) -> Result<(), HistoryError> {
-        for content in Content::ALL {
-            if content.open(data_dir, retention)?.set_clock_back(now)? {
+        for kind in StoreKind::ALL {
+            if kind.open(data_dir, retention)?.set_clock_back(now)? {
                 // The metric series file records the last counted alert's position, whose timestamp
                 // may have just changed.
                 drop(std::fs::remove_file(
-                    content.directory(data_dir).join(series::FILE_NAME),
+                    kind.directory(data_dir).join(series::FILE_NAME),
                 ));
             }
         }
@@ -207,7 +207,7 @@ impl History {
 
         let activity = self.activity.blocks();
         if activity.iter().any(|block| block.summary.rows > 0) {
-            let target = Content::Activity.open(directory, self.store.segments.retention)?;
+            let target = StoreKind::Activity.open(directory, self.store.segments.retention)?;
             copy(&activity, ArchiveCursor::default(), &target, now, &progress)?;
         }
         Ok(summary)
@@ -227,13 +227,13 @@ impl History {
         let now = latest.received_at.min(backed_up_at.unwrap_or_default());
 
         // Opening a missing directory would create it, and the backup must not be modified.
-        if Content::Activity.directory(directory).is_dir() {
-            let activity = Content::Activity.open(directory, retention)?.blocks();
-            let target = Content::Activity.open(data_dir, retention)?;
+        if StoreKind::Activity.directory(directory).is_dir() {
+            let activity = StoreKind::Activity.open(directory, retention)?.blocks();
+            let target = StoreKind::Activity.open(data_dir, retention)?;
             copy(&activity, ArchiveCursor::default(), &target, now, || {})?;
         }
 
-        let target = Content::Alerts.open(data_dir, retention)?;
+        let target = StoreKind::Alerts.open(data_dir, retention)?;
         copy(&blocks, latest, &target, now, || {})
     }
 
@@ -246,7 +246,7 @@ impl History {
     ) -> Result<usize, HistoryError> {
         let oldest_kept = retention.cutoff(now);
         let mut count = 0;
-        for block in Content::Alerts.open(data_dir, retention)?.blocks() {
+        for block in StoreKind::Alerts.open(data_dir, retention)?.blocks() {
             let cursors = block.read(|reader| reader.cursors())?.unwrap_or_default();
             count += cursors.partition_point(|cursor| cursor.received_at < oldest_kept);
         }
@@ -418,7 +418,8 @@ fn copy(
     now: UnixMillis,
     progress: impl Fn(),
 ) -> Result<CopySummary, HistoryError> {
-    // Reading a corrupt block turns it into a gap, which the copy then fills.
+    // Verify the blocks that are already in the target. Reading a corrupt block turns it into a
+    // gap, which the copy then fills.
     for block in segments.blocks() {
         block.read(|reader| reader.verify())?;
         progress();

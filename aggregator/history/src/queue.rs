@@ -22,14 +22,15 @@ pub(crate) const CONGESTED_BYTES: usize = QUEUED_BYTES_MAX / 2;
 /// If the writer makes no progress for this long, its disk is assumed to have failed.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a search waits for queued alerts. This only expires if the disk is slow, in which case
-/// a slightly stale result is better than none.
+/// How long a search waits for queued alerts to be written. The wait only times out if the disk is
+/// slow, in which case a slightly stale result is better than none.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Queue {
-    /// Not a `parking_lot` mutex, which may hand the lock directly to a notified thread. A writer that
-    /// isn't being scheduled would then block the state machine and searches.
+    /// Uses the standard library's mutex because `parking_lot` may hand the lock directly to a
+    /// notified thread. A writer that isn't being scheduled would then block the state machine and
+    /// searches.
     state: Mutex<QueueState>,
     changed: Condvar,
     progress_at: Arc<parking_lot::Mutex<Instant>>,

@@ -14,7 +14,7 @@ pub(super) struct Usage(BTreeMap<Sender, [u64; 2]>);
 
 impl Usage {
     pub(super) fn add(&mut self, alert: &AlertMetadata) {
-        self.0.entry(alert.sender.clone()).or_default()[class(alert)] += alert.size;
+        self.0.entry(alert.sender.clone()).or_default()[priority_class(alert)] += alert.size;
     }
 
     /// Subtracts an alert's size. Returns `false` if the usage for its sender and class was already
@@ -23,7 +23,7 @@ impl Usage {
         let Some(bytes) = self.0.get_mut(&alert.sender) else {
             return false;
         };
-        let remaining = &mut bytes[class(alert)];
+        let remaining = &mut bytes[priority_class(alert)];
         let had_usage = *remaining > 0;
         *remaining = remaining.saturating_sub(alert.size);
         had_usage
@@ -52,7 +52,7 @@ impl Usage {
 }
 
 /// Returns the alert's priority class, as an index into a [`Usage`] entry.
-fn class(alert: &AlertMetadata) -> usize {
+fn priority_class(alert: &AlertMetadata) -> usize {
     usize::from(alert.priority <= Priority::Critical)
 }
 

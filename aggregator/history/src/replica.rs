@@ -16,7 +16,7 @@ use tiercel_state::{ArchiveAlert, ArchiveCursor};
 
 use crate::block::Block;
 use crate::record::{HistoryAlert, Span};
-use crate::store::{Content, Store};
+use crate::store::{Store, StoreKind};
 use crate::{Backend as _, Filter, HistoryError, RespondError};
 
 /// The size limit for a multi-block response.
@@ -88,7 +88,7 @@ struct VerifiedBlock {
 
 /// The result of a backfill attempt. `missing` describes the gaps.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Repair {
+pub enum RepairOutcome {
     /// There are no gaps.
     Complete,
     /// Some of the missing alerts were copied from another member.
@@ -101,7 +101,7 @@ pub enum Repair {
 
 /// The progress and results of a consistency check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Check {
+pub struct ConsistencyCheck {
     /// Where the last checked block ends.
     pub through: ArchiveCursor,
     /// The first mismatch that can't be explained by retention.
@@ -159,10 +159,10 @@ impl<M: Members> Replica<M> {
     }
 
     /// Backfills up to a few megabytes of the newest gap that another member can fill.
-    pub async fn repair(&self) -> Result<Repair, HistoryError> {
+    pub async fn repair(&self) -> Result<RepairOutcome, HistoryError> {
         let gaps = self.with_store(Store::gaps).await;
         let Some(missing) = Span::describe(&gaps) else {
-            return Ok(Repair::Complete);
+            return Ok(RepairOutcome::Complete);
         };
 
         let mut failure = None;
@@ -173,13 +173,13 @@ impl<M: Members> Replica<M> {
                 let bytes = found.iter().map(|block| block.length).sum();
                 self.with_store(move |store| store.fill_gaps(&found))
                     .await?;
-                return Ok(Repair::Copied { missing, bytes });
+                return Ok(RepairOutcome::Copied { missing, bytes });
             }
         }
 
         Ok(match failure {
-            Some(reason) => Repair::Waiting { missing, reason },
-            None => Repair::Lost { missing },
+            Some(reason) => RepairOutcome::Waiting { missing, reason },
+            None => RepairOutcome::Lost { missing },
         })
     }
 
@@ -219,7 +219,7 @@ impl<M: Members> Replica<M> {
 
     /// Verifies the next block and compares it with the other members. Returns `false` when there
     /// are no more blocks.
-    pub async fn check_next(&self, check: &mut Check) -> Result<bool, HistoryError> {
+    pub async fn check_next(&self, check: &mut ConsistencyCheck) -> Result<bool, HistoryError> {
         let after = check.through;
         let Some(local) = self
             .with_store(move |store| verify_next(store, after))
@@ -246,7 +246,8 @@ impl<M: Members> Replica<M> {
                 Ok(Some(other)) if Some(other) != local.digest && check.difference.is_none() => {
                     let alerts = Span::describe(&[local.span]).unwrap_or_default();
                     let difference = format!(
-                        "this member has {alerts}, but member {member} has a different set of {}",
+                        "this member has {alerts}, but member {member} has a different set of \
+                         alerts ({} in total)",
                         other.alerts
                     );
                     tracing::warn!(difference, "history is inconsistent with another member");
@@ -357,7 +358,7 @@ impl<M: Members> Replica<M> {
     }
 
     async fn call<T: DeserializeOwned>(&self, member: u64, request: Request) -> Result<T, String> {
-        let request = postcard::to_stdvec(&(self.store.content, request))
+        let request = postcard::to_stdvec(&(self.store.kind, request))
             .expect("serializing integers cannot fail");
         let response = self.members.request(member, request.into()).await;
         let decoded = response
@@ -547,10 +548,10 @@ fn digest(blocks: &[&Block], span: Span) -> Result<Option<Digest>, HistoryError>
 
 /// Handles a request from another member.
 pub(crate) fn respond(stores: &[&Store], request: &[u8]) -> Result<Bytes, RespondError> {
-    let (content, request): (Content, Request) =
+    let (kind, request): (StoreKind, Request) =
         postcard::from_bytes(request).map_err(RespondError::Decode)?;
-    let store = stores.iter().find(|store| store.content == content);
-    let store = store.ok_or(RespondError::UnknownContent)?;
+    let store = stores.iter().find(|store| store.kind == kind);
+    let store = store.ok_or(RespondError::UnknownStore)?;
 
     let mut blocks = store.blocks();
     let head = blocks

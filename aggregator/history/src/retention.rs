@@ -39,7 +39,7 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// Alerts received before this time are removed.
+    /// Returns the cutoff time. Alerts received before it have expired.
     pub(crate) fn cutoff(&self, now: UnixMillis) -> UnixMillis {
         let age_ms = u64::try_from(self.age_max.as_millis()).unwrap_or(u64::MAX);
         UnixMillis(now.0.saturating_sub(age_ms))

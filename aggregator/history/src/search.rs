@@ -249,8 +249,8 @@ fn describe_gaps(mut gaps: Vec<Span>, query: &Query) -> Option<String> {
     Span::describe(&gaps).map(|alerts| format!("this member's history is missing {alerts}"))
 }
 
-/// Calls `visit` with each block's matching rows and requested `columns`, in query order, until it
-/// breaks. Blocks without matches are skipped.
+/// Calls `visit` with each block's matching rows and requested `columns`, in query order, until
+/// `visit` returns `Break`. Blocks without matches are skipped.
 ///
 /// Returns the position to resume from if the search is canceled or exceeds `time_max`. Always
 /// reads at least one block.
@@ -302,8 +302,8 @@ fn search(
     })
 }
 
-/// Returns the blocks that overlap the query's time range, in query order, each with the position
-/// of its last alert in that order.
+/// Returns the blocks that overlap the query's time range, in query order. Each block is paired
+/// with the position to resume from after it has been searched.
 fn blocks_within<'a>(blocks: &'a [Arc<Block>], query: &Query) -> Vec<(&'a Block, Cursor)> {
     let mut overlapping = Vec::new();
     for block in blocks {

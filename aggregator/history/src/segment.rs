@@ -269,8 +269,9 @@ impl Segments {
             new.push(self.write_segment(run)?);
         }
 
-        // New files start out obsolete so that they are cleaned up on error. Now that they're all
-        // written, mark the old files instead. Each is deleted when its last reader finishes.
+        // New files start out marked obsolete so that they are cleaned up on error. Now that
+        // they're all written, mark the old files obsolete instead. Each old file is deleted when
+        // its last reader finishes.
         for segment in &new {
             segment.file.is_obsolete.store(false, Ordering::Relaxed);
         }

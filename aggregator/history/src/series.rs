@@ -20,8 +20,8 @@ pub(crate) const FILE_NAME: &str = "series";
 /// a scrape stays under about 4 MiB.
 const SERIES_MAX: usize = 10_000;
 
-/// The maximum number of series, including overflow series past [`SERIES_MAX`] that keep only the
-/// rule, priority and source.
+/// The maximum number of series, including overflow series. Overflow series are created once
+/// [`SERIES_MAX`] is reached, and keep only the rule, priority and source labels.
 const SERIES_WITH_OVERFLOW_MAX: usize = 12_000;
 
 /// How long a series can go without alerts before it expires. If it reappears, Prometheus sees a
@@ -124,7 +124,7 @@ impl SeriesTable {
     }
 
     pub(crate) fn encode(&mut self) -> Vec<u8> {
-        let mut bytes = postcard::to_stdvec(self).expect("all sequences have a known length");
+        let mut bytes = postcard::to_stdvec(self).expect("series table should serialize");
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         self.file_bytes = bytes.len() as u64;
         bytes

@@ -35,12 +35,12 @@ const ACTIVITY_SIZE_DIVISOR: u64 = 8;
 /// it is stored separately so that it never evicts alerts or shows up in searches, archives or
 /// metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Content {
+pub(crate) enum StoreKind {
     Alerts,
     Activity,
 }
 
-impl Content {
+impl StoreKind {
     pub(crate) const ALL: [Self; 2] = [Self::Alerts, Self::Activity];
 
     pub(crate) fn directory(self, data_dir: &Path) -> PathBuf {
@@ -112,7 +112,7 @@ pub struct Totals {
 /// State shared by the writer, searches and the replica.
 #[derive(Debug)]
 pub(crate) struct Store {
-    pub(crate) content: Content,
+    pub(crate) kind: StoreKind,
     pub(crate) segments: Segments,
     /// Alerts that haven't been written to a segment yet.
     recent: Mutex<BlockWriter>,
@@ -130,22 +130,22 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
-        Self::open_for(Content::Alerts, data_dir, retention)
+        Self::open_for(StoreKind::Alerts, data_dir, retention)
     }
 
     pub(crate) fn open_for(
-        content: Content,
+        kind: StoreKind,
         data_dir: &Path,
         retention: Retention,
     ) -> Result<Self, HistoryError> {
-        let segments = content.open(data_dir, retention)?;
+        let segments = kind.open(data_dir, retention)?;
         let head = segments
             .list()
             .last()
             .map(|segment| segment.span.through)
             .unwrap_or_default();
         let store = Self {
-            content,
+            kind,
             recent: Mutex::new(BlockWriter::new(head, segments.retention.block_bytes())),
             queue: Queue::new(head, Arc::clone(&segments.progress_at)),
             series: Mutex::new(SeriesTable::read(
@@ -165,7 +165,7 @@ impl Store {
         *self.time.lock()
     }
 
-    /// Appends alerts and returns the number missing before or between them.
+    /// Appends alerts. Returns how many alerts were skipped, based on gaps in the alert numbers.
     pub(crate) fn append(&self, rows: &[Row]) -> u64 {
         let mut recent = self.recent.lock();
         let mut skipped = 0;

@@ -61,7 +61,7 @@ impl Writer {
         let skipped = self.store.skip_to(work.latest);
         self.store.stats.lock().dropped_records += skipped;
 
-        // With unlimited retention, series do not expire either.
+        // Remove idle series, unless alerts have no maximum age.
         if self.store.segments.retention.age_max != Duration::MAX {
             self.store.series.lock().remove_idle(self.store.time());
         }

@@ -18,7 +18,8 @@ use crate::{Archive, DeliveryError, RejectedAlert, RejectionKind};
 
 const TEST_RULE: &str = "Tiercel internal: archive test";
 
-/// The test alert's output fields, which appear in most default Falco and Tiercel rules.
+/// The test alert's output fields, which appear in most of the built-in rules and Falco's default
+/// rules.
 const COMMON_STRING_FIELDS: &str = "container.id container.name evt.type fd.name k8s.ns.name k8s.pod.name proc.cmdline proc.exepath \
     proc.name proc.pname user.name";
 const COMMON_NUMERIC_FIELDS: &str = "proc.tty user.loginuid user.uid";
@@ -187,7 +188,7 @@ mod tests {
     /// Sends alerts 1-3 individually to a server that returns 400 when
     /// `is_rejected(request_number, name, alert)` is true. An alert's name is its number, or `t`
     /// for a test alert. Returns the three outcomes and the names of the stored alerts.
-    async fn check(
+    async fn send_three_alerts(
         is_rejected: fn(usize, &str, &ArchiveAlert) -> bool,
     ) -> (Vec<&'static str>, String) {
         // (request count, stored alert names)
@@ -231,21 +232,21 @@ mod tests {
     #[tokio::test]
     async fn skips_alert_only_if_server_accepts_others() {
         assert_eq!(
-            check(|_, _, _| true).await,
+            send_three_alerts(|_, _, _| true).await,
             (vec!["pending"; 3], String::new())
         );
         assert_eq!(
-            check(|_, name, _| name == "2").await,
+            send_three_alerts(|_, name, _| name == "2").await,
             (vec!["stored", "skipped", "stored"], "1t3".to_owned())
         );
         // The server rejects only the first request, so the second attempt stores alert 1.
         assert_eq!(
-            check(|request, _, _| request == 1).await,
+            send_three_alerts(|request, _, _| request == 1).await,
             (vec!["stored"; 3], "t123".to_owned())
         );
         // The server rejects everything after the first request, so alerts 2 and 3 stay pending.
         assert_eq!(
-            check(|request, _, _| request > 1).await,
+            send_three_alerts(|request, _, _| request > 1).await,
             (vec!["stored", "pending", "pending"], "1".to_owned())
         );
     }
@@ -268,8 +269,14 @@ mod tests {
         let is_old = |_, _: &str, alert: &ArchiveAlert| {
             (1..=3).any(|n| examples::archived(n).received_at == alert.received_at)
         };
-        assert_eq!(check(is_old).await, (vec!["skipped"; 3], "ttt".to_owned()));
+        assert_eq!(
+            send_three_alerts(is_old).await,
+            (vec!["skipped"; 3], "ttt".to_owned())
+        );
         let has_field = |_, _: &str, alert: &ArchiveAlert| alert.to_json().contains("\"fd.name\":");
-        assert_eq!(check(has_field).await, (vec!["pending"; 3], String::new()));
+        assert_eq!(
+            send_three_alerts(has_field).await,
+            (vec!["pending"; 3], String::new())
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Example notifications for validating templates and testing receivers.
+//! Example notifications and archive alerts for validating templates and testing receivers.
 
 use std::sync::Arc;
 

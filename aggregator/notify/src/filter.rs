@@ -1,4 +1,4 @@
-//! Matcher-based filtering for archives.
+//! Parses configured matchers and uses them to filter the alerts that an archive receives.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -42,7 +42,7 @@ enum Behavior {
 }
 
 /// The expected delivery result for each server behavior.
-const EXPECTED: [(Behavior, &str); 7] = [
+const EXPECTED_RESULTS: [(Behavior, &str); 7] = [
     (Behavior::Throttles, "retry after 7s"),
     (Behavior::Fails, "retry, may have arrived"),
     (Behavior::IsUnavailable, "retry"),
@@ -58,7 +58,8 @@ const READ_BYTES_MAX: usize = 48 << 20;
 
 /// A success response for a two-alert batch. It works for every service because receivers ignore
 /// unknown keys.
-const ACCEPTED: &str = r#"{"items": [{"create": {"status": 201}}, {"create": {"status": 201}}]}"#;
+const SUCCESS_BODY: &str =
+    r#"{"items": [{"create": {"status": 201}}, {"create": {"status": 201}}]}"#;
 
 /// A request's head and body.
 type RawRequest = (String, Vec<u8>);
@@ -132,9 +133,9 @@ impl TestServer {
                 )
             };
             let response = match behavior {
-                _ if followed_redirect => respond("200 OK", "", ACCEPTED),
+                _ if followed_redirect => respond("200 OK", "", SUCCESS_BODY),
                 Behavior::Accepts => {
-                    respond("200 OK", "content-type: application/json\r\n", ACCEPTED)
+                    respond("200 OK", "content-type: application/json\r\n", SUCCESS_BODY)
                 }
                 Behavior::Throttles => {
                     respond("429 Too Many Requests", "retry-after: 7\r\n", "slow down")
@@ -154,7 +155,7 @@ impl TestServer {
                 Behavior::StreamsForever => {
                     // Advertise a length so large that the body effectively never ends.
                     let head = format!(
-                        "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{ACCEPTED}",
+                        "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{SUCCESS_BODY}",
                         usize::MAX >> 2
                     );
                     stream.write_all(head.as_bytes()).await?;
@@ -346,8 +347,7 @@ fn locate_credentials(head: &str, body: &str, secrets: &[String]) -> String {
     }
 }
 
-/// Returns whether resolving a finding triggers a request.
-async fn resolves(receivers: &Receivers, server: &TestServer) -> bool {
+async fn sends_request_on_resolve(receivers: &Receivers, server: &TestServer) -> bool {
     let Some(notifier) = receivers.get("test") else {
         return false;
     };
@@ -376,7 +376,7 @@ fn http_kinds() -> impl Iterator<Item = &'static dyn Kind> {
 }
 
 /// Returns options that turn off setup requests, so that the first request contains the alerts.
-fn options(kind: &dyn Kind) -> &'static [&'static str] {
+fn skip_setup_options(kind: &dyn Kind) -> &'static [&'static str] {
     if kind.name() == "elasticsearch" {
         &["create_index_template: false"]
     } else {
@@ -386,7 +386,7 @@ fn options(kind: &dyn Kind) -> &'static [&'static str] {
 
 /// Runs one receiver type against each server behavior. Returns its row in the capability matrix
 /// and a report of any failed expectations.
-async fn check(kind: &dyn Kind) -> (String, String) {
+async fn check_receiver(kind: &dyn Kind) -> (String, String) {
     let name = kind.name();
     let mut failures = String::new();
     let Content::Finding(finding) = examples::finding().content else {
@@ -400,7 +400,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     let has_text_option = keys.contains_key("text");
 
     // All checks share a thread, so a request can stall while other receivers render huge alerts.
-    let options = &[options(kind), &["timeout: 60s"]].concat();
+    let options = &[skip_setup_options(kind), &["timeout: 60s"]].concat();
 
     // If the receiver has a `text` option, set a template with a `MINE` marker that must show up in
     // the body. `webhook` only uses `text` if `body` is also set.
@@ -421,7 +421,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         "delivered",
     );
 
-    // Most example secrets are the same as their filenames.
+    // Most example secret files contain their own filename as the secret.
     let secrets = std::fs::read_dir(directory.path())
         .unwrap()
         .map(|entry| entry.unwrap().file_name());
@@ -478,11 +478,15 @@ async fn check(kind: &dyn Kind) -> (String, String) {
     // An archive supports batching if both alerts were in the single request popped above.
     let is_batch =
         receivers.archive("test").is_some() && server.requests.lock().unwrap().is_empty();
-    let [batch, id, resolve] = [is_batch, has_id, resolves(&receivers, &server).await]
-        .map(|is_supported| if is_supported { "yes" } else { "-" });
+    let [batch, id, resolve] = [
+        is_batch,
+        has_id,
+        sends_request_on_resolve(&receivers, &server).await,
+    ]
+    .map(|is_supported| if is_supported { "yes" } else { "-" });
 
     // Second, check the delivery result for each server behavior.
-    for (behavior, expected) in EXPECTED {
+    for (behavior, expected) in EXPECTED_RESULTS {
         let (url, server) = TestServer::start(behavior).await;
         let (_directory, receivers) = from_example(kind, &url, options);
         let found = send(&receivers, &finding.alert).await;
@@ -548,7 +552,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
         write!(size, ", {part} {length} of {limit}").unwrap();
     }
 
-    // The `retry` and `Retry-After` columns are hardcoded because `EXPECTED` enforces them for
+    // The `retry` and `Retry-After` columns are hardcoded because `EXPECTED_RESULTS` applies to
     // every receiver.
     let template = if has_text_option { "yes" } else { "-" };
     let line = format!(
@@ -560,7 +564,7 @@ async fn check(kind: &dyn Kind) -> (String, String) {
 #[tokio::test]
 async fn http_receivers_handle_misbehaving_servers() {
     // Limit concurrency so that the checks don't slow each other down.
-    let checks = futures::stream::iter(http_kinds().map(check)).buffered(8);
+    let checks = futures::stream::iter(http_kinds().map(check_receiver)).buffered(8);
     let results = tokio::time::timeout(Duration::from_secs(300), checks.collect::<Vec<_>>())
         .await
         .unwrap();
@@ -591,7 +595,12 @@ async fn http_receivers_time_out_on_hung_server() {
         unreachable!("the example is a finding")
     };
     let all: Vec<_> = http_kinds()
-        .map(|kind| (kind.name(), from_example(kind, &url, options(kind))))
+        .map(|kind| {
+            (
+                kind.name(),
+                from_example(kind, &url, skip_setup_options(kind)),
+            )
+        })
         .collect();
     let checks = all.iter().map(async |(name, (_, receivers))| {
         assert_eq!(

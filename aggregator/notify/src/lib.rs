@@ -212,16 +212,19 @@ pub enum RejectionKind {
 
 impl RejectionKind {
     /// Returns how many times to retry a rejected request, after the server has accepted a
-    /// different one, before concluding that its content is the cause. Ruling out an outage takes
-    /// more retries because an unhealthy server fails requests at random.
+    /// different one, before concluding that the request's content is the cause.
+    ///
+    /// If `distrust_server_errors` is set, server errors count as rejections too. They take more
+    /// retries to confirm because an unhealthy server fails requests at random.
     pub fn retries_to_confirm(distrust_server_errors: bool) -> usize {
         if distrust_server_errors { 5 } else { 1 }
     }
 }
 
 impl DeliveryError {
-    /// Classifies the server's rejection. Returns `None` if there was no response, or for a 429
-    /// that specifies a retry delay.
+    /// Classifies the server's rejection. Permanent errors always count as client errors. A
+    /// retryable error yields `None` if there was no HTTP response, or if it's a 429 that specifies
+    /// a retry delay.
     pub fn rejection_kind(&self) -> Option<RejectionKind> {
         let Self::Retryable { after, source, .. } = self else {
             return Some(RejectionKind::ClientError);

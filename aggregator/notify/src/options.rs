@@ -106,7 +106,7 @@ pub enum DeliveryGuarantee {
     AtMostOnce,
 }
 
-/// Returns the error for a receiver type or option that requires a disabled Cargo feature.
+/// Returns the error message for a receiver type or option that requires a disabled Cargo feature.
 pub(crate) fn built_without(feature: &str) -> String {
     format!("this aggregator was built without the `{feature}` Cargo feature")
 }

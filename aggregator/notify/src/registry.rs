@@ -13,7 +13,7 @@ use tiercel_detection::search::label;
 use tiercel_http_client::OptionError;
 
 use crate::filter::{FilteredArchive, read_matchers};
-use crate::message::output_fields;
+use crate::message::referenced_output_fields;
 use crate::options::{
     BuiltReceiver, Context, DeliveryGuarantee, Kind, Mode, ReceiverConfig, built_without,
     properties,
@@ -185,7 +185,7 @@ pub fn build(
 /// Warns about unknown output fields in templates, since they render as empty strings.
 fn warn_about_unknown_fields(document: &mut Document, entry: &Section) {
     for text in document.scalars(entry) {
-        for name in output_fields(&text.value) {
+        for name in referenced_output_fields(&text.value) {
             let is_common = label::COMMON.contains(&name);
             let hint = if is_common {
                 Some(format!("did you mean `{name}` without `output_fields`?"))
@@ -490,7 +490,7 @@ service's documentation. None of the tests run against a hosted service.
     /// Mutates each receiver type's documented example, one top-level key at a time.
     #[test]
     fn reports_missing_misspelled_and_mistyped_keys() {
-        let (mut keys, mut problems) = (0, Vec::new());
+        let (mut key_count, mut problems) = (0, Vec::new());
         for kind in kinds() {
             let lines: Vec<String> = kind.example().lines().map(str::to_owned).collect();
 
@@ -532,10 +532,10 @@ service's documentation. None of the tests run against a hosted service.
                         problems.push(format!("{}: {bad_line}: {errors:?}", kind.name()));
                     }
                 }
-                keys += 1;
+                key_count += 1;
             }
         }
-        assert!(keys > 100, "found only {keys} keys");
+        assert!(key_count > 100, "found only {key_count} keys");
         assert!(problems.is_empty(), "{}", problems.join("\n"));
 
         // A missing required key is reported at the receiver type.

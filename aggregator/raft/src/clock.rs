@@ -93,8 +93,8 @@ impl Clock {
         }
     }
 
-    /// Corrects the time using the wall clocks of the voters that responded. `now` is the result of
-    /// [`Self::now`].
+    /// Corrects the agreed time using the wall clocks of the voters that responded. `now` is the
+    /// result of [`Self::now`].
     pub(crate) fn observe(
         &mut self,
         readings: &[UnixMillis],

@@ -14,41 +14,41 @@ use crate::state_machine::StateMachine;
 use crate::state_machine::snapshot::{self, SNAPSHOTS, SnapshotDir, SnapshotError};
 
 /// Fails if the log is missing or empty even though other files show that it once existed.
-pub(crate) fn check_log_exists(data: &Path) -> Result<(), LogError> {
-    let path = data.join(LOG_FILE);
+pub(crate) fn check_log_exists(data_dir: &Path) -> Result<(), LogError> {
+    let path = data_dir.join(LOG_FILE);
     let is_missing = std::fs::metadata(&path).map_or_else(
         |error| error.kind() == std::io::ErrorKind::NotFound,
         |metadata| metadata.len() == 0,
     );
-    match evidence_of_use(data).filter(|_| is_missing) {
+    match evidence_of_use(data_dir).filter(|_| is_missing) {
         Some(evidence) => Err(LogError::Lost { path, evidence }),
         None => Ok(()),
     }
 }
 
 /// Returns a file, other than the log, that proves a member has used this directory.
-fn evidence_of_use(data: &Path) -> Option<std::path::PathBuf> {
-    let marker = marker_path(&data.join(LOG_FILE));
+fn evidence_of_use(data_dir: &Path) -> Option<std::path::PathBuf> {
+    let marker = marker_path(&data_dir.join(LOG_FILE));
     let is_written = std::fs::metadata(&marker).is_ok_and(|metadata| metadata.len() > 0);
     is_written
         .then_some(marker)
-        .or_else(|| snapshot::find_any(&data.join(SNAPSHOTS)))
+        .or_else(|| snapshot::find_any(&data_dir.join(SNAPSHOTS)))
 }
 
 /// Returns whether the directory contains any member data, even if incomplete.
-pub(crate) fn is_used(data: &Path) -> bool {
-    data.join(LOG_FILE).exists() || evidence_of_use(data).is_some()
+pub(crate) fn is_used(data_dir: &Path) -> bool {
+    data_dir.join(LOG_FILE).exists() || evidence_of_use(data_dir).is_some()
 }
 
 /// Opens the log and the latest snapshot, and verifies that they are consistent.
 pub(crate) async fn open(
-    data: &Path,
+    data_dir: &Path,
     member_id: MemberId,
     sink: Arc<dyn AlertSink>,
 ) -> Result<(LogStore, StateMachine), StartError> {
-    check_log_exists(data)?;
-    let log = LogStore::open(&data.join(LOG_FILE), member_id)?;
-    let snapshots = SnapshotDir::open(&data.join(SNAPSHOTS))?;
+    check_log_exists(data_dir)?;
+    let log = LogStore::open(&data_dir.join(LOG_FILE), member_id)?;
+    let snapshots = SnapshotDir::open(&data_dir.join(SNAPSHOTS))?;
     let mut state_machine = StateMachine::open(snapshots.clone(), sink)?;
 
     // `applied` is the last log entry that the snapshot covers, or `None` without a snapshot.
@@ -78,12 +78,13 @@ pub(crate) async fn open(
         .into());
     }
 
-    // A snapshot from a leader can be ahead of the log. A sole voter has only its own snapshots, so
-    // its log must be a stale copy. An empty log is fine, since a restore leaves one.
+    // A snapshot received from a leader can be ahead of the log. A sole voter never receives
+    // snapshots, so if its log is behind its snapshot, the log must be a stale copy. An empty log
+    // is fine, since the log is empty after a restore.
     let is_sole_voter = membership.voter_ids().eq([member_id]);
     if is_sole_voter && log.last_at_start().is_some_and(|last| last < applied) {
         return Err(LogError::Reverted {
-            path: data.join(LOG_FILE),
+            path: data_dir.join(LOG_FILE),
         }
         .into());
     }

@@ -53,11 +53,11 @@ impl DiskTrend {
     pub(crate) async fn run(
         self: Arc<Self>,
         log: LogStore,
-        data: PathBuf,
+        data_dir: PathBuf,
         stop: CancellationToken,
     ) {
         loop {
-            self.record(wall_clock(), log.write_stats(), disk_space(&data));
+            self.record(wall_clock(), log.write_stats(), disk_space(&data_dir));
             let delay = tokio::time::sleep(INTERVAL);
             if stop.run_until_cancelled(delay).await.is_none() {
                 return;

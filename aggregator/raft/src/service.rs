@@ -1,4 +1,5 @@
-//! The gRPC service that members expose to each other.
+//! The gRPC service that members expose to each other, and the [`Cluster`] methods that query a
+//! peer's history, agents and secrets.
 
 use std::error::Error;
 use std::io;
@@ -169,7 +170,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks each request, because a certificate can be revoked while its connection is open.
+    /// Rejects requests from revoked certificates. This runs on every request, because a
+    /// certificate can be revoked while a connection is open.
     fn reject_revoked(&self, request: Request<()>) -> Result<Request<()>, Status> {
         let Peer {
             identity,

@@ -57,7 +57,7 @@ impl Cluster {
             Self::new(config, credentials, raft, log, peers, membership_verified);
 
         if is_new && !config.members.is_empty() {
-            tokio::spawn(cluster.bootstrap(config, failure.clone()).run());
+            tokio::spawn(cluster.bootstrap_task(config, failure.clone()).run());
         }
         let monitor = PeerMonitor {
             cluster: cluster.clone(),
@@ -68,13 +68,17 @@ impl Cluster {
 
         let inner = &cluster.inner;
         let disk_trend = inner.disk_trend.clone();
-        tokio::spawn(disk_trend.run(inner.log.clone(), inner.data.clone(), inner.stop.clone()));
+        tokio::spawn(disk_trend.run(
+            inner.log.clone(),
+            inner.data_dir.clone(),
+            inner.stop.clone(),
+        ));
         let elections = cluster.clone().schedule_elections();
         tokio::spawn(inner.stop.clone().run_until_cancelled_owned(elections));
         Ok(cluster)
     }
 
-    fn bootstrap(
+    fn bootstrap_task(
         &self,
         config: &ClusterConfig,
         failure: Arc<watch::Sender<Option<Failure>>>,

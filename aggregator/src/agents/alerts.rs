@@ -33,8 +33,9 @@ impl Event {
             AgentChange::Missed {
                 was: AgentState::Stopped,
             } => Some(Self::Stopped),
-            // Intentionally removed Kubernetes nodes are reported as `NodeRemoved`, so one that
-            // just vanishes gets `Offline`, which is more severe than `Unreachable`.
+            // `Unreachable` is only for hosts outside Kubernetes. An intentionally removed
+            // Kubernetes node is reported as `NodeRemoved`, so a Kubernetes node that just vanishes
+            // gets the more severe `Offline`.
             AgentChange::Missed { .. } if has_vanished && !previous.report.is_kubernetes_node => {
                 Some(Self::Unreachable)
             }
@@ -46,7 +47,7 @@ impl Event {
     }
 }
 
-/// Creates and routes alerts for agents that go offline or come back online.
+/// Creates and routes alerts about changes in an agent's status.
 #[derive(Debug)]
 pub(super) struct AgentAlerts {
     parser: Parser,
@@ -156,7 +157,7 @@ impl AgentAlerts {
             ..alert
         };
 
-        match self.parser.validate(&alert, Sender::cluster()) {
+        match self.parser.parse_alert(&alert, Sender::cluster()) {
             Ok(stored) => Some(stored),
             Err(error) => {
                 tracing::error!(%error, agent = &**name, rule = &*alert.rule, "failed to create agent status alert");

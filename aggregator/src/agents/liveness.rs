@@ -199,7 +199,8 @@ impl LivenessTracker {
         now: Now,
         alerts: &AgentAlerts,
     ) -> Vec<AgentUpdate> {
-        // Rejections that predate an agent's removal must not add it back.
+        // Discard stale rejections. Also discard rejections that started before an agent was
+        // removed, so that they don't add the agent back.
         self.rejections.retain(|name, rejections| {
             let age = |at| now.local.saturating_duration_since(at);
             let predates_removal =
@@ -210,8 +211,8 @@ impl LivenessTracker {
 
         let mut updates = Vec::new();
         for (name, rejections) in &self.rejections {
-            // If the agent is connected, it has a different certificate and the rejected one was
-            // stolen.
+            // Skip connected agents. A connected agent is using a different certificate, so someone
+            // else is presenting the rejected one.
             let is_due = match agents.get(name) {
                 None => !agents.is_full(),
                 Some(known) if known.state == AgentState::Rejected => {
@@ -462,7 +463,8 @@ mod tests {
         }
         assert_eq!(
             entries, 13,
-            "expected one after a minute for the event rates, then one every five minutes"
+            "expected the first heartbeat, one after a minute for the event rates, then one every \
+             five minutes"
         );
     }
 

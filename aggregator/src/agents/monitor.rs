@@ -92,7 +92,7 @@ impl AgentMonitor {
             let taken_at = Instant::now();
             let heartbeats = buffer.take(HEARTBEATS_MAX, taken_at);
             if heartbeats.is_empty() {
-                buffer.reached_leader(taken_at);
+                buffer.record_leader_contact(taken_at);
                 return Ok(());
             }
 
@@ -116,7 +116,7 @@ impl AgentMonitor {
         let buffer = self.submitter.heartbeats();
 
         // Reset the buffer's record of how long this member has been without a leader.
-        buffer.reached_leader(now.local);
+        buffer.record_leader_contact(now.local);
         let heartbeats = buffer.take(usize::MAX, now.local);
         self.liveness.record(heartbeats, now.local);
 

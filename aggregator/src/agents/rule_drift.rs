@@ -57,7 +57,7 @@ pub fn report_rule_drift(
 }
 
 async fn raise(alert: &Alert, parser: &Parser, spool: &MemorySpool) -> anyhow::Result<()> {
-    let stored = parser.validate(alert, Sender::cluster())?;
+    let stored = parser.parse_alert(alert, Sender::cluster())?;
     Ok(spool.store(vec![stored]).await?)
 }
 
@@ -162,7 +162,7 @@ fn connected_agents_by_digest(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
     by_digest
 }
 
-/// Rules are only comparable within a version, because each version has its own default rules.
+/// Rules are only comparable within a version, because each version has its own built-in rules.
 fn are_connected_with_same_version(agent: &Agent, other: &Agent) -> bool {
     agent.state == AgentState::Connected
         && other.state == AgentState::Connected
@@ -215,7 +215,7 @@ mod tests {
     /// Each word in `minutes` is one minute, and the character at index N is `web-N`'s rule digest.
     /// An uppercase letter also implies a new agent version, `-` is a stopped agent, and `1` is an
     /// agent with its own bundle.
-    fn reported(minutes: &str) -> String {
+    fn drifted_agents(minutes: &str) -> String {
         let (mut state, mut drift, start) =
             (State::default(), RuleDrift::default(), Instant::now());
         let mut reported = Vec::new();
@@ -282,15 +282,15 @@ mod tests {
 
     #[test]
     fn agent_that_drifts_from_its_pool_is_reported_once() {
-        assert_eq!(reported("aaa axa axa axa"), "web-1@2");
-        assert_eq!(reported("aaa bba bba"), "web-2@2", "missed an update");
+        assert_eq!(drifted_agents("aaa axa axa axa"), "web-1@2");
+        assert_eq!(drifted_agents("aaa bba bba"), "web-2@2", "missed an update");
         assert_eq!(
-            reported("aaaabbb aaaaxbb aaaaybb"),
+            drifted_agents("aaaabbb aaaaxbb aaaaybb"),
             "web-4@2",
             "drifted from the smaller pool"
         );
         assert_eq!(
-            reported("aaa a-a axa axa aaa aya aya"),
+            drifted_agents("aaa a-a axa axa aaa aya aya"),
             "web-1@3 web-1@6",
             "drifted after a restart"
         );
@@ -306,7 +306,7 @@ mod tests {
             "aa ab ab",
             "aaa a1a a1a",
         ] {
-            assert_eq!(reported(minutes), "", "{minutes}");
+            assert_eq!(drifted_agents(minutes), "", "{minutes}");
         }
     }
 }

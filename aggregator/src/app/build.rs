@@ -174,13 +174,13 @@ impl Core {
         history.set_time(cluster.expiry_time());
 
         let secrets = SecretFiles::new(&config.data_dir);
-        let custom = custom_data(config);
+        let custom_alert_data = custom_data(config);
         // The file's shared settings apply only until the cluster stores its own version.
         let config = CurrentConfig::new(config.shared.clone());
         let is_reload = false;
         sync::activate_current_version(&cluster, &config, is_reload).await;
 
-        let parser = Parser::new(config.clone()).with_custom_data(custom);
+        let parser = Parser::new(config.clone()).with_custom_data(custom_alert_data);
         let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()));
         Ok(Self {
             recorder,
@@ -206,7 +206,7 @@ impl Core {
 
     fn serve_peers(&self, listener: Listener, credentials: &Credentials) -> anyhow::Result<()> {
         let history = self.history.clone();
-        let respond = Arc::new(move |request: &[u8]| Ok(history.respond(request)?));
+        let read_history = Arc::new(move |request: &[u8]| Ok(history.respond(request)?));
         let forwarding = Arc::new(self.submitter.clone());
         let agents = Arc::new(self.submitter.agent_requests().clone());
         let secrets = self.secrets.clone();
@@ -216,7 +216,7 @@ impl Core {
                 listener.listener,
                 credentials,
                 forwarding,
-                respond,
+                read_history,
                 agents,
                 read_secret,
             )

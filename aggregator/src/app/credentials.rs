@@ -20,9 +20,9 @@ pub(super) struct Secrets {
     pub(super) first_user: Option<FirstUser>,
     pub(super) http_input_tls: Option<Arc<HttpsFiles>>,
     pub(super) http_input_token: Option<Token>,
-    /// Errors from files that couldn't be loaded. They are fatal only on a member's first start.
-    /// After that, the affected feature rejects all clients until the next restart, as the HTTP
-    /// input does if its token is unreadable.
+    /// Errors from files that couldn't be loaded. They are fatal only on a member's first start. On
+    /// later starts, the affected feature rejects all clients until the next restart. For example,
+    /// the HTTP input rejects every request if its token is unreadable.
     pub(super) errors: Vec<anyhow::Error>,
 }
 

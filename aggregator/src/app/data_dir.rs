@@ -23,7 +23,7 @@ pub fn find_owner(config: &Config) -> anyhow::Result<Option<LogOwner>> {
 }
 
 /// Carries a previous cluster's history over to a new log whose clock starts at `now`.
-pub fn continue_history(config: &Config, now: UnixMillis) -> anyhow::Result<()> {
+pub fn carry_over_history(config: &Config, now: UnixMillis) -> anyhow::Result<()> {
     History::prepare_for_new_log(&config.data_dir, config.retention, now)
         .context("failed to open history")
 }
@@ -47,11 +47,11 @@ pub(super) async fn identify(
 
     // Even without a log, `data_dir` may hold a previous cluster's history. Keep it.
     if owner.is_none() {
-        continue_history(config, tiercel_raft::wall_clock())?;
+        carry_over_history(config, tiercel_raft::wall_clock())?;
     }
 
     if let Some(LogOwner {
-        member_id: Some(node),
+        member_id: Some(stored_id),
         has_joined,
         ..
     }) = owner
@@ -59,11 +59,11 @@ pub(super) async fn identify(
         // `recover` and `restore` write a new log without the joined flag, so also treat a member
         // that isn't in `cluster.members` as joined.
         let initial_members = &config.cluster.members;
-        let is_unlisted = !initial_members.is_empty() && !initial_members.contains_key(&node);
+        let is_unlisted = !initial_members.is_empty() && !initial_members.contains_key(&stored_id);
         let has_joined = has_joined || is_unlisted;
         return Ok(MemberIdentity {
             // A configured ID that differs from the stored one is rejected when the log is opened.
-            member_id: config.member_id.unwrap_or(node),
+            member_id: config.member_id.unwrap_or(stored_id),
             has_joined,
         });
     }

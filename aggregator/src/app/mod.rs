@@ -16,7 +16,7 @@ use tracing::{error, info, warn};
 
 pub use self::credentials::load_credentials;
 use self::credentials::{Secrets, advertised_address};
-pub use self::data_dir::{FIRST_MEMBER_ID, continue_history, find_owner, open_history};
+pub use self::data_dir::{FIRST_MEMBER_ID, carry_over_history, find_owner, open_history};
 use self::data_dir::{identify, join, read_join_token};
 use self::listeners::Listeners;
 use self::running::STEP_TIMEOUT;
@@ -51,7 +51,8 @@ async fn serve(config: &Config, config_file: &Path, runtimes: &Runtimes) -> anyh
     aggregator.run(runtimes.consensus.handle()).await
 }
 
-/// Validates certificates, tokens and directories. Receivers are validated with the configuration.
+/// Validates certificates, tokens and directories. Receivers were already validated when the
+/// configuration was loaded.
 pub fn check(config: &Config) -> anyhow::Result<()> {
     let backups = config.backups.as_ref().map(|schedule| &schedule.directory);
     for directory in [&config.data_dir].into_iter().chain(backups) {
@@ -100,7 +101,7 @@ pub fn join_now(config: &Config, token_file: &Path) -> anyhow::Result<MemberId> 
         "a joining member gets its ID from the cluster; remove `member.id`"
     );
     if find_owner(config)?.is_none() {
-        continue_history(config, tiercel_raft::wall_clock())?;
+        carry_over_history(config, tiercel_raft::wall_clock())?;
     }
     let credentials = load_credentials(&config.tls)?;
     runtime("join", 1)?.block_on(join(config, &credentials, token_file))

@@ -137,7 +137,7 @@ async fn wait_for_shutdown(cluster: &Cluster, credentials: &Credentials) -> anyh
     loop {
         tokio::select! {
             _ = ticks.tick() => match credentials.refresh() {
-                Ok(true) => info!(identity = %credentials.identity(), "certificates changed, reloaded"),
+                Ok(true) => info!(identity = %credentials.identity(), "reloaded changed certificates"),
                 Ok(false) => {}
                 Err(error) if error.to_string() == last_logged_error => {}
                 Err(error) => {

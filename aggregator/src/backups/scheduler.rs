@@ -1,4 +1,5 @@
-//! Periodically checks whether a backup is due and whether this member should write it.
+//! Writes a backup when one is due and this member is the designated writer, and reports backup
+//! health.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use humantime::format_duration;
-use tiercel_aggregator_config::Schedule;
+use tiercel_aggregator_config::BackupSchedule;
 use tiercel_health::{Components, LOSS_WARNING_DURATION, State};
 use tiercel_history::{CopySummary, History};
 use tiercel_raft::{BackupFailure, BackupRecord, Cluster, wall_clock};
@@ -35,7 +36,12 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 const COMPONENT: &str = "backups";
 
 /// Writes scheduled backups until `stop` is canceled. Must be called inside a tokio runtime.
-pub fn start(cluster: Cluster, history: Arc<History>, schedule: Schedule, stop: CancellationToken) {
+pub fn start(
+    cluster: Cluster,
+    history: Arc<History>,
+    schedule: BackupSchedule,
+    stop: CancellationToken,
+) {
     tokio::spawn(async move {
         let record = BackupRecord {
             interval_ms: u64::try_from(schedule.interval.as_millis()).unwrap_or(u64::MAX),
@@ -65,7 +71,7 @@ pub fn start(cluster: Cluster, history: Arc<History>, schedule: Schedule, stop: 
 struct BackupScheduler {
     cluster: Cluster,
     history: Arc<History>,
-    schedule: Schedule,
+    schedule: BackupSchedule,
     record: BackupRecord,
 }
 
@@ -82,7 +88,7 @@ impl BackupScheduler {
             .failure
             .as_ref()
             .filter(|failure| Some(failure.at) > last);
-        let (state, reason) = match (failure, overdue(age, self.schedule.interval)) {
+        let (state, reason) = match (failure, overdue_warning(age, self.schedule.interval)) {
             (Some(failure), _) => (State::Failed, failure.reason.clone()),
             (None, Some(reason)) if self.is_backup_writer() => (State::Degraded, reason),
             (None, _) => (State::Ok, String::new()),
@@ -91,7 +97,7 @@ impl BackupScheduler {
         self.cluster.components().set(COMPONENT, state, &reason);
         self.cluster
             .components()
-            .progress(COMPONENT, PROGRESS_TIMEOUT);
+            .record_progress(COMPONENT, PROGRESS_TIMEOUT);
         self.cluster.set_backup_record(self.record.clone());
     }
 
@@ -176,7 +182,7 @@ impl BackupScheduler {
     }
 }
 
-/// Rejects future timestamps, which would otherwise suppress backups until that time.
+/// Returns false for a future timestamp, which would otherwise suppress backups until that time.
 fn is_plausible(at: UnixMillis, now: UnixMillis) -> bool {
     at <= now.plus(POLL_INTERVAL)
 }
@@ -190,7 +196,7 @@ fn back_up_history(
     history: &History,
     components: &Components,
 ) -> anyhow::Result<()> {
-    let progress = || components.progress(COMPONENT, PROGRESS_TIMEOUT);
+    let progress = || components.record_progress(COMPONENT, PROGRESS_TIMEOUT);
     let CopySummary { alerts, missing } =
         storage::write_history(directory, at, writer, history, progress)?;
     info!(alerts, "history backed up");
@@ -205,7 +211,7 @@ fn back_up_history(
 
 /// Applies the retention policy. Failures are only logged, since the new backup is already
 /// complete.
-fn remove_old_backups(schedule: &Schedule, period: RangeInclusive<UnixMillis>) {
+fn remove_old_backups(schedule: &BackupSchedule, period: RangeInclusive<UnixMillis>) {
     let directory = &schedule.directory;
     match storage::prune(directory, schedule.keep, period) {
         Ok(0) => {}
@@ -217,7 +223,7 @@ fn remove_old_backups(schedule: &Schedule, period: RangeInclusive<UnixMillis>) {
 }
 
 /// Returns a warning if there is no backup (`age` is `None`), or if the last backup is overdue.
-fn overdue(age: Option<Duration>, interval: Duration) -> Option<String> {
+fn overdue_warning(age: Option<Duration>, interval: Duration) -> Option<String> {
     let last = match age {
         None => "no backup exists".to_owned(),
         Some(age) if age > interval.saturating_mul(MISSED_INTERVALS_MAX) => {
@@ -237,8 +243,9 @@ mod tests {
 
     #[test]
     fn backup_is_overdue_if_missing_or_older_than_two_intervals() {
-        let check =
-            |hours: Option<u64>| overdue(hours.map(Duration::from_hours), Duration::from_hours(1));
+        let check = |hours: Option<u64>| {
+            overdue_warning(hours.map(Duration::from_hours), Duration::from_hours(1))
+        };
         assert_eq!(check(None).unwrap(), "no backup exists; the interval is 1h");
         assert_eq!(check(Some(2)), None);
         assert_eq!(

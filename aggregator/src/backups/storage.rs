@@ -81,12 +81,12 @@ pub(super) fn write_history(
         tracing::warn!(%error, "failed to hard-link the previous backup's alerts, copying them instead");
     }
 
-    let contents = history.back_up(&partial, progress)?;
+    let summary = history.back_up(&partial, progress)?;
     let directory = history_dir(&backup_dir.join(file_name(at)?));
     sync_directory(&partial)
         .and_then(|()| rename_durably(&partial, &directory))
         .with_context(|| format!("failed to create {}", directory.display()))?;
-    Ok(contents)
+    Ok(summary)
 }
 
 /// Returns the history directory of this cluster's newest backup. Skips other clusters, including

@@ -106,8 +106,8 @@ struct RestoreArguments {
 struct RecoverArguments {
     #[command(flatten)]
     config: ConfigArguments,
-    /// Confirm that data stored only on the lost members is gone, and that they will never be
-    /// restarted with their old data
+    /// Confirm that data stored only on the lost members is gone, and that those members will never
+    /// be restarted with their old data
     #[arg(long, required = true)]
     force_new_cluster: bool,
     /// Comma-separated IDs of all other voters, which must not be running

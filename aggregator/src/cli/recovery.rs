@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tiercel_aggregator::app::{
-    FIRST_MEMBER_ID, continue_history, find_owner, load_credentials, open_history, runtime,
+    FIRST_MEMBER_ID, carry_over_history, find_owner, load_credentials, open_history, runtime,
 };
 use tiercel_aggregator::backups::history_dir;
 use tiercel_aggregator_config::Config;
@@ -14,7 +14,7 @@ use tiercel_raft::{Losses, Member, MemberId, RestoreOptions, RestoreSummary};
 use tiercel_state::{Author, AuthorKind};
 
 /// Restores a backup into the configured data directory as a new cluster. If there is a history
-/// directory next to the backup file, also restores it and returns its contents.
+/// directory next to the backup file, also restores the history and returns a summary of it.
 pub(super) fn restore(
     config: &Config,
     backup: &Path,
@@ -22,10 +22,11 @@ pub(super) fn restore(
     std::fs::create_dir_all(&config.data_dir)
         .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
 
-    // The backup isn't modified, so nothing is lost if this machine's clock turns out to be wrong.
+    // Always start the new cluster at this machine's time. The backup isn't modified, so nothing is
+    // lost if this machine's clock turns out to be wrong.
     let options = RestoreOptions {
-        sets_clock_back: true,
-        ..options(config, config.member_id.unwrap_or(FIRST_MEMBER_ID))?
+        set_clock_back: true,
+        ..restore_options(config, config.member_id.unwrap_or(FIRST_MEMBER_ID))?
     };
     let summary = tiercel_raft::restore(&options, backup).context("failed to restore")?;
 
@@ -48,7 +49,7 @@ pub(super) fn restore(
         config.retention,
         summary.latest.received_at,
     )?;
-    continue_history(config, summary.latest.received_at)?;
+    carry_over_history(config, summary.latest.received_at)?;
     Ok((summary, history))
 }
 
@@ -56,7 +57,7 @@ pub(super) fn restore(
 pub(super) fn recover(
     config: &Config,
     losses: &Losses,
-    sets_clock_back: bool,
+    set_clock_back: bool,
 ) -> anyhow::Result<RestoreSummary> {
     let member_id = if losses.log {
         config.member_id.unwrap_or(FIRST_MEMBER_ID)
@@ -68,8 +69,8 @@ pub(super) fn recover(
         )?
     };
     let options = RestoreOptions {
-        sets_clock_back,
-        ..options(config, member_id)?
+        set_clock_back,
+        ..restore_options(config, member_id)?
     };
     let credentials = load_credentials(&config.tls)?;
     let history = Arc::new(open_history(config)?);
@@ -80,14 +81,14 @@ pub(super) fn recover(
     let summary = result.context("failed to recover")?;
     drop(history);
 
-    if sets_clock_back {
+    if set_clock_back {
         History::set_clock_back(
             &config.data_dir,
             config.retention,
             summary.latest.received_at,
         )?;
     }
-    continue_history(config, summary.latest.received_at)?;
+    carry_over_history(config, summary.latest.received_at)?;
     Ok(summary)
 }
 
@@ -103,7 +104,7 @@ pub(super) fn describe(summary: &RestoreSummary) -> String {
 
 /// Builds the options for a cluster with just this member. Future peers must be able to reach it,
 /// so its addresses can't be `0.0.0.0`.
-fn options(config: &Config, member_id: MemberId) -> anyhow::Result<RestoreOptions> {
+fn restore_options(config: &Config, member_id: MemberId) -> anyhow::Result<RestoreOptions> {
     let identity = load_credentials(&config.tls)?.identity();
     let listen = Member::at(&config.listen.raft, &config.listen.ingest);
     // Look up the addresses by the configured `member.id` first. The Helm chart lists them by pod
@@ -133,6 +134,6 @@ fn options(config: &Config, member_id: MemberId) -> anyhow::Result<RestoreOption
         member_id,
         member,
         author: Author::new(AuthorKind::Member, identity.name()),
-        sets_clock_back: false,
+        set_clock_back: false,
     })
 }

@@ -207,8 +207,8 @@ impl<M: Members> ArchiveWorker<M> {
         after: ArchiveCursor,
         through: ArchiveCursor,
     ) -> anyhow::Result<Duration> {
-        // Individually rejected alerts are dead-lettered. A permanent error means that the archive
-        // rejected a multi-alert batch as a whole.
+        // Individually rejected alerts are dead-lettered. A permanent error from `store_or_skip`
+        // means that the archive rejected a multi-alert batch as a whole.
         let suspect_content = self.circuit_breaker.is_open()
             || self
                 .rejected_at

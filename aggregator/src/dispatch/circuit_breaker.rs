@@ -13,8 +13,8 @@ const FAILURES_TO_OPEN: u32 = 3;
 
 /// Minimum backoff after a failure.
 const DELAY_MIN: Duration = Duration::from_secs(1);
-/// Maximum backoff after a failure. Short enough that a receiver gets its notifications, and shows
-/// as healthy on all members, within a minute of recovering.
+/// Maximum backoff after a failure. Short enough that, within a minute of recovering, a receiver
+/// gets its notifications and shows as healthy on all members.
 const DELAY_MAX: Duration = Duration::from_secs(45);
 /// Maximum delay that a receiver can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);

@@ -74,7 +74,7 @@ pub(super) struct Dispatcher {
     config: CurrentConfig,
     workers: BTreeMap<Text, Addr<ReceiverWorker>>,
     expired_claims: ExpiredClaims,
-    /// Whether a clock tick or claim expiration is being committed.
+    /// Whether a maintenance command from [`Self::tick`] is being committed.
     proposing: bool,
     /// When the last warning about an unusable receiver was logged.
     warned_at: Option<Instant>,
@@ -128,7 +128,7 @@ impl Dispatcher {
         let receiver = self
             .claim_store
             .cluster
-            .read(|state| state.receiver_of(id).cloned());
+            .read(|state| state.notification_receiver(id).cloned());
         let config = self.config.get();
         receiver
             .and_then(|receiver| config.notifier(&receiver))
@@ -194,7 +194,7 @@ impl Dispatcher {
             dispatcher.proposing = false;
             match result {
                 Ok(_) | Err(ProposeError::NotLeader { .. } | ProposeError::Stopping) => {}
-                Err(error) => warn!(%error, "failed to commit clock tick"),
+                Err(error) => warn!(%error, "failed to commit maintenance command"),
             }
         }));
     }

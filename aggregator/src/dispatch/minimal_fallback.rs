@@ -35,11 +35,11 @@ pub(super) async fn deliver(
         Ok(reference) => return without_fallback(Ok(reference)),
         Err(error) => error,
     };
-    let may_be_rejected = error
+    let may_be_content_rejection = error
         .rejection_kind()
         .is_some_and(|kind| kind == RejectionKind::ClientError || suspect_content);
     let must_not_retry = notifier.is_at_most_once() && error.may_have_arrived();
-    if !may_be_rejected || must_not_retry {
+    if !may_be_content_rejection || must_not_retry {
         return without_fallback(Err(error));
     }
 

@@ -140,7 +140,7 @@ impl ReceiverWorker {
         }
     }
 
-    /// Starts attempts, and commits results and claims.
+    /// Starts attempts, commits results and claims more notifications.
     fn poll(&mut self, ctx: &mut Context<Self>) {
         let retry_requested_at = self.claim_store.retry_requested_at(&self.receiver);
         if retry_requested_at > self.last_retry_request_at {
@@ -157,7 +157,7 @@ impl ReceiverWorker {
         let Some(owner) = self.claim_store.owner() else {
             return;
         };
-        self.release_unused(owner);
+        self.release_untracked_claims(owner);
         self.poll_after_backoff(ctx);
         if !self.claiming {
             self.claim(owner, ctx);
@@ -437,7 +437,7 @@ impl ReceiverWorker {
 
     /// Releases claims that are in the replicated state but unknown to this worker. This happens
     /// when a proposal returns an unknown result and is committed later.
-    fn release_unused(&mut self, owner: Owner) {
+    fn release_untracked_claims(&mut self, owner: Owner) {
         if self.claiming || self.committing || !self.pending_results.is_empty() {
             return;
         }
@@ -541,7 +541,7 @@ impl AttemptOutcome {
 }
 
 /// Sends a claimed notification, using `config` throughout even if the configuration is reloaded.
-/// Returns `None` if the claim is no longer valid.
+/// Returns `None` if the claim is no longer valid or this member can't use the receiver.
 async fn attempt(
     claim_store: ClaimStore,
     config: Arc<SharedConfig>,

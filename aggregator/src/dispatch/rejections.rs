@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use tiercel_state::NotificationId;
 
-/// Maximum number of rejected notifications to keep retrying, each at least once a minute. Any more
-/// are dead-lettered.
+/// Maximum number of rejected notifications to keep retrying, each at least once a minute. Rejected
+/// notifications beyond this limit are dead-lettered.
 const RETRYING_MAX: usize = 100;
 
 /// Maps each rejected notification to whether the receiver has since accepted a different one.

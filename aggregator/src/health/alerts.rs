@@ -95,8 +95,8 @@ impl Outages {
             .collect()
     }
 
-    /// Records one round of component states. Drops outages for unlisted components, which were
-    /// either removed or belong to an owner that isn't responding.
+    /// Records one round of component states. Drops outages for components that aren't in
+    /// `components`, because either they were removed or their owner isn't responding.
     pub(super) fn update(&mut self, components: impl IntoIterator<Item = (Owner, Component)>) {
         let mut previous = std::mem::take(&mut self.0);
         for (owner, component) in components {
@@ -154,7 +154,7 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
     let owner_name = match owner {
         // Cluster-wide components, such as receivers, have no member ID.
-        Owner::Member(member_id) => member_id.map(|node| format!("member {node}")),
+        Owner::Member(member_id) => member_id.map(|id| format!("member {id}")),
         Owner::Agent(name) => Some(format!("agent {name}")),
     };
 

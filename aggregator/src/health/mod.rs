@@ -56,7 +56,7 @@ pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: Canc
 
     tokio::spawn(async move {
         loop {
-            monitor.round().await;
+            monitor.run_round().await;
             let delay = tokio::time::sleep(ROUND_INTERVAL);
             if stop.run_until_cancelled(delay).await.is_none() {
                 return;
@@ -76,7 +76,7 @@ struct Monitor {
 
 impl Monitor {
     /// Updates this member's components, and tracks outages across all members and agents.
-    async fn round(&mut self) {
+    async fn run_round(&mut self) {
         let health = self.cluster.health();
 
         self.update_history();
@@ -161,7 +161,7 @@ impl Monitor {
         let components = self.cluster.components();
         if self.progress_at != stats.progress_at {
             self.progress_at = stats.progress_at;
-            components.progress(HISTORY, HISTORY_TIMEOUT);
+            components.record_progress(HISTORY, HISTORY_TIMEOUT);
         }
         match stats.write_error {
             Some(error) => components.set(HISTORY, State::Failed, &error),
@@ -240,8 +240,8 @@ impl Monitor {
         }
     }
 
-    /// Warns about senders that have exhausted their incident quota. Runs only on the leader, so
-    /// that the cluster raises a single alert.
+    /// Warns about senders that have exhausted their finding or incident quota. Runs only on the
+    /// leader, so that the cluster raises a single alert.
     fn warn_about_exhausted_quotas(&self) {
         if self.cluster.ensure_leader().is_err() {
             return;
@@ -264,7 +264,7 @@ impl Monitor {
             .outages
             .alerts(now)
             .into_iter()
-            .filter_map(|alert| self.parser.validate(&alert, Sender::cluster()).ok())
+            .filter_map(|alert| self.parser.parse_alert(&alert, Sender::cluster()).ok())
             .map(Item::Alert)
             .collect();
         if items.is_empty() {
@@ -288,8 +288,9 @@ impl Monitor {
     }
 }
 
-/// Returns whether the agent was rejected because of a revocation, or was revoked afterward. Older
-/// revocations are ignored, because they remain in the state after the agent re-enrolls.
+/// Returns whether the agent was rejected because of a revocation, or was revoked after its last
+/// heartbeat. Older revocations are ignored, because they remain in the state after the agent
+/// re-enrolls.
 fn is_revoked(state: &tiercel_state::State, name: &str, agent: &Agent) -> bool {
     let mut components = agent.report.components.iter();
     let revocation = state.revocations().get(Role::Agent, name);
@@ -319,7 +320,10 @@ fn quota_warning(state: &tiercel_state::State, now: UnixMillis) -> Option<String
         ));
     }
 
-    let has_expired = now < state.last_expiry_at()?.plus(EXPIRY_WARNING_DURATION);
+    let has_expired = now
+        < state
+            .last_incident_expired_at()?
+            .plus(EXPIRY_WARNING_DURATION);
     has_expired.then(|| {
         "incidents expired before they were triaged, because their sender had too many open \
          incidents; list them with `tiercelctl incidents list --status expired`"

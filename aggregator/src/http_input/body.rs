@@ -12,15 +12,15 @@ use serde_json::{Deserializer, Value, json};
 use tiercel_alert::lenient_json::{self, RepairError, RepairedJson};
 use tiercel_http_server::{BodyError, read_body};
 
-/// The Kubernetes API server accepts objects of up to 3 MiB, which Falco embeds in alerts as
-/// escaped strings.
+/// The maximum size of a request body. It's this large because the Kubernetes API server accepts
+/// objects of up to 3 MiB, which Falco embeds in alerts as escaped strings.
 pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 
 /// The highest compression ratio that gzip can reach.
 const GZIP_RATIO_MAX: usize = 1032;
 
-/// A nested object or array with more values than this is stored as a string. Each parsed value
-/// uses up to 500 bytes, and a body can contain millions of them.
+/// A nested object or array with more values than this is stored as a string. This limits memory
+/// use: each parsed value takes up to 500 bytes, and a body can contain millions of values.
 const VALUES_MAX: usize = 10_000;
 
 /// The maximum number of documents per request. Log shippers send a few thousand at most, but
@@ -181,8 +181,8 @@ impl Documents<'_> {
     /// `{`.
     fn invalid_document_end(&mut self) -> usize {
         if self.boundary_from_end >= self.rest.len() {
-            let line = self.rest.find("\n{").unwrap_or(self.rest.len());
-            self.boundary_from_end = self.rest.len() - line;
+            let boundary = self.rest.find("\n{").unwrap_or(self.rest.len());
+            self.boundary_from_end = self.rest.len() - boundary;
         }
         self.rest.len() - self.boundary_from_end
     }

@@ -45,13 +45,13 @@ pub(super) async fn alerts(
         return unauthorized(&request, &input);
     }
 
-    // Free the body before waiting on the cluster.
+    // The body is dropped at the end of the `match`, so it isn't held while we wait on the cluster.
     let mut alerts = Vec::new();
     let mut rejected = Vec::new();
     match body::read(&request.headers, body).await {
         Ok(text) => {
             for document in body::documents(&text) {
-                match convert(&input, sender(&request), document) {
+                match document_to_alert(&input, sender(&request), document) {
                     Ok(alert) => alerts.push(alert),
                     Err(rejection) => rejected.push(rejection),
                 }
@@ -77,10 +77,11 @@ pub(super) async fn alerts(
 
 /// Rejects all methods except POST, as falcosidekick does.
 pub(super) async fn wrong_method(request: Parts, State(input): State<Arc<HttpInput>>) -> Response {
-    // Load balancers and browsers send GET and HEAD. Other methods may contain an alert.
+    // Don't report GET and HEAD requests, which come from load balancers and browsers. A request
+    // with any other method may contain an alert.
     if !matches!(request.method, Method::GET | Method::HEAD) {
         let message = format!("method {}, expected POST", request.method);
-        report(
+        report_rejections(
             &request,
             &input,
             vec![rejection(RejectionReason::Method, &message, &Value::Null)],
@@ -100,7 +101,7 @@ pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) ->
     }
     let alert = input
         .parser
-        .validate(&test_alert(now(&input)), sender(&request));
+        .parse_alert(&test_alert(now(&input)), sender(&request));
     respond(&request, &input, alert.into_iter().collect(), Vec::new()).await
 }
 
@@ -135,7 +136,7 @@ fn is_authorized(request: &Parts, input: &HttpInput) -> bool {
 
 fn unauthorized(request: &Parts, input: &HttpInput) -> Response {
     let message = "missing or invalid token; use the token in `http_input.token_file`";
-    report(
+    report_rejections(
         request,
         input,
         vec![rejection(RejectionReason::Token, message, &Value::Null)],
@@ -157,14 +158,14 @@ async fn respond(
         .map(|alert| (alert.rule.clone(), alert.hostname.clone()))
         .unwrap_or_default();
 
-    // Rejections can use megabytes, so build the response now and let `report` free them before
-    // waiting on the cluster.
+    // The rejections can take up megabytes, so build the response now and let `report` free them
+    // before we wait on the cluster.
     let response_if_stored = if rejected.is_empty() {
         StatusCode::OK.into_response()
     } else {
         bad_request(stored, &rejected)
     };
-    report(request, input, rejected);
+    report_rejections(request, input, rejected);
 
     let response = match input.spool.store(alerts).await {
         Ok(()) => response_if_stored,
@@ -177,7 +178,7 @@ async fn respond(
                 hostname: excerpt(&hostname),
                 alerts: stored as u64,
             };
-            report(request, input, vec![rejection]);
+            report_rejections(request, input, vec![rejection]);
             unavailable(&error)
         }
     };
@@ -189,7 +190,7 @@ async fn respond(
     response
 }
 
-fn report(request: &Parts, input: &HttpInput, rejected: Vec<Rejection>) {
+fn report_rejections(request: &Parts, input: &HttpInput, rejected: Vec<Rejection>) {
     let at = input.metrics.view.now();
     let sender = sender(request).name;
     for (index, rejection) in rejected.into_iter().enumerate() {
@@ -203,7 +204,10 @@ fn report(request: &Parts, input: &HttpInput, rejected: Vec<Rejection>) {
             } = &rejection;
             tracing::warn!(%sender, reason = reason.name(), rule, hostname, alerts, "rejected alert: {message}");
         }
-        input.metrics.inputs.reject(at, &sender, rejection);
+        input
+            .metrics
+            .inputs
+            .record_rejection(at, &sender, rejection);
     }
 }
 
@@ -217,7 +221,7 @@ fn sender(request: &Parts) -> Sender {
 }
 
 /// Converts a document to an alert, applies falcosidekick's defaults, and routes the alert.
-fn convert(
+fn document_to_alert(
     input: &HttpInput,
     sender: Sender,
     document: Document,
@@ -254,7 +258,7 @@ fn convert(
 
     input
         .parser
-        .validate(&alert, sender)
+        .parse_alert(&alert, sender)
         .map_err(|error| rejection(RejectionReason::Alert, &error.to_string(), &document))
 }
 

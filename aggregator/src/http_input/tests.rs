@@ -72,13 +72,13 @@ impl TestServer {
         }
     }
 
-    fn sample(&self, series: &str) -> u64 {
-        testing::sample(&self.recorder.render(), series)
+    fn metric_value(&self, series: &str) -> u64 {
+        testing::metric_value(&self.recorder.render(), series)
     }
 
     fn rejected_alerts(&self, reason: &str) -> u64 {
         let name = "tiercel_aggregator_http_input_alerts_rejected_total";
-        self.sample(&format!("{name}{{reason=\"{reason}\"}}"))
+        self.metric_value(&format!("{name}{{reason=\"{reason}\"}}"))
     }
 
     async fn post(&self, body: impl Into<reqwest::Body>) -> Response {
@@ -283,7 +283,7 @@ async fn serves_tls_with_optional_client_auth() {
     }
 }
 
-/// This includes paths that serve something else on GET.
+/// Even paths that serve something else on GET, such as `/metrics`, accept a POSTed alert.
 #[tokio::test]
 async fn any_path_accepts_an_alert() {
     let server = TestServer::start();
@@ -468,7 +468,7 @@ async fn alert_with_invalid_values_is_stored() {
         assert_eq!(stored.field("b").unwrap().to_string(), "1");
     }
     assert_eq!(
-        server.sample("tiercel_aggregator_http_input_alerts_corrected_total"),
+        server.metric_value("tiercel_aggregator_http_input_alerts_corrected_total"),
         6
     );
 }
@@ -554,7 +554,7 @@ async fn health_and_test_endpoints_match_falcosidekick() {
     );
 
     // Without a leader, the member is healthy but not ready.
-    server.cluster.fail("commits", "no leader");
+    server.cluster.fail_component("commits", "no leader");
     let (status, text) = server.get("/readyz").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
     assert!(text.contains("no leader"), "{text}");

@@ -1,7 +1,7 @@
 //! Stores the activity that agents send for their incidents.
 //!
 //! Activity goes through Raft like alerts do, but at the lowest priority. A member proposes only a
-//! few messages at a time, and agents hold on to their entries until it's their turn.
+//! few activity messages at a time, and each agent keeps its journal entries until its turn comes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::submit::AlertSubmitter;
 
-/// The maximum number of messages that a member proposes concurrently. This bounds how many can be
-/// queued ahead of an alert.
+/// The maximum number of activity messages that a member proposes concurrently. This bounds how
+/// many can be queued ahead of an alert.
 pub(super) const IN_FLIGHT_MAX: usize = 8;
 
 /// How long a message waits for its turn before it's deferred.
@@ -54,7 +54,7 @@ pub(super) async fn store(
         () = sleep(WAIT_MAX) => return Outcome::Deferred,
     };
 
-    let Some(stored) = to_stored(submitter, agent, activity) else {
+    let Some(alert) = wrap_in_alert(submitter, agent, activity) else {
         return Outcome::NoIncident;
     };
 
@@ -62,7 +62,7 @@ pub(super) async fn store(
     let cluster = &submitter.cluster;
     let has_incident = || {
         let now = cluster.now();
-        cluster.read(|state| state.incident_for_activity(&stored, now).is_some())
+        cluster.read(|state| state.incident_for_activity(&alert, now).is_some())
     };
     if !has_incident() && cluster.catch_up().await.is_err() {
         return Outcome::Deferred;
@@ -73,7 +73,7 @@ pub(super) async fn store(
 
     let batch = Batch {
         numbering: Numbering::Activity,
-        items: vec![Item::Alert(stored)],
+        items: vec![Item::Alert(alert)],
     };
     match submitter.submit(vec![batch], false).await {
         Ok(_) => Outcome::Stored,
@@ -83,7 +83,7 @@ pub(super) async fn store(
 
 /// Wraps activity in an alert, since history blocks hold only alerts. The parser derives the origin
 /// the same way as for the agent's real alerts.
-fn to_stored(
+fn wrap_in_alert(
     submitter: &AlertSubmitter,
     agent: &Text,
     mut activity: v1::Activity,
@@ -108,7 +108,7 @@ fn to_stored(
     Some(StoredAlert {
         targets: Arc::default(),
         inhibitions: Arc::default(),
-        ..submitter.parser.validate(&alert, sender).ok()?
+        ..submitter.parser.parse_alert(&alert, sender).ok()?
     })
 }
 

@@ -32,7 +32,7 @@ pub(super) struct Submit {
 #[rtype(result = "()")]
 pub(super) struct Drain(pub(super) oneshot::Sender<()>);
 
-/// Checks whether a proposal is due.
+/// Proposes any submissions that are due.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Flush;
@@ -118,11 +118,11 @@ impl BatcherActor {
         // The first poll submits the proposal. Polling here keeps proposals in order, regardless of
         // how their futures are scheduled later.
         if (&mut proposal).now_or_never().is_some() {
-            self.batcher.finished(urgency);
+            self.batcher.finish_proposal(urgency);
             return;
         }
         ctx.spawn(proposal.into_actor(self).map(move |(), actor, ctx| {
-            actor.batcher.finished(urgency);
+            actor.batcher.finish_proposal(urgency);
             actor.flush(ctx);
         }));
     }

@@ -58,7 +58,7 @@ struct Queue<T> {
     bytes_max: usize,
     pending: VecDeque<Submission<T>>,
     /// The total size of the pending submissions.
-    load: Load,
+    size: Size,
     in_flight: usize,
     is_paused: bool,
 }
@@ -68,13 +68,12 @@ struct Queue<T> {
 pub(super) struct Submission<T> {
     pub(super) handle: T,
     pub(super) batches: Vec<Batch>,
-    load: Load,
+    size: Size,
     enqueued_at: Instant,
 }
 
-/// Size of a submission.
 #[derive(Debug, Clone, Copy, Default)]
-struct Load {
+struct Size {
     bytes: usize,
     items: usize,
 }
@@ -115,8 +114,7 @@ impl<T> Batcher<T> {
         self.normal.is_paused = is_paused;
     }
 
-    /// Marks one proposal as finished.
-    pub(super) fn finished(&mut self, urgency: Urgency) {
+    pub(super) fn finish_proposal(&mut self, urgency: Urgency) {
         self.queue(urgency).in_flight -= 1;
     }
 
@@ -134,7 +132,7 @@ impl<T> Batcher<T> {
     }
 
     pub(super) fn pending_bytes(&self) -> usize {
-        self.urgent.load.bytes + self.normal.load.bytes
+        self.urgent.size.bytes + self.normal.size.bytes
     }
 
     fn queue(&mut self, urgency: Urgency) -> &mut Queue<T> {
@@ -151,23 +149,23 @@ impl<T> Queue<T> {
             linger,
             bytes_max,
             pending: VecDeque::new(),
-            load: Load::default(),
+            size: Size::default(),
             in_flight: 0,
             is_paused: false,
         }
     }
 
     fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
-        let load = Load::from_batches(&batches);
+        let size = Size::from_batches(&batches);
         // Accept an oversized submission when the queue is empty, or it would never get through.
-        if !self.pending.is_empty() && self.load.bytes + load.bytes > self.bytes_max {
+        if !self.pending.is_empty() && self.size.bytes + size.bytes > self.bytes_max {
             return Err(handle);
         }
-        self.load = self.load.plus(load);
+        self.size = self.size.plus(size);
         self.pending.push_back(Submission {
             handle,
             batches,
-            load,
+            size,
             enqueued_at: now,
         });
         Ok(())
@@ -183,17 +181,17 @@ impl<T> Queue<T> {
         }
 
         let mut taken = Vec::new();
-        let mut load = Load::default();
+        let mut size = Size::default();
         while let Some(next) = self.pending.front() {
-            let combined = load.plus(next.load);
+            let combined = size.plus(next.size);
             if !taken.is_empty() && combined.exceeds_limit() {
                 break;
             }
-            load = combined;
+            size = combined;
             taken.extend(self.pending.pop_front());
         }
 
-        self.load = self.load.minus(load);
+        self.size = self.size.minus(size);
         self.in_flight += 1;
         Some(taken)
     }
@@ -208,18 +206,18 @@ impl<T> Queue<T> {
     }
 
     fn is_due(&self, now: Instant) -> bool {
-        self.in_flight == 0 || self.load.is_full() || self.due_in(now) == Some(Duration::ZERO)
+        self.in_flight == 0 || self.size.is_full() || self.due_in(now) == Some(Duration::ZERO)
     }
 }
 
-impl Load {
+impl Size {
     fn from_batches(batches: &[Batch]) -> Self {
-        let mut load = Self::default();
+        let mut size = Self::default();
         for batch in batches {
-            load.items += batch.items.len();
-            load.bytes += batch.items.iter().map(item_bytes).sum::<usize>();
+            size.items += batch.items.len();
+            size.bytes += batch.items.iter().map(item_bytes).sum::<usize>();
         }
-        load
+        size
     }
 
     fn plus(self, other: Self) -> Self {
@@ -245,7 +243,8 @@ impl Load {
     }
 }
 
-/// The maximum size of a group in the log, excluding labels: a key and three intervals.
+/// The maximum size of a `Grouping` in the log, excluding its labels. Covers the key and three
+/// intervals.
 const GROUPING_BYTES: usize = 36;
 /// Maximum size of an inhibition in the log.
 const INHIBITION_BYTES: usize = 28;
@@ -297,7 +296,7 @@ fn item_bytes(item: &Item) -> usize {
 
 /// Returns whether a batch is critical and may jump the queue. For agents, this depends on the
 /// lane, because batches within a lane must stay in order. The HTTP input submits only one batch at
-/// a time, so its batches can be classified by their alerts.
+/// a time, so its batches can't be reordered, and any critical alert makes them urgent.
 fn is_urgent(batch: &Batch) -> bool {
     match &batch.numbering {
         Numbering::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,
@@ -354,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn submissions_are_batched_while_a_proposal_is_in_progress() {
+    fn submissions_are_batched_while_a_proposal_is_in_flight() {
         let now = Instant::now();
         let mut batcher = Batcher::new();
         batcher.add(1, batch(Lane::Rest, 1), now).unwrap();
@@ -365,8 +364,8 @@ mod tests {
         assert_eq!(batcher.due_in(now), Some(LINGER));
         assert_eq!(handles(batcher.take(4, now + LINGER)), [2, 3]);
         batcher.add(4, batch(Lane::Rest, 1), now).unwrap();
-        batcher.finished(Urgency::Normal);
-        batcher.finished(Urgency::Normal);
+        batcher.finish_proposal(Urgency::Normal);
+        batcher.finish_proposal(Urgency::Normal);
         assert_eq!(handles(batcher.take(4, now)), [4]);
     }
 

@@ -64,7 +64,7 @@ impl BundleSync {
         }
 
         let _permit = self.permits.acquire().await?;
-        // A lagging member would send a stale bundle.
+        // Catch up first, so that a lagging member doesn't send a stale bundle.
         self.cluster.catch_up().await?;
 
         if let Some(report) = self.changes(status).for_cluster {
@@ -104,8 +104,8 @@ impl BundleSync {
                 };
             };
 
-            // The agent identifies the last bundle it received by signature. An empty signature and
-            // version 0 mean no bundle.
+            // The agent identifies the last bundle it received by its signature. "No bundle" is
+            // represented by an empty signature and version 0.
             let assigned = bundles.assigned_to(&status.labels);
             let assigned_signature = assigned.map_or(&[][..], |rollout| &rollout.bundle.signature);
             let is_received = *status.received == *assigned_signature;
@@ -114,7 +114,7 @@ impl BundleSync {
                 assigned: assigned.map_or(0, |rollout| rollout.bundle.version),
                 // The agent's result applies only to the bundle that it received.
                 result: if is_received {
-                    result(status)
+                    bundle_result(status)
                 } else {
                     BundleResult::Pending
                 },
@@ -133,7 +133,7 @@ impl BundleSync {
     }
 }
 
-fn result(status: &v1::BundleStatus) -> BundleResult {
+fn bundle_result(status: &v1::BundleStatus) -> BundleResult {
     match status.failure.as_str() {
         "" if status.in_canary_period => BundleResult::Pending,
         "" => BundleResult::Passed,

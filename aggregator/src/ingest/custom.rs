@@ -40,11 +40,11 @@ impl CustomData {
     /// sorted.
     pub(super) fn add_to(&self, alert: &mut Alert) {
         for (name, value) in &self.fields {
-            set(alert, name, value.clone());
+            set_field(alert, name, value.clone());
         }
         for (name, template) in &self.templated_fields {
             if let Some(value) = template.render(name, alert) {
-                set(alert, name, value.into());
+                set_field(alert, name, value.into());
             }
         }
 
@@ -64,7 +64,7 @@ impl CustomData {
     }
 }
 
-fn set(alert: &mut Alert, name: &Text, value: Text) {
+fn set_field(alert: &mut Alert, name: &Text, value: Text) {
     let value = FieldValue::Text(value);
     match alert.fields.binary_search_by(|(key, _)| key.cmp(name)) {
         Ok(index) => alert.fields[index].1 = value,

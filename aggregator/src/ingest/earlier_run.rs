@@ -1,10 +1,10 @@
 //! Verifies alerts left over from an earlier agent run when the cluster has more alerts from that
 //! run than the agent has on disk.
 //!
-//! Usually, a power failure or disk rollback lost the newest alerts, and the rest are
-//! retransmissions. However, a machine restored from a memory snapshot resumes the same run as a
-//! clone, and its new alerts reuse the IDs of stored ones. The replicated state doesn't have enough
-//! detail to distinguish these cases, so we query the history.
+//! Usually, the agent lost its newest alerts to a power failure or disk rollback, and the alerts
+//! that it still has are retransmissions. However, a machine restored from a memory snapshot
+//! resumes the same run as a clone, and its new alerts reuse the IDs of stored ones. The replicated
+//! state doesn't have enough detail to distinguish these cases, so we query the history.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

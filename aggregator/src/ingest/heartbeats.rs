@@ -12,7 +12,7 @@ use tiercel_health::{Component, State};
 use tiercel_proto::v1;
 use tiercel_state::{AgentReport, HeartbeatReport, Presence};
 
-use super::certificate_use::SharedCertificateDetector;
+use super::shared_certificates::SharedCertificateDetector;
 
 /// The maximum number of agents with a pending heartbeat. Excess heartbeats are dropped and
 /// counted. Each agent sends a new one every 10 seconds.
@@ -23,8 +23,8 @@ const HEARTBEATS_MAX: usize = 100_000;
 /// they're considered offline.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
 
-/// Limits on string length and failed hooks in a report, since every member keeps the reports in
-/// memory.
+/// Limits on a report's string lengths and on its `missing` and `not_monitored` lists, since every
+/// member keeps the reports in memory.
 const TEXT_BYTES_MAX: usize = 128;
 const MISSING_MAX: usize = 32;
 
@@ -32,7 +32,7 @@ const MISSING_MAX: usize = 32;
 const COMPONENTS_MAX: usize = 12;
 const REASON_BYTES_MAX: usize = 640;
 
-/// The maximum number of dropped event classes. Agents have five.
+/// The maximum number of event classes in a report's drop counts. Agents have five classes.
 const CLASSES_MAX: usize = 8;
 
 /// The maximum number of addresses per node. Agents report up to eight each for IPv4 and IPv6.
@@ -119,7 +119,7 @@ impl HeartbeatBuffer {
     }
 
     /// Records that this member reached the leader or is the leader.
-    pub fn reached_leader(&self, now: Instant) {
+    pub fn record_leader_contact(&self, now: Instant) {
         self.0.lock().last_leader_contact = now;
     }
 
@@ -270,7 +270,7 @@ mod tests {
         let buffer = HeartbeatBuffer::new(start);
         assert!(!buffer.is_cut_off(start + CUT_OFF_AFTER / 2));
         assert!(buffer.is_cut_off(start + CUT_OFF_AFTER));
-        buffer.reached_leader(start + CUT_OFF_AFTER);
+        buffer.record_leader_contact(start + CUT_OFF_AFTER);
         assert!(!buffer.is_cut_off(start + CUT_OFF_AFTER));
     }
 
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn report_contains_failed_hooks() {
+    fn report_lists_missing_hooks_and_truncates_strings() {
         let capabilities = [
             "sys_exit=tp_btf",
             "io_uring=failed",

@@ -23,7 +23,7 @@ use super::submit::AlertSubmitter;
 /// time, so this is also how many Falco instances can wait for a leader.
 const REQUESTS_MAX: usize = 1024;
 
-/// The maximum total size of pending alerts; any more are rejected.
+/// The maximum total size of pending alerts. Requests that would exceed it are rejected.
 const PENDING_KIB_MAX: usize = 64 << 10;
 
 /// A batch stops accepting requests at this size, and larger requests are split. A batch is
@@ -198,7 +198,8 @@ impl Forwarder {
             // Each member has its own spool ID.
             spool: member_spool(self.submitter.cluster.member_id()),
             generation: self.stream.generation,
-            // The sender is waiting for a response, so propose its alerts immediately.
+            // This spool uses a single lane. The batcher ignores the lane here and prioritizes the
+            // batch based on its alerts.
             lane: Lane::Critical,
             first: self.stream.next,
             previous_time_nanos: None,

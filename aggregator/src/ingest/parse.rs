@@ -85,25 +85,25 @@ impl Parser {
 
     /// Converts a batch from `agent`, which is the name in the sender's certificate. Invalid items
     /// still consume a sequence number so that the lane doesn't get stuck. Rejects the batch if its
-    /// position is invalid.
-    pub fn batch(&self, agent: &Text, message: v1::Batch) -> Result<Batch, WireError> {
-        let spool =
-            SpoolId::from_slice(&message.spool_id).map_err(|error| rejected(error.to_string()))?;
+    /// spool ID, lane, first sequence number or item count is invalid.
+    pub fn parse_batch(&self, agent: &Text, message: v1::Batch) -> Result<Batch, WireError> {
+        let spool = SpoolId::from_slice(&message.spool_id)
+            .map_err(|error| invalid_batch(error.to_string()))?;
         if is_reserved(spool) {
-            return Err(rejected(format!(
+            return Err(invalid_batch(format!(
                 "spool ID {spool} is reserved for alerts without a spool"
             )));
         }
         let lane = Lane::from_number(message.lane)
-            .ok_or_else(|| rejected(format!("invalid lane {}", message.lane)))?;
+            .ok_or_else(|| invalid_batch(format!("invalid lane {}", message.lane)))?;
         if !(Sequence::FIRST.0..=SEQUENCE_MAX).contains(&message.first_sequence) {
-            return Err(rejected(format!(
+            return Err(invalid_batch(format!(
                 "invalid sequence {}",
                 message.first_sequence
             )));
         }
         if message.items.is_empty() || message.items.len() > ITEMS_MAX {
-            return Err(rejected(format!(
+            return Err(invalid_batch(format!(
                 "batch has {} items, expected 1 to {ITEMS_MAX}",
                 message.items.len()
             )));
@@ -125,17 +125,17 @@ impl Parser {
         let items = message
             .items
             .into_iter()
-            .map(|item| self.item(item, &sender, &config))
+            .map(|item| self.parse_item(item, &sender, &config))
             .collect();
         Ok(Batch { numbering, items })
     }
 
     /// Converts an alert to its stored form.
-    pub fn validate(&self, alert: &Alert, sender: Sender) -> Result<StoredAlert, ConvertError> {
+    pub fn parse_alert(&self, alert: &Alert, sender: Sender) -> Result<StoredAlert, ConvertError> {
         self.to_stored(alert.into(), sender, &self.config.get())
     }
 
-    fn item(&self, item: v1::Item, sender: &Sender, config: &SharedConfig) -> Item {
+    fn parse_item(&self, item: v1::Item, sender: &Sender, config: &SharedConfig) -> Item {
         match item.kind {
             Some(v1::item::Kind::Alert(mut message)) => {
                 // This is the only place where response records enter the cluster. If a record is
@@ -149,7 +149,7 @@ impl Parser {
 
                 match self.to_stored(message, sender.clone(), config) {
                     Ok(alert) => Item::Alert(StoredAlert { response, ..alert }),
-                    Err(error) => invalid(&error.to_string()),
+                    Err(error) => invalid_item(&error.to_string()),
                 }
             }
             Some(v1::item::Kind::SkippedRange(skip)) if (1..=SKIP_MAX).contains(&skip.count) => {
@@ -159,9 +159,9 @@ impl Parser {
                 }
             }
             Some(v1::item::Kind::SkippedRange(skip)) => {
-                invalid(&format!("invalid number of skipped alerts: {}", skip.count))
+                invalid_item(&format!("invalid number of skipped alerts: {}", skip.count))
             }
-            None => invalid("item is neither an alert nor a skipped range"),
+            None => invalid_item("item is neither an alert nor a skipped range"),
         }
     }
 
@@ -207,7 +207,7 @@ impl Parser {
     }
 }
 
-fn invalid(reason: &str) -> Item {
+fn invalid_item(reason: &str) -> Item {
     Item::Invalid {
         reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into(),
     }
@@ -220,7 +220,7 @@ fn skip_reason(reason: &str) -> &'static str {
         .unwrap_or(OTHER_REASON)
 }
 
-fn rejected(reason: String) -> WireError {
+fn invalid_batch(reason: String) -> WireError {
     WireError::new(
         ErrorCode::InvalidRequest,
         format!("failed to read batch: {reason}"),
@@ -236,14 +236,14 @@ mod tests {
     use crate::metrics::build_recorder;
 
     #[test]
-    fn alert_of_any_size_is_stored() {
+    fn oversized_alert_is_truncated_and_stored() {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let mut alert = Alert::from_falco_json(&testing::falco_json(1, "web-1")).unwrap();
         let check = |alert: &Alert, expected: &Alert| {
             let item = v1::Item {
                 kind: Some(v1::item::Kind::Alert(alert.into())),
             };
-            let stored = parser.item(item, &testing::agent("web-1"), &parser.config.get());
+            let stored = parser.parse_item(item, &testing::agent("web-1"), &parser.config.get());
             let Item::Alert(stored) = stored else {
                 panic!("expected an alert")
             };
@@ -277,10 +277,10 @@ mod tests {
         });
 
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
-        let plain = parser.validate(&alert, testing::agent("web-1")).unwrap();
+        let plain = parser.parse_alert(&alert, testing::agent("web-1")).unwrap();
         let stored = parser
             .with_custom_data(custom)
-            .validate(&alert, testing::agent("web-1"))
+            .parse_alert(&alert, testing::agent("web-1"))
             .unwrap();
 
         assert_eq!(
@@ -293,12 +293,12 @@ mod tests {
     }
 
     #[test]
-    fn alert_without_a_rule_keeps_its_sequence() {
+    fn alert_without_a_rule_becomes_invalid_item() {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let item = v1::Item {
             kind: Some(v1::item::Kind::Alert(v1::Alert::default())),
         };
-        let item = parser.item(item, &testing::agent("web-1"), &parser.config.get());
+        let item = parser.parse_item(item, &testing::agent("web-1"), &parser.config.get());
         assert_eq!(
             item,
             Item::Invalid {
@@ -311,9 +311,9 @@ mod tests {
     fn agent_cannot_spoof_hostname() {
         let recorder = build_recorder();
         let _guard = metrics::set_default_local_recorder(&recorder);
-        let replaced = || {
+        let replaced_count = || {
             let series = "tiercel_aggregator_ingest_replaced_hostnames_total";
-            testing::sample(&recorder.handle().render(), series)
+            testing::metric_value(&recorder.handle().render(), series)
         };
 
         let route = Route::root("hook".into(), Vec::new());
@@ -325,12 +325,12 @@ mod tests {
         // The sender also forges `REPORTED_HOSTNAME`. If the hostname changes, the reported name
         // must override the forged value.
         let check = |sender: Sender, reported: &str, hostname: &str, is_counted: bool| {
-            let before = replaced();
+            let before = replaced_count();
             let mut alert = Alert::from_falco_json(&testing::falco_json(1, reported)).unwrap();
             alert
                 .fields
                 .push((REPORTED_HOSTNAME.into(), FieldValue::Text("forged".into())));
-            let stored = parser.validate(&alert, sender).unwrap();
+            let stored = parser.parse_alert(&alert, sender).unwrap();
             let alert = stored.decode().unwrap();
             assert_eq!((&*stored.hostname, &*alert.hostname), (hostname, hostname));
             let is_kept = reported == hostname || reported.is_empty();
@@ -339,7 +339,7 @@ mod tests {
                 alert.field(REPORTED_HOSTNAME),
                 Some(&FieldValue::Text(field.into()))
             );
-            assert_eq!(replaced() - before, u64::from(is_counted));
+            assert_eq!(replaced_count() - before, u64::from(is_counted));
         };
 
         // Another host's name is replaced with the agent's name.
@@ -403,7 +403,7 @@ mod tests {
             let item = v1::Item {
                 kind: Some(v1::item::Kind::SkippedRange(skip)),
             };
-            let item = parser.item(item, &testing::agent("web-1"), &parser.config.get());
+            let item = parser.parse_item(item, &testing::agent("web-1"), &parser.config.get());
             assert_eq!(
                 item,
                 Item::Skip {
@@ -439,7 +439,7 @@ mod tests {
             let mut message = v1::Alert::from(&alert);
             message.response = attached.map(Box::new);
             let kind = Some(v1::item::Kind::Alert(message));
-            let item = parser.item(
+            let item = parser.parse_item(
                 v1::Item { kind },
                 &sender(SenderKind::Agent),
                 &parser.config.get(),
@@ -454,14 +454,14 @@ mod tests {
         assert_eq!(from_agent(Some(v1::ResponseRecord::default())), None);
         assert_eq!(from_agent(None), None);
 
-        let posted = parser.validate(&alert, sender(SenderKind::HttpInput));
+        let posted = parser.parse_alert(&alert, sender(SenderKind::HttpInput));
         assert_eq!(posted.unwrap().response, None);
     }
 
     #[test]
     fn truncates_long_reasons_at_char_boundary() {
         assert_eq!(
-            invalid(&"é".repeat(300)),
+            invalid_item(&"é".repeat(300)),
             Item::Invalid {
                 reason: "é".repeat(128).into()
             }
@@ -481,7 +481,7 @@ mod tests {
                 })),
             }];
             let spool_id = vec![byte; 16].into();
-            parser.batch(
+            parser.parse_batch(
                 &"web-1".into(),
                 v1::Batch {
                     spool_id,

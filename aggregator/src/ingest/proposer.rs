@@ -98,8 +98,8 @@ fn reply_with_error(
     }
 }
 
-/// Splits the result among the handles according to their batch counts. If a caller has
-/// disconnected, its reply is dropped and it will resend its alerts.
+/// Splits the result among the handles according to their batch counts. The reply to a disconnected
+/// caller is dropped, and that caller will resend its alerts.
 fn send_replies(handles: Vec<(ReplyHandle, usize)>, result: Result<AdmitResult, ProposeError>) {
     match result {
         Ok(admitted) => {

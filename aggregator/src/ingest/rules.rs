@@ -23,7 +23,8 @@ const AGENT_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct RuleRequests(Arc<Mutex<Vec<(Text, Instant)>>>);
 
 impl RuleRequests {
-    /// Returns whether this agent should send its rules now.
+    /// Returns whether this member may request the agent's rules now, and if so, records the
+    /// request.
     pub(super) fn try_acquire(&self, agent: &Text, now: Instant) -> bool {
         let mut recent = self.0.lock();
         recent.retain(|(_, at)| now.saturating_duration_since(*at) < AGENT_INTERVAL);

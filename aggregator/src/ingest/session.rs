@@ -42,8 +42,8 @@ const UNKNOWN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const FULL_RETRY_DELAY: Duration = Duration::from_secs(30);
 const NO_DELAY: Duration = Duration::ZERO;
 
-/// How long an agent can go without reading responses before its stream is closed. Revocations
-/// aren't checked while a send is blocked.
+/// How long an agent can go without reading responses before its stream is closed. The timeout is
+/// needed because revocations aren't checked while a send is blocked.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait for the connection to close after its stream does. This can be short, because a
@@ -183,8 +183,8 @@ impl Session {
         )
         .await;
 
-        // Timestamp the report one second after the last heartbeat so that it takes precedence. A
-        // much later timestamp would extend the agent's timeout.
+        // Timestamp the report one second after the last heartbeat so that it supersedes that
+        // heartbeat. A much later timestamp would extend the agent's timeout.
         if has_vanished == Ok(true) {
             let age = heartbeat_at
                 .elapsed()
@@ -287,8 +287,8 @@ impl Session {
             return Err(Status::invalid_argument("activity message is too large"));
         }
 
-        // Use a separate task so that the permit is released even if the agent stops reading its
-        // stream.
+        // Use a separate task so that the activity permit is released even if the agent stops
+        // reading its stream.
         let stream_closed = CancellationToken::new();
         let cancel_on_drop = stream_closed.clone().drop_guard();
         let submitter = self.submitter.clone();
@@ -331,8 +331,9 @@ impl Session {
         Ok(())
     }
 
-    /// Sends the cluster's response suspension state to the agent if it differs from `reported`,
-    /// unless an update is already in flight. `reported` is `None` if the agent has no responder.
+    /// Tells the agent whether response actions are suspended if `reported` differs from the
+    /// cluster's state, unless an update is already in flight. `reported` is `None` if the agent
+    /// has no responder.
     fn sync_suspension(&mut self, reported: Option<bool>) {
         let differs = |is_suspended| {
             is_suspended != self.submitter.cluster.read(State::is_response_suspended)
@@ -421,7 +422,7 @@ impl Session {
             lane: batch.lane,
         };
         let final_sequence = batch.final_sequence;
-        let batch = self.submitter.parser.batch(&self.node, batch)?;
+        let batch = self.submitter.parser.parse_batch(&self.node, batch)?;
         let earlier = EarlierBatch::new(&batch, final_sequence)
             .map(|earlier| (earlier, self.history.clone()));
         let admitted = self.submitter.submit(vec![batch], false);
@@ -440,9 +441,9 @@ impl Session {
                         .await;
                 }
 
-                let response = address.response(&node, result, lookup);
-                record_metrics(&submitter, &response);
-                response.response
+                let outcome = address.batch_outcome(&node, result, lookup);
+                record_metrics(&submitter, &outcome);
+                outcome.response
             }
             .boxed(),
         );
@@ -476,7 +477,7 @@ fn record_metrics(submitter: &AlertSubmitter, outcome: &BatchOutcome) {
 impl LaneAddress {
     /// Converts a proposal result to a response for the agent. `lookup` is the result of the
     /// history lookup for a batch from an earlier run.
-    fn response(
+    fn batch_outcome(
         &self,
         node: &str,
         result: Result<AdmitResult, ProposeError>,
@@ -488,8 +489,8 @@ impl LaneAddress {
 
         let kind = match result {
             Ok(_) if unconfirmed => self.conflict(node, UNCONFIRMED),
-            Ok(admitted) => self.admitted(node, &admitted),
-            Err(error) => self.deferred(&error),
+            Ok(admitted) => self.response_for_reply(node, &admitted),
+            Err(error) => self.response_for_error(&error),
         };
         BatchOutcome {
             response: v1::ForwardResponse { kind: Some(kind) },
@@ -500,7 +501,7 @@ impl LaneAddress {
     }
 
     /// Converts the state machine's reply for a committed batch to an ack or a retry request.
-    fn admitted(&self, node: &str, admitted: &AdmitResult) -> v1::forward_response::Kind {
+    fn response_for_reply(&self, node: &str, admitted: &AdmitResult) -> v1::forward_response::Kind {
         match admitted.replies.first() {
             Some(BatchReply::Accepted { through }) => self.ack(*through, None, admitted),
             Some(BatchReply::Unverified {
@@ -525,7 +526,7 @@ impl LaneAddress {
                 )
             }
             // Every batch should have a reply. Without one, the outcome is unknown.
-            None => self.deferred(&ProposeError::Unknown),
+            None => self.response_for_error(&ProposeError::Unknown),
         }
     }
 
@@ -555,7 +556,7 @@ impl LaneAddress {
     }
 
     /// Instructs the agent to retry after a failed proposal, redirecting it to the leader if known.
-    fn deferred(&self, error: &ProposeError) -> v1::forward_response::Kind {
+    fn response_for_error(&self, error: &ProposeError) -> v1::forward_response::Kind {
         let delay = match error {
             ProposeError::NotLeader { .. } => ELECTION_RETRY_DELAY,
             ProposeError::NoQuorum { .. } | ProposeError::Stopping => UNAVAILABLE_RETRY_DELAY,

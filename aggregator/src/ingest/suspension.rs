@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// Sends the cluster's suspension state to the agent. Failures are ignored because the next
 /// heartbeat triggers a retry.
 pub(super) async fn sync(submitter: AlertSubmitter, agent: Text) {
-    // A lagging member could undo a recent suspension.
+    // Catch up first, so that a lagging member doesn't undo a recent suspension.
     if submitter.cluster.catch_up().await.is_err() {
         return;
     }

@@ -11,11 +11,11 @@ use super::names;
 const NO_HOST: &str = "unknown";
 
 pub(super) fn write(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCount)]) {
-    write_exporter(exposition, series);
-    write_sidekick(exposition, series);
+    write_falco_exporter(exposition, series);
+    write_falcosidekick(exposition, series);
 }
 
-fn write_exporter(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCount)]) {
+fn write_falco_exporter(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCount)]) {
     let mut samples = exposition.family(names::FALCO_EVENTS);
     for (labels, count) in series {
         let labels = [
@@ -31,8 +31,7 @@ fn write_exporter(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCo
     }
 }
 
-/// Writes alert counts using falcosidekick's metric name and labels.
-fn write_sidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCount)]) {
+fn write_falcosidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCount)]) {
     // falcosidekick has no tags label, so merge series that differ only in their tags.
     let mut sums: BTreeMap<SeriesLabels, u64> = BTreeMap::new();
     for (labels, count) in series {

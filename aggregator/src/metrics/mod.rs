@@ -117,7 +117,7 @@ impl Metrics {
     }
 }
 
-/// Writes the replicated counters that have no labels.
+/// Writes the replicated counters and gauges that have no labels.
 fn write_counters(exposition: &mut Exposition, replicated: &ReplicatedCounters) {
     let counters = &replicated.counters;
     for (family, value) in [
@@ -154,7 +154,7 @@ fn write_counters(exposition: &mut Exposition, replicated: &ReplicatedCounters) 
     }
 }
 
-/// Writes the replicated counters that have one label.
+/// Writes the replicated counters and gauges that have one label.
 fn write_labeled_counters(exposition: &mut Exposition, replicated: &ReplicatedCounters) {
     let counters = &replicated.counters;
     let outcomes = [("notified", counters.notified)]
@@ -334,7 +334,7 @@ fn write_peers(exposition: &mut Exposition, health: &Health) {
         round_trips.sample(&[("member", id)], peer.round_trip.as_secs_f64());
     }
 
-    let mut clock_skews = exposition.family(names::RAFT_PEER_CLOCK);
+    let mut clock_skews = exposition.family(names::RAFT_PEER_CLOCK_SKEW);
     for (id, peer) in &responsive {
         let sign = if peer.clock_skew_ms < 0 { -1.0 } else { 1.0 };
         clock_skews.sample(
@@ -439,9 +439,9 @@ fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series: usiz
 
 fn write_certificate(exposition: &mut Exposition, not_after: SystemTime, now: SystemTime) {
     let expires_at = unix_seconds(not_after);
-    exposition.single(names::CERTIFICATE_EXPIRATION, expires_at);
+    exposition.single(names::CERTIFICATE_EXPIRES_AT, expires_at);
     exposition.single(
-        names::CERTIFICATE_EXPIRY,
+        names::CERTIFICATE_EXPIRES_IN,
         (expires_at - unix_seconds(now)).round(),
     );
 }

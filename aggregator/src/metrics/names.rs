@@ -255,7 +255,7 @@ pub(super) const RAFT_PEER_ROUND_TRIP: Family = gauge(
     "tiercel_aggregator_raft_peer_round_trip_time_seconds",
     "Round-trip time of the last probe to the peer.",
 );
-pub(super) const RAFT_PEER_CLOCK: Family = gauge(
+pub(super) const RAFT_PEER_CLOCK_SKEW: Family = gauge(
     "tiercel_aggregator_raft_peer_clock_skew_seconds",
     "Peer clock skew, positive if the peer is ahead. Accurate to within the round-trip time.",
 );
@@ -340,11 +340,11 @@ pub(super) const CONNECTIONS_REJECTED: Family = counter(
     "Connections and requests that this member rejected because the TLS handshake failed or a \
      limit was exceeded, by reason.",
 );
-pub(super) const CERTIFICATE_EXPIRATION: Family = gauge(
+pub(super) const CERTIFICATE_EXPIRES_AT: Family = gauge(
     "tiercel_aggregator_certificate_expiration_timestamp_seconds",
     "Expiration time of this member's certificate.",
 );
-pub(super) const CERTIFICATE_EXPIRY: Family = gauge(
+pub(super) const CERTIFICATE_EXPIRES_IN: Family = gauge(
     "tiercel_aggregator_certificate_expiry_seconds",
     "Time until this member's certificate expires. Negative if it has already expired.",
 );

@@ -14,7 +14,7 @@ use tiercel_notify::LATENCY_BUCKETS_SECONDS;
 use tiercel_raft::WRITE_BUCKETS_SECONDS;
 use tokio::runtime::Handle;
 
-/// Histograms buffer every sample until the next upkeep or scrape.
+/// How often to drain the histograms, which buffer every sample until the next upkeep or scrape.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Builds a recorder with the aggregator's histogram buckets.

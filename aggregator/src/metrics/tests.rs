@@ -127,20 +127,20 @@ async fn attempt_series_start_at_zero_and_are_removed_with_receiver() {
             r#"alertmanager_notifications_total{integration="file"}"#,
             r#"alertmanager_notification_latency_seconds_bucket{integration="file",le="60"}"#,
         ]
-        .map(|series| testing::sample(&metrics.render(true), series))
+        .map(|series| testing::metric_value(&metrics.render(true), series))
     };
     let by_receiver = r#"tiercel_aggregator_notification_latency_seconds_count{receiver="old"}"#;
 
     use_receiver("old");
     assert_eq!(by_kind(), [0; 3]);
-    assert_eq!(testing::sample(&metrics.render(true), by_receiver), 0);
+    assert_eq!(testing::metric_value(&metrics.render(true), by_receiver), 0);
 
     // Counts survive a reload.
     let config = metrics.config.get();
     let notifier = config.notifier("old").unwrap();
     notifier.deliver(&notification()).await.unwrap();
     use_receiver("old");
-    assert_eq!(testing::sample(&metrics.render(true), by_receiver), 1);
+    assert_eq!(testing::metric_value(&metrics.render(true), by_receiver), 1);
 
     use_receiver("new");
     assert_eq!(by_kind(), [1; 3]);

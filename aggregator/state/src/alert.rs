@@ -63,7 +63,7 @@ impl Sender {
 
     /// Returns the sender whose quotas and rate limits apply to an alert about `hostname`. Internal
     /// alerts count against the node that they're about.
-    pub(crate) fn originator(&self, hostname: &Text) -> Self {
+    pub(crate) fn quota_owner(&self, hostname: &Text) -> Self {
         match self.kind {
             SenderKind::Agent | SenderKind::HttpInput => self.clone(),
             SenderKind::Cluster => Self {
@@ -170,8 +170,8 @@ pub struct Grouping {
     pub repeat_interval_ms: u64,
 }
 
-/// The result of one inhibition rule for an alert. The receiving member computes it, as it does for
-/// routes.
+/// The result of evaluating one inhibition rule for an alert. Like routes, inhibition rules are
+/// evaluated by the member that receives the alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inhibition {
     /// Hash of the rule and the values of its `equal` labels.
@@ -220,8 +220,8 @@ impl StoredAlert {
     }
 
     /// Returns the sender whose quotas and rate limits apply to this alert.
-    pub(crate) fn originator(&self) -> Sender {
-        self.sender.originator(&self.hostname)
+    pub(crate) fn quota_owner(&self) -> Sender {
+        self.sender.quota_owner(&self.hostname)
     }
 
     /// Decodes the original alert.

@@ -1,4 +1,4 @@
-//! The audit log, which records every change made by a user or program.
+//! The audit log, which records the changes made by users and programs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -31,7 +31,7 @@ pub enum Command {
     /// Claims pending notifications, each for one delivery attempt.
     Claim {
         at: UnixMillis,
-        /// The leader that will send them.
+        /// The leader that will send the notifications.
         owner: Owner,
         /// The attempt's timeout, after which another leader may expire the claim.
         valid_ms: u64,
@@ -40,7 +40,7 @@ pub enum Command {
     /// Records the results of delivery attempts.
     Complete {
         at: UnixMillis,
-        /// The leader that sent them.
+        /// The leader that made the attempts.
         owner: Owner,
         completions: Vec<Completion>,
     },
@@ -122,7 +122,7 @@ impl fmt::Display for Command {
 /// Batches that arrived at about the same time and are committed together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admission {
-    /// When the leader received them.
+    /// When the leader received the batches.
     pub received_at: UnixMillis,
     /// The leader's limits. They're included in the command so that all replicas apply the same
     /// ones.
@@ -153,8 +153,7 @@ pub enum Numbering {
         /// The timestamp of the alert preceding this batch, if the sender provided it.
         previous_time_nanos: Option<u64>,
     },
-    /// A source without sequence numbers, such as Falco's HTTP output. The state assigns the
-    /// numbers.
+    /// A source without sequence numbers. The state assigns them.
     Direct,
     /// Activity wrapped in alerts. The state numbers it separately from real alerts.
     Activity,
@@ -209,7 +208,7 @@ pub enum Reply {
     Claimed(Vec<(NotificationId, u32)>),
     /// The command has no return value.
     Done,
-    /// The affected member ID, or why the change was rejected.
+    /// The affected member ID or new format version, or why the change was rejected.
     MembershipChanged(Result<u64, MembershipError>),
     /// Whether the action was applied.
     UserAction(Result<(), UserActionError>),

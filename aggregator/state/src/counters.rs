@@ -1,4 +1,4 @@
-//! Replicated counters and their invariants.
+//! Replicated counters. `State::imbalance` checks their invariants.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use tiercel_alert::Text;
 
 use super::{AlertOutcome, FailureReason};
 
-/// The maximum number of distinct drop reasons. Reasons come from agents, so they must be bounded.
+/// The maximum number of distinct drop reasons. Reasons come from agents, so their number must be
+/// bounded.
 const DROP_REASONS_MAX: usize = 32;
 /// The catch-all for reasons beyond the limit.
 const OTHER_REASONS: &str = "other";
@@ -34,7 +35,7 @@ pub struct Counters {
     pub acked_by_previous_cluster: u64,
     /// Batches rejected because items before them were missing.
     pub gaps: u64,
-    /// Batches rejected because another agent owns the spool ID.
+    /// Batches rejected because their IDs belong to other alerts or to another agent.
     pub conflicts: u64,
     /// Batches rejected because the spool limit was reached.
     pub producers_rejected: u64,
@@ -71,7 +72,7 @@ pub struct Counters {
     pub routed_notified: u64,
     /// Pairs summarized because of the rule's rate limit.
     pub routed_rate_limited: u64,
-    /// Pairs summarized because too many notifications were pending.
+    /// Pairs summarized because their sender was over its quota for the receiver.
     pub routed_overflowed: u64,
     /// Pairs batched with other findings in their conversation.
     pub routed_grouped: u64,
@@ -126,7 +127,8 @@ impl Counters {
         *counter += 1;
     }
 
-    /// Counts skipped alerts as either dropped or acked by a previous cluster.
+    /// Counts skipped alerts as either dropped or acked by a previous cluster. Ignores alerts that
+    /// were already counted under other IDs.
     pub(super) fn count_skipped(&mut self, reason: &Text, count: u64) {
         if &**reason == ACKED_UNDER_PREVIOUS_ID {
             return;

@@ -32,7 +32,7 @@ pub struct Record {
     pub outcome: AlertOutcome,
     /// Number of alerts in the finding's deduplication window, including this one.
     pub seen: u64,
-    /// The alert's incident. `None` if the alert was silenced.
+    /// The alert's incident. `None` if the alert was silenced or carries a response record.
     pub incident: Option<AlertId>,
 }
 
@@ -54,8 +54,8 @@ pub struct ArchiveCursor {
 #[serde(tag = "outcome", rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum AlertOutcome {
-    /// The alert triggered a notification. Receivers with too many pending notifications get it in
-    /// a rate-limit summary.
+    /// The alert triggered a notification. If the sender is over its quota for a receiver, that
+    /// receiver gets the alert in a rate-limit summary.
     Notified { receivers: Arc<[Text]> },
     /// Receivers were already notified about the finding within its deduplication window.
     Duplicate {
@@ -63,7 +63,7 @@ pub enum AlertOutcome {
         #[serde(rename = "duplicate_of", with = "as_text")]
         of: AlertId,
     },
-    /// The rule exceeded its rate limit, or the sender exceeded its state quota. The alert is
+    /// The rule exceeded its rate limit, or the sender exceeded its incident quota. The alert is
     /// counted in a rate-limit summary.
     RateLimited,
     /// No route selects a receiver.

@@ -226,7 +226,7 @@ impl Notification {
             // Use a different key so that a deduplicating receiver still accepts the full
             // notification later.
             key: Uuid::from_u128(!self.key.as_u128()),
-            // Action links would contain the rule name.
+            // Omit the action links, which would contain the sender-controlled rule name.
             link_key: None,
             incident: None,
             advice: None,
@@ -235,8 +235,8 @@ impl Notification {
         }
     }
 
-    /// Returns the time of the notification's latest alert. This can be after `created_at`, because
-    /// a new watchdog replaces a pending one.
+    /// Returns `created_at` or the time of the notification's latest alert, whichever is later. The
+    /// alert can be newer because a new watchdog replaces the content of a pending one.
     pub fn renewed_at(&self) -> UnixMillis {
         let latest_at = match &self.content {
             Content::Finding(finding) => finding.received_at,

@@ -72,7 +72,7 @@ impl Fleet {
     }
 
     /// Creates a scoped analyst and returns a session cookie.
-    async fn analyst(&self, name: &str, scope: &str) -> String {
+    async fn log_in_as_new_analyst(&self, name: &str, scope: &str) -> String {
         let mut user = json!({"name": name, "password": "correct horse battery"});
         let login = self.admin.post(format!("{}/session", self.url)).json(&user);
         (user["role"], user["scope"]) = ("analyst".into(), scope.into());
@@ -326,7 +326,9 @@ fn scoped_user_sees_nothing_out_of_scope() {
         }
 
         // A host scope shows everything on the matching hosts and nothing else.
-        let host_scoped = fleet.analyst("host", "hostname = node-000").await;
+        let host_scoped = fleet
+            .log_in_as_new_analyst("host", "hostname = node-000")
+            .await;
         let (_, results) = fleet.search(&host_scoped).await;
         let (_, details) = fleet.request(&host_scoped, &incident, None).await;
         let (_, running) = fleet
@@ -343,7 +345,9 @@ fn scoped_user_sees_nothing_out_of_scope() {
         );
 
         // A namespace scope doesn't even reveal which other hosts exist.
-        let namespace_scoped = fleet.analyst("namespace", "k8s.ns.name = shop").await;
+        let namespace_scoped = fleet
+            .log_in_as_new_analyst("namespace", "k8s.ns.name = shop")
+            .await;
         let (_, results) = fleet.search(&namespace_scoped).await;
         assert_eq!(
             results["summary"],
@@ -355,7 +359,9 @@ fn scoped_user_sees_nothing_out_of_scope() {
 
         // Activity has no `user.name` field, so this negated scope would match everything. It must
         // fail closed instead.
-        let user_scoped = fleet.analyst("user", "not user.name = root").await;
+        let user_scoped = fleet
+            .log_in_as_new_analyst("user", "not user.name = root")
+            .await;
         assert_eq!(fleet.search(&user_scoped).await.0, StatusCode::FORBIDDEN);
         let (_, details) = fleet.request(&user_scoped, &incident, None).await;
         assert!(!details.to_string().contains("typed on"), "{details}");
@@ -424,7 +430,7 @@ fn alerts_overtake_activity_from_a_thousand_incidents() {
             .for_each_concurrent(64, |agent| send_warning(agent, &host))
             .await;
 
-        let backlog = async |agent: &mut Agent| {
+        let send_backlog = async |agent: &mut Agent| {
             for message in 0..MESSAGES {
                 let numbers = message * 150..(message + 1) * 150;
                 let command = |number| {
@@ -460,7 +466,7 @@ fn alerts_overtake_activity_from_a_thousand_incidents() {
             waits
         };
         let started = Instant::now();
-        let (_, mut waits) = tokio::join!(join_all(agents.iter_mut().map(backlog)), alerts);
+        let (_, mut waits) = tokio::join!(join_all(agents.iter_mut().map(send_backlog)), alerts);
 
         waits.sort_unstable();
         let overtaken_by = waits.iter().map(|(_, messages)| *messages).max().unwrap();

@@ -134,7 +134,6 @@ impl Agent {
         drop(self.requests.send(request).await);
     }
 
-    /// Sends a heartbeat.
     pub(crate) async fn send_heartbeat(&self) {
         let heartbeat = v1::Heartbeat {
             capabilities: vec!["io_uring=failed".to_owned()],
@@ -148,7 +147,7 @@ impl Agent {
     }
 
     /// Sends a heartbeat with the given rules digest.
-    pub(crate) async fn report_rules(&self, sha256: &str) {
+    pub(crate) async fn send_rules_digest(&self, sha256: &str) {
         let heartbeat = v1::Heartbeat {
             rules_sha256: sha256.to_owned(),
             ..v1::Heartbeat::default()

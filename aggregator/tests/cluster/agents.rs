@@ -14,7 +14,7 @@ use crate::receiver::Receiver;
 /// Long enough that an agent sending five heartbeats per second stays connected on a busy machine.
 const OFFLINE_AFTER: Duration = Duration::from_secs(6);
 
-fn state(harness: &Harness, member: u64, agent: &str) -> Option<AgentState> {
+fn agent_state(harness: &Harness, member: u64, agent: &str) -> Option<AgentState> {
     harness
         .member(member)
         .cluster
@@ -80,8 +80,10 @@ fn only_agents_without_heartbeats_are_reported() {
         killed.send_heartbeat().await;
         stopped.send_heartbeat().await;
         for name in ["alive", "killed", "stopped"] {
-            let is_connected =
-                || (state(&harness, follower_b, name) == Some(AgentState::Connected)).then_some(());
+            let is_connected = || {
+                (agent_state(&harness, follower_b, name) == Some(AgentState::Connected))
+                    .then_some(())
+            };
             wait_until("the agent to register", is_connected).await;
         }
 
@@ -95,10 +97,13 @@ fn only_agents_without_heartbeats_are_reported() {
         })
         .await;
         assert_eq!(
-            state(&harness, leader, "alive"),
+            agent_state(&harness, leader, "alive"),
             Some(AgentState::Connected)
         );
-        assert_eq!(state(&harness, leader, "killed"), Some(AgentState::Offline));
+        assert_eq!(
+            agent_state(&harness, leader, "killed"),
+            Some(AgentState::Offline)
+        );
 
         // The leader fails, and `killed` reconnects. The replicated state shows that the agent was
         // offline, so the new leader reports it as back online.
@@ -142,8 +147,8 @@ fn rule_drift_after_restart_is_reported() {
         let stop = tokio_util::sync::CancellationToken::new();
         report_rule_drift(member.cluster.clone(), parser, spool, grace, stop);
 
-        // The three web agents run the same rules. The database agent has always had its own, so it
-        // must not be reported.
+        // The three web agents run the same rules. The database agent has always run its own rules,
+        // so it must not be reported.
         let mut agents = Vec::new();
         for (name, rules) in [
             ("database", "own"),
@@ -152,19 +157,22 @@ fn rule_drift_after_restart_is_reported() {
             ("web-3", "web"),
         ] {
             let agent = Agent::connect(&harness, id, name).await.unwrap();
-            agent.report_rules(rules).await;
+            agent.send_rules_digest(rules).await;
             agents.push(agent);
         }
-        wait_until("the agents to register", || state(&harness, id, "web-3")).await;
+        wait_until("the agents to register", || {
+            agent_state(&harness, id, "web-3")
+        })
+        .await;
 
-        // web-3 restarts with different rules, which must trigger the only notification.
+        // web-3 restarts with different rules. It must be the only agent reported.
         agents.pop().unwrap().shut_down().await;
         wait_until("the shutdown", || {
-            state(&harness, id, "web-3").filter(|state| *state == AgentState::Stopped)
+            agent_state(&harness, id, "web-3").filter(|state| *state == AgentState::Stopped)
         })
         .await;
         let restarted = Agent::connect(&harness, id, "web-3").await.unwrap();
-        restarted.report_rules("harmless").await;
+        restarted.send_rules_digest("harmless").await;
         wait_until("the notification", || {
             (agent_events(&receiver) == ["differ web-3"]).then_some(())
         })

@@ -45,7 +45,7 @@ pub(crate) fn serve(harness: &Harness, member: u64) -> String {
 }
 
 pub(crate) fn client(harness: &Harness, role: ClientRole, name: &str) -> Client {
-    let tls = ClientTls::new(&harness.client(role, name));
+    let tls = ClientTls::new(&harness.client_credentials(role, name));
     Client::builder()
         .tls_backend_preconfigured(tls.web_config())
         .build()

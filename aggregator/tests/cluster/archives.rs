@@ -283,8 +283,7 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
     });
 }
 
-/// A member can't be removed while it has alerts that the others haven't copied, for whatever
-/// reason.
+/// A member can't be removed while it has alerts that no remaining voter has copied.
 #[test]
 fn last_member_with_full_history_cannot_be_removed() {
     run(async {

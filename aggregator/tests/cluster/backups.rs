@@ -4,17 +4,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use tiercel_aggregator::backups;
-use tiercel_aggregator_config::{BackupRetention, Schedule};
+use tiercel_aggregator_config::{BackupRetention, BackupSchedule};
 use tiercel_raft::verify_backup;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::{Harness, files, run, wait_until};
+use crate::harness::{Harness, file_names, run, wait_until};
 
 fn schedule_backups(harness: &Harness, destination: &Path) -> CancellationToken {
     let stop = CancellationToken::new();
     for id in harness.ids() {
         let (interval, keep) = (Duration::from_hours(1), BackupRetention::Newest(2));
-        let schedule = Schedule {
+        let schedule = BackupSchedule {
             interval,
             directory: destination.to_owned(),
             keep,
@@ -46,7 +46,7 @@ fn one_member_writes_the_backup_and_all_record_it() {
             harness.ids().iter().all(has_backup).then_some(())
         })
         .await;
-        let backup_files = files(dir.path());
+        let backup_files = file_names(dir.path());
         assert_eq!(backup_files.len(), 1, "{backup_files:?}");
         verify_backup(&dir.path().join(&backup_files[0])).unwrap();
         let warnings = harness.member(1).cluster.check_health().await.warnings;

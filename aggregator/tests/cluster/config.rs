@@ -10,7 +10,8 @@ use crate::agent::{Agent, BatchResponse};
 use crate::api::{client, serve};
 use crate::harness::{Harness, run, wait_until};
 
-/// Writes a member's configuration file, routing all alerts to a file named `receiver`.
+/// Writes a member's configuration file. It routes all alerts to `receiver`, which appends them to
+/// a file of the same name.
 fn write_config(harness: &Harness, member: u64, receiver: &str) {
     let output = harness.config_file(member).parent().unwrap().join(receiver);
 
@@ -127,9 +128,9 @@ fn members_follow_file_and_api_changes() {
         assert_eq!(wait_for_config(&harness, &all, "second").await, 2);
         write_config(&harness, follower, "second");
 
-        // The API also rejects a misspelled receiver. A dry run stays at version 2 and only lists
-        // the changes, starting with the removed receiver. Applying the valid configuration creates
-        // version 3.
+        // The API also rejects a misspelled receiver. A dry run leaves the version at 2 and only
+        // lists the changes, starting with the removed receiver. Applying the valid configuration
+        // creates version 3.
         let dry_run = true;
         let for_real = false;
         let directory = tempfile::tempdir().unwrap();

@@ -89,8 +89,9 @@ fn rejection_is_retried_until_the_receiver_accepts_something() {
             wait_for_counters(&harness, 1, "the delivery", |counts| counts.delivered == 1).await;
         assert_eq!((counters.retries, counters.failed_total()), (2, 0));
 
-        // The receiver saw three attempts at the same notification. None is flagged as a possible
-        // duplicate, because the earlier attempts definitely failed.
+        // The receiver got four requests for the same notification: three attempts, plus the
+        // minimal form of the first. None is flagged as a possible duplicate, because the earlier
+        // attempts definitely failed.
         let attempts: Vec<_> = receiver
             .received()
             .iter()
@@ -137,7 +138,7 @@ fn rejection_is_final_once_another_notification_succeeds() {
     run(async {
         let mut harness = Harness::new(1);
         // The receiver also rejects the minimal form, so only a different notification can prove
-        // that it is healthy.
+        // that the receiver is healthy.
         let receiver = Receiver::rejecting(&["poison", "Tiercel internal: notification rejected"]);
         harness.start_with(1, receiver.receivers()).await;
         harness.leader().await;

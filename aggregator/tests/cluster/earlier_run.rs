@@ -2,7 +2,7 @@
 //! alerts from the previous run than the agent does.
 
 use tiercel_aggregator::metrics::build_recorder;
-use tiercel_api::testing::sample;
+use tiercel_api::testing::metric_value;
 use tiercel_raft::SnapshotTriggers;
 
 use crate::agent::{Agent, BatchResponse};
@@ -48,7 +48,10 @@ async fn resend_first_alert(had_history: bool) -> (BatchResponse, u64) {
     agent.final_sequence = Some(1);
     let response = agent.send(1, &["Shell"]).await;
     let unconfirmed = "tiercel_aggregator_ingest_batches_unconfirmed_total";
-    (response, sample(&recorder.handle().render(), unconfirmed))
+    (
+        response,
+        metric_value(&recorder.handle().render(), unconfirmed),
+    )
 }
 
 #[test]

@@ -89,8 +89,8 @@ fn members_in_three_regions_elect_leaders_with_the_default_timeouts() {
     });
 }
 
-/// The dispatcher retries a failed proposal immediately as long as its member is the leader, so a
-/// member whose Raft task is gone must not count as the leader.
+/// The dispatcher retries a failed proposal immediately as long as its member is the leader. It
+/// would spin if a member whose Raft task is gone still counted as the leader.
 #[test]
 fn member_without_raft_task_is_not_leader() {
     run(async {

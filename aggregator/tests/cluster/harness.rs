@@ -65,7 +65,6 @@ pub(crate) struct Harness {
     running: BTreeMap<MemberId, RunningMember>,
 }
 
-/// A running member.
 pub(crate) struct RunningMember {
     pub(crate) cluster: Cluster,
     pub(crate) dispatch: Dispatch,
@@ -109,7 +108,8 @@ impl Harness {
             joined: BTreeSet::new(),
             triggers,
             // The timeouts are long so that even a busy machine can write a vote to two disks in
-            // time. The deadline is the minimum election timeout minus half the maximum.
+            // time. The time allowed for a vote is the minimum election timeout minus half the
+            // maximum.
             election_timeout: Duration::from_millis(2200)..Duration::from_millis(3000),
             heartbeat: Duration::from_millis(150),
             round_trip: Duration::ZERO,
@@ -323,8 +323,8 @@ impl Harness {
         );
     }
 
-    /// A real member releases its file locks when its process exits. Here, a stopped member holds
-    /// them until its last actor exits.
+    /// Waits until the member's history is unlocked. A real member releases its file locks when its
+    /// process exits, but here a stopped member holds them until its last actor exits.
     async fn wait_for_history_release(&self, id: MemberId) {
         for name in [
             tiercel_history::DIRECTORY,
@@ -448,7 +448,7 @@ impl Harness {
             member_id,
             member,
             author: ada(),
-            sets_clock_back: false,
+            set_clock_back: false,
         };
         tiercel_raft::restore(&options, &file).unwrap();
     }
@@ -491,7 +491,7 @@ impl Harness {
             member_id: id,
             member,
             author: ada(),
-            sets_clock_back: false,
+            set_clock_back: false,
         };
         let credentials = self.credentials(Role::Aggregator, name);
         let losses = Losses {
@@ -505,7 +505,7 @@ impl Harness {
     /// snapshot had been taken from a diverged state.
     pub(crate) fn tamper_with_snapshot(&self, id: MemberId, needle: &[u8], replacement: &[u8]) {
         let dir = self.snapshot_dir(id);
-        let name = files(&dir)
+        let name = file_names(&dir)
             .into_iter()
             .find(|name| name.ends_with(".snapshot"))
             .unwrap();
@@ -632,7 +632,7 @@ impl Harness {
     }
 
     /// Issues a certificate for an API client.
-    pub(crate) fn client(&self, client_role: ClientRole, name: &str) -> Credentials {
+    pub(crate) fn client_credentials(&self, client_role: ClientRole, name: &str) -> Credentials {
         let (dir, role) = (self.dir.path(), Role::Client);
         let request = certificate_request(role, name);
         let issued = Ca::load(dir)
@@ -692,7 +692,6 @@ impl Harness {
         self.dir.path().join(format!("node-{id}"))
     }
 
-    /// Returns a member's snapshot directory.
     pub(crate) fn snapshot_dir(&self, id: MemberId) -> PathBuf {
         self.data_dir(id).join("snapshots")
     }
@@ -754,8 +753,7 @@ pub(crate) async fn wait_until<T>(what: &str, mut read_state: impl FnMut() -> Op
     }
 }
 
-/// Lists the files in a directory.
-pub(crate) fn files(dir: &Path) -> Vec<String> {
+pub(crate) fn file_names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).unwrap();
     entries
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())

@@ -5,7 +5,7 @@
 //! | `Hello` | Claim the victim's spool ID and boot ID |
 //! | `Batch` | Use the victim's next IDs for a spoofed alert and a skipped range |
 //! | `Heartbeat` | Report the victim's rule digests and a failed component |
-//! | `Rules` | Upload false advice under those digests |
+//! | `Rules` | Upload forged rule descriptions under those digests |
 //! | `Activity` | Add commands to the victim's incident |
 //! | `Response` | Respond to a request meant for the victim |
 //! | `Goodbye` | Get the victim listed as stopped |
@@ -138,7 +138,7 @@ fn forged_messages_do_not_affect_another_node() {
         // its goodbye has been processed.
         let messages = forged_messages();
         for count in 1..=messages.len() {
-            let name = format!("intruder-{count}");
+            let name = format!("attacker-{count}");
             let mut attacker = Agent::connect(&harness, id, &name).await.unwrap();
             assert_eq!(attacker.send(1, &["Shell"]).await, BatchResponse::Ack(1));
             attacker.send_heartbeat().await;

@@ -1,4 +1,4 @@
-//! Membership changes and failures during them.
+//! Tests for membership changes, including failures during a change.
 
 use std::collections::BTreeSet;
 

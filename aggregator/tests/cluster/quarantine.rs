@@ -8,8 +8,8 @@ use tiercel_raft::{MemberId, Operation};
 use crate::agent::{Agent, BatchResponse};
 use crate::harness::{Harness, run, wait_until};
 
-/// Sends alerts until the member is quarantined. Waiting isn't enough, because cluster time
-/// advances only with new log entries.
+/// Sends alerts until the member is quarantined, and returns the next sequence number. Just waiting
+/// isn't enough, because checksums are compared only while the log grows.
 async fn send_until_quarantine(
     harness: &Harness,
     agent: &mut Agent,
@@ -52,8 +52,7 @@ fn diverged_member_is_quarantined_until_replaced() {
         harness.tamper_with_snapshot(diverged, b"web-1", b"web-9");
         harness.start(diverged).await;
 
-        // Checksums are compared only while the log grows, so the agent keeps sending. Only that
-        // follower is quarantined, and the leader warns about it.
+        // Only the diverged follower is quarantined, and the leader warns about it.
         let first_sequence = 2;
         let next_sequence =
             send_until_quarantine(&harness, &mut agent, diverged, first_sequence).await;

@@ -1,4 +1,4 @@
-//! The cluster lifecycle, from bootstrap to recovery. Acked alerts must survive every step.
+//! Tests for restoring a cluster from a backup and recovering it from a surviving member's data.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! End-to-end replication, as seen by agents and peers.
+//! End-to-end replication tests, from the point of view of agents and peers.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tiercel_state::{Command, Route, Sender, State, UnixMillis};
 use tiercel_tls::{ClientTls, Role};
 
 use crate::agent::{self, Agent, BatchResponse};
-use crate::harness::{Harness, encode, files, run, wait_until};
+use crate::harness::{Harness, encode, file_names, run, wait_until};
 
 #[test]
 fn alerts_are_counted_once_and_survive_leader_failure() {
@@ -79,7 +79,7 @@ fn memory_spool_survives_leader_changes() {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let alert = |rule: &str| {
             parser
-                .validate(&agent::alert(rule), Sender::cluster())
+                .parse_alert(&agent::alert(rule), Sender::cluster())
                 .unwrap()
         };
         let first_leader = harness.leader().await;
@@ -200,7 +200,7 @@ fn lagging_member_catches_up_from_snapshot() {
         harness.start(lagging).await;
         harness.converged_state().await;
         assert_eq!(harness.member(lagging).cluster.counters().accepted, 30);
-        let snapshots = files(&harness.snapshot_dir(lagging));
+        let snapshots = file_names(&harness.snapshot_dir(lagging));
         assert_eq!(snapshots.len(), 1, "{snapshots:?}");
         assert!(snapshots[0].ends_with(".snapshot"), "{snapshots:?}");
     });
@@ -458,7 +458,7 @@ fn shutdown_acks_accepted_alerts_and_transfers_leadership() {
     });
 }
 
-/// Counts this process's connections to `address`, including recently closed ones.
+/// Counts the TCP connections to the port of `address`, including recently closed ones.
 fn connections_to(address: &str) -> usize {
     let port = address.rsplit_once(':').unwrap().1.parse::<u16>().unwrap();
     let table = std::fs::read_to_string("/proc/self/net/tcp").unwrap();

@@ -1,4 +1,4 @@
-//! Revocations persist, and revoked certificates can't be renewed.
+//! Tests for revoking agent certificates and for detecting a certificate that two machines share.
 
 use tiercel_certs::SigningRequest;
 use tiercel_proto::v1::RenewCertificateRequest;

@@ -1,4 +1,4 @@
-//! Silences are cluster-wide: any member accepts them, and every leader honors them.
+//! Checks that silences are cluster-wide: any member accepts them, and every leader honors them.
 
 use tiercel_state::{Matchers, Silence, State, UserAction, UserActionError};
 use uuid::Uuid;

@@ -28,7 +28,7 @@ use self::state_machine::{Command, Input, Jitter, StateMachine};
 use super::history::SimulatedPeers;
 use super::invariant_checker::InvariantChecker;
 use super::lan::{Host, Lan};
-use super::node::POLICY;
+use super::member::POLICY;
 use super::snapshots::{Machine, SnapshotKind, Snapshots};
 // The uplink state machine imports `StreamId` from a module named `spool`.
 use super::spool::{self, StreamId};
@@ -56,7 +56,7 @@ pub(super) struct Controls {
     pub(super) is_killed: AtomicBool,
 }
 
-/// An agent. Its clones have the same certificate.
+/// An agent. Clones of its machine have the same certificate.
 #[derive(Clone)]
 pub(super) struct Agent {
     pub(super) name: Text,
@@ -211,7 +211,7 @@ impl Process<'_> {
         let checker = &self.agent.checker;
         let number = checker.with_ledger(|ledger| ledger.len());
         let time = self.machine.alert_time(number);
-        checker.with_ledger(|ledger| ledger.produce(time));
+        checker.with_ledger(|ledger| ledger.record_produced(time));
 
         let alert = random_alert(&self.agent.name, rule, time.0);
         self.machine.spool.append(alert);
@@ -275,13 +275,13 @@ impl Process<'_> {
             .result
             .map(|admitted| admitted.replies.first().copied())
         {
-            Ok(Some(BatchReply::Accepted { through })) => self.verify(stream, through, None),
+            Ok(Some(BatchReply::Accepted { through })) => self.verify_ack(stream, through, None),
             Ok(Some(BatchReply::Unverified {
                 through,
                 time_nanos,
             })) => {
                 checker.count("unverified ack");
-                self.verify(stream, through, Some(Timestamp(time_nanos)))
+                self.verify_ack(stream, through, Some(Timestamp(time_nanos)))
             }
             Ok(Some(BatchReply::Conflict)) => self.resolve_conflict(stream),
             Ok(Some(BatchReply::Gap { expected })) => Ok(rejected(stream, 0, Some(expected))),
@@ -296,7 +296,7 @@ impl Process<'_> {
     /// Checks an ack against the spool. `time` is the timestamp of the alert that the cluster
     /// stored at sequence number `through`. If the spool disagrees, the stream gets new IDs instead
     /// of being acked.
-    fn verify(
+    fn verify_ack(
         &mut self,
         stream: StreamId,
         through: Sequence,
@@ -376,7 +376,7 @@ impl Process<'_> {
         // The simulated network carries parsed batches, so the aggregator's parser runs here.
         let parser = &self.agent.parser;
         let final_sequence = next.message.final_sequence;
-        let batch = parser.batch(&self.agent.name, next.message).unwrap();
+        let batch = parser.parse_batch(&self.agent.name, next.message).unwrap();
         let request = Request {
             stream,
             earlier: EarlierBatch::new(&batch, final_sequence),

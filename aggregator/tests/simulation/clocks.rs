@@ -2,7 +2,8 @@
 //!
 //! The simulation runs in one process and therefore has only one real wall clock. While one
 //! member's clock is skewed, all members read the skewed time, except in the probes that compare
-//! clocks. This is harsher than reality: the skew shows up if any member trusts its local clock.
+//! clocks. This is harsher than reality: the skew reaches the replicated time if any member, not
+//! just the skewed one, trusts its local clock.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -29,7 +30,7 @@ const TOLERANCE: Duration = Duration::from_mins(2);
 
 /// The maximum delay between proposing and committing a command. The simulated network has no
 /// keepalive, so if a member loses power while receiving a snapshot, the leader waits for the
-/// transfer to time out. It may have no quorum in the meantime.
+/// transfer to time out. The leader may have no quorum in the meantime.
 const COMMIT_DELAY_MAX: Duration = Duration::from_mins(5);
 
 /// The maximum lengths of the periods with and without a skewed clock.
@@ -46,9 +47,9 @@ const JUMP_WAIT: Duration = Duration::from_mins(5);
 
 /// All members' clocks. Clones share their state.
 #[derive(Clone)]
-pub(super) struct Clocks(Arc<Mutex<Settings>>);
+pub(super) struct Clocks(Arc<Mutex<ClockState>>);
 
-struct Settings {
+struct ClockState {
     started_at: Instant,
     /// The current offset shared by all clocks, and its high-water mark.
     ahead: Duration,
@@ -75,7 +76,7 @@ pub(super) fn simulate(seed: u64) {
 
 impl Clocks {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Settings {
+        Self(Arc::new(Mutex::new(ClockState {
             started_at: Instant::now(),
             ahead: Duration::ZERO,
             ahead_max: Duration::ZERO,
@@ -86,26 +87,26 @@ impl Clocks {
 
     /// Sets every member's clock ahead of the true time.
     pub(super) fn set_all_ahead(&self, ahead: Duration) {
-        let mut settings = self.settings();
-        settings.ahead = ahead;
-        settings.ahead_max = settings.ahead_max.max(ahead);
-        settings.apply_skewed_clock();
+        let mut state = self.state();
+        state.ahead = ahead;
+        state.ahead_max = state.ahead_max.max(ahead);
+        state.apply_skewed_clock();
     }
 
     /// Corrects the skewed clock and advances all clocks past their high-water mark.
     pub(super) fn advance_all(&self, by: Duration) {
         self.set_skewed(None);
-        let ahead_max = self.settings().ahead_max;
+        let ahead_max = self.state().ahead_max;
         self.set_all_ahead(ahead_max + by + TOLERANCE);
     }
 
     /// Returns the acceptable range for the replicated time, or `None` if any time is acceptable.
     pub(super) fn plausible_times(&self) -> Option<RangeInclusive<UnixMillis>> {
-        let settings = self.settings();
-        let true_time = START_TIME + settings.started_at.elapsed();
+        let state = self.state();
+        let true_time = START_TIME + state.started_at.elapsed();
         let earliest = UnixMillis(0).plus(true_time - COMMIT_DELAY_MAX - TOLERANCE);
-        let latest = UnixMillis(0).plus(true_time + settings.ahead_max + TOLERANCE);
-        (!settings.has_followed_skewed_clock).then_some(earliest..=latest)
+        let latest = UnixMillis(0).plus(true_time + state.ahead_max + TOLERANCE);
+        (!state.has_followed_skewed_clock).then_some(earliest..=latest)
     }
 
     /// Skews one member's clock after another until `busy_until`. The last clock may be left
@@ -167,10 +168,10 @@ impl Clocks {
             }
             has_agreed |= readings.len() > voters.len() / 2;
 
-            self.settings().apply_member_clock(Some(local_id));
+            self.state().apply_member_clock(Some(local_id));
             host.cluster.observe_clocks(&readings);
             host.history.set_time(host.cluster.expiry_time());
-            self.settings().apply_skewed_clock();
+            self.state().apply_skewed_clock();
 
             let interval = if has_agreed {
                 ROUND_INTERVAL
@@ -185,35 +186,35 @@ impl Clocks {
     /// ahead and either the member just started (so the jump looks like an outage) or the skew has
     /// lasted for `JUMP_WAIT`.
     fn record_single_voter_probe(&self, has_agreed: bool, checker: &InvariantChecker) {
-        let Some(skewed) = self.settings().skewed else {
+        let Some(skewed) = self.state().skewed else {
             return;
         };
         checker.count("skewed clock probed by a single member");
 
         if skewed.is_ahead && (!has_agreed || skewed.since.elapsed() >= JUMP_WAIT) {
-            self.settings().has_followed_skewed_clock = true;
+            self.state().has_followed_skewed_clock = true;
             checker.count("skewed clock followed by a single member");
         }
     }
 
     fn read(&self, member_id: MemberId) -> UnixMillis {
-        let settings = self.settings();
-        let earliest = START_TIME - SKEW_MAX + settings.started_at.elapsed();
-        UnixMillis(0).plus(earliest + settings.offset_for(Some(member_id)))
+        let state = self.state();
+        let earliest = START_TIME - SKEW_MAX + state.started_at.elapsed();
+        UnixMillis(0).plus(earliest + state.offset_for(Some(member_id)))
     }
 
     fn set_skewed(&self, skewed: Option<SkewedClock>) {
-        let mut settings = self.settings();
-        settings.skewed = skewed;
-        settings.apply_skewed_clock();
+        let mut state = self.state();
+        state.skewed = skewed;
+        state.apply_skewed_clock();
     }
 
-    fn settings(&self) -> MutexGuard<'_, Settings> {
+    fn state(&self) -> MutexGuard<'_, ClockState> {
         self.0.lock().unwrap()
     }
 }
 
-impl Settings {
+impl ClockState {
     /// Returns the offset that sets the real wall clock to a member's time, or to the correct time
     /// for `None`. Without an offset, the real wall clock is `SKEW_MAX` behind the true time.
     fn offset_for(&self, member_id: Option<MemberId>) -> Duration {

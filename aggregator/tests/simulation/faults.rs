@@ -17,7 +17,7 @@ use tiercel_raft::{Member, MemberId};
 const INTERVAL_MS_MAX: u64 = 2_000;
 
 /// The maximum offset applied to all wall clocks at once.
-const CLOCK_SECONDS_MAX: u64 = 1_200;
+const CLOCK_OFFSET_SECONDS_MAX: u64 = 1_200;
 
 /// Number of faults of each kind.
 pub(super) type Faults = BTreeMap<&'static str, u32>;
@@ -66,7 +66,7 @@ impl Simulation {
             }
             // Only 19 is left.
             _ => {
-                let ahead = Duration::from_secs(rng.random_range(0..CLOCK_SECONDS_MAX));
+                let ahead = Duration::from_secs(rng.random_range(0..CLOCK_OFFSET_SECONDS_MAX));
                 self.setup.clocks.set_all_ahead(ahead);
                 "all clocks"
             }
@@ -111,11 +111,11 @@ impl Simulation {
         let history = histories.remove(index);
         let elsewhere: BTreeSet<_> = histories
             .iter()
-            .filter_map(|history| history.alerts())
+            .filter_map(|history| history.alert_ids())
             .flatten()
             .collect();
         let is_fully_copied = history
-            .alerts()
+            .alert_ids()
             .is_some_and(|alerts| alerts.iter().all(|alert| elsewhere.contains(alert)));
         if !is_fully_copied || histories.is_empty() {
             return "power cut";

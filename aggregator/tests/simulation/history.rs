@@ -96,8 +96,9 @@ impl DrivenHistory {
         fs::write(path, bytes).unwrap();
     }
 
-    /// Reads all alerts from this member's local files. Returns `None` if the files are corrupt.
-    pub(super) fn alerts(&self) -> Option<Vec<AlertId>> {
+    /// Reads the IDs of all alerts in this member's local files. Returns `None` if the files are
+    /// corrupt.
+    pub(super) fn alert_ids(&self) -> Option<Vec<AlertId>> {
         let replica = self.history.replica(SimulatedPeers {
             lan: Lan::default(),
             run: Run {

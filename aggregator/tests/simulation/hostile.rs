@@ -1,5 +1,5 @@
-//! An agent with a valid certificate that tries to tamper with the cluster's data about other
-//! agents, and the check that it never succeeds.
+//! A hostile agent, which has a valid certificate and tries to tamper with the cluster's data about
+//! other agents. This module also checks that no attack succeeds.
 //!
 //! The attacker knows the IDs of all stored alerts. It avoids Kubernetes workloads, whose incidents
 //! are shared by all nodes.
@@ -22,7 +22,7 @@ use tiercel_state::{
 use super::agent::{heartbeat_report, random_alert, update_agent};
 use super::invariant_checker::InvariantChecker;
 use super::lan::Lan;
-use super::node::POLICY;
+use super::member::POLICY;
 use super::spool::{StreamId, alert_item, batch_message, skipped_item};
 use super::up_to;
 
@@ -75,7 +75,7 @@ impl HostileAgent {
         let Some(leader) = self.lan.leader() else {
             return;
         };
-        let parse = |message| self.parser.batch(&NAME.into(), message).unwrap();
+        let parse = |message| self.parser.parse_batch(&NAME.into(), message).unwrap();
         let batches = messages.into_iter().map(parse).collect();
 
         let checker = self.checker.clone();

@@ -23,7 +23,7 @@ use super::spool::StreamId;
 /// The maximum number of violations to record. The first few reveal the cause.
 const VIOLATIONS_MAX: usize = 20;
 
-/// Checks the invariants of one run. Clones share their state.
+/// Checks the invariants of one simulation. Clones share their state.
 #[derive(Clone)]
 pub(super) struct InvariantChecker(Arc<Mutex<Inner>>);
 
@@ -110,8 +110,8 @@ impl InvariantChecker {
         self.inner().report_violation(violation);
     }
 
-    /// Returns whether all invariants have held so far. A run stops at the first violation, because
-    /// later ones rarely add information.
+    /// Returns whether all invariants have held so far. A simulation stops at the first violation,
+    /// because later ones rarely add information.
     pub(super) fn is_satisfied(&self) -> bool {
         self.inner().violations.is_empty()
     }
@@ -148,7 +148,7 @@ impl InvariantChecker {
                 run.member_id
             ));
         }
-        inner.compare(run, log_id, sum);
+        inner.check_agreement(run, log_id, sum);
     }
 
     /// Checks that an entry from the hostile agent didn't affect any honest agent.
@@ -184,7 +184,7 @@ impl InvariantChecker {
             "member {} installed a snapshot at {log_id}",
             run.member_id
         ));
-        inner.compare(run, log_id, checksum(state));
+        inner.check_agreement(run, log_id, checksum(state));
     }
 
     /// Returns the highest index that any member has applied.
@@ -242,7 +242,7 @@ impl InvariantChecker {
 
     /// Compares the alerts that agents produced with the alerts that the cluster accepted. Call
     /// this after all work is done.
-    pub(super) fn compare_alerts(&self) {
+    pub(super) fn check_alerts(&self) {
         let mut inner = self.inner();
         let mut last_counted: BTreeMap<StreamId, Sequence> = BTreeMap::new();
         let mut in_order: Vec<_> = inner
@@ -275,7 +275,7 @@ impl InvariantChecker {
     }
 
     /// Checks that `receivers` were notified about all alerts. Call this after all work is done.
-    pub(super) fn compare_notifications(&self, receivers: &[&str]) {
+    pub(super) fn check_notifications(&self, receivers: &[&str]) {
         let mut inner = self.inner();
         let records = inner.alerts.values().map(|(_, record)| record);
         let violations = inner.notifications.find_unnotified(records, receivers);
@@ -312,7 +312,7 @@ impl InvariantChecker {
     }
 }
 
-/// Results of one run.
+/// Results of one simulation.
 #[derive(Debug)]
 pub(super) struct Summary {
     pub(super) alerts: u64,
@@ -384,7 +384,7 @@ impl Inner {
         self.inventory = after;
     }
 
-    fn compare(&mut self, run: Run, log_id: LogId, sum: u32) {
+    fn check_agreement(&mut self, run: Run, log_id: LogId, sum: u32) {
         let (known_id, known_sum) = *self.entries.entry(log_id.index).or_insert((log_id, sum));
         if known_id != log_id {
             self.report_violation(format!(

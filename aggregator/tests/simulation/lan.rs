@@ -276,7 +276,8 @@ impl RaftNetwork<TypeConfig> for Connection {
             response = response => response,
         };
 
-        // From the outside in, the results come from the timeout, the connection and the peer.
+        // The outer `Result` comes from the timeout, the middle one from the connection, and the
+        // inner one from the peer.
         match response {
             Ok(Ok(response)) => response.map_err(|error| {
                 RemoteError::new_with_node(self.to, self.member.clone(), error).into()

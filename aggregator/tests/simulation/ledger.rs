@@ -27,7 +27,7 @@ impl Ledger {
         self.alerts.len() as u64
     }
 
-    pub(super) fn produce(&mut self, time: Timestamp) {
+    pub(super) fn record_produced(&mut self, time: Timestamp) {
         self.alerts.insert(time.0, TrackedAlert::default());
     }
 
@@ -37,7 +37,7 @@ impl Ledger {
     }
 
     /// Records that a revert removed these unacked alerts from a spool.
-    pub(super) fn destroy(&mut self, times: impl Iterator<Item = Timestamp>) {
+    pub(super) fn record_destroyed(&mut self, times: impl Iterator<Item = Timestamp>) {
         times.for_each(|time| self.entry(time).is_destroyed = true);
     }
 

@@ -18,7 +18,7 @@ mod hostile;
 mod invariant_checker;
 mod lan;
 mod ledger;
-mod node;
+mod member;
 mod notification_checker;
 mod receiver;
 mod snapshots;
@@ -48,7 +48,7 @@ use self::clocks::Clocks;
 use self::hostile::HostileAgent;
 use self::invariant_checker::{InvariantChecker, Summary};
 use self::lan::Lan;
-use self::node::{SharedSetup, SimulatedMember};
+use self::member::{SharedSetup, SimulatedMember};
 use self::receiver::ResponseMode;
 use self::snapshots::{Machine, SnapshotKind, Snapshots};
 
@@ -64,7 +64,8 @@ const FIRST_SEED: &str = "TIERCEL_SIMULATION_FIRST_SEED";
 /// The seed count for `make test`. `make test-all` and `make sim` run more.
 const SEEDS_DEFAULT: u64 = 2;
 
-/// The real-time timeout per seed. Simulated time doesn't advance in an infinite loop.
+/// The real-time timeout per seed. A simulated timeout wouldn't catch an infinite loop, during
+/// which simulated time doesn't advance.
 const SEED_TIMEOUT_SECONDS: &str = "300";
 
 /// No new seeds are started after this many have failed.
@@ -351,8 +352,8 @@ impl Simulation {
             return Some(format!("the archive has {archived} of {accepted} alerts"));
         }
 
-        // `notifications` lists pending notifications before dead letters, so the first item is
-        // remaining work only if the outbox isn't empty.
+        // `notifications` lists pending notifications before dead letters, so its first item is a
+        // pending notification unless the outbox is empty.
         self.members[0].cluster().unwrap().read(|state| {
             let first = state
                 .notifications()
@@ -392,7 +393,7 @@ impl Simulation {
         if !checker.is_satisfied() {
             return checker.summary();
         }
-        checker.compare_alerts();
+        checker.check_alerts();
 
         // Every member's history must match the archive, and no member may have reported a
         // divergence from its peers.
@@ -401,7 +402,7 @@ impl Simulation {
             let mut alerts = member
                 .history
                 .as_ref()
-                .and_then(|history| history.alerts())
+                .and_then(|history| history.alert_ids())
                 .unwrap_or_default();
             alerts.sort();
             let health = member.cluster().unwrap().components().all();
@@ -425,7 +426,7 @@ impl Simulation {
             .receivers
             .iter()
             .filter(|(_, (_, delivery))| *delivery == DeliveryGuarantee::AtLeastOnce);
-        checker.compare_notifications(&receivers.map(|(name, _)| *name).collect::<Vec<_>>());
+        checker.check_notifications(&receivers.map(|(name, _)| *name).collect::<Vec<_>>());
 
         // The state's counters must match what the checker observed.
         let counters = self.members[0].cluster().unwrap().counters();
@@ -473,7 +474,8 @@ async fn run_simulation(seed: u64) -> Summary {
         ends_at,
     ));
 
-    // Simulated users silence, acknowledge and resolve findings for as long as the faults last.
+    // Simulated users create silences and acknowledge and resolve incidents for as long as the
+    // faults last.
     actix::spawn(users::run(
         simulation.setup.lan.clone(),
         simulation.setup.checker.clone(),
@@ -564,7 +566,7 @@ fn one_seed() {
     assert!(injected_faults > 0, "seed {seed}: no faults were injected");
 }
 
-fn run(seed: u64) -> Output {
+fn run_seed(seed: u64) -> Output {
     // Temporary filenames never collide in an empty directory. A collision would consume a random
     // number and change the run.
     let dir = tempfile::tempdir().unwrap();
@@ -619,7 +621,7 @@ fn invariants_hold_for_all_seeds() {
             if seed >= first + count || failed.lock().unwrap().len() >= FAILURES_MAX {
                 break;
             }
-            let output = run(seed);
+            let output = run_seed(seed);
             println!("{}", result_line(&output));
             add_faults(&output, &mut totals.lock().unwrap());
             if !output.status.success() {
@@ -667,7 +669,7 @@ fn invariants_hold_for_all_seeds() {
 #[test]
 fn regression_seeds_pass() {
     for seed in [61, 302] {
-        let output = run(seed);
+        let output = run_seed(seed);
         assert!(
             output.status.success(),
             "{}",
@@ -679,7 +681,7 @@ fn regression_seeds_pass() {
 #[test]
 fn same_seed_produces_same_trace() {
     for seed in [1, 2] {
-        let (first, second) = (run(seed), run(seed));
+        let (first, second) = (run_seed(seed), run_seed(seed));
         assert!(
             result_line(&first).starts_with("seed "),
             "{}",

@@ -12,7 +12,7 @@ use tiercel_state::{
     UserAction,
 };
 
-use super::node::POLICY;
+use super::member::POLICY;
 use super::{RECEIVER_WITH_THREADS, REPEAT_INTERVAL_MS, route};
 
 /// The rule name used in summaries when a sender exceeds its overall rate limit.
@@ -163,7 +163,7 @@ impl NotificationChecker {
                     .iter()
                     .filter(|name| targets.iter().any(|target| *target.receiver == ***name));
                 let unnotified =
-                    selected.find(|receiver| !self.is_notified(receiver, subject, alerts));
+                    selected.find(|receiver| !self.is_covered(receiver, subject, alerts));
                 unnotified.map_or(Ok(()), |receiver| {
                     Err(format!("no notification to {receiver} covers it"))
                 })
@@ -173,7 +173,7 @@ impl NotificationChecker {
 
     /// Returns whether the last alert is covered for this receiver: a notification names its
     /// subject, a rate-limit summary counts it, or a user silenced or resolved it.
-    fn is_notified(&self, receiver: &str, subject: &Subject, alerts: &[AcceptedAlert<'_>]) -> bool {
+    fn is_covered(&self, receiver: &str, subject: &Subject, alerts: &[AcceptedAlert<'_>]) -> bool {
         let Some(AcceptedAlert { record, alert }) = alerts.last() else {
             return true;
         };
@@ -193,11 +193,11 @@ impl NotificationChecker {
                 .filter(|((to, _), _)| **to == *receiver)
                 .map(|(_, arrival)| arrival)
         };
-        let is_named =
-            arrivals().any(|(at, content)| *at >= cutoff && subject.is_in(content, alert.priority));
+        let is_named = arrivals()
+            .any(|(at, content)| *at >= cutoff && subject.is_named_in(content, alert.priority));
 
-        // Summaries do not count duplicates, so any recent rate-limited alert of this subject will
-        // do.
+        // Summaries don't count duplicates, so it's enough that a summary counts any recent
+        // rate-limited alert about this subject.
         let mut rate_limited = alerts.iter().filter(|accepted| {
             accepted.record.received_at >= cutoff && accepted.is_rate_limited(receiver)
         });
@@ -269,7 +269,7 @@ impl NotificationChecker {
             // this receiver has the finding in a thread.
             let is_in_thread = receiver == RECEIVER_WITH_THREADS
                 && received()
-                    .any(|content| Subject::from_alert(alert).is_in(content, alert.priority));
+                    .any(|content| Subject::from_alert(alert).is_named_in(content, alert.priority));
             let is_resolved = self.is_resolved_for(receiver, &Subject::from_alert(alert), record);
             *uncounted.entry(&record.alert.hostname).or_default() +=
                 i64::from(!is_silenced && !is_in_thread && !is_resolved);
@@ -328,20 +328,20 @@ impl Subject {
 
     /// Returns whether `resource` names this subject's resource. A workload may have an ` on NODE`
     /// suffix.
-    fn is_named_by(&self, resource: &str) -> bool {
+    fn matches_resource(&self, resource: &str) -> bool {
         let workload = resource.split_once(" on ").map(|(name, _)| name);
         resource == self.resource
             || (self.resource.contains('/') && workload == Some(&self.resource))
     }
 
     /// Returns whether `content` names this subject with at least the given priority.
-    fn is_in(&self, content: &Content, priority: Priority) -> bool {
+    fn is_named_in(&self, content: &Content, priority: Priority) -> bool {
         let has_command =
             |alert: &Alert| alert.field("proc.cmdline").unwrap().to_string() == self.command;
         match content {
             Content::Finding(finding) => {
                 finding.alert.rule == self.rule
-                    && self.is_named_by(&finding.resource)
+                    && self.matches_resource(&finding.resource)
                     && has_command(&finding.alert)
                     && finding.alert.priority <= priority
             }
@@ -350,7 +350,7 @@ impl Subject {
                     && spread
                         .resources
                         .keys()
-                        .any(|resource| self.is_named_by(resource))
+                        .any(|resource| self.matches_resource(resource))
                     && spread
                         .example
                         .as_ref()

@@ -99,7 +99,7 @@ impl Snapshots {
         let destroyed = current.spool.unacked().filter(|time| !kept.contains(time));
         agent
             .checker
-            .with_ledger(|ledger| ledger.destroy(destroyed));
+            .with_ledger(|ledger| ledger.record_destroyed(destroyed));
         agent.checker.count(match self.kind {
             SnapshotKind::Disk => "reverted disk",
             SnapshotKind::Memory => "reverted memory",

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use tiercel_alert::{Alert, Timestamp};
 use tiercel_proto::{Generation, Lane, Sequence, SpoolId, v1};
 
-/// Small, so that a run has many batches.
+/// The maximum number of alerts per batch. It's small so that a simulation has many batches.
 const BATCH_ALERTS_MAX: usize = 12;
 
 /// Identifies a stream, as in the real spool.
@@ -31,7 +31,7 @@ struct Stream {
     alerts: Vec<Alert>,
     /// Number of alerts that were acked under a previous ID and are now reported as skipped.
     skipped: usize,
-    /// Number of acked sequence numbers; `sent` includes them.
+    /// Number of acked sequence numbers. These are also counted in `sent`.
     acked: usize,
     sent: usize,
     /// The index of the most recently batched alert.
@@ -159,7 +159,7 @@ impl Spool {
         let index = usize::try_from(through.0 - 1).unwrap();
 
         match stream.alerts.get(index) {
-            // The real spool may have deleted an acked alert.
+            // Don't compare an acked alert, because the real spool may already have deleted it.
             Some(local) => index >= stream.acked && time.is_some_and(|time| time != local.time),
             None => true,
         }

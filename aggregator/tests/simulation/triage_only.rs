@@ -11,7 +11,7 @@ use tiercel_state::{
 };
 
 use super::agent::random_alert;
-use super::node::POLICY;
+use super::member::POLICY;
 use super::notification_checker::NotificationChecker;
 use super::{
     FIRST_SEED, RECEIVER_WITH_THREADS, SEEDS, SEEDS_DEFAULT, START_TIME, VERBOSE, number_from_env,
@@ -21,7 +21,7 @@ use super::{
 /// The seed count multiplier, relative to the full cluster simulation.
 const SEEDS_FACTOR: u64 = 20;
 const STEPS: u64 = 150;
-/// Small, so that silences often match.
+/// The number of rules. It's small so that silences often match.
 const RULES: u64 = 2;
 const RECEIVERS: [&str; 3] = ["pager", "chat", RECEIVER_WITH_THREADS];
 const OWNER: Owner = Owner {
@@ -57,7 +57,7 @@ impl Triage {
         let alert = random_alert(&name, rand::random_range(0..RULES), step);
         let items = vec![Item::Alert(
             parser
-                .validate(
+                .parse_alert(
                     &alert,
                     Sender {
                         kind: SenderKind::Agent,
@@ -104,8 +104,8 @@ impl Triage {
         });
     }
 
-    /// Completes every claimed delivery attempt. An attempt succeeds with probability
-    /// `success_rate`, and can otherwise be retried immediately.
+    /// Completes every claimed delivery attempt. Each attempt succeeds with probability
+    /// `success_rate`, and a failed attempt can be retried immediately.
     fn complete(&mut self, at: UnixMillis, success_rate: f64) {
         let mut completions = Vec::new();
         for claim in self.state.open_claims() {

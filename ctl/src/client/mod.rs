@@ -37,7 +37,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const SERVER_DEFAULT: &str = "https://127.0.0.1:2802";
 
-/// The files that `tiercel-aggregator init` and `join --server` create for root on a member.
+/// The directory in which `tiercel-aggregator init` and `join --server` store root's admin
+/// credentials on a member.
 const MEMBER_ADMIN_DIRECTORY: &str = "/etc/tiercel/admin";
 const MEMBER_CA: &str = "/etc/tiercel/certs/ca.pem";
 
@@ -113,7 +114,8 @@ pub(crate) struct Client {
 /// A failed request. Polling commands keep going after `Unreachable`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
-    /// The server is unreachable or timed out.
+    /// A failure that may be transient: the server is unreachable, timed out or returned a server
+    /// error.
     #[error("{0:#}")]
     Unreachable(anyhow::Error),
     /// The server rejected the request, or one side rejected the other's certificate.
@@ -138,7 +140,8 @@ impl Client {
         Self::anonymous(&connection)
     }
 
-    /// Like [`Self::new`], but credentials are optional, as they must be for logging in.
+    /// Like [`Self::new`], but doesn't require credentials or load the saved session. Used for
+    /// logging in.
     pub(crate) fn anonymous(connection: &Connection) -> anyhow::Result<Self> {
         let mut server: Url = connection.server.parse().with_context(|| {
             format!(
@@ -296,7 +299,7 @@ impl Client {
 
     /// Converts a transport error into an actionable message.
     fn explain(&self, error: &reqwest::Error) -> RequestError {
-        let server = self.proxies.route(&self.server);
+        let server = self.proxies.describe_route(&self.server);
         if error.is_timeout() {
             return RequestError::Unreachable(anyhow!("request to {server} timed out"));
         }
@@ -321,7 +324,10 @@ impl Client {
     /// Converts a TLS handshake error into an actionable message. Certificate errors are
     /// `Rejected`, because retrying wouldn't help.
     fn explain_handshake(&self, error: &HandshakeError) -> RequestError {
-        let prefix = format!("failed to connect to {}", self.proxies.route(&self.server));
+        let prefix = format!(
+            "failed to connect to {}",
+            self.proxies.describe_route(&self.server)
+        );
         let is_rejected_by_server = matches!(error, HandshakeError::ByPeer(_));
 
         // Verifying the client certificate locally gives a more precise reason than the server
@@ -363,7 +369,7 @@ pub(crate) fn query<'a>(parameters: &[(&'a str, Option<&str>)]) -> Vec<(&'a str,
 
 /// Percent-encodes a name as one path segment. Rule and receiver names can contain `/`, `?`, `#`
 /// and `%`.
-pub(crate) fn segment(name: &str) -> PercentEncode<'_> {
+pub(crate) fn encode_segment(name: &str) -> PercentEncode<'_> {
     utf8_percent_encode(name, NON_ALPHANUMERIC)
 }
 
@@ -428,7 +434,8 @@ fn session_cookie(response: &Response) -> Option<Secret> {
     Some(Secret(secret.to_owned()))
 }
 
-/// Converts an error response. Server errors are `Unreachable`, because a retry may succeed.
+/// Converts an error response. Server errors other than 501 are `Unreachable`, because a retry may
+/// succeed.
 async fn error_from_response(response: Response) -> RequestError {
     let status = response.status();
     let document: Value = response.json().await.unwrap_or_default();

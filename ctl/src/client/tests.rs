@@ -1,4 +1,4 @@
-//! Tests connection error messages over real TLS.
+//! Tests URL building and connection errors, using real TLS connections.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -9,12 +9,12 @@ use tiercel_tls::{Credentials, Handshaker, PendingPeers, Role, ServerTls, TlsFil
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::{Client, Connection, RequestError, segment};
+use super::{Client, Connection, RequestError, encode_segment};
 
 /// A CA with aggregator, client and agent certificates.
-struct Installation(tempfile::TempDir);
+struct TestCa(tempfile::TempDir);
 
-impl Installation {
+impl TestCa {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let validity = Validity::days(SystemTime::now(), 1);
@@ -44,8 +44,8 @@ impl Installation {
         self.0.path()
     }
 
-    fn files(&self, pair: &str) -> TlsFiles {
-        let file = |extension: &str| self.path().join(format!("{pair}{extension}"));
+    fn files(&self, stem: &str) -> TlsFiles {
+        let file = |extension: &str| self.path().join(format!("{stem}{extension}"));
         TlsFiles {
             ca: self.path().join("ca.pem"),
             certificate: file(".pem"),
@@ -104,15 +104,15 @@ async fn request_error(connection: &Connection) -> RequestError {
 }
 
 #[track_caller]
-fn check(error: &RequestError, expected: &str) {
+fn assert_error_contains(error: &RequestError, expected: &str) {
     assert!(error.to_string().contains(expected), "{error}");
 }
 
 #[tokio::test]
 async fn client_reads_json_response() {
-    let installation = Installation::new();
-    let server = installation.serve(OK).await;
-    let client = Client::new(&installation.connection(&server)).unwrap();
+    let ca = TestCa::new();
+    let server = ca.serve(OK).await;
+    let client = Client::new(&ca.connection(&server)).unwrap();
     assert_eq!(
         client
             .get::<Value>("/x", &[("text", "a&b".to_owned())])
@@ -124,9 +124,12 @@ async fn client_reads_json_response() {
 
 #[test]
 fn name_is_encoded_as_one_path_segment() {
-    let client = Client::new(&Installation::new().connection("https://one/tiercel")).unwrap();
+    let client = Client::new(&TestCa::new().connection("https://one/tiercel")).unwrap();
     let url = client
-        .url(&format!("/rules/{}", segment("Read /etc? #1 100%")), &[])
+        .url(
+            &format!("/rules/{}", encode_segment("Read /etc? #1 100%")),
+            &[],
+        )
         .unwrap();
     assert_eq!(
         url.as_str(),
@@ -136,12 +139,12 @@ fn name_is_encoded_as_one_path_segment() {
 
 #[tokio::test]
 async fn refused_connection_names_the_configuration_key() {
-    let installation = Installation::new();
+    let ca = TestCa::new();
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let server = format!("https://{}", listener.local_addr().unwrap());
     drop(listener);
-    let error = request_error(&installation.connection(&server)).await;
-    check(
+    let error = request_error(&ca.connection(&server)).await;
+    assert_error_contains(
         &error,
         "connection refused; check that the aggregator is running and that this address matches listen.api",
     );
@@ -169,17 +172,17 @@ async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
     }
 
     // Loopback requests bypass the proxy.
-    let installation = Installation::new();
-    let server = installation.serve(OK).await;
-    Client::new(&installation.connection(&server))
+    let ca = TestCa::new();
+    let server = ca.serve(OK).await;
+    Client::new(&ca.connection(&server))
         .unwrap()
         .get::<Value>("/x", &[])
         .await
         .unwrap();
 
     // A request to another host uses the proxy, and the error names the proxy.
-    let error = request_error(&installation.connection("https://aggregator.example:2802")).await;
-    check(
+    let error = request_error(&ca.connection("https://aggregator.example:2802")).await;
+    assert_error_contains(
         &error,
         "https://aggregator.example:2802 through proxy http://127.0.0.1:9/: connection refused; check the proxy",
     );
@@ -187,17 +190,17 @@ async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
 
 #[tokio::test]
 async fn wrong_ca_and_wrong_certificate_have_different_messages() {
-    let installation = Installation::new();
-    let server = installation.serve(OK).await;
-    let other = Installation::new();
-    check(
-        &request_error(&other.connection(&server)).await,
+    let ca = TestCa::new();
+    let server = ca.serve(OK).await;
+    let other_ca = TestCa::new();
+    assert_error_contains(
+        &request_error(&other_ca.connection(&server)).await,
         "set --ca to this cluster's ca.pem",
     );
 
-    let mut mixed = other.connection(&server);
-    mixed.ca = Some(installation.path().join("ca.pem"));
-    check(
+    let mut mixed = other_ca.connection(&server);
+    mixed.ca = Some(ca.path().join("ca.pem"));
+    assert_error_contains(
         &request_error(&mixed).await,
         "client-ada.pem: not issued by the CA in",
     );
@@ -205,10 +208,10 @@ async fn wrong_ca_and_wrong_certificate_have_different_messages() {
 
 #[tokio::test]
 async fn rejection_contains_message_and_hint() {
-    let installation = Installation::new();
-    let server = installation.serve(UNAUTHORIZED).await;
-    let error = request_error(&installation.connection(&server)).await;
-    check(&error, "the token is invalid\nhint: x");
+    let ca = TestCa::new();
+    let server = ca.serve(UNAUTHORIZED).await;
+    let error = request_error(&ca.connection(&server)).await;
+    assert_error_contains(&error, "the token is invalid\nhint: x");
     assert!(matches!(error, RequestError::Rejected(_)));
 }
 
@@ -219,9 +222,9 @@ fn check_invalid(connection: &Connection, expected: &str) {
 }
 
 #[test]
-fn errors_name_missing_flags_and_variables() {
-    let installation = Installation::new();
-    let valid = installation.connection("https://127.0.0.1:2802");
+fn invalid_connection_options_are_explained() {
+    let ca = TestCa::new();
+    let valid = ca.connection("https://127.0.0.1:2802");
 
     // Each case breaks one field of a valid connection.
     check_invalid(
@@ -278,7 +281,7 @@ fn errors_name_missing_flags_and_variables() {
     // An agent certificate is rejected because it doesn't have the `client` role.
     let TlsFiles {
         certificate, key, ..
-    } = installation.files("agent-web-1");
+    } = ca.files("agent-web-1");
     check_invalid(
         &Connection {
             cert: Some(certificate),
@@ -290,10 +293,10 @@ fn errors_name_missing_flags_and_variables() {
 }
 
 #[test]
-fn server_can_have_a_path() {
-    let installation = Installation::new();
+fn server_url_can_have_path_prefix() {
+    let ca = TestCa::new();
     let url = |server: &str| {
-        let client = Client::new(&installation.connection(server)).unwrap();
+        let client = Client::new(&ca.connection(server)).unwrap();
         client
             .url("/api/v1/alerts/ab-1-1-7", &[])
             .unwrap()

@@ -10,7 +10,7 @@ use crate::output::Output;
 use crate::table::Table;
 
 /// The maximum number of hosts listed per reason. `--output json` includes all of them.
-const NAMES_MAX: usize = 10;
+const HOSTS_PER_REASON_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ActivityCommand {
@@ -82,8 +82,8 @@ pub(super) fn group_by_reason<'a>(
     }
 
     let describe = |(reason, hosts): (&str, Vec<&str>)| {
-        let names = hosts[..hosts.len().min(NAMES_MAX)].join(", ");
-        match hosts.len().saturating_sub(NAMES_MAX) {
+        let names = hosts[..hosts.len().min(HOSTS_PER_REASON_MAX)].join(", ");
+        match hosts.len().saturating_sub(HOSTS_PER_REASON_MAX) {
             0 => format!("{title}: {names} ({reason})"),
             more => format!("{title}: {names} and {more} more ({reason})"),
         }

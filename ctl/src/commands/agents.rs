@@ -8,7 +8,7 @@ use tiercel_rest::{
     NewAgentToken, TokenAdded,
 };
 
-use crate::client::{Client, query, segment};
+use crate::client::{Client, encode_segment, query};
 use crate::output::{Output, message, optional};
 use crate::table::Table;
 
@@ -20,7 +20,8 @@ const SHORT_DIGEST_CHARS: usize = 12;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AgentsCommand {
-    /// List agents, starting with offline agents and then outliers.
+    /// List agents. Offline agents come first, followed by agents that differ from the rest of the
+    /// fleet.
     List {
         /// Filter by state.
         #[arg(long, value_parser = ["offline", "rejected", "stopped", "connected"])]
@@ -83,7 +84,7 @@ async fn list(client: &Client, state: Option<&str>, output: &mut Output) -> anyh
 
 async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
     let agent: Agent = client
-        .get(&format!("{AGENTS}/{}", segment(name.trim())), &[])
+        .get(&format!("{AGENTS}/{}", encode_segment(name.trim())), &[])
         .await?;
     output.document(&agent, details)
 }
@@ -91,7 +92,7 @@ async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Resul
 async fn remove(client: &Client, names: &[String], output: &mut Output) -> anyhow::Result<()> {
     for name in names {
         let Empty {} = client
-            .delete(&format!("{AGENTS}/{}", segment(name.trim())), &[])
+            .delete(&format!("{AGENTS}/{}", encode_segment(name.trim())), &[])
             .await?;
         if !output.is_structured() {
             output.line(&format!("removed {}", name.trim()))?;
@@ -191,7 +192,8 @@ fn table(agents: &[Agent]) -> Table {
     table
 }
 
-/// The cluster records the last heartbeat time only after an agent's heartbeats stop.
+/// Returns "now" for a connected agent, because the cluster records the last heartbeat time only
+/// after an agent's heartbeats stop.
 fn last_heartbeat(agent: &Agent) -> &str {
     if agent.state == AgentState::Connected {
         "now"
@@ -200,7 +202,8 @@ fn last_heartbeat(agent: &Agent) -> &str {
     }
 }
 
-/// Describes what needs attention, and how the agent differs from the others.
+/// Summarizes the agent's unhealthy components, missing hooks and differences from the rest of the
+/// fleet.
 fn notes(agent: &Agent) -> String {
     let mut notes = Vec::new();
     for (label, values) in [

@@ -20,15 +20,15 @@ const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Print the cluster's shared aggregator.yaml sections.
+    /// Print the aggregator.yaml sections that all members share.
     Show {
         /// Earlier version to show.
         #[arg(value_name = "VERSION")]
         number: Option<u64>,
     },
-    /// Apply the shared sections of a file to all aggregators.
+    /// Apply the shared sections of a file to all members.
     Apply {
-        /// An aggregator.yaml, or its shared sections; - for standard input.
+        /// A complete aggregator.yaml file or just its shared sections. Use - for standard input.
         file: PathBuf,
         /// Validate the file and show the changes without applying them.
         #[arg(long)]

@@ -53,7 +53,8 @@ pub(crate) async fn log_in(
         (None, None) => bail!("specify a username or --token-file"),
     };
 
-    write(&path, &secret.0).with_context(|| format!("failed to write {}", path.display()))?;
+    write_session_file(&path, &secret.0)
+        .with_context(|| format!("failed to write {}", path.display()))?;
     message(&format!("logged in as {name}"));
     Ok(())
 }
@@ -89,7 +90,7 @@ pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow:
     Ok(())
 }
 
-fn write(path: &Path, session: &str) -> std::io::Result<()> {
+fn write_session_file(path: &Path, session: &str) -> std::io::Result<()> {
     if let Some(dir) = path.parent() {
         create_private_directory(dir)?;
     }

@@ -33,9 +33,9 @@ pub(crate) async fn run(
 
 fn describe(suspension: &Suspension) -> Vec<String> {
     let state = if suspension.suspended {
-        "response is suspended: all actions are dry runs"
+        "response actions are suspended: all actions are dry runs"
     } else {
-        "response is not suspended: each node follows its own configuration"
+        "response actions are not suspended: each node follows its own configuration"
     };
 
     let missing = suspension

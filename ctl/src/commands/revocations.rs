@@ -39,8 +39,8 @@ pub(crate) async fn revoke(client: &Client, arguments: &RevokeArguments) -> anyh
         ),
         Role::Aggregator => (
             CertificateRole::Aggregator,
-            "agents and clients still trust them as server certificates, and the member had a \
-             copy of all data",
+            "note that agents and clients still accept them as server certificates, and that the \
+             member had a copy of all cluster data",
         ),
         Role::Client => (
             CertificateRole::Client,

@@ -81,7 +81,7 @@ async fn test(
 ) -> anyhow::Result<()> {
     let path = "/api/v1/routes/test";
     let result: RouteTest = match &arguments.file {
-        Some(file) => client.post(path, &read(file)?).await?,
+        Some(file) => client.post(path, &read_alert(file)?).await?,
         None => {
             let alert = arguments.alert.as_deref().map(str::trim);
             client.get(path, &query(&[("alert", alert)])).await?
@@ -91,7 +91,7 @@ async fn test(
 }
 
 /// Reads an alert as JSON from a file, or from standard input if the path is `-`.
-fn read(file: &Path) -> anyhow::Result<Value> {
+fn read_alert(file: &Path) -> anyhow::Result<Value> {
     let mut text = String::new();
     if file.as_os_str() == "-" {
         std::io::stdin()

@@ -115,7 +115,7 @@ async fn add(
 
 fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<NewSilence> {
     let format_time = |at| humantime::format_rfc3339_millis(at).to_string();
-    let length = |duration| humantime::format_duration(duration).to_string();
+    let format_duration = |duration| humantime::format_duration(duration).to_string();
 
     let start = arguments.start.unwrap_or(now);
     let ends_at = arguments.until.or(start.checked_add(arguments.duration));
@@ -127,8 +127,8 @@ fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<
         ends_at,
         comment: arguments.comment.clone(),
         recurrence: arguments.every.map(|every| Recurrence {
-            every: length(every),
-            duration: length(arguments.duration),
+            every: format_duration(every),
+            duration: format_duration(arguments.duration),
         }),
     })
 }
@@ -262,7 +262,7 @@ mod tests {
     fn silence_can_start_later_and_recur() {
         // Returns `[start, end, recurrence]` for a silence created at the Unix epoch, or `None` if
         // the flags are rejected.
-        let schedule = |flags: &str| {
+        let parse_schedule = |flags: &str| {
             let words = ["add", "rule=Read"]
                 .into_iter()
                 .chain(flags.split_whitespace());
@@ -280,11 +280,11 @@ mod tests {
 
         // By default, a silence starts immediately and lasts an hour.
         assert_eq!(
-            schedule(""),
+            parse_schedule(""),
             Some(json!([null, "1970-01-01T01:00:00.000Z", null]))
         );
         assert_eq!(
-            schedule("--start 2027-01-09T02:00:00Z"),
+            parse_schedule("--start 2027-01-09T02:00:00Z"),
             Some(json!([
                 "2027-01-09T02:00:00.000Z",
                 "2027-01-09T03:00:00.000Z",
@@ -294,7 +294,7 @@ mod tests {
 
         // For a recurring silence, `--duration` is the length of each occurrence.
         assert_eq!(
-            schedule("--duration 2h --every 1day --until 2027-02-01T00:00:00Z"),
+            parse_schedule("--duration 2h --every 1day --until 2027-02-01T00:00:00Z"),
             Some(json!([null, "2027-02-01T00:00:00.000Z", {"every": "1day", "duration": "2h"}]))
         );
 
@@ -306,7 +306,7 @@ mod tests {
             "--start 2027-01-09T02:00:00+01:00",
             "--duration 9000years",
         ] {
-            assert_eq!(schedule(invalid), None, "{invalid}");
+            assert_eq!(parse_schedule(invalid), None, "{invalid}");
         }
     }
 

@@ -9,7 +9,7 @@ use tiercel_rest::{
     UserChange, Users,
 };
 
-use crate::client::{Client, segment};
+use crate::client::{Client, encode_segment};
 use crate::output::{Output, message, optional};
 use crate::table::Table;
 
@@ -186,7 +186,7 @@ pub(crate) async fn run(
 }
 
 fn user_path(name: &str) -> String {
-    format!("{USERS}/{}", segment(name))
+    format!("{USERS}/{}", encode_segment(name))
 }
 
 /// Runs a `token` subcommand.

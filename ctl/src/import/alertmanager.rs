@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::converter::{Converter, Reason};
 use super::input::{expect_one_of, parse};
 use super::labels::{is_ambiguous, label_to_field};
-use super::options::{discard, merge};
+use super::options::{discard_receiver, merge};
 use super::rule::{Rule, rules};
 use super::section::{Section, text};
 
@@ -105,7 +105,7 @@ fn convert_receiver(name: &str, receiver: &Section<'_>, converter: &mut Converte
             &receiver.path,
             "no supported integrations, so this receiver discards notifications",
         );
-        return vec![discard(name)];
+        return vec![discard_receiver(name)];
     }
     if let [(kind, options)] = &integrations[..] {
         return vec![json!({"name": name, *kind: options})];
@@ -179,7 +179,7 @@ fn convert_route(
     route["receiver"] = receivers.first().map_or(receiver, String::as_str).into();
 
     let is_root = parent_receiver.is_none();
-    convert_grouping(source, is_root, converter, &mut route);
+    convert_group_settings(source, is_root, converter, &mut route);
     if converter.take_flag(source, "continue") {
         route["continue"] = true.into();
     }
@@ -218,9 +218,9 @@ fn convert_route(
     route
 }
 
-/// Converts a route's `group_by` and intervals. The root route gets Alertmanager's defaults: a
-/// single group for all alerts, sent after 30 seconds.
-fn convert_grouping(
+/// Converts a route's `group_by` and intervals. Unless it overrides them, the root route gets
+/// Alertmanager's defaults: a single group for all alerts, sent after 30 seconds.
+fn convert_group_settings(
     source: &Section<'_>,
     is_root: bool,
     converter: &mut Converter,
@@ -360,7 +360,11 @@ fn convert_matchers(source: &Section<'_>, prefix: &str, converter: &mut Converte
             Some(items) => items.as_slice(),
             None => std::slice::from_ref(setting.value),
         };
-        for text in items.iter().filter_map(Value::as_str).flat_map(split) {
+        for text in items
+            .iter()
+            .filter_map(Value::as_str)
+            .flat_map(split_matchers)
+        {
             converted.extend(Matcher::parse(text).convert(source, converter));
         }
     }
@@ -368,7 +372,7 @@ fn convert_matchers(source: &Section<'_>, prefix: &str, converter: &mut Converte
 }
 
 /// Splits `{a="b", c=~"d,e"}` into its matchers.
-fn split(text: &str) -> Vec<&str> {
+fn split_matchers(text: &str) -> Vec<&str> {
     let text = text.trim();
     let text = text
         .strip_prefix('{')
@@ -403,10 +407,10 @@ impl<'a> Matcher<'a> {
         let operator_start = text.find(['=', '!']).unwrap_or(text.len());
         let (label, rest) = text.split_at(operator_start);
 
-        let is_long = ["=~", "!=", "!~"]
+        let is_two_chars = ["=~", "!=", "!~"]
             .iter()
             .any(|operator| rest.starts_with(operator));
-        let operator_length = if is_long { 2 } else { 1 };
+        let operator_length = if is_two_chars { 2 } else { 1 };
         let (operator, value) = rest.split_at(operator_length.min(rest.len()));
         Self {
             label: label.trim().trim_matches('"'),
@@ -440,8 +444,10 @@ impl<'a> Matcher<'a> {
 
     /// Returns the matching priorities, or `None` if the result depends on more than the priority.
     ///
-    /// The `priority`, `severity` and `source` labels have different values than our fields. All
-    /// three are determined by the priority, so we can evaluate the matcher once for each priority.
+    /// Matchers on the `priority`, `severity` and `source` labels can't be copied, because
+    /// falcosidekick's label values differ from our field values. An alert's priority determines
+    /// all three labels (`source` is constant), so we evaluate the matcher once for each priority
+    /// instead.
     fn matching_priorities(&self) -> Option<Vec<String>> {
         let label_values = match self.label {
             "priority" => PRIORITIES.map(|(priority, _)| priority),

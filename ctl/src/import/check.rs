@@ -1,5 +1,5 @@
-//! Drops invalid settings that would prevent the aggregators from starting. In falcosidekick, an
-//! invalid setting only breaks its own output.
+//! Drops invalid settings that would prevent the aggregators from starting. A working falcosidekick
+//! configuration can contain them, because there an invalid setting only breaks its own output.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 
 use super::converter::Converter;
-use super::options::{discard, merge, remove};
+use super::options::{discard_receiver, merge, remove};
 use super::section::text;
 use crate::output::yaml;
 
@@ -96,7 +96,8 @@ impl Checker<'_> {
                 route["routes"] = json!([{"receiver": name}]);
             }
 
-            let isolated = json!({"route": route, "receivers": [discard("unused"), receiver]});
+            let isolated =
+                json!({"route": route, "receivers": [discard_receiver("unused"), receiver]});
             if let Some(error) = self.validation_error(isolated)? {
                 converter.skip(
                     &text(name),
@@ -158,7 +159,7 @@ fn remove_receiver(config: &mut Value, name: &Value) {
     if config["route"]["receiver"] == *name {
         config["route"]["receiver"] = "discard".into();
         if let Value::Array(receivers) = &mut config["receivers"] {
-            receivers.push(discard("discard"));
+            receivers.push(discard_receiver("discard"));
         }
     }
 }

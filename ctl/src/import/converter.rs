@@ -92,7 +92,7 @@ impl Converter {
         self.read_paths.insert(section.path.to_ascii_lowercase());
     }
 
-    /// Reports that the setting at `path` was skipped or only partially imported.
+    /// Reports that the setting at `path` was skipped, or was imported with a caveat.
     pub(super) fn skip(&mut self, path: &str, reason: &str) {
         match self
             .skipped
@@ -174,7 +174,7 @@ impl Converter {
             }
             Verb::List => set(target, option, setting.list().into()),
 
-            // The remaining items get their own receivers.
+            // Use the first item. The caller creates a separate receiver for each remaining item.
             Verb::Each => set(target, option, setting.list().into_iter().next().into()),
             Verb::Path | Verb::Port => self.append(option, verb, setting, target),
             Verb::Host | Verb::Hosts => self.set_hosts(option, verb, setting, target),
@@ -500,7 +500,7 @@ impl Converter {
             .map(|(reason, paths)| format!("{}: {reason}", paths.join(", ")))
     }
 
-    /// Lists the remaining manual steps. Never includes setting values, which may be secret.
+    /// Lists the remaining manual steps. Secrets are identified by setting name, never by value.
     pub(super) fn report(&self) -> String {
         let mut text = String::new();
         if !self.secrets.is_empty() {

@@ -11,7 +11,7 @@ use super::options::{merge, set};
 use super::section::{Section, text};
 
 /// Name of the Secret that holds the receivers' secret files.
-const SECRET: &str = "tiercel-receivers";
+const RECEIVERS_SECRET_NAME: &str = "tiercel-receivers";
 
 /// The falcosidekick-ui environment variable that holds `NAME:PASSWORD`.
 const USER_VARIABLE: &str = "FALCOSIDEKICK_UI_USER";
@@ -55,7 +55,11 @@ pub(super) fn convert(
     let converted = falcosidekick::convert_section(&Section::root(&merged), converter);
     add_to_aggregator(&converted, values, converter, target);
     if converter.has_secrets() && !is_in_pod {
-        set(target, "aggregator.secretName", SECRET.into());
+        set(
+            target,
+            "aggregator.secretName",
+            RECEIVERS_SECRET_NAME.into(),
+        );
     }
 }
 

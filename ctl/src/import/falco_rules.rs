@@ -19,7 +19,7 @@ const DEFAULT_INDEX: &str = "https://falcosecurity.github.io/falcoctl/index.yaml
 const DEFAULT_INTERVAL: &str = "168h";
 
 /// The `rules.pull.interval` value that disables periodic pulls.
-const NO_INTERVAL: &str = "0s";
+const INTERVAL_DISABLED: &str = "0s";
 
 /// Where falcoctl installs artifact files.
 const INSTALL_DIR: &str = "/etc/falco";
@@ -71,7 +71,8 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
     }
     set(target, "agent.config.rules.files", files.local.into());
 
-    // `rules` belongs to our chart. Setting it to `builtin` disables pulling Falco's rules.
+    // `rules` is one of our chart's values, not Falco's. Setting it to `builtin` disables pulling
+    // Falco's rules.
     if values.value["rules"] == "builtin" {
         for path in ["falcoctl", "falco.rules_files"] {
             if let Some(unused) = values.get(path) {
@@ -124,7 +125,7 @@ fn convert_falcoctl(
     let interval = if follow.is_enabled {
         every.as_deref().unwrap_or(DEFAULT_INTERVAL)
     } else {
-        NO_INTERVAL
+        INTERVAL_DISABLED
     };
 
     let mut pull = json!({"on_startup": install.is_enabled, "interval": interval});
@@ -140,7 +141,7 @@ fn convert_falcoctl(
     pull["artifacts"] = artifacts([&install, &follow], files, &plugins).into();
 
     report_custom_indexes(values, converter);
-    if !install.is_enabled && interval == NO_INTERVAL && !files.is_empty() {
+    if !install.is_enabled && interval == INTERVAL_DISABLED && !files.is_empty() {
         let reason = "the image does not include Falco's rules, so each node pulls them once; see \
              docs/tasks/air-gapped.md";
         converter.skip("falcoctl.artifact.install.enabled", reason);

@@ -16,7 +16,8 @@ use super::{falco_notifications, falco_rules};
 /// Our chart's default values.
 pub(super) const TIERCEL_VALUES: &str = include_str!("../../../deploy/helm/tiercel/values.yaml");
 
-/// Maps Falco's Kubernetes object values to ours. Shared with our chart.
+/// Maps the Falco chart's values that configure Kubernetes objects to our equivalents. Our chart's
+/// templates use the same file.
 const OBJECT_VALUES: &str = include_str!("../../../deploy/helm/tiercel/falco-values.yaml");
 
 /// The CRI socket settings, each paired with one of Falco's default sockets.
@@ -342,8 +343,8 @@ fn convert_grpc(
         converter.skip("falco.grpc.bind_address", "the port is always 5060");
     }
 
-    // Falco also listens on the network if the socket path is empty. In a pod, leave this case to
-    // our chart, which only opens the port if it has certificates.
+    // Falco also listens on the network if the socket path is empty. When running in a pod, leave
+    // that case to our chart, which opens the port only if certificates are available.
     let has_empty_socket_path = values.value["falco"]["grpc"]["unixSocketPath"] == "";
     if address.is_some() || (has_empty_socket_path && !is_in_pod) {
         set(

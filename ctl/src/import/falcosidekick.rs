@@ -9,14 +9,15 @@ use serde_json::{Value, json};
 use super::converter::{Converter, Reason};
 use super::input::{Input, Variables, expect_one_of, parse};
 use super::labels::add_label;
-use super::options::{discard, remove, set};
+use super::options::{discard_receiver, remove, set};
 use super::rule::{Rule, Verb, rules};
 use super::section::Section;
 
 /// Paths to the configuration in the Falco and falcosidekick Helm values.
 const CHART_PATHS: [&str; 2] = ["falcosidekick.config", "config"];
 
-/// Valid `minimumpriority` values. With any other value, falcosidekick sends all alerts.
+/// Valid `minimumpriority` values, apart from the `info` alias. With an invalid value,
+/// falcosidekick sends all alerts.
 const PRIORITIES: [&str; 8] = [
     "emergency",
     "alert",
@@ -68,11 +69,11 @@ const RESERVED_LABELS: [&str; 8] = [
     "tags",
 ];
 
-const DISABLED: &str = "disabled in falcosidekick";
-const NO_MUTUAL_TLS: &str = "not used by any output";
+const DISABLED_REASON: &str = "disabled in falcosidekick";
+const UNUSED_REASON: &str = "not used by any output";
 
 /// The maximum number of disabled outputs to report. A file with more is assumed to be a copy of
-/// the chart defaults, for example from `--reuse-values`.
+/// the chart defaults (for example, from `--reuse-values`), and none of them are reported.
 const DISABLED_OUTPUTS_MAX: usize = 20;
 
 static TABLE: LazyLock<Value> = LazyLock::new(|| {
@@ -107,7 +108,7 @@ pub(super) fn convert_section(config: &Section<'_>, converter: &mut Converter) -
     remove_unused_tls(config, converter, &mut target);
     convert_outputs(config, converter, &mut target);
 
-    let reasons = json!({"mutualtlsclient": NO_MUTUAL_TLS, "mutualtlsfilespath": NO_MUTUAL_TLS});
+    let reasons = json!({"mutualtlsclient": UNUSED_REASON, "mutualtlsfilespath": UNUSED_REASON});
     converter.skip_unread(config, Reason::ByTopKey(&reasons));
     target
 }
@@ -226,13 +227,13 @@ fn remove_unused_tls(config: &Section<'_>, converter: &mut Converter, target: &m
 
     if !is_enabled(config, "tlsserver.deploy") {
         if http_input.shift_remove("tls").is_some() {
-            converter.skip("tlsserver", DISABLED);
+            converter.skip("tlsserver", DISABLED_REASON);
         }
     } else if !is_enabled(config, "tlsserver.mutualtls")
         && let Some(Value::Object(tls)) = http_input.get_mut("tls")
         && tls.shift_remove("client_ca_file").is_some()
     {
-        converter.skip("tlsserver.cacertfile", DISABLED);
+        converter.skip("tlsserver.cacertfile", DISABLED_REASON);
     }
 
     if http_input.is_empty() {
@@ -291,7 +292,7 @@ fn report_disabled(outputs: &[&str], config: &Section<'_>, converter: &mut Conve
         }
     } else {
         for output in outputs {
-            converter.skip(output, DISABLED);
+            converter.skip(output, DISABLED_REASON);
         }
     }
 }
@@ -326,7 +327,8 @@ impl Output<'_> {
             add_custom_labels(http_input, &mut options);
         }
 
-        // An output such as `aws.sqs` uses the credentials in `aws`. Webhooks have their own.
+        // An output such as `aws.sqs` uses the credentials in `aws`. Outputs that convert to
+        // webhooks have their own credentials.
         if self.kind != "webhook"
             && let Some((provider, _)) = self.name.split_once('.')
             && let Some(settings) = config.get(provider)
@@ -415,7 +417,7 @@ impl Routing {
             Some(route) if routes.len() == 1 => json!({"receiver": route["receiver"]}),
             Some(route) => json!({"receiver": route["receiver"], "routes": routes}),
             None => {
-                receivers.push(discard("discard"));
+                receivers.push(discard_receiver("discard"));
                 json!({"receiver": "discard", "routes": routes})
             }
         };
@@ -464,7 +466,7 @@ fn add_credentials(
 /// Returns an output's addresses, or `None` if it is disabled. The address is the first setting in
 /// the output's table. Only the Alertmanager output can have more than one.
 fn addresses(output: &Section<'_>, table: &Value) -> Option<Vec<String>> {
-    // For some outputs, the first setting is a boolean flag instead.
+    // For some outputs, the first setting is a boolean flag instead of an address.
     let (name, entry) = rules(table).next()?;
     let setting = output.get(name).filter(|value| value.text() != "false")?;
 

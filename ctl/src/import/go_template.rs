@@ -3,7 +3,7 @@
 
 use super::labels::{is_ambiguous, label_to_field};
 
-/// The value of dot in a Go template, as in `{{ .Rule }}`.
+/// What the dot (`.`) refers to in a Go template, as in `{{ .Rule }}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dot {
     /// The output fields, in falcosidekick's `templatedfields`.
@@ -15,7 +15,7 @@ pub(super) enum Dot {
     /// An Alertmanager alert, within `range .Alerts`.
     Alert,
     /// A tag, within `range .Tags`.
-    Item,
+    Tag,
 }
 
 /// An open `if` or `range` block.
@@ -131,7 +131,7 @@ fn convert_action(action: &str, outer_dot: Dot, open_blocks: &mut Vec<Block>) ->
             let (variable, dot) = if rest.contains(".Alerts") {
                 ("alert", Dot::Alert)
             } else if list == "tags" {
-                ("item", Dot::Item)
+                ("item", Dot::Tag)
             } else {
                 // This could be a map, where Go iterates over the values but Jinja iterates over
                 // the keys.
@@ -283,7 +283,7 @@ fn convert_field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
     let converted = path.strip_prefix('.').and_then(|path| {
         let names = path.split('.').filter(|name| !name.is_empty());
         let names: Vec<&str> = names.chain(key).collect();
-        variable(dot, &names)
+        field_expression(dot, &names)
     });
     converted.ok_or_else(|| match key {
         Some(key) => Unsupported::Field(format!("{path}.{key}")),
@@ -293,9 +293,9 @@ fn convert_field(path: &str, key: Option<&str>, dot: Dot) -> Result<String> {
 
 /// Returns the Jinja expression for a field path relative to `dot`, such as `["Labels", "rule"]`,
 /// or `None` if Tiercel has no equivalent.
-fn variable(dot: Dot, names: &[&str]) -> Option<String> {
+fn field_expression(dot: Dot, names: &[&str]) -> Option<String> {
     Some(match (dot, names) {
-        (Dot::Item, []) => "item".to_owned(),
+        (Dot::Tag, []) => "item".to_owned(),
         (Dot::Fields, [name]) | (Dot::Event, ["OutputFields", name]) => {
             format!("output_fields[{}]", quote(name))
         }
@@ -319,19 +319,21 @@ fn variable(dot: Dot, names: &[&str]) -> Option<String> {
         }
         (Dot::Notification, ["Receiver"]) => "tiercel.receiver".to_owned(),
         (Dot::Notification, ["ExternalURL"]) => "(external_url | safe)".to_owned(),
-        (Dot::Notification, ["CommonLabels" | "GroupLabels", name]) => label("alerts", name)?,
-        (Dot::Notification, ["CommonAnnotations", name]) => annotation("alerts", name)?,
+        (Dot::Notification, ["CommonLabels" | "GroupLabels", name]) => {
+            label_expression("alerts", name)?
+        }
+        (Dot::Notification, ["CommonAnnotations", name]) => annotation_expression("alerts", name)?,
 
         (Dot::Alert, ["GeneratorURL"]) => "(link | safe)".to_owned(),
         (Dot::Alert, ["StartsAt"]) => "alert.tiercel.first_seen".to_owned(),
-        (Dot::Alert, ["Labels", name]) => label("alert", name)?,
-        (Dot::Alert, ["Annotations", name]) => annotation("alert", name)?,
+        (Dot::Alert, ["Labels", name]) => label_expression("alert", name)?,
+        (Dot::Alert, ["Annotations", name]) => annotation_expression("alert", name)?,
         _ => return None,
     })
 }
 
 /// Returns the Jinja expression for a label of `subject`, which is `alert` or `alerts`.
-fn label(subject: &str, name: &str) -> Option<String> {
+fn label_expression(subject: &str, name: &str) -> Option<String> {
     match name {
         // These are methods on the label set.
         "SortedPairs" | "Names" | "Values" | "Remove" => None,
@@ -348,7 +350,7 @@ fn label(subject: &str, name: &str) -> Option<String> {
 }
 
 /// Returns the Jinja expression for an annotation that falcosidekick sends to Alertmanager.
-fn annotation(subject: &str, name: &str) -> Option<String> {
+fn annotation_expression(subject: &str, name: &str) -> Option<String> {
     match name {
         "summary" => Some(format!("({subject} | label(\"rule\"))")),
         "description" | "info" => Some(format!("({subject} | label(\"output\"))")),

@@ -1,4 +1,4 @@
-//! The labels that falcosidekick sends to Alertmanager and Loki.
+//! Maps between alert fields and the labels that falcosidekick sends to Alertmanager and Loki.
 
 use serde_json::Value;
 

@@ -68,8 +68,8 @@ pub(crate) struct ImportArguments {
     #[arg(long, value_parser = ["agent", "aggregator"], requires = "variables")]
     daemon: Option<String>,
 
-    /// For falco-values: directory containing the keys from the Secrets referenced by
-    /// `existingSecret`.
+    /// For falco-values: directory with one file for each key in the Secrets that `existingSecret`
+    /// refers to.
     #[arg(long, value_name = "DIRECTORY")]
     variables: Option<PathBuf>,
 

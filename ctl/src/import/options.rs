@@ -58,6 +58,6 @@ pub(super) fn pointer(option: &str) -> String {
 }
 
 /// Returns a receiver that discards its notifications.
-pub(super) fn discard(name: &str) -> Value {
+pub(super) fn discard_receiver(name: &str) -> Value {
     json!({"name": name, "mode": "notify", "file": {"path": "/dev/null"}})
 }

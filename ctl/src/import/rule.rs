@@ -1,4 +1,5 @@
-//! Import table rules. A table maps each source setting to one of the following:
+//! The rules that make up the conversion tables. A table maps each source setting to one of the
+//! following:
 //!
 //! ```yaml
 //! channel: channel                        # copy the value to this option
@@ -147,8 +148,8 @@ impl<'a> Rule<'a> {
 }
 
 impl Verb<'_> {
-    /// Returns whether the verb copies its input verbatim, which makes it unsafe for Go templates
-    /// and secrets.
+    /// Returns whether the input must be checked for Go templates and secrets, because the verb
+    /// would pass them through verbatim. `Copy` deliberately skips the check.
     pub(super) fn needs_plain_value(self) -> bool {
         match self {
             Self::Plain | Self::Fill { .. } | Self::List | Self::Each | Self::Path | Self::Port => {

@@ -110,8 +110,8 @@ falcoctl: {artifact: {install: {enabled: false}}}
 
 #[test]
 fn reports_ignored_falco_values() {
-    // The `agent` section in the output is implied: enabling falcosidekick turns on JSON output,
-    // and `pull` gets the Falco chart's defaults.
+    // The input doesn't set anything in the output's `agent` section directly: enabling
+    // falcosidekick turns on JSON output, and `pull` gets the Falco chart's defaults.
     check(
         FalcoValues,
         "
@@ -509,7 +509,7 @@ time_intervals: [{name: night, time_intervals: [{times: [{start_time: '20:00', e
 }
 
 #[test]
-fn server_visible_settings_are_converted_or_reported() {
+fn protocol_settings_are_converted_or_reported() {
     let import = |source, text: &str| {
         let mut converter = Converter::new(Path::new("/secrets"));
         (
@@ -999,7 +999,7 @@ fn keeps_meaningful_empty_values() {
 }
 
 #[test]
-fn output_setting_overrides_shared_setting() {
+fn skips_invalid_labels_and_prefers_output_setting_to_shared_one() {
     let file = "
 customfields: {source: prod, 1st: a}
 alertmanager: {hostport: 'http://am', extralabels: 'a:{{b,c-d:e'}

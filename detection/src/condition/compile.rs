@@ -75,7 +75,8 @@ fn dedup_key(check: &ast::Check) -> Option<String> {
             right: Right::Literal(_) | Right::List(_),
             ..
         } => "constant",
-        // Distinguishes the constant "val(fd.name)" from the field.
+        // The prefix distinguishes the string constant `"val(fd.name)"` from the field reference
+        // `val(fd.name)`.
         Test::Compare {
             right: Right::Field(_) | Right::Transformer(_),
             ..
@@ -105,10 +106,10 @@ pub(crate) fn unknown_field(error: &FieldError, offset: usize) -> CompileError {
 
 /// Compiles a field or transformer used in an output.
 pub(crate) fn compile_operand(operand: &Operand) -> Result<Source, CompileError> {
-    source(operand).map(|(source, _)| source)
+    compile_source(operand).map(|(source, _)| source)
 }
 
-fn source(operand: &Operand) -> Result<(Source, Type), CompileError> {
+fn compile_source(operand: &Operand) -> Result<(Source, Type), CompileError> {
     match operand {
         Operand::Field(name) => {
             let field = resolve_field(name)?;
@@ -121,12 +122,12 @@ fn source(operand: &Operand) -> Result<(Source, Type), CompileError> {
             let list = field.is_list();
             Ok((Source::Field(field), Type { kind, list }))
         }
-        Operand::Transformer(transformer) => transform(transformer),
+        Operand::Transformer(transformer) => compile_transformer(transformer),
     }
 }
 
 /// Compiles a transformer call and returns it with its result type.
-fn transform(transformer: &ast::Transformer) -> Result<(Source, Type), CompileError> {
+fn compile_transformer(transformer: &ast::Transformer) -> Result<(Source, Type), CompileError> {
     let function = transformer.function;
     let invalid = |reason: &str| {
         let message = format!("filter error: transformer '{}' {reason}", function.name());
@@ -136,7 +137,7 @@ fn transform(transformer: &ast::Transformer) -> Result<(Source, Type), CompileEr
     let mut arguments = Vec::new();
     let mut types = Vec::new();
     for item in &transformer.arguments {
-        let (source, kind) = argument(item, function)?;
+        let (source, kind) = compile_argument(item, function)?;
         arguments.push(source);
         types.push(kind);
     }
@@ -160,10 +161,13 @@ fn transform(transformer: &ast::Transformer) -> Result<(Source, Type), CompileEr
 }
 
 /// Compiles one argument to `function` and returns it with its type.
-fn argument(item: &ast::Argument, function: Function) -> Result<(Source, Type), CompileError> {
+fn compile_argument(
+    item: &ast::Argument,
+    function: Function,
+) -> Result<(Source, Type), CompileError> {
     match item {
         ast::Argument::Field(name) => {
-            let (source, kind) = source(&Operand::Field(name.clone()))?;
+            let (source, kind) = compile_source(&Operand::Field(name.clone()))?;
             if has_flag(&source, FieldFlags::NO_TRANSFORM) {
                 let message = format!(
                     "filter error: field '{name}' does not support transformer '{}'",
@@ -173,7 +177,7 @@ fn argument(item: &ast::Argument, function: Function) -> Result<(Source, Type), 
             }
             Ok((source, kind))
         }
-        ast::Argument::Transformer(inner) => transform(inner),
+        ast::Argument::Transformer(inner) => compile_transformer(inner),
         ast::Argument::Literal(literal) => {
             let value = Value::owned(literal.text().into_owned());
             Ok((Source::Constant(value), Type::TEXT))
@@ -181,7 +185,7 @@ fn argument(item: &ast::Argument, function: Function) -> Result<(Source, Type), 
         ast::Argument::List(items) => {
             let sources = items
                 .iter()
-                .map(|item| argument(item, function).map(|(source, _)| source))
+                .map(|item| compile_argument(item, function).map(|(source, _)| source))
                 .collect::<Result<_, _>>()?;
             Ok((Source::List(sources), Type::TEXT_LIST))
         }
@@ -225,7 +229,7 @@ fn result_type(function: Function, arguments: &[Type]) -> Option<Type> {
 
 /// Compiles one test, such as `proc.name in (sh, bash)`.
 pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
-    let (source, kind) = source(&check.left)?;
+    let (source, kind) = compile_source(&check.left)?;
     if let Source::Field(field) = &source
         && field.field().flags.has(FieldFlags::PRINT_ONLY)
     {
@@ -250,14 +254,14 @@ pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
             }
             check_operator(*operator, kind)
                 .map_err(|message| CompileError::new(check.offset, message))?;
-            comparison(&source, kind, *operator, *modifier, right)?
+            compile_comparison(&source, kind, *operator, *modifier, right)?
         }
     };
     Ok(Predicate { source, check })
 }
 
 /// Compiles the operator and right-hand side of a test on `source`.
-fn comparison(
+fn compile_comparison(
     source: &Source,
     kind: Type,
     operator: Operator,
@@ -267,11 +271,11 @@ fn comparison(
     let literals = match right {
         Right::Field(name) => {
             let right = Operand::Field(name.clone());
-            return comparison_with_operand(source, kind, operator, &right, name.offset);
+            return compile_operand_comparison(source, kind, operator, &right, name.offset);
         }
         Right::Transformer(transformer) => {
             let right = Operand::Transformer(transformer.clone());
-            return comparison_with_operand(source, kind, operator, &right, transformer.offset);
+            return compile_operand_comparison(source, kind, operator, &right, transformer.offset);
         }
         Right::Literal(literal) => std::slice::from_ref(literal),
         Right::List(items) => items.as_slice(),
@@ -318,7 +322,7 @@ fn comparison(
 }
 
 /// Compiles a comparison whose right-hand side is a field or transformer.
-fn comparison_with_operand(
+fn compile_operand_comparison(
     source: &Source,
     kind: Type,
     operator: Operator,
@@ -326,7 +330,7 @@ fn comparison_with_operand(
     offset: usize,
 ) -> Result<Check, CompileError> {
     let reject = |message: String| Err(CompileError::new(offset, message));
-    let (right, right_kind) = self::source(right)?;
+    let (right, right_kind) = self::compile_source(right)?;
 
     // `NO_RIGHT` fields can only be compared with constants, regardless of which side they are on.
     if has_flag(source, FieldFlags::NO_RIGHT) || has_flag(&right, FieldFlags::NO_RIGHT) {

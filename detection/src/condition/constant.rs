@@ -45,32 +45,32 @@ pub(crate) fn parse_constants(
             Comparison::Text(text_test(operator, literals, is_text)?)
         }
         FieldType::Signed => match single_with_relation {
-            Some((literal, relation)) => Comparison::Signed(relation, number(literal)?),
-            None => Comparison::SignedIn(parse_each(literals, number)?),
+            Some((literal, relation)) => Comparison::Signed(relation, parse_signed(literal)?),
+            None => Comparison::SignedIn(parse_each(literals, parse_signed)?),
         },
         FieldType::Unsigned | FieldType::AbsoluteTime | FieldType::RelativeTime => {
-            let parse = |literal: &Literal| unsigned(literal, bit_width(source));
+            let parse = |literal: &Literal| parse_unsigned(literal, bit_width(source));
             match single_with_relation {
                 Some((literal, relation)) => Comparison::Unsigned(relation, parse(literal)?),
                 None => Comparison::UnsignedIn(parse_each(literals, parse)?),
             }
         }
         FieldType::Port => match single_with_relation {
-            Some((literal, relation)) => Comparison::Unsigned(relation, port(literal)?),
-            None => Comparison::UnsignedIn(parse_each(literals, port)?),
+            Some((literal, relation)) => Comparison::Unsigned(relation, parse_port(literal)?),
+            None => Comparison::UnsignedIn(parse_each(literals, parse_port)?),
         },
         FieldType::Double => match single_with_relation {
-            Some((literal, relation)) => Comparison::Float(relation, float(literal)?),
-            None => Comparison::FloatIn(parse_each(literals, float)?),
+            Some((literal, relation)) => Comparison::Float(relation, parse_float(literal)?),
+            None => Comparison::FloatIn(parse_each(literals, parse_float)?),
         },
         FieldType::Bool => match single {
-            Some(literal) if operator == Operator::Equal => Comparison::Bool(boolean(literal)?),
+            Some(literal) if operator == Operator::Equal => Comparison::Bool(parse_bool(literal)?),
             // The operator is `!=`.
-            Some(literal) => Comparison::Bool(!boolean(literal)?),
-            None => Comparison::BoolIn(parse_each(literals, boolean)?),
+            Some(literal) => Comparison::Bool(!parse_bool(literal)?),
+            None => Comparison::BoolIn(parse_each(literals, parse_bool)?),
         },
         FieldType::Address => {
-            let mut addresses: Vec<IpAddr> = parse_each(literals, address)?;
+            let mut addresses: Vec<IpAddr> = parse_each(literals, parse_address)?;
             addresses.sort_unstable();
             Comparison::Address(addresses, should_contain)
         }
@@ -89,7 +89,7 @@ fn parse_each<T, C: FromIterator<T>>(
 
 /// Parses and sorts networks, dropping any that are contained in another.
 fn disjoint_networks(source: &Source, literals: &[Literal]) -> Result<Vec<IpNet>, CompileError> {
-    let mut networks: Vec<IpNet> = parse_each(literals, network)?;
+    let mut networks: Vec<IpNet> = parse_each(literals, parse_network)?;
     // As in Falco, `fd.net` only uses the first network in a list.
     if matches!(source, Source::Field(field) if field.id == FieldId::FdNet) {
         networks.truncate(1);
@@ -153,7 +153,7 @@ fn text_test(
         }
         Operator::RegexContains => TextTest::Regex(perl_regex(literal)?),
         // Only `Regex` and `RegexDotAll` remain.
-        _ => TextTest::Regex(regex(literal, operator == Operator::RegexDotAll)?),
+        _ => TextTest::Regex(posix_regex(literal, operator == Operator::RegexDotAll)?),
     })
 }
 
@@ -183,7 +183,7 @@ fn perl_regex(literal: &Literal) -> Result<regex::bytes::Regex, CompileError> {
 
 /// Compiles a `regex` pattern, which uses POSIX syntax. As in Falco, the entire string must match,
 /// and `^` and `$` also match at line breaks.
-fn regex(
+fn posix_regex(
     literal: &Literal,
     dot_matches_newline: bool,
 ) -> Result<regex::bytes::Regex, CompileError> {
@@ -233,7 +233,7 @@ fn invalid(literal: &Literal, expected: &str) -> CompileError {
     )
 }
 
-fn number(literal: &Literal) -> Result<i64, CompileError> {
+fn parse_signed(literal: &Literal) -> Result<i64, CompileError> {
     literal
         .text()
         .parse()
@@ -249,7 +249,7 @@ fn bit_width(source: &Source) -> u32 {
 }
 
 /// Parses an unsigned integer. As with `scanf`, negative numbers wrap around at `bits` bits.
-fn unsigned(literal: &Literal, bits: u32) -> Result<u64, CompileError> {
+fn parse_unsigned(literal: &Literal, bits: u32) -> Result<u64, CompileError> {
     let text = literal.text();
     let parsed = match text.strip_prefix('-') {
         Some(digits) => digits
@@ -260,21 +260,21 @@ fn unsigned(literal: &Literal, bits: u32) -> Result<u64, CompileError> {
     parsed.map_err(|_| invalid(literal, "a decimal number"))
 }
 
-fn float(literal: &Literal) -> Result<f64, CompileError> {
-    number(literal)?
+fn parse_float(literal: &Literal) -> Result<f64, CompileError> {
+    parse_signed(literal)?
         .to_string()
         .parse()
         .map_err(|_| invalid(literal, "a decimal number"))
 }
 
-fn boolean(literal: &Literal) -> Result<bool, CompileError> {
+fn parse_bool(literal: &Literal) -> Result<bool, CompileError> {
     literal
         .text()
         .parse()
         .map_err(|_| invalid(literal, "'true' or 'false'"))
 }
 
-fn port(literal: &Literal) -> Result<u64, CompileError> {
+fn parse_port(literal: &Literal) -> Result<u64, CompileError> {
     let text = literal.text();
     let number = || text.parse::<u16>().ok();
     let port = if text.is_empty() {
@@ -286,14 +286,14 @@ fn port(literal: &Literal) -> Result<u64, CompileError> {
         .ok_or_else(|| invalid(literal, "a port number or well-known service name"))
 }
 
-fn address(literal: &Literal) -> Result<IpAddr, CompileError> {
+fn parse_address(literal: &Literal) -> Result<IpAddr, CompileError> {
     let parsed = literal.text().parse::<IpAddr>();
     parsed
         .map(|address| address.to_canonical())
         .map_err(|_| invalid(literal, "an IP address"))
 }
 
-fn network(literal: &Literal) -> Result<IpNet, CompileError> {
+fn parse_network(literal: &Literal) -> Result<IpNet, CompileError> {
     literal
         .text()
         .parse()

@@ -26,8 +26,8 @@ impl LabelTest {
     /// Compiles a label test. `operator` is `=`, `regex`, or a numeric comparison (`<`, `<=`, `>`
     /// or `>=`).
     pub(crate) fn new(label: &str, operator: Operator, value: &str) -> Result<Self, CompileError> {
-        // Also build an AST node, using an internal field that takes the label as its argument.
-        // There is no source text, so all offsets are 0.
+        // Build an AST node for `Self::expression`, using an internal field that takes the label as
+        // its argument. There is no source text, so all offsets are 0.
         let id = if operator.is_ordering() {
             FieldId::AlertLabelNumber
         } else {

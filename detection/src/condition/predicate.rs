@@ -21,7 +21,8 @@ pub(crate) enum Check {
     Single(Quantified),
     /// The value is compared with each of several constants.
     Each(Modifier, Vec<Quantified>),
-    /// The value is compared with another value from the event.
+    /// The value is compared as a whole with another value: a field, a transformer result or a
+    /// constant list.
     Values(Operator, Source),
 }
 

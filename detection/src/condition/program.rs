@@ -69,8 +69,8 @@ pub(crate) struct Program {
     pub(crate) costs: Vec<Cost>,
 }
 
-/// Statistics are sampled once per this many events, which keeps the overhead negligible. Unit
-/// tests sample every event, so that a few events are enough to change the order.
+/// Statistics are collected for one in this many events, which keeps the overhead negligible. Unit
+/// tests sample every event, so that a few events are enough to change the evaluation order.
 const SAMPLE_INTERVAL: u64 = if cfg!(test) { 1 } else { 64 };
 
 /// Number of samples at which the measured probability has the same weight as the estimate.

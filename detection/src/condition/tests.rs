@@ -245,7 +245,7 @@ proptest! {
         let pairs: Vec<(&str, Option<&str>)> = NAMES.into_iter().zip(values.iter().map(Option::as_deref)).collect();
         let json = pairs.iter().filter_map(|(name, value)| Some(((*name).to_owned(), (*value)?.into()))).collect();
         let fields = FieldMap::from_json(&json).unwrap();
-        // Several conditions in one plan, so that they share tests and cached results.
+        // Compile several conditions into one plan, so that they share tests and cached results.
         let mut plan = Plan::default();
         let trees: Vec<Expression> = texts.iter().map(|text| parse(text, DEPTH_MAX).unwrap()).collect();
         let roots: Vec<NodeId> = trees.iter().map(|tree| compile(tree, &mut plan).unwrap()).collect();

@@ -63,7 +63,8 @@ impl Source {
         }
     }
 
-    /// Returns whether this is a `tolower(...)` call, as in most Sigma rule tests.
+    /// Returns whether this is a `tolower(...)` call. Most comparisons in Sigma rules use
+    /// `tolower`.
     pub(crate) fn is_tolower(&self) -> bool {
         matches!(self, Self::Apply(transform) if transform.function == Function::ToLower)
     }
@@ -92,7 +93,7 @@ impl Transform {
                 // Avoid copying strings that are already lowercase.
                 Value::Text(text) if !has_uppercase(&text) => Some(Value::Text(text)),
                 value @ (Value::Text(_) | Value::Bytes(_) | Value::List(_)) => {
-                    map(&value, <[u8]>::to_ascii_lowercase)
+                    map_strings(&value, <[u8]>::to_ascii_lowercase)
                 }
                 Value::Signed(_)
                 | Value::Unsigned(_)
@@ -100,8 +101,8 @@ impl Transform {
                 | Value::Bool(_)
                 | Value::Address(_) => None,
             },
-            Function::ToUpper => map(&argument(0)?, <[u8]>::to_ascii_uppercase),
-            Function::BaseName => map(&argument(0)?, |path| {
+            Function::ToUpper => map_strings(&argument(0)?, <[u8]>::to_ascii_uppercase),
+            Function::BaseName => map_strings(&argument(0)?, |path| {
                 let start = memchr::memrchr(b'/', path).map_or(0, |slash| slash + 1);
                 path[start..].to_owned()
             }),
@@ -239,11 +240,14 @@ fn takes_value(letter: char, optstring: &str) -> Option<bool> {
 }
 
 /// Applies `function` to a string or to each item in a list.
-fn map<'a>(value: &Value<'a>, function: impl Fn(&[u8]) -> Vec<u8> + Copy) -> Option<Value<'a>> {
+fn map_strings<'a>(
+    value: &Value<'a>,
+    function: impl Fn(&[u8]) -> Vec<u8> + Copy,
+) -> Option<Value<'a>> {
     match value {
         Value::List(items) => items
             .iter()
-            .map(|item| map(item, function))
+            .map(|item| map_strings(item, function))
             .collect::<Option<_>>()
             .map(Value::List),
         Value::Text(_) | Value::Bytes(_) => {

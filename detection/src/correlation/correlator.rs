@@ -16,10 +16,10 @@ use crate::field::{FieldId, FieldRef, Fields, Value};
 const STORED_BYTES_MAX: usize = 512;
 
 /// Minimum interval between eviction reports for one correlation.
-const EVICTION_REPORT_NS: u64 = 60_000_000_000;
+const EVICTION_REPORT_INTERVAL_NS: u64 = 60_000_000_000;
 
 /// Minimum interval between scans for expired entries.
-const EXPIRY_NS_MIN: u64 = 1_000_000_000;
+const EXPIRY_INTERVAL_NS_MIN: u64 = 1_000_000_000;
 
 /// Per-correlation statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct CorrelationCounters {
     /// Step matches. An event counts once for each step it matches.
     pub hits: u64,
     pub alerts: u64,
-    /// Entries that were older than `within`.
+    /// Entries that were removed because they were older than `within`.
     pub expired: u64,
     /// Unexpired entries that were removed to stay within the memory limit.
     pub evicted: u64,
@@ -112,7 +112,8 @@ impl Correlator {
         }
     }
 
-    /// Returns the counters since the last call. Expired entries are removed first.
+    /// Removes expired entries if a scan is due, then returns and resets each correlation's
+    /// counters.
     pub(crate) fn take_counters(&mut self) -> impl Iterator<Item = (&Text, CorrelationCounters)> {
         self.states.iter_mut().map(|state| {
             state.expire_if_due(self.clocks[state.correlation.source as usize]);
@@ -192,7 +193,7 @@ impl Correlator {
 
             let is_report_due = state
                 .eviction_reported_at
-                .is_none_or(|at| now - at >= EVICTION_REPORT_NS);
+                .is_none_or(|at| now - at >= EVICTION_REPORT_INTERVAL_NS);
             if let Some(SlotEntry { owner, .. }) = state.store.take(slot)
                 && is_report_due
             {
@@ -366,8 +367,8 @@ impl State {
 
     /// Returns the event's key for `step`, which is a hash of the step's `by` fields.
     ///
-    /// With `proc.akey`, there is one key per ancestor. Returns the nearest that `is_usable`
-    /// accepts, or else the last one tried.
+    /// With `proc.akey`, there is one key per ancestor. Returns the key of the nearest ancestor for
+    /// which `is_usable` is true, or else the last key tried.
     fn key<F: Fields>(
         &mut self,
         step: usize,
@@ -419,7 +420,7 @@ impl State {
 
     fn expire(&mut self, now: u64) {
         self.counters.expired += self.store.expire(now.saturating_sub(self.within_ns));
-        self.expire_at = now.saturating_add((self.within_ns / 4).max(EXPIRY_NS_MIN));
+        self.expire_at = now.saturating_add((self.within_ns / 4).max(EXPIRY_INTERVAL_NS_MIN));
     }
 }
 

@@ -56,8 +56,8 @@ pub struct Hit {
     /// The index of the correlation in the rule set.
     pub(crate) rule: usize,
     pub(crate) step: usize,
-    /// Which of the file's paths matched: 0 for the path passed by the program, or higher for an
-    /// alias such as a link target.
+    /// Which of the file's paths matched: 0 for the path that the process passed to the syscall, or
+    /// higher for an alias such as a link target.
     pub(crate) path_index: usize,
 }
 

@@ -1,4 +1,5 @@
-//! End-to-end correlation tests. In a script, `a5` is an event with the letter `a` at second 5.
+//! End-to-end correlation tests. Events are written as scripts such as `a5 b7`, where `a5` is an
+//! event that matches the macro `a` and occurs at 5 seconds.
 
 use expect_test::{Expect, expect};
 use serde_json::{Value, json};
@@ -69,7 +70,7 @@ fn event(word: &str) -> Value {
     json!({"evt.type": "execve", "proc.args": letters, "proc.cmdline": word, "evt.rawtime": time, "proc.pid": 1})
 }
 
-fn number(alert: &Alert, name: &str) -> u64 {
+fn numeric_field(alert: &Alert, name: &str) -> u64 {
     alert.field(name).unwrap().to_string().parse().unwrap()
 }
 
@@ -88,7 +89,7 @@ fn run(engine: &mut Engine, script: &str) -> String {
         format!(
             "({} from {})",
             steps.join(" "),
-            (alert.time.0 - number(&alert, "correlation.duration")) / SECOND
+            (alert.time.0 - numeric_field(&alert, "correlation.duration")) / SECOND
         )
     };
     alerts.map(describe).collect::<Vec<_>>().join(" ")
@@ -493,12 +494,13 @@ fn sequences_match_eql() {
             let event = json!({"evt.type": "execve", "evt.num": index, "evt.rawtime": event[0].as_u64().unwrap() * SECOND,
                 "proc.args": event[1], "proc.pid": event[2], "proc.ppid": event[3]});
             for alert in evaluate(&mut engine, &event) {
-                let started = (alert.time.0 - number(&alert, "correlation.duration")) / SECOND;
+                let started =
+                    (alert.time.0 - numeric_field(&alert, "correlation.duration")) / SECOND;
                 actual.push(json!([
                     if has_count {
                         started
                     } else {
-                        number(&alert, "step1.evt.num")
+                        numeric_field(&alert, "step1.evt.num")
                     },
                     index
                 ]));

@@ -152,7 +152,7 @@ fn load(conditions: &[String], matching: Matching) -> RuleSet {
     rules
 }
 
-fn fired(rules: &RuleSet, events: &[FieldMap]) -> Vec<Vec<String>> {
+fn fired_rules(rules: &RuleSet, events: &[FieldMap]) -> Vec<Vec<String>> {
     let mut engine = Engine::new(rules.clone(), context());
     let evaluate = |event: &FieldMap| {
         let mut alerts = Vec::new();
@@ -189,7 +189,7 @@ proptest! {
         all in any::<bool>(),
     ) {
         let rules = load(&conditions, if all { Matching::All } else { Matching::First });
-        for (found, event) in fired(&rules, &events).iter().zip(&events) {
+        for (found, event) in fired_rules(&rules, &events).iter().zip(&events) {
             prop_assert_eq!(found, &expected(&rules, event), "{:?}", event);
         }
     }

@@ -20,8 +20,8 @@ use crate::rule::index::Slot;
 use crate::rule::rules_by_event::{Group, RulesByEvent};
 use crate::rule::{ExampleFailure, Matching, Rule, RuleSet};
 
-/// Number of events before tests are first reordered. The interval then doubles, up to
-/// [`REORDER_EVENTS_MAX`].
+/// Number of events before the tests within each condition are first reordered. The interval then
+/// doubles, up to [`REORDER_EVENTS_MAX`].
 const REORDER_EVENTS_MIN: u64 = 8_192;
 
 /// Maximum number of events between reorderings.
@@ -106,9 +106,10 @@ impl Engine {
     /// Appends alerts for plain rules, and returns the correlation hits to pass to
     /// [`Self::correlate`]. Events may arrive in any order.
     ///
-    /// The event is evaluated with the path passed by the program, and then with each alias. A rule
-    /// raises at most one alert, which shows the path that matched. [`Matching::First`] applies per
-    /// path, so a harmless path can't mask a match on another.
+    /// A file event is evaluated with the path that was passed to the syscall, and then with each
+    /// alias, such as a link target. A rule raises at most one alert, which shows the path that
+    /// matched. [`Matching::First`] applies per path, so a harmless path can't mask a match on
+    /// another.
     pub fn evaluate_rules(&mut self, event: &Event, alerts: &mut Vec<Alert>) -> &[Hit] {
         self.evaluated += 1;
 
@@ -126,16 +127,17 @@ impl Engine {
         } = self;
 
         let view = EventView::new(event, context);
-        let mut round = Round::new(rules, context, rules_by_event, counters, scratch, &view);
-        let no_rule_applies = round.group.entries.is_empty();
+        let mut evaluation =
+            Evaluation::new(rules, context, rules_by_event, counters, scratch, &view);
+        let no_rule_applies = evaluation.group.entries.is_empty();
         if no_rule_applies {
             return &[];
         }
 
         let first_new_alert = alerts.len();
-        round.evaluate(&view, 0, alerts);
+        evaluation.evaluate(&view, 0, alerts);
         for (path_index, alias) in (1..).zip(view.aliases()) {
-            round.evaluate(&alias, path_index, alerts);
+            evaluation.evaluate(&alias, path_index, alerts);
         }
         for alert in &mut alerts[first_new_alert..] {
             add_context(alert, event, context);
@@ -164,8 +166,8 @@ impl Engine {
         correlator.advance(EventSource::Syscall, since_boot_ns);
         let (matches, evictions) = correlator.correlate(hits, &views);
 
-        // Only correlation alerts get the event's context. Eviction alerts are unrelated to its
-        // process.
+        // Only correlation alerts get the event's context. Eviction alerts are unrelated to the
+        // process that caused this event.
         for mut alert in correlate::alerts(matches, &views, rules, context, counters) {
             add_context(&mut alert, event, context);
             alerts.push(alert);
@@ -224,7 +226,7 @@ impl Engine {
             scratch,
             ..
         } = self;
-        Round::new(rules, context, rules_by_event, counters, scratch, fields)
+        Evaluation::new(rules, context, rules_by_event, counters, scratch, fields)
             .evaluate(fields, 0, alerts);
 
         let views = std::slice::from_ref(fields);
@@ -343,7 +345,7 @@ impl Engine {
 }
 
 /// The state for evaluating one event.
-struct Round<'a> {
+struct Evaluation<'a> {
     rules: &'a RuleSet,
     context: &'a OutputContext,
     program: &'a Program,
@@ -352,7 +354,7 @@ struct Round<'a> {
     scratch: &'a mut Scratch,
 }
 
-impl<'a> Round<'a> {
+impl<'a> Evaluation<'a> {
     fn new(
         rules: &'a RuleSet,
         context: &'a OutputContext,

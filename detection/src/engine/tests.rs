@@ -237,7 +237,7 @@ fn only_first_matching_rule_fires() {
 }
 
 #[test]
-fn matching_all_fires_every_rule() {
+fn match_all_mode_fires_every_matching_rule() {
     let options = LoadOptions {
         matching: Matching::All,
         append_output: false,

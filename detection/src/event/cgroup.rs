@@ -1,7 +1,8 @@
 //! Maps cgroup paths to containers.
 //!
-//! Each container runtime has its own cgroup naming scheme. A cgroup with a plain name could also
-//! have been created by a service manager, so it is only a candidate until a runtime confirms it.
+//! Each container runtime has its own cgroup naming scheme. A cgroup with a plain name, such as
+//! `/web`, could belong to either a container or a service, so it is only a candidate until a
+//! runtime confirms that it is a container.
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
@@ -301,7 +302,8 @@ mod tests {
         let best_effort =
             format!("/kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-pod{POD}.slice");
 
-        // kind runs each Kubernetes node in a container, so its pods are nested containers.
+        // The `kind` tool runs each Kubernetes node in a container, so its pods are nested
+        // containers.
         let in_kind =
             format!("/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-pod{POD}.slice");
         let user = "/user.slice/user-1000.slice/user@1000.service";

@@ -83,8 +83,8 @@ impl DnsPacket<'_> {
         let record_type = read_u16(message, type_offset)?;
         let question_end = type_offset + 4;
 
-        // The library rejects reserved flags and unknown query types or classes, so give it a copy
-        // rewritten as an `A` query with no flags or records.
+        // `Packet::parse` rejects reserved flags and unknown query types or classes, so give it a
+        // copy rewritten as an `A` query with no flags or records.
         let mut sanitized = message.get(..question_end)?.to_vec();
         sanitized[2..4].fill(0);
         sanitized[6..HEADER_BYTES].fill(0);
@@ -168,8 +168,8 @@ fn type_name(number: u16) -> String {
 
 /// Collects addresses from the answer records, stopping at the first truncated record.
 ///
-/// Records are parsed by hand because the library follows compression pointers in their names. With
-/// a long pointer chain, parsing a single message would take a millisecond.
+/// Records are parsed by hand because `Packet::parse` follows compression pointers in their names.
+/// With a long pointer chain, parsing a single message would take a millisecond.
 fn addresses(mut records: &[u8], count: u16) -> Vec<IpAddr> {
     let mut addresses = Vec::new();
     for _ in 0..count.min(RECORDS_MAX) {

@@ -1,5 +1,5 @@
-//! Plain data types for events. An event describes one process operation or API server request,
-//! with everything that rules can match on.
+//! Plain data types for events. An event describes one operation by a process or one Kubernetes API
+//! request, with everything that rules can match on.
 //!
 //! The agent's `enrich` module creates events, and the engine reads them. All strings are UTF-8:
 //! invalid bytes are replaced with U+FFFD when the event is created, as in Falco 0.44.

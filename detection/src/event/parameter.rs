@@ -21,8 +21,8 @@ pub struct Parameter {
     pub value: ParameterValue,
 }
 
-/// An event's parameters, in Falco's order. Stored on the heap because one allocation is cheaper
-/// than copying them whenever the event moves.
+/// An event's parameters, in Falco's order. They are stored on the heap because one allocation is
+/// cheaper than copying them every time the event is moved.
 pub type Parameters = Vec<Parameter>;
 
 /// A parameter value, with enough data to format both its raw and resolved forms.

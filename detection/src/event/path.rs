@@ -6,7 +6,8 @@ use std::borrow::Cow;
 /// Falco's name for an unknown directory.
 const UNKNOWN_DIRECTORY: &str = "<UNKNOWN>";
 
-/// Returns an absolute, normalized path. Pass an empty `directory` if it is unknown.
+/// Resolves `path` against `directory` and normalizes the result. Pass an empty `directory` if it
+/// is unknown; a relative path is then returned as `<UNKNOWN>/PATH`.
 pub fn absolute(directory: &str, path: &str) -> String {
     if path.starts_with('/') {
         return clean(path);

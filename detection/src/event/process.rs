@@ -270,11 +270,12 @@ pub struct Process {
     pub cgroup: Text,
     /// `None` for host processes.
     pub container: Option<Arc<Container>>,
-    /// The original parent followed by its ancestors, if that parent has exited. The kernel
-    /// reparents orphans, so daemonizing would otherwise hide what started a process.
+    /// The original parent and its ancestors if that parent has exited, or empty otherwise. The
+    /// kernel reparents orphans, so without this list a process could daemonize to hide what
+    /// started it.
     pub exited_ancestors: Arc<[ProcessSummary]>,
-    /// The process that forked this one, followed by its own fork chain. Includes processes that
-    /// have exited.
+    /// The process that forked this one, followed by that process's fork chain. Includes processes
+    /// that have exited.
     pub fork_chain: Arc<[ProcessKey]>,
     /// The root of the process tree, or `None` if this process is the root.
     pub inherited_tree: Option<ProcessKey>,

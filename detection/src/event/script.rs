@@ -8,7 +8,8 @@ use super::{FdKind, Process, path};
 struct Interpreter {
     /// Program names, without version suffixes.
     names: &'static [&'static str],
-    /// Short options that take inline code or a module name, such as `c` in `sh -c`.
+    /// Short options that keep the interpreter from running a script file, usually because they
+    /// take inline code or a module name, like `c` in `sh -c`.
     inline: &'static str,
     /// Short options whose value is either attached (`-Xvalue`) or the next argument.
     with_value: &'static str,

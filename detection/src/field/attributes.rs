@@ -113,11 +113,11 @@ impl FieldFlags {
     pub const SUGGESTED: Self = Self(1 << 6);
     pub const LIST: Self = Self(1 << 7);
     /// Accepted in rules, but not available in live events.
-    pub const UNSET: Self = Self(1 << 8);
+    pub const NOT_LIVE: Self = Self(1 << 8);
     /// Accepted in rules, but never set by Falco or this agent.
-    pub const NEVER: Self = Self(1 << 9);
+    pub const NEVER_SET: Self = Self(1 << 9);
     /// Read from the host on demand, so the value can be newer than the event.
-    pub const LATE: Self = Self(1 << 10);
+    pub const ON_DEMAND: Self = Self(1 << 10);
     /// Only available from the Kubernetes API server.
     pub const API: Self = Self(1 << 11);
 

@@ -12,7 +12,7 @@ pub struct Field {
     pub type_name: &'static str,
     /// Whether the field takes an argument.
     pub argument: ArgumentRule,
-    /// Restrictions.
+    /// Usage restrictions and other properties.
     pub flags: FieldFlags,
     pub description: &'static str,
 }
@@ -91,10 +91,10 @@ fields! {
     AlertLabelNumber "alert.label_number": Internal Double "DOUBLE" Required [HIDDEN FILTER_ONLY] "internal: alert label as a number";
     AlertNumber "alert.number": Internal Double "DOUBLE" Required [HIDDEN FILTER_ONLY] "internal: alert property as a number";
     AlertText "alert.text": Internal Text "CHARBUF" Required [HIDDEN FILTER_ONLY] "internal: alert property as a string";
-    ContainerCniJson "container.cni.json": Container Text "CHARBUF" None [UNSET] "CNI plugin result as JSON";
+    ContainerCniJson "container.cni.json": Container Text "CHARBUF" None [NOT_LIVE] "CNI plugin result as JSON";
     ContainerDuration "container.duration": Container RelativeTime "RELTIME" None [] "nanoseconds since container.start_ts";
     ContainerFullId "container.full_id": Container Text "CHARBUF" None [] "full container ID, or `host` outside a container";
-    ContainerHealthcheck "container.healthcheck": Container Text "CHARBUF" None [NEVER] "not reported by container runtimes";
+    ContainerHealthcheck "container.healthcheck": Container Text "CHARBUF" None [NEVER_SET] "not reported by container runtimes";
     ContainerHostIpc "container.host_ipc": Container Bool "BOOL" None [] "whether the container shares the host's IPC namespace";
     ContainerHostNetwork "container.host_network": Container Bool "BOOL" None [] "whether the container shares the host's network namespace";
     ContainerHostPid "container.host_pid": Container Bool "BOOL" None [] "whether the container shares the host's PID namespace";
@@ -107,7 +107,7 @@ fields! {
     ContainerIp "container.ip": Container Text "CHARBUF" None [] "container's primary IPv4 address";
     ContainerLabel "container.label": Container Text "CHARBUF" Required [] "container label with the given key";
     ContainerLabels "container.labels": Container Text "CHARBUF" None [] "container labels as comma-separated key:value pairs";
-    ContainerLivenessProbe "container.liveness_probe": Container Text "CHARBUF" None [NEVER] "not reported by container runtimes";
+    ContainerLivenessProbe "container.liveness_probe": Container Text "CHARBUF" None [NEVER_SET] "not reported by container runtimes";
     ContainerMount "container.mount": Container Text "CHARBUF" Required [] "mount selected by index or by a regular expression that matches its source";
     ContainerMountDest "container.mount.dest": Container Text "CHARBUF" Required [] "mount destination, selected as in container.mount";
     ContainerMountMode "container.mount.mode": Container Text "CHARBUF" Required [] "mount mode, selected as in container.mount";
@@ -118,7 +118,7 @@ fields! {
     ContainerMounts "container.mounts": Container Text "CHARBUF" None [] "all mounts as source:destination:mode:writable:propagation, separated by commas";
     ContainerName "container.name": Container Text "CHARBUF" None [SUGGESTED] "container name, or `host` outside a container";
     ContainerPrivileged "container.privileged": Container Bool "BOOL" None [] "whether the container is privileged";
-    ContainerReadinessProbe "container.readiness_probe": Container Text "CHARBUF" None [NEVER] "not reported by container runtimes";
+    ContainerReadinessProbe "container.readiness_probe": Container Text "CHARBUF" None [NEVER_SET] "not reported by container runtimes";
     ContainerStartTs "container.start_ts": Container AbsoluteTime "ABSTIME" None [] "start time of the PID namespace's init process, in nanoseconds since the epoch";
     ContainerType "container.type": Container Text "CHARBUF" None [] "container engine (docker, podman, cri-o, containerd, lxc, ...), or `host` outside a \
          container";
@@ -141,14 +141,14 @@ fields! {
     EvtAsynctype "evt.asynctype": Event Text "CHARBUF" None [] "name of a non-syscall event: path_changed, or an async event from a capture file";
     EvtBuffer "evt.buffer": Event Bytes "BYTEBUF" None [] "first bytes of the data that was read or written";
     EvtBuflen "evt.buflen": Event Unsigned "UINT64" None [] "number of bytes in evt.buffer";
-    EvtBuflenFile "evt.buflen.file": Event Unsigned "UINT64" None [HIDDEN UNSET] "internal";
-    EvtBuflenFileIn "evt.buflen.file.in": Event Unsigned "UINT64" None [HIDDEN UNSET] "internal";
-    EvtBuflenFileOut "evt.buflen.file.out": Event Unsigned "UINT64" None [HIDDEN UNSET] "internal";
-    EvtBuflenIn "evt.buflen.in": Event Unsigned "UINT64" None [HIDDEN UNSET] "internal";
-    EvtBuflenNet "evt.buflen.net": Event Unsigned "UINT64" None [HIDDEN UNSET] "internal";
-    EvtBuflenNetIn "evt.buflen.net.in": Event Unsigned "UINT64" None [HIDDEN UNSET] "internal";
-    EvtBuflenNetOut "evt.buflen.net.out": Event Unsigned "UINT64" None [HIDDEN UNSET] "internal";
-    EvtBuflenOut "evt.buflen.out": Event Unsigned "UINT64" None [HIDDEN UNSET] "internal";
+    EvtBuflenFile "evt.buflen.file": Event Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
+    EvtBuflenFileIn "evt.buflen.file.in": Event Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
+    EvtBuflenFileOut "evt.buflen.file.out": Event Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
+    EvtBuflenIn "evt.buflen.in": Event Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
+    EvtBuflenNet "evt.buflen.net": Event Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
+    EvtBuflenNetIn "evt.buflen.net.in": Event Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
+    EvtBuflenNetOut "evt.buflen.net.out": Event Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
+    EvtBuflenOut "evt.buflen.out": Event Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
     EvtCategory "evt.category": Event Text "CHARBUF" None [] "event category: file, net, memory, process, signal, user, time, IPC, IO-read, ...";
     EvtCount "evt.count": Event Unsigned "UINT32" None [] "always 1; useful for counting events";
     EvtCountError "evt.count.error": Event Unsigned "UINT32" None [] "1 if the syscall failed";
@@ -157,8 +157,8 @@ fields! {
     EvtCountErrorNet "evt.count.error.net": Event Unsigned "UINT32" None [] "1 if a socket syscall failed";
     EvtCountErrorOther "evt.count.error.other": Event Unsigned "UINT32" None [] "1 if any other syscall failed";
     EvtCountExit "evt.count.exit": Event Unsigned "UINT32" None [] "1 for every completed syscall";
-    EvtCountProcinfo "evt.count.procinfo": Event Unsigned "UINT32" None [HIDDEN NEVER] "internal";
-    EvtCountThreadinfo "evt.count.threadinfo": Event Unsigned "UINT32" None [HIDDEN NEVER] "internal";
+    EvtCountProcinfo "evt.count.procinfo": Event Unsigned "UINT32" None [HIDDEN NEVER_SET] "internal";
+    EvtCountThreadinfo "evt.count.threadinfo": Event Unsigned "UINT32" None [HIDDEN NEVER_SET] "internal";
     EvtCpu "evt.cpu": Event Signed "INT16" None [] "CPU that the event occurred on";
     EvtDatetime "evt.datetime": Event Text "CHARBUF" None [] "date and time with nanoseconds, in the node's time zone";
     EvtDatetimeS "evt.datetime.s": Event Text "CHARBUF" None [] "date and time, in the node's time zone";
@@ -169,10 +169,10 @@ fields! {
     EvtFailed "evt.failed": Event Bool "BOOL" None [] "whether the syscall returned an error";
     EvtHostname "evt.hostname": Event Text "CHARBUF" None [] "node name";
     EvtInfo "evt.info": Event Text "CHARBUF" None [] "same as evt.args";
-    EvtInfraDockerContainerId "evt.infra.docker.container.id": Event Text "CHARBUF" None [HIDDEN NEVER] "internal";
-    EvtInfraDockerContainerImage "evt.infra.docker.container.image": Event Text "CHARBUF" None [HIDDEN NEVER] "internal";
-    EvtInfraDockerContainerName "evt.infra.docker.container.name": Event Text "CHARBUF" None [HIDDEN NEVER] "internal";
-    EvtInfraDockerName "evt.infra.docker.name": Event Text "CHARBUF" None [HIDDEN NEVER] "internal";
+    EvtInfraDockerContainerId "evt.infra.docker.container.id": Event Text "CHARBUF" None [HIDDEN NEVER_SET] "internal";
+    EvtInfraDockerContainerImage "evt.infra.docker.container.image": Event Text "CHARBUF" None [HIDDEN NEVER_SET] "internal";
+    EvtInfraDockerContainerName "evt.infra.docker.container.name": Event Text "CHARBUF" None [HIDDEN NEVER_SET] "internal";
+    EvtInfraDockerName "evt.infra.docker.name": Event Text "CHARBUF" None [HIDDEN NEVER_SET] "internal";
     EvtIoDir "evt.io_dir": Event Text "CHARBUF" None [] "I/O direction: read or write";
     EvtIsAsync "evt.is_async": Event Bool "BOOL" None [] "whether the event was injected rather than generated by the kernel";
     EvtIsIncomplete "evt.is_incomplete": Event Bool "BOOL" None [] "whether a lookup timed out, so names may be missing; added to affected alerts \
@@ -186,11 +186,11 @@ fields! {
     EvtIsOpenWrite "evt.is_open_write": Event Bool "BOOL" None [] "whether a file was opened for writing; also true for failed attempts";
     EvtIsSyslog "evt.is_syslog": Event Bool "BOOL" None [] "whether the event writes to /dev/log";
     EvtIsWait "evt.is_wait": Event Bool "BOOL" None [] "whether the syscall makes the thread wait";
-    EvtLatency "evt.latency": Event RelativeTime "RELTIME" None [DEPRECATED NEVER] "not available, because only syscall exits are recorded";
-    EvtLatencyHuman "evt.latency.human": Event Text "CHARBUF" None [DEPRECATED NEVER] "see evt.latency";
-    EvtLatencyNs "evt.latency.ns": Event RelativeTime "RELTIME" None [DEPRECATED NEVER] "see evt.latency";
-    EvtLatencyQuantized "evt.latency.quantized": Event Unsigned "UINT64" None [HIDDEN DEPRECATED NEVER] "see evt.latency";
-    EvtLatencyS "evt.latency.s": Event RelativeTime "RELTIME" None [DEPRECATED NEVER] "see evt.latency";
+    EvtLatency "evt.latency": Event RelativeTime "RELTIME" None [DEPRECATED NEVER_SET] "not available, because only syscall exits are recorded";
+    EvtLatencyHuman "evt.latency.human": Event Text "CHARBUF" None [DEPRECATED NEVER_SET] "see evt.latency";
+    EvtLatencyNs "evt.latency.ns": Event RelativeTime "RELTIME" None [DEPRECATED NEVER_SET] "see evt.latency";
+    EvtLatencyQuantized "evt.latency.quantized": Event Unsigned "UINT64" None [HIDDEN DEPRECATED NEVER_SET] "see evt.latency";
+    EvtLatencyS "evt.latency.s": Event RelativeTime "RELTIME" None [DEPRECATED NEVER_SET] "see evt.latency";
     EvtNum "evt.num": Event Unsigned "UINT64" None [] "per-agent event sequence number, starting at 1";
     EvtOutputtime "evt.outputtime": Event Text "CHARBUF" None [PRINT_ONLY] "timestamp in the format used at the start of outputs";
     EvtPlugininfo "evt.plugininfo": Event Text "CHARBUF" None [] "the whole event as JSON, only for Kubernetes audit events";
@@ -213,7 +213,7 @@ fields! {
     EvtType "evt.type": Event Text "CHARBUF" None [] "name of the system call or other event";
     EvtTypeIs "evt.type.is": Event Unsigned "UINT32" Required [] "1 if the event has the given type (evt.type.is.open), otherwise 0";
     EvtVia "evt.via": Event Text "CHARBUF" None [] "kernel interface: syscall, io_uring or compat (32-bit)";
-    EvtWaitLatency "evt.wait_latency": Event RelativeTime "RELTIME" None [DEPRECATED NEVER] "see evt.latency";
+    EvtWaitLatency "evt.wait_latency": Event RelativeTime "RELTIME" None [DEPRECATED NEVER_SET] "see evt.latency";
     FdCip "fd.cip": Descriptor Address "IPADDR" None [] "client address";
     FdCipName "fd.cip.name": Descriptor Text "CHARBUF" None [NO_RIGHT NO_TRANSFORM] "DNS name that resolved to the client address";
     FdCnet "fd.cnet": Descriptor Network "IPNET" None [NO_RIGHT NO_TRANSFORM] "whether the client address is in the given network";
@@ -258,15 +258,16 @@ fields! {
     FdSproto "fd.sproto": Descriptor Text "CHARBUF" None [] "server port, as a string";
     FdType "fd.type": Descriptor Text "CHARBUF" None [] "file, directory, ipv4, ipv6, unix, pipe, event, signalfd, eventpoll, inotify, timerfd, netlink, bpf, io_uring, memfd, pidfd, ...";
     FdTypechar "fd.typechar": Descriptor Text "CHARBUF" None [] "fd.type as one character";
-    FdTypes "fd.types": Descriptor Text "CHARBUF" Optional [NO_RIGHT LIST LATE] "types of all open descriptors, or the type of the given descriptor; 0 to 2 behave like \
-         proc.stdin.type; if the process has exited, 3 to 63 reflect their state at exec time";
+    FdTypes "fd.types": Descriptor Text "CHARBUF" Optional [NO_RIGHT LIST ON_DEMAND] "types of all open descriptors, or the type of the given descriptor; descriptors 0 to 2 \
+         behave like proc.stdin.type; if the process has exited, descriptors 3 to 63 reflect their \
+         state at exec time";
     FdUid "fd.uid": Descriptor Text "CHARBUF" None [] "thread ID followed by the descriptor number";
-    FdlistCips "fdlist.cips": Poll Text "CHARBUF" None [UNSET] "client addresses of the polled file descriptors";
-    FdlistCports "fdlist.cports": Poll Text "CHARBUF" None [UNSET] "client ports of the polled file descriptors";
-    FdlistNames "fdlist.names": Poll Text "CHARBUF" None [UNSET] "names of the polled file descriptors";
-    FdlistNums "fdlist.nums": Poll Text "CHARBUF" None [UNSET] "numbers of the polled file descriptors";
-    FdlistSips "fdlist.sips": Poll Text "CHARBUF" None [UNSET] "server addresses of the polled file descriptors";
-    FdlistSports "fdlist.sports": Poll Text "CHARBUF" None [UNSET] "server ports of the polled file descriptors";
+    FdlistCips "fdlist.cips": Poll Text "CHARBUF" None [NOT_LIVE] "client addresses of the polled file descriptors";
+    FdlistCports "fdlist.cports": Poll Text "CHARBUF" None [NOT_LIVE] "client ports of the polled file descriptors";
+    FdlistNames "fdlist.names": Poll Text "CHARBUF" None [NOT_LIVE] "names of the polled file descriptors";
+    FdlistNums "fdlist.nums": Poll Text "CHARBUF" None [NOT_LIVE] "numbers of the polled file descriptors";
+    FdlistSips "fdlist.sips": Poll Text "CHARBUF" None [NOT_LIVE] "server addresses of the polled file descriptors";
+    FdlistSports "fdlist.sports": Poll Text "CHARBUF" None [NOT_LIVE] "server ports of the polled file descriptors";
     FsKey "fs.key": Path Text "CHARBUF" None [] "unique ID of the opened or executed file (device, inode and inode generation); stable \
          across renames";
     FsPathLinked "fs.path.linked": Path Text "CHARBUF" None [] "target of a new hard link or symlink; also matched after normalization and symlink \
@@ -279,12 +280,12 @@ fields! {
     FsPathSourceraw "fs.path.sourceraw": Path Text "CHARBUF" None [] "fs.path.source as the program passed it";
     FsPathTarget "fs.path.target": Path Text "CHARBUF" None [] "target path of a successful two-path syscall";
     FsPathTargetraw "fs.path.targetraw": Path Text "CHARBUF" None [] "fs.path.target as the program passed it";
-    FsPathWritten "fs.path.written": Path Text "CHARBUF" None [] "path that a successful syscall opened for writing, truncated, created, or renamed or \
-         linked a file to; also matched after normalization and symlink resolution";
+    FsPathWritten "fs.path.written": Path Text "CHARBUF" None [] "path that a successful syscall created, truncated or opened for writing, or the new path \
+         in a rename or link; also matched after normalization and symlink resolution";
     GroupGid "group.gid": Group Unsigned "UINT32" None [] "effective group ID";
     GroupName "group.name": Group Text "CHARBUF" None [] "effective group name";
-    IndicatorList "indicator.list": Indicator Text "CHARBUF" None [LATE] "name of the first indicator list that contains the event's domain, remote address or hash";
-    IndicatorValue "indicator.value": Indicator Text "CHARBUF" None [LATE] "matching domain, address, network or hash from the indicator list";
+    IndicatorList "indicator.list": Indicator Text "CHARBUF" None [ON_DEMAND] "name of the first indicator list that contains the event's domain, remote address or hash";
+    IndicatorValue "indicator.value": Indicator Text "CHARBUF" None [ON_DEMAND] "matching domain, address, network or hash from the indicator list";
     JevtObj "jevt.obj": Json Text "CHARBUF" None [] "the whole event as indented JSON";
     JevtRawtime "jevt.rawtime": Json Text "CHARBUF" None [] "time in nanoseconds since the epoch";
     JevtTime "jevt.time": Json Text "CHARBUF" None [] "same as evt.time; kept for legacy rules";
@@ -293,15 +294,15 @@ fields! {
     JsonObj "json.obj": Json Text "CHARBUF" None [] "the whole event as indented JSON";
     JsonRawtime "json.rawtime": Json Text "CHARBUF" None [] "time in nanoseconds since the epoch";
     JsonValue "json.value": Json Text "CHARBUF" Required [] "value at a JSON pointer ([/requestObject/spec]); strings without quotes, other values as JSON";
-    K8sDeploymentId "k8s.deployment.id": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sDeploymentLabel "k8s.deployment.label": Container Text "CHARBUF" Required [NEVER] "replaced by the k8smeta fields";
-    K8sDeploymentLabels "k8s.deployment.labels": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sDeploymentName "k8s.deployment.name": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sNsId "k8s.ns.id": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sNsLabel "k8s.ns.label": Container Text "CHARBUF" Required [NEVER] "replaced by the k8smeta fields";
-    K8sNsLabels "k8s.ns.labels": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
+    K8sDeploymentId "k8s.deployment.id": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sDeploymentLabel "k8s.deployment.label": Container Text "CHARBUF" Required [NEVER_SET] "replaced by the k8smeta fields";
+    K8sDeploymentLabels "k8s.deployment.labels": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sDeploymentName "k8s.deployment.name": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sNsId "k8s.ns.id": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sNsLabel "k8s.ns.label": Container Text "CHARBUF" Required [NEVER_SET] "replaced by the k8smeta fields";
+    K8sNsLabels "k8s.ns.labels": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
     K8sNsName "k8s.ns.name": Container Text "CHARBUF" None [SUGGESTED] "pod namespace";
-    K8sPodCniJson "k8s.pod.cni.json": Container Text "CHARBUF" None [UNSET] "pod's CNI plugin result as JSON";
+    K8sPodCniJson "k8s.pod.cni.json": Container Text "CHARBUF" None [NOT_LIVE] "pod's CNI plugin result as JSON";
     K8sPodFullSandboxId "k8s.pod.full_sandbox_id": Container Text "CHARBUF" None [] "full pod sandbox ID";
     K8sPodId "k8s.pod.id": Container Text "CHARBUF" None [] "same as k8s.pod.uid";
     K8sPodIp "k8s.pod.ip": Container Text "CHARBUF" None [] "pod IPv4 address";
@@ -310,18 +311,18 @@ fields! {
     K8sPodName "k8s.pod.name": Container Text "CHARBUF" None [SUGGESTED] "pod name";
     K8sPodSandboxId "k8s.pod.sandbox_id": Container Text "CHARBUF" None [] "first 12 characters of the pod sandbox ID";
     K8sPodUid "k8s.pod.uid": Container Text "CHARBUF" None [] "pod UID";
-    K8sRcId "k8s.rc.id": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sRcLabel "k8s.rc.label": Container Text "CHARBUF" Required [NEVER] "replaced by the k8smeta fields";
-    K8sRcLabels "k8s.rc.labels": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sRcName "k8s.rc.name": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sRsId "k8s.rs.id": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sRsLabel "k8s.rs.label": Container Text "CHARBUF" Required [NEVER] "replaced by the k8smeta fields";
-    K8sRsLabels "k8s.rs.labels": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sRsName "k8s.rs.name": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sSvcId "k8s.svc.id": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sSvcLabel "k8s.svc.label": Container Text "CHARBUF" Required [NEVER] "replaced by the k8smeta fields";
-    K8sSvcLabels "k8s.svc.labels": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
-    K8sSvcName "k8s.svc.name": Container Text "CHARBUF" None [NEVER] "replaced by the k8smeta fields";
+    K8sRcId "k8s.rc.id": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sRcLabel "k8s.rc.label": Container Text "CHARBUF" Required [NEVER_SET] "replaced by the k8smeta fields";
+    K8sRcLabels "k8s.rc.labels": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sRcName "k8s.rc.name": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sRsId "k8s.rs.id": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sRsLabel "k8s.rs.label": Container Text "CHARBUF" Required [NEVER_SET] "replaced by the k8smeta fields";
+    K8sRsLabels "k8s.rs.labels": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sRsName "k8s.rs.name": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sSvcId "k8s.svc.id": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sSvcLabel "k8s.svc.label": Container Text "CHARBUF" Required [NEVER_SET] "replaced by the k8smeta fields";
+    K8sSvcLabels "k8s.svc.labels": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
+    K8sSvcName "k8s.svc.name": Container Text "CHARBUF" None [NEVER_SET] "replaced by the k8smeta fields";
     K8smetaCronjobName "k8smeta.cronjob.name": Kubernetes Text "CHARBUF" None [API] "CronJob name";
     K8smetaDaemonsetName "k8smeta.daemonset.name": Kubernetes Text "CHARBUF" None [API] "DaemonSet name";
     K8smetaDeploymentLabel "k8smeta.deployment.label": Kubernetes Text "CHARBUF" Required [API] "Deployment label with the given key";
@@ -347,10 +348,10 @@ fields! {
     K8smetaRsName "k8smeta.rs.name": Kubernetes Text "CHARBUF" None [API] "ReplicaSet name";
     K8smetaRsUid "k8smeta.rs.uid": Kubernetes Text "CHARBUF" None [API] "ReplicaSet UID";
     K8smetaStatefulsetName "k8smeta.statefulset.name": Kubernetes Text "CHARBUF" None [API] "StatefulSet name";
-    K8smetaSvcLabel "k8smeta.svc.label": Kubernetes Text "CHARBUF" Required [LIST UNSET] "service labels with the given key (from the Kubernetes metadata collector)";
-    K8smetaSvcLabels "k8smeta.svc.labels": Kubernetes Text "CHARBUF" None [LIST UNSET] "all service labels (from the Kubernetes metadata collector)";
-    K8smetaSvcName "k8smeta.svc.name": Kubernetes Text "CHARBUF" None [LIST UNSET] "service names (from the Kubernetes metadata collector)";
-    K8smetaSvcUid "k8smeta.svc.uid": Kubernetes Text "CHARBUF" None [LIST UNSET] "service UIDs (from the Kubernetes metadata collector)";
+    K8smetaSvcLabel "k8smeta.svc.label": Kubernetes Text "CHARBUF" Required [LIST NOT_LIVE] "service labels with the given key (from the Kubernetes metadata collector)";
+    K8smetaSvcLabels "k8smeta.svc.labels": Kubernetes Text "CHARBUF" None [LIST NOT_LIVE] "all service labels (from the Kubernetes metadata collector)";
+    K8smetaSvcName "k8smeta.svc.name": Kubernetes Text "CHARBUF" None [LIST NOT_LIVE] "service names (from the Kubernetes metadata collector)";
+    K8smetaSvcUid "k8smeta.svc.uid": Kubernetes Text "CHARBUF" None [LIST NOT_LIVE] "service UIDs (from the Kubernetes metadata collector)";
     K8smetaWorkloadKind "k8smeta.workload.kind": Kubernetes Text "CHARBUF" None [API] "kind of the pod's top-level owner, such as Deployment or CronJob, or Pod for a \
          standalone pod; added to every alert";
     K8smetaWorkloadName "k8smeta.workload.name": Kubernetes Text "CHARBUF" None [API] "name of the pod's top-level owner; added to every alert";
@@ -359,7 +360,7 @@ fields! {
     KaAuthOpenshiftDecision "ka.auth.openshift.decision": KubernetesAudit Text "CHARBUF" None [] "OpenShift authentication decision";
     KaAuthOpenshiftUsername "ka.auth.openshift.username": KubernetesAudit Text "CHARBUF" None [] "username in the OpenShift authentication decision";
     KaAuthReason "ka.auth.reason": KubernetesAudit Text "CHARBUF" None [] "reason for ka.auth.decision";
-    KaClusterName "ka.cluster.name": KubernetesAudit Text "CHARBUF" None [UNSET] "cluster name; not included in audit events";
+    KaClusterName "ka.cluster.name": KubernetesAudit Text "CHARBUF" None [NOT_LIVE] "cluster name; not included in audit events";
     KaImpuserName "ka.impuser.name": KubernetesAudit Text "CHARBUF" None [] "impersonated user";
     KaReqBindingRole "ka.req.binding.role": KubernetesAudit Text "CHARBUF" None [] "role that the binding grants";
     KaReqBindingSubjectHasName "ka.req.binding.subject.has_name": KubernetesAudit Text "CHARBUF" Required [] "always true; kept for legacy rules";
@@ -462,8 +463,9 @@ fields! {
     OriginEntry "origin.entry": Origin Text "CHARBUF" None [] "entry point through which a service launched the process: CGI program NAME, program NAME \
          or command COMMAND";
     OriginKind "origin.kind": Origin Text "CHARBUF" None [] "origin type: login, job or service";
-    OriginName "origin.name": Origin Text "CHARBUF" None [] "service's unit; job's command or timer unit; tmux, screen or systemd --user for \
-         processes running under those programs; console or session for a login with no address";
+    OriginName "origin.name": Origin Text "CHARBUF" None [] "unit name for a service; command or timer unit for a job; `tmux`, `screen` or `systemd \
+         --user` for processes running under those programs; console or session name for a login \
+         with no address";
     OriginUser "origin.user": Origin Text "CHARBUF" None [] "user who owns the login or job, unaffected by sudo; the UID if the user has no name";
     ProcAargs "proc.aargs": Process Text "CHARBUF" Optional [] "ancestor's arguments ([1] is the parent)";
     ProcAcmdline "proc.acmdline": Process Text "CHARBUF" Optional [NO_RIGHT NO_TRANSFORM] "ancestor's name and arguments ([1] is the parent); matches any ancestor if the index is \
@@ -488,7 +490,7 @@ fields! {
     ProcDuration "proc.duration": Process RelativeTime "RELTIME" None [] "nanoseconds since the process started";
     ProcEnv "proc.env": Process Text "CHARBUF" Optional [] "all environment variables, or the one with the given name";
     ProcExe "proc.exe": Process Text "CHARBUF" None [] "first command-line argument (argv[0])";
-    ProcExeSha256 "proc.exe.sha256": Process Text "CHARBUF" None [LATE] "executable's SHA-256 hash in lowercase hex; the event is held briefly while the hash is \
+    ProcExeSha256 "proc.exe.sha256": Process Text "CHARBUF" None [ON_DEMAND] "executable's SHA-256 hash in lowercase hex; the event is held briefly while the hash is \
          computed";
     ProcExeIno "proc.exe_ino": Process Signed "INT64" None [] "inode number of the executable";
     ProcExeInoCtime "proc.exe_ino.ctime": Process AbsoluteTime "ABSTIME" None [] "executable's ctime, in nanoseconds since the epoch";
@@ -498,14 +500,14 @@ fields! {
     ProcExecCount "proc.exec_count": Process Unsigned "UINT32" None [] "number of execs since the process was forked or the agent started";
     ProcExeline "proc.exeline": Process Text "CHARBUF" None [] "full command line, including argv[0]";
     ProcExepath "proc.exepath": Process Text "CHARBUF" None [] "executable path, as resolved by the kernel";
-    ProcFdlimit "proc.fdlimit": Process Signed "INT64" None [LATE] "open file descriptor limit";
-    ProcFdopencount "proc.fdopencount": Process Unsigned "UINT64" None [LATE] "number of open file descriptors; for execve, as of the event";
-    ProcFdusage "proc.fdusage": Process Double "DOUBLE" None [LATE] "open file descriptors as a percentage of the limit";
+    ProcFdlimit "proc.fdlimit": Process Signed "INT64" None [ON_DEMAND] "open file descriptor limit";
+    ProcFdopencount "proc.fdopencount": Process Unsigned "UINT64" None [ON_DEMAND] "number of open file descriptors; for execve, as of the event";
+    ProcFdusage "proc.fdusage": Process Double "DOUBLE" None [ON_DEMAND] "open file descriptors as a percentage of the limit";
     ProcHasUnexplainedPrivileges "proc.has_unexplained_privileges": Process Bool "BOOL" None [] "whether the process has capabilities that no executable or syscall could have granted";
     ProcIsArgsTruncated "proc.is_args_truncated": Process Bool "BOOL" None [] "whether the arguments reached the 4096-byte capture limit";
-    ProcIsContainerHealthcheck "proc.is_container_healthcheck": Container Bool "BOOL" None [NEVER] "not reported by container runtimes";
-    ProcIsContainerLivenessProbe "proc.is_container_liveness_probe": Container Bool "BOOL" None [NEVER] "not reported by container runtimes";
-    ProcIsContainerReadinessProbe "proc.is_container_readiness_probe": Container Bool "BOOL" None [NEVER] "not reported by container runtimes";
+    ProcIsContainerHealthcheck "proc.is_container_healthcheck": Container Bool "BOOL" None [NEVER_SET] "not reported by container runtimes";
+    ProcIsContainerLivenessProbe "proc.is_container_liveness_probe": Container Bool "BOOL" None [NEVER_SET] "not reported by container runtimes";
+    ProcIsContainerReadinessProbe "proc.is_container_readiness_probe": Container Bool "BOOL" None [NEVER_SET] "not reported by container runtimes";
     ProcIsExeDeleted "proc.is_exe_deleted": Process Bool "BOOL" None [] "whether the executable was already unlinked when it was executed";
     ProcIsExeFromMemfd "proc.is_exe_from_memfd": Process Bool "BOOL" None [] "whether the executable is anonymous memory (memfd)";
     ProcIsExeLowerLayer "proc.is_exe_lower_layer": Process Bool "BOOL" None [] "whether the executable is in a lower overlay layer, meaning that it is part of the image";
@@ -519,8 +521,8 @@ fields! {
          across execs";
     ProcLoginshellid "proc.loginshellid": Process Signed "INT64" None [] "PID of the oldest ancestor whose name ends in sh";
     ProcName "proc.name": Process Text "CHARBUF" None [] "process name, at most 15 bytes";
-    ProcNchilds "proc.nchilds": Process Unsigned "UINT64" None [LATE] "number of threads, excluding the main thread; for execve, as of the event";
-    ProcNthreads "proc.nthreads": Process Unsigned "UINT64" None [LATE] "number of threads; for execve, as of the event";
+    ProcNchilds "proc.nchilds": Process Unsigned "UINT64" None [ON_DEMAND] "number of threads, excluding the main thread; for execve, as of the event";
+    ProcNthreads "proc.nthreads": Process Unsigned "UINT64" None [ON_DEMAND] "number of threads; for execve, as of the event";
     ProcPcmdline "proc.pcmdline": Process Text "CHARBUF" None [] "parent's name and arguments";
     ProcPcommandline "proc.pcommandline": Process Text "CHARBUF" None [] "parent's proc.commandline";
     ProcPexe "proc.pexe": Process Text "CHARBUF" None [] "parent's argv[0]";
@@ -542,24 +544,24 @@ fields! {
     ProcPvpid "proc.pvpid": Process Signed "INT64" None [] "parent's PID in its own PID namespace";
     ProcScript "proc.script": Process Text "CHARBUF" None [] "absolute path of the script being run through a shebang, a shell or interpreter \
          argument, or stdin; excludes piped, sourced and imported scripts";
-    ProcScriptSha256 "proc.script.sha256": Process Text "CHARBUF" None [LATE] "SHA-256 hash of proc.script in lowercase hex; the event is held briefly while the hash \
+    ProcScriptSha256 "proc.script.sha256": Process Text "CHARBUF" None [ON_DEMAND] "SHA-256 hash of proc.script in lowercase hex; the event is held briefly while the hash \
          is computed";
     ProcSid "proc.sid": Process Signed "INT64" None [] "session ID in the process's PID namespace";
     ProcSidExe "proc.sid.exe": Process Text "CHARBUF" None [] "session leader's argv[0]";
     ProcSidExepath "proc.sid.exepath": Process Text "CHARBUF" None [] "session leader's executable path";
     ProcSname "proc.sname": Process Text "CHARBUF" None [] "session leader's name";
-    ProcStderrName "proc.stderr.name": Process Text "CHARBUF" None [LATE] "name of stderr as of the last exec or dup; read on demand only if neither was captured";
-    ProcStderrType "proc.stderr.type": Process Text "CHARBUF" None [LATE] "type of stderr as of the last exec or dup; read on demand only if neither was captured";
-    ProcStdinName "proc.stdin.name": Process Text "CHARBUF" None [LATE] "name of stdin as of the last exec or dup; read on demand only if neither was captured";
-    ProcStdinType "proc.stdin.type": Process Text "CHARBUF" None [LATE] "type of stdin as of the last exec or dup; read on demand only if neither was captured";
-    ProcStdoutName "proc.stdout.name": Process Text "CHARBUF" None [LATE] "name of stdout as of the last exec or dup; read on demand only if neither was captured";
-    ProcStdoutType "proc.stdout.type": Process Text "CHARBUF" None [LATE] "type of stdout as of the last exec or dup; read on demand only if neither was captured";
+    ProcStderrName "proc.stderr.name": Process Text "CHARBUF" None [ON_DEMAND] "name of stderr as of the last exec or dup; read on demand only if neither was captured";
+    ProcStderrType "proc.stderr.type": Process Text "CHARBUF" None [ON_DEMAND] "type of stderr as of the last exec or dup; read on demand only if neither was captured";
+    ProcStdinName "proc.stdin.name": Process Text "CHARBUF" None [ON_DEMAND] "name of stdin as of the last exec or dup; read on demand only if neither was captured";
+    ProcStdinType "proc.stdin.type": Process Text "CHARBUF" None [ON_DEMAND] "type of stdin as of the last exec or dup; read on demand only if neither was captured";
+    ProcStdoutName "proc.stdout.name": Process Text "CHARBUF" None [ON_DEMAND] "name of stdout as of the last exec or dup; read on demand only if neither was captured";
+    ProcStdoutType "proc.stdout.type": Process Text "CHARBUF" None [ON_DEMAND] "type of stdout as of the last exec or dup; read on demand only if neither was captured";
     ProcTree "proc.tree": Process Text "CHARBUF" None [] "proc.key of the process tree's root: a service, a job started by a service, a login or a \
          container command";
     ProcTty "proc.tty": Process Unsigned "UINT32" None [] "device number of the controlling terminal, 0 if there is none";
-    ProcVmrss "proc.vmrss": Process Unsigned "UINT64" None [LATE] "resident memory in kB";
-    ProcVmsize "proc.vmsize": Process Unsigned "UINT64" None [LATE] "virtual memory in kB";
-    ProcVmswap "proc.vmswap": Process Unsigned "UINT64" None [LATE] "swapped memory in kB";
+    ProcVmrss "proc.vmrss": Process Unsigned "UINT64" None [ON_DEMAND] "resident memory in kB";
+    ProcVmsize "proc.vmsize": Process Unsigned "UINT64" None [ON_DEMAND] "virtual memory in kB";
+    ProcVmswap "proc.vmswap": Process Unsigned "UINT64" None [ON_DEMAND] "swapped memory in kB";
     ProcVpgid "proc.vpgid": Process Signed "INT64" None [] "process group ID in the process's PID namespace";
     ProcVpgidExe "proc.vpgid.exe": Process Text "CHARBUF" None [] "process group leader's argv[0]";
     ProcVpgidExepath "proc.vpgid.exepath": Process Text "CHARBUF" None [] "process group leader's executable path";
@@ -572,20 +574,20 @@ fields! {
     ThreadCapPermitted "thread.cap_permitted": Process Text "CHARBUF" None [] "permitted capabilities, by name";
     ThreadCgroup "thread.cgroup": Process Text "CHARBUF" Required [] "thread's cgroup for the given controller (thread.cgroup.cpu)";
     ThreadCgroups "thread.cgroups": Process Text "CHARBUF" None [] "thread's cgroup";
-    ThreadCpu "thread.cpu": Process Double "DOUBLE" None [LATE] "CPU usage as a percentage";
-    ThreadCpuSystem "thread.cpu.system": Process Double "DOUBLE" None [LATE] "kernel-mode CPU usage as a percentage";
-    ThreadCpuUser "thread.cpu.user": Process Double "DOUBLE" None [LATE] "user-mode CPU usage as a percentage";
-    ThreadExectime "thread.exectime": Process RelativeTime "RELTIME" None [UNSET] "CPU time of the last time slice, only for context switches";
+    ThreadCpu "thread.cpu": Process Double "DOUBLE" None [ON_DEMAND] "CPU usage as a percentage";
+    ThreadCpuSystem "thread.cpu.system": Process Double "DOUBLE" None [ON_DEMAND] "kernel-mode CPU usage as a percentage";
+    ThreadCpuUser "thread.cpu.user": Process Double "DOUBLE" None [ON_DEMAND] "user-mode CPU usage as a percentage";
+    ThreadExectime "thread.exectime": Process RelativeTime "RELTIME" None [NOT_LIVE] "CPU time of the last time slice, only for context switches";
     ThreadIsmain "thread.ismain": Process Bool "BOOL" None [] "whether this is the process's main thread";
     ThreadNametid "thread.nametid": Process Text "CHARBUF" None [HIDDEN] "internal";
-    ThreadPfmajor "thread.pfmajor": Process Unsigned "UINT64" None [LATE] "number of major page faults";
-    ThreadPfminor "thread.pfminor": Process Unsigned "UINT64" None [LATE] "number of minor page faults";
+    ThreadPfmajor "thread.pfmajor": Process Unsigned "UINT64" None [ON_DEMAND] "number of major page faults";
+    ThreadPfminor "thread.pfminor": Process Unsigned "UINT64" None [ON_DEMAND] "number of minor page faults";
     ThreadTid "thread.tid": Process Signed "INT64" None [] "thread ID on the host";
-    ThreadTotexectime "thread.totexectime": Process RelativeTime "RELTIME" None [UNSET] "total CPU time, only for context switches";
-    ThreadVmrss "thread.vmrss": Process Unsigned "UINT64" None [LATE] "resident memory in kB; main thread only";
-    ThreadVmrssB "thread.vmrss.b": Process Unsigned "UINT64" None [HIDDEN UNSET] "internal";
-    ThreadVmsize "thread.vmsize": Process Unsigned "UINT64" None [LATE] "virtual memory in kB; main thread only";
-    ThreadVmsizeB "thread.vmsize.b": Process Unsigned "UINT64" None [HIDDEN UNSET] "internal";
+    ThreadTotexectime "thread.totexectime": Process RelativeTime "RELTIME" None [NOT_LIVE] "total CPU time, only for context switches";
+    ThreadVmrss "thread.vmrss": Process Unsigned "UINT64" None [ON_DEMAND] "resident memory in kB; main thread only";
+    ThreadVmrssB "thread.vmrss.b": Process Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
+    ThreadVmsize "thread.vmsize": Process Unsigned "UINT64" None [ON_DEMAND] "virtual memory in kB; main thread only";
+    ThreadVmsizeB "thread.vmsize.b": Process Unsigned "UINT64" None [HIDDEN NOT_LIVE] "internal";
     ThreadVtid "thread.vtid": Process Signed "INT64" None [] "thread ID in the process's PID namespace";
     UserHomedir "user.homedir": User Text "CHARBUF" None [] "effective user's home directory";
     UserLoginname "user.loginname": User Text "CHARBUF" None [] "login user's name";
@@ -593,5 +595,5 @@ fields! {
     UserName "user.name": User Text "CHARBUF" None [] "effective user's name";
     UserShell "user.shell": User Text "CHARBUF" None [] "effective user's login shell";
     UserUid "user.uid": User Unsigned "UINT32" None [] "effective user ID";
-    UtilCnt "util.cnt": Internal Unsigned "UINT64" None [UNSET] "internal";
+    UtilCnt "util.cnt": Internal Unsigned "UINT64" None [NOT_LIVE] "internal";
 }

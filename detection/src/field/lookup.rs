@@ -157,7 +157,7 @@ impl std::fmt::Display for FieldRef {
     }
 }
 
-/// Returns the most similar field name.
+/// Returns the most similar field name, or `None` if no name is close enough to suggest.
 pub fn closest(name: &str) -> Option<&'static str> {
     let visible = ROWS.iter().filter(|row| !row.flags.has(FieldFlags::HIDDEN));
     visible
@@ -168,7 +168,8 @@ pub fn closest(name: &str) -> Option<&'static str> {
 }
 
 /// Finds the longest field name that is a prefix of `text`, and returns the field and the match
-/// length. Needed for output formats like `%proc.nameand`.
+/// length. Output formats need this because text can directly follow a field: `%proc.nameand` is
+/// `proc.name` followed by `and`.
 pub fn longest_prefix(text: &str) -> Option<(FieldRef, usize)> {
     let end = text
         .find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))
@@ -216,11 +217,13 @@ fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldE
         // Fields such as `container.mount` take either an index or a pattern. `proc.aenv` takes an
         // index or a key. All other fields take a key.
         (_, Some(argument)) => match argument.parse().ok().filter(|index| *index <= INDEX_MAX) {
-            Some(index) if takes_index_or_key(id) => Ok(FieldRef {
+            Some(index) if takes_index_or_string(id) => Ok(FieldRef {
                 id,
                 argument: Argument::Index(index),
             }),
-            None if takes_index_or_key(id) && id != FieldId::ProcAenv => with_pattern(id, argument),
+            None if takes_index_or_string(id) && id != FieldId::ProcAenv => {
+                with_pattern(id, argument)
+            }
             _ => with_key(id, argument),
         },
     }
@@ -232,7 +235,7 @@ fn takes_audit_index(field: &Field) -> bool {
     field.class == Class::KubernetesAudit && field.argument == ArgumentRule::Optional
 }
 
-fn takes_index_or_key(id: FieldId) -> bool {
+fn takes_index_or_string(id: FieldId) -> bool {
     matches!(
         id,
         FieldId::ContainerMount

@@ -74,10 +74,10 @@ fn annotations(field: &Field) -> String {
         (FieldFlags::PRINT_ONLY, "output only"),
         (FieldFlags::DEPRECATED, "deprecated"),
         (FieldFlags::SUGGESTED, "suggested"),
-        (FieldFlags::LATE, "read on demand"),
+        (FieldFlags::ON_DEMAND, "read on demand"),
         (FieldFlags::API, "requires containers.kubernetes_api"),
-        (FieldFlags::UNSET, "not available"),
-        (FieldFlags::NEVER, "never set"),
+        (FieldFlags::NOT_LIVE, "not available"),
+        (FieldFlags::NEVER_SET, "never set"),
     ] {
         if field.flags.has(flag) {
             annotations.push_str(&format!(" *{label}*"));

@@ -20,8 +20,8 @@ pub enum Quantity {
     /// The local or remote port. The test passes if either is in the set, and fails if the
     /// descriptor has no ports.
     Port,
-    /// 1 if the event changed the descriptor's name, otherwise 0. This only happens for datagrams
-    /// with a destination address.
+    /// 1 if the event changed the descriptor's name, otherwise 0. Only datagrams with a destination
+    /// address change the name.
     NameChanged,
     /// The effective user ID.
     User,
@@ -224,9 +224,9 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
         Quantity::InContainer => {
             has_process(event).then(|| event.process.container.is_some().into())
         }
-        Quantity::Parameter(name) => value(event, name).and_then(plain_number),
+        Quantity::Parameter(name) => parameter_value(event, name).and_then(plain_number),
         Quantity::EnumParameter(name, table) => {
-            let ParameterValue::Enum(number, actual_table) = value(event, name)? else {
+            let ParameterValue::Enum(number, actual_table) = parameter_value(event, name)? else {
                 return None;
             };
 
@@ -254,7 +254,7 @@ fn rejects_ports(event: &Event, ranges: &Ranges) -> bool {
     !endpoints.any(|endpoint| ranges.contains(endpoint.port.into()))
 }
 
-fn value<'a>(event: &'a Event, name: &str) -> Option<&'a ParameterValue> {
+fn parameter_value<'a>(event: &'a Event, name: &str) -> Option<&'a ParameterValue> {
     event
         .parameters
         .iter()
@@ -285,7 +285,7 @@ fn plain_number(value: &ParameterValue) -> Option<i64> {
     reason = "the other values are not bit masks"
 )]
 fn bits(event: &Event, name: &str, expected: Option<&'static FlagTable>) -> Option<u64> {
-    match value(event, name)? {
+    match parameter_value(event, name)? {
         ParameterValue::Flags(bits, table) | ParameterValue::Enum(bits, table) => {
             Some(*bits).filter(|_| expected.is_none_or(|expected| expected == *table))
         }
@@ -326,7 +326,7 @@ fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
             clippy::wildcard_enum_match_arm,
             reason = "the other values are not paths"
         )]
-        PathSubject::Parameter(name) => match value(event, name)? {
+        PathSubject::Parameter(name) => match parameter_value(event, name)? {
             ParameterValue::Path {
                 given,
                 resolved: None,

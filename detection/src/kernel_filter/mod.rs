@@ -2,8 +2,8 @@
 //! that no rule can match.
 //!
 //! A filter accepts a superset of the matching events. Anything the kernel can't test (process
-//! names, containers, ancestors) is assumed to match, as are unknown values. Backends skip tests
-//! that they don't support. See [`PathSubject`] for when it is safe to filter by path.
+//! names, container metadata, ancestors) is assumed to match, as are unknown values. Backends skip
+//! tests that they don't support. See [`PathSubject`] for when it is safe to filter by path.
 
 mod kernel_test;
 mod patterns;

@@ -8,7 +8,7 @@ const PATHS_MAX: usize = 1_024;
 
 /// Maximum number of suffixes and substrings. Merging filters compares each one against every other
 /// pattern.
-const SCANS_MAX: usize = 128;
+const SUFFIXES_AND_SUBSTRINGS_MAX: usize = 128;
 
 /// Shorter substrings, such as `.so`, match too many paths to be useful.
 const SELECTIVE_BYTES_MIN: usize = 4;
@@ -120,8 +120,8 @@ impl PathPatterns {
         union.is_within_limits().then_some(union)
     }
 
-    /// Returns whether any substring is too short to filter out many paths. `../`, which the
-    /// official rules look for, is exempt because it is short but rare.
+    /// Returns whether any substring is too short to filter out many paths. `../`, which Falco's
+    /// default rules look for, is exempt because it is short but rare.
     pub(crate) fn is_broad(&self) -> bool {
         let is_too_short = |text: &Text| text.len() < SELECTIVE_BYTES_MIN && **text != *"../";
         self.substrings.iter().any(is_too_short)
@@ -130,7 +130,7 @@ impl PathPatterns {
     /// Returns whether the pattern counts are within the limits.
     pub(crate) fn is_within_limits(&self) -> bool {
         self.exact.len() + self.prefixes.len() <= PATHS_MAX
-            && self.suffixes.len() + self.substrings.len() <= SCANS_MAX
+            && self.suffixes.len() + self.substrings.len() <= SUFFIXES_AND_SUBSTRINGS_MAX
     }
 
     /// Returns whether every path that matches these patterns provably matches `other`.

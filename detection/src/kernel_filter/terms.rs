@@ -127,14 +127,16 @@ impl Terms {
         self.0.iter().any(|term| term.0.is_empty())
     }
 
-    /// Returns whether every successful open for reading passes, regardless of path or user.
-    pub(crate) fn pass_every_read(&self) -> bool {
+    /// Returns whether every successful open for reading passes the filter, regardless of path or
+    /// user.
+    pub(crate) fn accepts_every_read(&self) -> bool {
         self.0
             .iter()
             .any(|term| term.0.iter().all(passes_every_read))
     }
 
-    /// Returns terms that accept at least the events that both sides accept.
+    /// Returns terms that accept every event accepted by both `self` and `other`, and possibly
+    /// more.
     pub(crate) fn and(self, other: &Self) -> Self {
         if other.is_all() {
             return self;

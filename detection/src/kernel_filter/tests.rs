@@ -1,6 +1,7 @@
-//! Property test: the filters never reject an event that matches a rule.
+//! Tests for building kernel filters from rules, including a property test that the filters never
+//! reject an event that matches a rule.
 //!
-//! `PROPTEST_CASES=2600 cargo nextest run -p tiercel-detection no_matching_event` evaluates a
+//! Run `PROPTEST_CASES=2600 cargo nextest run -p tiercel-detection no_matching_event` to check a
 //! million events.
 
 use std::net::IpAddr;

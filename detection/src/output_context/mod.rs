@@ -1,4 +1,4 @@
-//! The hostname, time zone and time format used in outputs.
+//! Output settings that don't depend on the event, such as the hostname, time zone and time format.
 
 pub(crate) mod time;
 
@@ -60,7 +60,8 @@ pub enum TimeFormat {
 }
 
 impl TimeFormat {
-    /// Returns the `output_fields` key for the event time, in nanoseconds since the epoch.
+    /// Returns the `output_fields` key for the event time. The value under that key is in
+    /// nanoseconds since the epoch, regardless of the format.
     pub(crate) fn field(self) -> &'static str {
         match self {
             Self::TimeOfDay => "evt.time",

@@ -1,4 +1,4 @@
-//! Warnings about fields and event types that are never available.
+//! Warnings about fields and event types that aren't available on this agent.
 
 use super::builder::{Builder, Problem};
 use super::file::item::RuleItem;
@@ -20,7 +20,8 @@ impl Builder {
         expression: &Expression,
         options: &LoadOptions,
     ) {
-        // Skip these warnings for capture files, which can contain anything.
+        // Skip these warnings when reading a capture file, which can contain any field or event
+        // type.
         let Some(captured) = &options.captured_kinds else {
             return;
         };
@@ -84,7 +85,7 @@ fn unavailable_warning(id: FieldId, options: &LoadOptions, consequence: &str) ->
     let field = id.field();
     let name = field.name;
 
-    if field.flags.has(FieldFlags::NEVER) {
+    if field.flags.has(FieldFlags::NEVER_SET) {
         let message = format!("field '{name}' is never set: {consequence}");
         let hint = format!(
             "Falco does not set it either ({}); remove it",
@@ -102,7 +103,7 @@ fn unavailable_warning(id: FieldId, options: &LoadOptions, consequence: &str) ->
         return Some(Problem::new(Code::NoKubernetesApi, 0, message).with_hint(hint));
     }
 
-    if field.flags.has(FieldFlags::UNSET) {
+    if field.flags.has(FieldFlags::NOT_LIVE) {
         let message = format!("field '{name}' is not available in live events: {consequence}");
         let hint = "run 'rules list --fields' to see the available fields";
         return Some(Problem::new(Code::FieldNotSet, 0, message).with_hint(hint));

@@ -14,7 +14,7 @@ use super::definitions::{
 use super::file::item::RuleItem;
 use super::file::merge::MergedItems;
 use super::file::source::{Scalar, SourceText};
-use super::options::{AddedField, Addition, LoadOptions};
+use super::options::{AdditionalField, LoadOptions, OutputAddition};
 use super::overlaps::OverlappingRules;
 use super::report::{Code, Location};
 use super::set::{CompiledCondition, Rule};
@@ -37,12 +37,13 @@ const EVENT_KINDS_MAX: usize = 100;
 /// Longer conditions are assumed to contain a threat feed and aren't linted.
 const LINTED_BYTES_MAX: usize = 1 << 20;
 
-/// Appended to every rule's output so that alerts always identify the container and pod.
+/// Appended to rule outputs so that alerts identify the container and pod.
 const SUGGESTED_OUTPUT: &str = " container_id=%container.id container_name=%container.name \
      container_image_repository=%container.image.repository container_image_tag=%container.image.tag \
      k8s_pod_name=%k8s.pod.name k8s_ns_name=%k8s.ns.name";
 
-/// Substrings that identify unknown-name errors. The name might be valid in a newer engine version.
+/// Substrings that identify errors about an unknown field or event type, which a newer engine
+/// version might support.
 const UNKNOWN_NAME_ERRORS: [&str; 4] = [
     "nonexistent field",
     "invalid formatting token",
@@ -386,8 +387,8 @@ impl Builder {
         }
 
         if item.enabled && source == EventSource::Syscall {
-            // Skip paths in Sigma rules. Most are command-line fragments, and translation
-            // lowercased them.
+            // Don't collect paths from Sigma rules. Most are command-line fragments, and they were
+            // lowercased when the rule was translated to a condition.
             if item.sigma.is_none() {
                 collect_paths(expression, &mut self.literal_paths);
             }
@@ -442,8 +443,8 @@ impl Builder {
         Ok((text, format))
     }
 
-    /// Reports a rule error at its position in the output, `condition` or a macro.
-    /// `skip-if-unknown-filter` downgrades unknown names to warnings.
+    /// Reports a rule error at its position in the output, in `condition` or in a macro. With
+    /// `skip-if-unknown-filter`, errors about unknown names are downgraded to warnings.
     fn report_rule_error(&mut self, item: &RuleItem, condition: &SourceText, mut error: Problem) {
         let is_in_output = error.code == Code::CompileOutput;
         let is_unknown_name = UNKNOWN_NAME_ERRORS
@@ -606,7 +607,7 @@ fn rule_definition(item: &RuleItem) -> RuleDefinition {
         exceptions: exceptions
             .map(|exception| ExceptionDefinition {
                 name: exception.name.clone(),
-                tests: exception.tests(),
+                field_operators: exception.field_operators(),
             })
             .collect(),
     }
@@ -615,9 +616,9 @@ fn rule_definition(item: &RuleItem) -> RuleDefinition {
 fn additions<'a>(
     item: &'a RuleItem,
     options: &'a LoadOptions,
-) -> impl Iterator<Item = &'a Addition> {
+) -> impl Iterator<Item = &'a OutputAddition> {
     options
-        .additions
+        .output_additions
         .iter()
         .filter(|addition| addition.applies_to(item.name.value(), &item.source, &item.tags))
 }
@@ -631,8 +632,10 @@ fn added_fields(
 ) -> Result<Vec<(Option<Text>, Format)>, Problem> {
     let fields = additions(item, options).flat_map(|addition| &addition.fields);
     let parsed = fields.map(|field| match field {
-        AddedField::Field(name) => Ok((None, parse_format(&format!("%{name}"), source, |_| None)?)),
-        AddedField::Formatted { key, format } => {
+        AdditionalField::Field(name) => {
+            Ok((None, parse_format(&format!("%{name}"), source, |_| None)?))
+        }
+        AdditionalField::Formatted { key, format } => {
             Ok((Some(key.clone()), parse_format(format, source, |_| None)?))
         }
     });

@@ -174,6 +174,6 @@ impl Builder {
             hint: problem.hint,
             deprecated_field,
         };
-        self.merged.push(file.number, diagnostic);
+        self.merged.push(file.index, diagnostic);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct RuleDefinition {
 #[derive(Debug, Clone)]
 pub(crate) struct ExceptionDefinition {
     pub(crate) name: String,
-    pub(crate) tests: Vec<(String, String)>,
+    pub(crate) field_operators: Vec<(String, String)>,
 }
 
 /// A macro as written and after expansion.

@@ -83,9 +83,14 @@ impl RuleSet {
             .map(ToString::to_string)
             .collect();
         let exceptions = &definition.exceptions;
-        let tests = || exceptions.iter().flat_map(|exception| &exception.tests);
-        let exception_fields: BTreeSet<_> = tests().map(|(field, _)| field).collect();
-        let exception_operators: BTreeSet<_> = tests().map(|(_, operator)| operator).collect();
+        let field_operators = || {
+            exceptions
+                .iter()
+                .flat_map(|exception| &exception.field_operators)
+        };
+        let exception_fields: BTreeSet<_> = field_operators().map(|(field, _)| field).collect();
+        let exception_operators: BTreeSet<_> =
+            field_operators().map(|(_, operator)| operator).collect();
         let fields = symbols.fields.iter().chain(&output_fields);
 
         json!({
@@ -166,12 +171,12 @@ impl RuleSet {
 
 impl ExceptionDefinition {
     fn to_json(&self) -> Value {
-        let (fields, comparisons): (Vec<&String>, Vec<&String>) = self
-            .tests
+        let (fields, operators): (Vec<&String>, Vec<&String>) = self
+            .field_operators
             .iter()
-            .map(|(field, comparison)| (field, comparison))
+            .map(|(field, operator)| (field, operator))
             .unzip();
-        json!({"name": self.name, "fields": fields, "comps": comparisons})
+        json!({"name": self.name, "fields": fields, "comps": operators})
     }
 }
 

@@ -1,4 +1,4 @@
-//! Indexes rules by field value, so that rules that can't match an event cost nothing.
+//! Indexes rules by field value, so that evaluation can skip rules that can't match an event.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use crate::field::Fields;
 
 /// The minimum number of rules that justifies a substring search. The search scans the whole value,
 /// so with fewer rules it's cheaper to just evaluate them. Exact and prefix lookups pay off even
-/// for a single rule. Measured with the official rules.
+/// for a single rule. Measured with Falco's official rules.
 const SUBSTRING_RULES_MIN: usize = 3;
 
 /// A rule's position in its group.
@@ -30,8 +30,8 @@ pub(crate) struct Index {
 struct Lookup {
     field: Source,
     exact: FxHashMap<Box<[u8]>, Vec<Slot>>,
-    /// The [`length_bit`] of each key in `exact`.
-    lengths: u64,
+    /// The union of the [`length_bit`]s of the keys in `exact`.
+    length_mask: u64,
     /// The prefix and substring searches, if any.
     searches: Vec<Search>,
 }
@@ -162,7 +162,7 @@ impl Lookup {
     fn new(builder: LookupBuilder<'_>) -> Self {
         // Most values differ in length from every key, so this bitmask rejects them without a hash
         // lookup.
-        let lengths = builder
+        let length_mask = builder
             .exact
             .keys()
             .fold(0, |bits, text| bits | length_bit(text.len()));
@@ -183,7 +183,7 @@ impl Lookup {
         Self {
             field: builder.field.clone(),
             exact,
-            lengths,
+            length_mask,
             searches,
         }
     }
@@ -192,7 +192,7 @@ impl Lookup {
     fn find<F: Fields>(&self, fields: &F, candidates: &mut Vec<Slot>) {
         self.field.any_value(fields, |value| {
             if let Some(text) = value.as_bytes() {
-                if self.lengths & length_bit(text.len()) != 0
+                if self.length_mask & length_bit(text.len()) != 0
                     && let Some(slots) = self.exact.get(text)
                 {
                     candidates.extend_from_slice(slots);

@@ -52,8 +52,8 @@ impl Builder {
     fn lint_exceptions(&mut self, item: &RuleItem, condition: &Expression) {
         let required = requirements(condition);
         for exception in &item.exceptions {
-            for alternative in exception.alternatives() {
-                let text = self.substitute_lists(alternative);
+            for value_condition in exception.value_conditions() {
+                let text = self.substitute_lists(value_condition);
                 let Some(expression) = self.parse_and_expand(&text) else {
                     continue;
                 };
@@ -127,7 +127,7 @@ fn lint_unfiltered_reads(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic>
     for rule in rules.rules().iter().filter(|rule| rule.enabled) {
         if rule
             .prefilter(kinds::OPENAT, &mut compiler)
-            .pass_every_read()
+            .accepts_every_read()
         {
             let message = "every file opened for reading is reported to the agent, which slows down all \
                  programs";

@@ -307,7 +307,7 @@ fn unavailable_event_types_and_fields_are_reported() {
         ],
     );
 
-    // A rule that only excludes the other type is not reported.
+    // A rule that mentions an uncaptured event type only to exclude it is not reported.
     check_live(
         &rule(
             "r",

@@ -24,7 +24,7 @@ mod value_filters;
 use std::sync::Arc;
 
 pub use file::requirement::ENGINE_VERSION;
-pub use options::{AddedField, Addition, LoadOptions, Matching, RuleOverride, Selector};
+pub use options::{AdditionalField, LoadOptions, Matching, OutputAddition, RuleOverride, Selector};
 pub use report::{Code, Diagnostic, FileReport, LoadReport, Location, Position, SigmaReport};
 pub use set::{ExampleFailure, Rule, RuleFile, RuleSet};
 

@@ -30,7 +30,7 @@ pub struct LoadOptions {
     /// default.
     pub append_output: bool,
     /// Extra output to append, in order.
-    pub additions: Vec<Addition>,
+    pub output_additions: Vec<OutputAddition>,
     /// Overrides that enable or disable rules, applied in order after all files are read.
     pub overrides: Vec<RuleOverride>,
     /// Supported event sources. Rules for other sources are skipped with a warning.
@@ -57,7 +57,7 @@ impl Default for LoadOptions {
             correlation_memory: correlation::MEMORY_BYTES,
             matching: Matching::First,
             append_output: true,
-            additions: Vec::new(),
+            output_additions: Vec::new(),
             overrides: Vec::new(),
             sources: EventSource::ALL.to_vec(),
             captured_kinds: None,
@@ -76,7 +76,7 @@ pub struct RuleOverride {
     pub enabled: bool,
 }
 
-/// Selects rules.
+/// Selects the rules that an override applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Selector {
     /// By name, with `*` as a wildcard.
@@ -111,20 +111,20 @@ pub(crate) fn is_enabled(
 
 /// Extra output for selected rules (Falco's `append_output`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Addition {
-    /// If set, the addition applies only to the rule with this name.
+pub struct OutputAddition {
+    /// If set, selects only the rule with this name.
     pub rule: Option<String>,
-    /// If set, the addition applies only to rules for this source.
+    /// If set, selects only rules for this source.
     pub source: Option<String>,
-    /// The addition applies only to rules with all of these tags.
+    /// Selects only rules with all of these tags.
     pub tags: Vec<String>,
     /// A format string to append to the output. May be empty.
     pub text: String,
     /// Additional fields in `output_fields`.
-    pub fields: Vec<AddedField>,
+    pub fields: Vec<AdditionalField>,
 }
 
-impl Addition {
+impl OutputAddition {
     pub(crate) fn applies_to(&self, rule: &str, source: &str, tags: &[String]) -> bool {
         self.rule.as_ref().is_none_or(|name| name == rule)
             && self.source.as_ref().is_none_or(|name| name == source)
@@ -134,7 +134,7 @@ impl Addition {
 
 /// An additional field in `output_fields`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AddedField {
+pub enum AdditionalField {
     Field(String),
     /// A format string, rendered under a custom key.
     Formatted {

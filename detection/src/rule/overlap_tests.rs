@@ -52,7 +52,7 @@ fn load(files: &[RuleFile], matching: Matching) -> RuleSet {
 }
 
 /// Returns the rules that fire when `program` reads `path`.
-fn rules_for_read(rules: &RuleSet, program: &str, path: &str) -> Vec<String> {
+fn rules_fired_by_read(rules: &RuleSet, program: &str, path: &str) -> Vec<String> {
     let event = serde_json::json!({
         "evt.type": "openat", "evt.is_open_read": true, "fd.typechar": "f", "fd.num": 3,
         "fd.name": path, "proc.name": program, "proc.exepath": format!("/usr/bin/{program}"),
@@ -73,9 +73,12 @@ fn builtin_rule_reports_only_what_falco_rule_misses() {
 
     for matching in [Matching::First, Matching::All] {
         let rules = load(&[builtin_files(), official.clone()].concat(), matching);
-        assert_eq!(rules_for_read(&rules, "cat", "/etc/shadow"), [FALCO_RULE]);
         assert_eq!(
-            rules_for_read(&rules, "cat", "/etc/gshadow"),
+            rules_fired_by_read(&rules, "cat", "/etc/shadow"),
+            [FALCO_RULE]
+        );
+        assert_eq!(
+            rules_fired_by_read(&rules, "cat", "/etc/gshadow"),
             [BUILTIN_RULE]
         );
         assert_eq!(Engine::new(rules, context()).check_examples().1, []);
@@ -113,10 +116,10 @@ fn falco_rule_exception_also_suppresses_builtin_rule() {
             Matching::First,
         );
 
-        let fired_for_backup = rules_for_read(&rules, "backup", "/etc/shadow");
+        let fired_for_backup = rules_fired_by_read(&rules, "backup", "/etc/shadow");
         assert_eq!(fired_for_backup, [""; 0], "{exception}");
         assert_eq!(
-            rules_for_read(&rules, "cat", "/etc/shadow"),
+            rules_fired_by_read(&rules, "cat", "/etc/shadow"),
             expected_for_cat
         );
     }
@@ -141,10 +144,13 @@ fn less_severe_overlapping_rule_does_not_suppress_builtin_rule() {
         Matching::First,
     );
     assert_eq!(
-        rules_for_read(&rules, "cat", "/etc/shadow"),
+        rules_fired_by_read(&rules, "cat", "/etc/shadow"),
         [FALCO_RULE, BUILTIN_RULE]
     );
-    assert_eq!(rules_for_read(&rules, "backup", "/etc/shadow"), [""; 0]);
+    assert_eq!(
+        rules_fired_by_read(&rules, "backup", "/etc/shadow"),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -190,7 +196,7 @@ fn user_rule_hides_builtin_rule_unless_less_severe() {
         let files = [builtin_files(), vec![file("own.yaml", &user_rule)]].concat();
 
         let rules = load(&files, Matching::First);
-        assert_eq!(rules_for_read(&rules, "cat", "/etc/shadow"), expected);
+        assert_eq!(rules_fired_by_read(&rules, "cat", "/etc/shadow"), expected);
     }
 }
 
@@ -200,7 +206,7 @@ fn builtin_warning_does_not_hide_a_builtin_error() {
         override: {condition: replace, priority: replace}\n  condition: open_read\n  priority: ERROR";
     let files = [builtin_files(), vec![file("own.yaml", priority_override)]].concat();
 
-    let reported = rules_for_read(&load(&files, Matching::First), "cat", "/etc/shadow");
+    let reported = rules_fired_by_read(&load(&files, Matching::First), "cat", "/etc/shadow");
     assert_eq!(reported.len(), 2, "{reported:?}");
 }
 

@@ -33,12 +33,13 @@ impl OverlappingRules {
     /// Finds the overlapping rules in `files`, which must already be merged into `builder`.
     pub(super) fn find(files: &[RuleFile], builder: &mut Builder, options: &LoadOptions) -> Self {
         let mut overlaps = Self::default();
-        for (number, file) in files.iter().enumerate() {
+        for (file_index, file) in files.iter().enumerate() {
             let merged = &builder.merged;
             let names = merged.rules.iter().flat_map(|rule| &rule.overlaps);
-            let in_file = names.filter(|name| merged.defining_files.get(*name) == Some(&number));
-            let in_file = Vec::from_iter(in_file.cloned());
-            if in_file.is_empty() {
+            let names_in_file =
+                names.filter(|name| merged.defining_files.get(*name) == Some(&file_index));
+            let names_in_file = Vec::from_iter(names_in_file.cloned());
+            if names_in_file.is_empty() {
                 continue;
             }
 
@@ -48,7 +49,7 @@ impl OverlappingRules {
             isolated.add_file(&file.name, &file.text);
             let mut isolated = Builder::new(isolated, false);
 
-            for name in in_file {
+            for name in names_in_file {
                 if let Some(overlap) = OverlappingRule::new(&name, &mut isolated, builder, options)
                 {
                     overlaps.0.insert(name, overlap);
@@ -69,8 +70,8 @@ impl OverlappingRules {
 
 impl OverlappingRule {
     /// Looks up the Falco rule called `name`. `isolated` holds only the file that defines it, and
-    /// `combined` holds every file. Returns `None` if the published rule is invalid, is below the
-    /// minimum priority, or is disabled and the operator didn't enable it.
+    /// `combined` holds every file. Returns `None` if the published rule is invalid or below the
+    /// minimum priority, or if it's disabled by default and the operator didn't enable it.
     fn new(
         name: &str,
         isolated: &mut Builder,

@@ -57,7 +57,7 @@ impl Code {
     pub(crate) fn from_lint_warning(kind: LintWarningKind) -> Self {
         match kind {
             LintWarningKind::DeprecatedField => Self::DeprecatedItem,
-            LintWarningKind::UnsafeMissing => Self::UnsafeMissing,
+            LintWarningKind::UnsafeNaComparison => Self::UnsafeMissing,
             LintWarningKind::Other => Self::ConditionWarning,
         }
     }
@@ -71,9 +71,9 @@ impl Code {
         self <= Self::Validate
     }
 
-    /// Returns whether the code is a lint, which only `rules check` reports. Despite their `LINT_`
-    /// prefix, the codes for unavailable fields and event types aren't lints, so they're reported
-    /// on every load.
+    /// Returns whether the code is a lint, which only `rules check` reports. The codes for
+    /// unavailable fields, uncaptured event types and replaced built-in items also have a `LINT_`
+    /// prefix, but they're ordinary warnings and are reported on every load.
     pub fn is_lint(self) -> bool {
         self >= Self::LintAppendOr
     }

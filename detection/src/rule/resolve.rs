@@ -125,8 +125,9 @@ impl Builder {
             .map(|(expression, _)| expression)
     }
 
-    /// Expands the macros in an expression, failing if the result is too deep or too large. Nested
-    /// macros could grow without bound, and conditions are compiled recursively.
+    /// Expands the macros in an expression, failing if the result is too deep or too large. The
+    /// limits are needed because nested macros can grow exponentially and conditions are compiled
+    /// recursively.
     fn resolve_within_limit(
         &mut self,
         expression: Expression,
@@ -150,11 +151,11 @@ impl Builder {
     ) -> Result<(Expression, ExpandedSize), MacroError> {
         Ok(match part {
             Expression::And(parts) => {
-                let (parts, size) = self.resolve_all(parts, visibility)?;
+                let (parts, size) = self.resolve_operands(parts, visibility)?;
                 (Expression::And(parts), size)
             }
             Expression::Or(parts) => {
-                let (parts, size) = self.resolve_all(parts, visibility)?;
+                let (parts, size) = self.resolve_operands(parts, visibility)?;
                 (Expression::Or(parts), size)
             }
             Expression::Not(part) => {
@@ -200,23 +201,23 @@ impl Builder {
     }
 
     /// Expands the operands of an `and` or `or` and returns them with their combined size.
-    fn resolve_all(
+    fn resolve_operands(
         &mut self,
         parts: Vec<Expression>,
         visibility: usize,
     ) -> Result<(Vec<Expression>, ExpandedSize), MacroError> {
-        let mut group = ExpandedSize {
+        let mut total = ExpandedSize {
             depth: 1,
             comparisons: 0,
         };
         let resolved = parts.into_iter().map(|part| {
             let (part, size) = self.resolve_part(part, visibility)?;
-            group.depth = group.depth.max(size.depth + 1);
-            group.comparisons = group.comparisons.saturating_add(size.comparisons);
+            total.depth = total.depth.max(size.depth + 1);
+            total.comparisons = total.comparisons.saturating_add(size.comparisons);
             Ok(part)
         });
         let resolved = resolved.collect::<Result<_, _>>()?;
-        Ok((resolved, group))
+        Ok((resolved, total))
     }
 
     /// Returns the expanded condition of the macro referenced at `offset`. The result is cached, so

@@ -31,11 +31,11 @@ pub(crate) struct RulesByEvent {
 /// The rule groups, which are unaffected by reordering the program's tests.
 #[derive(Debug)]
 struct Groups {
-    /// Maps each event kind to an index into `all`.
+    /// Maps each event kind to an index into `distinct`.
     group_by_kind: Vec<usize>,
-    all: Vec<Group>,
+    distinct: Vec<Group>,
     /// The group for events of an unknown kind.
-    any: Group,
+    fallback: Group,
 }
 
 /// The rules for a set of event kinds that all rules treat alike.
@@ -63,15 +63,14 @@ pub(crate) struct GroupedRule {
 
 impl RulesByEvent {
     /// Compiles the rules and groups them by event kind. `batch_tests` lets the compiler merge
-    /// tests for faster evaluation. The lints disable it because they compare conditions test by
+    /// tests for faster evaluation. The lints pass `false` because they compare conditions test by
     /// test.
     pub(crate) fn new(rules: &RuleSet, batch_tests: bool) -> Self {
         let mut compiler = Compiler::new(Arc::clone(rules.plan()), batch_tests);
         let mut cache = NecessaryTestsCache::default();
         let rules = rules.rules();
 
-        // The fallback group for events of an unknown kind.
-        let any = Group::new(rules, None, None, &mut compiler, &mut cache);
+        let fallback = Group::new(rules, None, None, &mut compiler, &mut cache);
 
         // Event kinds that no rule distinguishes share a group. A kind's signature records which
         // event type tests and kind sets accept it.
@@ -106,16 +105,16 @@ impl RulesByEvent {
             program: compiler.finish(),
             groups: Arc::new(Groups {
                 group_by_kind,
-                all: groups,
-                any,
+                distinct: groups,
+                fallback,
             }),
         }
     }
 
     pub(crate) fn group(&self, kind: Option<EventKind>) -> &Group {
         let groups = &*self.groups;
-        kind.map_or(&groups.any, |kind| {
-            &groups.all[groups.group_by_kind[kind.index()]]
+        kind.map_or(&groups.fallback, |kind| {
+            &groups.distinct[groups.group_by_kind[kind.index()]]
         })
     }
 
@@ -131,7 +130,7 @@ impl RulesByEvent {
     }
 
     pub(crate) fn groups(&self) -> &[Group] {
-        &self.groups.all
+        &self.groups.distinct
     }
 }
 
@@ -165,17 +164,17 @@ impl Group {
         compiler.begin_case(kind, case);
         let mut entries = Vec::new();
         for (index, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.enabled) {
-            for (step, generic) in rule.conditions.iter().enumerate() {
-                if kind.is_some_and(|kind| !generic.kinds.contains(kind)) {
+            for (step, unspecialized) in rule.conditions.iter().enumerate() {
+                if kind.is_some_and(|kind| !unspecialized.kinds.contains(kind)) {
                     continue;
                 }
-                let condition = compiler.add(generic.root);
+                let condition = compiler.add(unspecialized.root);
                 if condition != Link::NEVER {
                     entries.push(GroupedRule {
                         rule: index,
                         step: rule.correlation.is_some().then_some(step),
                         condition,
-                        reads_name: generic.reads_name,
+                        reads_name: unspecialized.reads_name,
                         is_independent: rule.is_independent,
                         is_builtin: rule.is_builtin,
                     });

@@ -152,7 +152,7 @@ impl RuleSet {
         Arc::clone(&self.static_fields)
     }
 
-    /// Returns the conditions of all rules as written.
+    /// Returns the conditions of all rules, before they're specialized by event kind.
     pub(crate) fn plan(&self) -> &Arc<Plan> {
         &self.plan
     }
@@ -179,7 +179,7 @@ impl RuleSet {
     }
 
     /// Returns whether any enabled rule uses a field that satisfies `predicate`.
-    pub fn reads(&self, predicate: impl Fn(FieldId) -> bool) -> bool {
+    pub fn uses_field(&self, predicate: impl Fn(FieldId) -> bool) -> bool {
         self.rules
             .iter()
             .any(|rule| rule.enabled && rule.fields.iter().any(|field| predicate(*field)))
@@ -187,12 +187,12 @@ impl RuleSet {
 
     /// Returns the event kinds of the enabled rules whose condition or output uses a field that
     /// satisfies `predicate`.
-    pub fn kinds_that_read(&self, predicate: impl Fn(FieldId) -> bool) -> KindSet {
-        let readers = self
+    pub fn kinds_using_field(&self, predicate: impl Fn(FieldId) -> bool) -> KindSet {
+        let rules = self
             .rules
             .iter()
             .filter(|rule| rule.enabled && rule.fields.iter().any(|field| predicate(*field)));
-        readers.fold(KindSet::EMPTY, |kinds, rule| kinds.union(rule.kinds))
+        rules.fold(KindSet::EMPTY, |kinds, rule| kinds.union(rule.kinds))
     }
 
     /// Returns the absolute paths in the conditions of enabled rules.

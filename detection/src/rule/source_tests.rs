@@ -1,4 +1,4 @@
-//! Tests for which fields a rule can use with each event source.
+//! Tests how a rule's event source affects its fields, output and required events.
 
 use super::*;
 use crate::event::EventSource;

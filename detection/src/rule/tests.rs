@@ -346,7 +346,8 @@ fn exceptions_are_not_validated_for_unknown_source() {
 
 #[test]
 fn exception_errors_match_falco() {
-    // A modifier such as `oneof` must follow a string operator such as `startswith`.
+    // Several cases check that a modifier such as `oneof` is only valid after a string operator
+    // such as `startswith`.
     for (exception, message) in [
         (
             "fields: [proc.name], comps: [frobulate oneof], values: [[a]]",
@@ -683,7 +684,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn default_rules_pass_their_examples() {
+fn builtin_rules_pass_their_examples() {
     let rules_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("rules");
     let mut paths: Vec<_> = std::fs::read_dir(rules_dir)
         .unwrap()

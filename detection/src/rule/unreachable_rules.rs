@@ -87,15 +87,15 @@ struct EarlierRules {
 
 impl EarlierRules {
     fn add(&mut self, program: &Program, entry: GroupedRule) {
-        let Some(part) = program.conjuncts(&entry.condition).first() else {
+        let Some(conjunct) = program.conjuncts(&entry.condition).first() else {
             self.always.push(entry);
             return;
         };
         let alternatives = program
-            .negated_alternatives(*part)
+            .negated_alternatives(*conjunct)
             .iter()
             .map(|opposite| opposite.not());
-        for key in alternatives.chain([*part]) {
+        for key in alternatives.chain([*conjunct]) {
             self.by_conjunct.entry(key).or_default().push(entry);
         }
     }
@@ -105,7 +105,7 @@ impl EarlierRules {
         let premises = program.conjuncts(&entry.condition);
         let candidates = premises
             .iter()
-            .filter_map(|part| self.by_conjunct.get(part))
+            .filter_map(|conjunct| self.by_conjunct.get(conjunct))
             .flatten();
 
         self.always
@@ -115,8 +115,10 @@ impl EarlierRules {
             // only be shadowed by a rule that does the same.
             .filter(|other| other.reads_name || !entry.reads_name)
             .filter(|other| {
-                let parts = program.conjuncts(&other.condition);
-                parts.iter().all(|part| program.is_implied(*part, premises))
+                let conjuncts = program.conjuncts(&other.condition);
+                conjuncts
+                    .iter()
+                    .all(|conjunct| program.is_implied(*conjunct, premises))
             })
             .map(|other| other.rule)
             .min()

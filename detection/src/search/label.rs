@@ -32,8 +32,8 @@ const SYNONYMS: [(&str, &str); 20] = [
 
 const EDIT_DISTANCE_MAX: usize = 2;
 
-/// Returns a hint if neither agents nor Falco ever set this label. The name is still valid, because
-/// third-party senders can post alerts with arbitrary fields.
+/// Returns a hint if `name` isn't a known label, unless it looks like a third-party field. An
+/// unknown label is still valid, because third-party senders can post alerts with arbitrary fields.
 pub fn hint(name: &str) -> Option<String> {
     if COMMON.contains(&name) || FieldRef::parse(name).is_ok() {
         return None;
@@ -66,7 +66,7 @@ pub fn suggest(name: &str) -> Option<&'static str> {
         })
         .min_by_key(|(distance, _)| *distance)?;
 
-    // Allow fewer edits in short names, which easily turn into different words.
+    // Allow fewer edits in short names, where one or two edits often produce an unrelated word.
     (distance <= EDIT_DISTANCE_MAX.min(normalized.len() / 4)).then_some(label)
 }
 

@@ -58,7 +58,7 @@ pub struct Matcher {
     test: LabelTest,
     /// The result for each priority number, precomputed because routes test every alert's priority.
     /// Only meaningful if the key is `priority`.
-    priorities: [bool; Priority::ALL.len()],
+    result_by_priority: [bool; Priority::ALL.len()],
 }
 
 impl Matcher {
@@ -84,7 +84,7 @@ impl Matcher {
         };
 
         let is_negated = operator.starts_with('!');
-        let priorities = std::array::from_fn(|number| {
+        let result_by_priority = std::array::from_fn(|number| {
             test.holds_for(Some(Value::Unsigned(number as u64))) != is_negated
         });
         Ok(Self {
@@ -93,7 +93,7 @@ impl Matcher {
             operator,
             value,
             test,
-            priorities,
+            result_by_priority,
         })
     }
 
@@ -111,8 +111,8 @@ impl Matcher {
         (&self.key, self.operator, &self.value)
     }
 
-    /// Returns whether an alert with these properties matches, or `None` if the matcher tests a
-    /// different property.
+    /// Returns whether an alert with these properties matches, or `None` if the matcher's key isn't
+    /// `rule`, `hostname` or `priority`.
     pub fn matches_properties(
         &self,
         rule: &str,
@@ -186,7 +186,7 @@ impl Matcher {
     }
 
     fn accepts_priority(&self, priority: Priority) -> bool {
-        self.priorities[usize::from(priority.number())]
+        self.result_by_priority[usize::from(priority.number())]
     }
 
     fn accepts_value(&self, value: Option<Value<'_>>) -> bool {

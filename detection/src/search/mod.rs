@@ -1,7 +1,7 @@
 //! Alert conditions for searches and routes.
 //!
-//! These use the same operators as rules. In addition to event fields, they can test alert
-//! properties and third-party fields. A bare word or quoted string is a free-text search.
+//! Alert conditions use the same operators as rules. In addition to event fields, they can test
+//! alert properties and third-party fields. A bare word or quoted string is a free-text search.
 
 pub mod label;
 pub mod matcher;
@@ -157,9 +157,9 @@ impl SearchField {
         is_multivalued(&self.reference)
     }
 
-    /// Returns the pattern for a free-text search, or `None` for a real field. For a free-text
-    /// search, the caller must supply an arbitrary value if the alert contains the text, and `None`
-    /// otherwise.
+    /// Returns the pattern for a free-text search, or `None` for a real field. When evaluating a
+    /// free-text search, the caller supplies `Some` with any value if the alert contains the text,
+    /// and `None` otherwise.
     pub fn text(&self) -> Option<&Regex> {
         self.text.as_ref()
     }
@@ -270,9 +270,9 @@ impl SearchCondition {
 
     /// Compiles user input, falling back to a free-text search for each word if the input doesn't
     /// look like a condition.
-    pub fn parse_or_words(text: &str) -> Result<Self, SearchError> {
+    pub fn parse_or_free_text(text: &str) -> Result<Self, SearchError> {
         Self::parse(text).or_else(|error| {
-            if error.kind == SearchErrorKind::UnknownField || !is_plain_words(text) {
+            if error.kind == SearchErrorKind::UnknownField || !looks_like_free_text(text) {
                 return Err(error);
             }
             let quoted: Vec<_> = text.split_whitespace().map(quote).collect();
@@ -280,7 +280,7 @@ impl SearchCondition {
         })
     }
 
-    /// Compiles a condition.
+    /// Compiles a condition that may refer to `lists` by name.
     pub fn with_lists(text: &str, lists: &Lists) -> Result<Self, SearchError> {
         if text.len() > LENGTH_MAX {
             let message = format!(
@@ -410,9 +410,9 @@ impl SearchCondition {
     }
 }
 
-/// Returns whether `text` looks like plain words rather than a malformed condition: it has no
+/// Returns whether `text` looks like free text rather than a malformed condition: it has no
 /// operators or keywords and doesn't start with a field.
-fn is_plain_words(text: &str) -> bool {
+fn looks_like_free_text(text: &str) -> bool {
     let Some(first) = text.split_whitespace().next() else {
         return false;
     };

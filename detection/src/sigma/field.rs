@@ -30,7 +30,7 @@ pub(super) enum Type {
 }
 
 /// The fields common to all categories, as (Sigma name, native name, type).
-const PROCESS: [(&str, &str, Type); 13] = [
+const PROCESS_FIELDS: [(&str, &str, Type); 13] = [
     ("Image", "proc.exepath", Type::Image("proc.name")),
     ("ParentImage", "proc.pexepath", Type::Image("proc.pname")),
     ("CommandLine", "proc.commandline", Type::Text),
@@ -45,15 +45,15 @@ const PROCESS: [(&str, &str, Type); 13] = [
     ("Hashes", "proc.exe.sha256", Type::Hash),
     ("sha256", "proc.exe.sha256", Type::Hash),
 ];
-const FILE: [(&str, &str, Type); 1] = [("TargetFilename", "fs.path.written", Type::Text)];
-const NETWORK: [(&str, &str, Type); 4] = [
+const FILE_FIELDS: [(&str, &str, Type); 1] = [("TargetFilename", "fs.path.written", Type::Text)];
+const NETWORK_FIELDS: [(&str, &str, Type); 4] = [
     ("DestinationHostname", "fd.sip.name", Type::Hostname),
     ("DestinationIp", "fd.sip", Type::Address),
     ("DestinationPort", "fd.sport", Type::Number),
     ("Initiated", "evt.type", Type::AlwaysTrue),
 ];
 /// The fields of both Sysmon's `dns_query` category and the generic `dns` category.
-const DNS: [(&str, &str, Type); 4] = [
+const DNS_FIELDS: [(&str, &str, Type); 4] = [
     ("QueryName", "dns.name", Type::Text),
     ("query", "dns.name", Type::Text),
     ("parent_domain", "dns.domain", Type::Text),
@@ -61,7 +61,7 @@ const DNS: [(&str, &str, Type); 4] = [
 ];
 
 /// The remaining fields that the Sigma taxonomy defines for these categories.
-const UNSUPPORTED: &str = "Company Computer CreationUtcTime Description DestinationIsIpv6 DestinationPortName \
+const UNSUPPORTED_FIELDS: &str = "Company Computer CreationUtcTime Description DestinationIsIpv6 DestinationPortName \
     FileVersion IntegrityLevel LogonGuid OriginalFileName ParentUser Product Protocol QueryResults QueryStatus \
     SourceHostname SourceIp SourceIsIpv6 SourcePort SourcePortName TerminalSessionId UtcTime answer md5 sha1";
 
@@ -102,8 +102,8 @@ impl Category {
     }
 
     /// Returns the condition that selects this category's events. It uses negations such as
-    /// `not evt.failed = true`, which hold for a missing field, so that examples can omit these
-    /// fields. The kernel filter supports this form too.
+    /// `not evt.failed = true`, which hold for a missing field, so that example events can omit
+    /// fields like `evt.failed`. The negations don't prevent kernel filtering.
     pub(super) fn condition(self) -> &'static str {
         match self {
             Self::ProcessCreation => "evt.type in (execve, execveat) and not evt.failed = true",
@@ -121,14 +121,14 @@ impl Category {
 
     /// Returns the output format for this category, to be appended to the rule title.
     pub(crate) fn output(self) -> String {
-        let object = match self {
+        let category_fields = match self {
             Self::ProcessCreation => "",
             Self::FileEvent => "file=%fs.path.written ",
             Self::NetworkConnection => "server=%fd.sip port=%fd.sport ",
             Self::DnsQuery => "query=%dns.name type=%dns.type ",
         };
         format!(
-            "{object}user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline \
+            "{category_fields}user=%user.name uid=%user.uid loginuid=%user.loginuid program=%proc.name command=%proc.cmdline \
              pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd parent=%proc.pname"
         )
     }
@@ -137,11 +137,11 @@ impl Category {
     pub(super) fn field(self, name: &str, node: &Node) -> Result<(&'static str, Type), SigmaError> {
         let category_fields: &[_] = match self {
             Self::ProcessCreation => &[],
-            Self::FileEvent => &FILE,
-            Self::NetworkConnection => &NETWORK,
-            Self::DnsQuery => &DNS,
+            Self::FileEvent => &FILE_FIELDS,
+            Self::NetworkConnection => &NETWORK_FIELDS,
+            Self::DnsQuery => &DNS_FIELDS,
         };
-        let mappings = PROCESS.iter().chain(category_fields);
+        let mappings = PROCESS_FIELDS.iter().chain(category_fields);
         if let Some((_, field, kind)) = mappings
             .clone()
             .find(|(sigma_name, ..)| *sigma_name == name)
@@ -150,7 +150,7 @@ impl Category {
         }
 
         let supported: Vec<_> = mappings.map(|(sigma_name, ..)| *sigma_name).collect();
-        let unsupported: Vec<_> = UNSUPPORTED.split(' ').collect();
+        let unsupported: Vec<_> = UNSUPPORTED_FIELDS.split(' ').collect();
         Err(SigmaError::unknown(
             node,
             "field",

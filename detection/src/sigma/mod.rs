@@ -76,7 +76,7 @@ impl SigmaError {
 
 /// Converts `attack.t1059.004` to `T1059.004` and `attack.defense-evasion` to
 /// `mitre_defense_evasion`, as in Falco's rules.
-pub(crate) fn tag(tag: &str) -> String {
+pub(crate) fn translate_tag(tag: &str) -> String {
     match tag.strip_prefix("attack.") {
         Some(id) if id.contains(|character: char| character.is_ascii_digit()) => {
             id.to_ascii_uppercase()

@@ -50,7 +50,7 @@ fn process_rule(name: &str, selection: &str) -> String {
 }
 
 /// Returns the alerts for an event in a Sigma category. Sigma field names in `event` are translated
-/// to native names, and other names are passed through.
+/// to native names, and other names are passed through unchanged.
 fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
     let kinds = BTreeMap::from([
         ("process_creation", "execve"),
@@ -121,11 +121,11 @@ fn hostnames_match_in_queries_and_connections() {
     ] {
         let detection = format!("{{s: {{{field}|endswith: .Evil.test}}, condition: s}}");
         let mut engine = engine(&[&rule("r", category, &detection)]);
-        for (name, alerts) in [("a.evil.test", 1), ("a.good.test", 0)] {
+        for (name, expected_alerts) in [("a.evil.test", 1), ("a.good.test", 0)] {
             let event = json!({native_field: name, "DestinationPort": 443});
             assert_eq!(
                 evaluate(&mut engine, category, &event).len(),
-                alerts,
+                expected_alerts,
                 "{field}"
             );
         }
@@ -183,8 +183,8 @@ fn strings_ignore_case_and_support_wildcards() {
     check(r"|re: '\s-(?:a|b)$'", &["ls -a"], &["ls -A", "ls -a\nx"]);
     check("|re|i|m|s: '^a.b$'", &["x\nA\nB\ny"], &["xa b"]);
 
-    // `neq` requires the field to differ from every value. With `fieldref`, the value is a field
-    // name.
+    // `neq` requires the field to differ from every value. With `fieldref`, the value names another
+    // field.
     check("|neq: [a, b]", &["c"], &["a", "B"]);
     check("|fieldref: User", &["ANN"], &["User"]);
     check("|fieldref|endswith: User", &["su ann"], &["ann x"]);
@@ -227,7 +227,7 @@ fn duplicate_titles_and_names_do_not_overwrite_rules() {
     );
 
     // The correlation file already defines a rule named `a`, so a second one makes the reference
-    // ambiguous. `group_by` is also an error, since Sigma spells it `group-by`.
+    // ambiguous. The second case has an unrelated error: Sigma spells `group_by` as `group-by`.
     let count = "type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}";
     for (files, expected) in [
         (
@@ -513,8 +513,8 @@ fn errors_include_position_and_hint() {
         .chain(correlations.map(correlation_file))
         .chain(["title: f\nfilter: {rules: [a]}".to_owned()]);
 
-    // One snapshot line per file. Valid but unsupported features may be only warnings, so that they
-    // don't block reloading the other rules.
+    // Formats one snapshot line per file. Some valid but unsupported features produce only a
+    // warning, so that they don't block reloading the other rules.
     let describe = |text: String| {
         let (_, report) = load_with(&[&text], LoadOptions::default());
         assert_eq!(report.sigma.rejected, 1, "{text}");
@@ -670,17 +670,17 @@ fn first_correlation_alerts_match_pysigma() {
         ))]);
 
         // Each event is `[seconds, command line, PID, parent PID]`.
-        let mut first = BTreeMap::new();
+        let mut first_alert_times = BTreeMap::new();
         for event in case["events"].as_array().unwrap() {
             let time = event[0].as_u64().unwrap() * 1_000_000_000;
             let fields = json!({"evt.rawtime": time, "CommandLine": event[1], "ProcessId": event[2], "ParentProcessId": event[3]});
             if fired_rules(&mut engine, &fields).contains(&"together".to_owned()) {
-                first
+                first_alert_times
                     .entry(event[2].to_string())
                     .or_insert(event[0].clone());
             }
         }
-        assert_eq!(json!(first), case["first"], "{line}");
+        assert_eq!(json!(first_alert_times), case["first"], "{line}");
     }
     assert_eq!(cases.lines().count(), 300);
 }

@@ -10,7 +10,7 @@ use super::{Category, SigmaError};
 use crate::condition::{DEPTH_MAX, Plan, compile, parse};
 
 /// The modifiers that choose the comparison. A field can have at most one of them.
-const COMPARISONS: [&str; 10] = [
+const COMPARISON_MODIFIERS: [&str; 10] = [
     "contains",
     "startswith",
     "endswith",
@@ -23,9 +23,9 @@ const COMPARISONS: [&str; 10] = [
     "gte",
 ];
 /// The modifiers that can accompany a comparison.
-const OPTIONS: [&str; 7] = ["all", "cased", "neq", "fieldref", "i", "m", "s"];
+const OPTION_MODIFIERS: [&str; 7] = ["all", "cased", "neq", "fieldref", "i", "m", "s"];
 /// The remaining modifiers in the Sigma specification.
-const UNSUPPORTED: &str =
+const UNSUPPORTED_MODIFIERS: &str =
     "base64 base64offset day expand hour minute month utf16 utf16be utf16le week wide windash year";
 
 /// The kernel truncates process names to this length.
@@ -36,7 +36,7 @@ struct Field<'a> {
     category: Category,
     name: &'static str,
     kind: Type,
-    /// One of [`COMPARISONS`]; empty for equality.
+    /// One of [`COMPARISON_MODIFIERS`]; empty for equality.
     comparison: &'a str,
     modifiers: Vec<&'a str>,
     /// Whether the match is inverted by `not` or `neq`.
@@ -45,7 +45,7 @@ struct Field<'a> {
 
 /// One element of a wildcard pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Glob {
+enum GlobToken {
     Character(char),
     /// `?`, any one character.
     One,
@@ -102,14 +102,14 @@ pub(super) fn translate_entry(
         });
     }
 
-    // Any value may match, unless the `all` modifier is set. `neq` negates the result but never
-    // matches a missing field.
-    let test = if field.has("all") {
+    // One matching value is enough, unless the `all` modifier is set. `neq` negates the result but
+    // never matches a missing field.
+    let test = if field.has_modifier("all") {
         join(per_value.into_iter().map(any_of).collect(), "and")
     } else {
         any_of(per_value.concat())
     };
-    Ok(if field.has("neq") {
+    Ok(if field.has_modifier("neq") {
         format!("({} exists and not ({test}))", field.name)
     } else {
         test
@@ -184,21 +184,21 @@ impl<'a> Field<'a> {
         let (name, kind) = category.field(words.next().unwrap_or_default(), key)?;
         let modifiers: Vec<_> = words.collect();
 
-        let supported = [&COMPARISONS[..], &OPTIONS].concat();
+        let supported = [&COMPARISON_MODIFIERS[..], &OPTION_MODIFIERS].concat();
         if let Some(word) = modifiers.iter().find(|word| !supported.contains(word)) {
             return Err(SigmaError::unknown(
                 key,
                 "modifier",
                 word,
                 &supported,
-                &Vec::from_iter(UNSUPPORTED.split(' ')),
+                &Vec::from_iter(UNSUPPORTED_MODIFIERS.split(' ')),
             ));
         }
 
         let mut comparisons = modifiers
             .iter()
             .copied()
-            .filter(|word| COMPARISONS.contains(word));
+            .filter(|word| COMPARISON_MODIFIERS.contains(word));
         let comparison = comparisons.next().unwrap_or_default();
 
         // `i`, `m` and `s` are regex flags. `fieldref` treats the value as a field name.
@@ -233,7 +233,7 @@ impl<'a> Field<'a> {
         })
     }
 
-    fn has(&self, modifier: &str) -> bool {
+    fn has_modifier(&self, modifier: &str) -> bool {
         self.modifiers.contains(&modifier)
     }
 
@@ -264,14 +264,14 @@ impl<'a> Field<'a> {
         let value = match &node.value {
             NodeValue::Scalar(value) => value,
             // In Sigma, `Field: null` means that the field does not exist.
-            NodeValue::Null if self.comparison.is_empty() && !self.has("fieldref") => {
+            NodeValue::Null if self.comparison.is_empty() && !self.has_modifier("fieldref") => {
                 return Ok(vec![self.exists(false)]);
             }
             NodeValue::Null | NodeValue::Sequence(_) | NodeValue::Mapping(_) => {
                 return Err(invalid_value(node, "a string or a number"));
             }
         };
-        let is_plain = !value.contains(['*', '?']) && !self.has("fieldref");
+        let is_plain = !value.contains(['*', '?']) && !self.has_modifier("fieldref");
 
         let comparison = match (self.comparison, self.kind) {
             // An always-true field such as `Initiated` is mapped to a field that always exists.
@@ -296,7 +296,7 @@ impl<'a> Field<'a> {
                 let hash = value.rsplit('=').next().unwrap_or_default();
                 return Ok(self.text_alternatives(hash));
             }
-            _ if self.has("fieldref") => self.field_comparison(value, node)?,
+            _ if self.has_modifier("fieldref") => self.field_comparison(value, node)?,
             _ => return Ok(self.text_alternatives(value)),
         };
         Ok(vec![comparison])
@@ -318,7 +318,7 @@ impl<'a> Field<'a> {
             return Err(invalid_value(node, "a numeric field for this comparison"));
         }
 
-        let right = if self.has("fieldref") {
+        let right = if self.has_modifier("fieldref") {
             let (other, _) = self.category.field(value, node)?;
             format!("val({other})")
         } else {
@@ -334,7 +334,7 @@ impl<'a> Field<'a> {
     fn regex_comparison(&self, pattern: &str) -> Comparison {
         let flags: String = ["i", "m", "s"]
             .into_iter()
-            .filter(|flag| self.has(flag))
+            .filter(|flag| self.has_modifier(flag))
             .collect();
         let regex = if flags.is_empty() {
             pattern.to_owned()
@@ -346,7 +346,7 @@ impl<'a> Field<'a> {
 
     /// Translates `fieldref`, which compares this field with another field as strings.
     fn field_comparison(&self, other: &str, node: &Node) -> Result<Comparison, SigmaError> {
-        let operator = COMPARISONS
+        let operator = COMPARISON_MODIFIERS
             .into_iter()
             .find(|modifier| *modifier == self.comparison)
             .unwrap_or("=");
@@ -369,17 +369,17 @@ impl<'a> Field<'a> {
     /// sides are lowercased unless the `cased` modifier is set.
     fn text_alternatives(&self, value: &str) -> Vec<Comparison> {
         let left = self.lowercase_unless_cased(as_text(self.name, self.kind));
-        let glob = if self.has("cased") {
+        let glob = if self.has_modifier("cased") {
             parse_glob(value)
         } else {
             parse_glob(&value.to_ascii_lowercase())
         };
 
         // Leading and trailing `*` wildcards reduce to `endswith`, `startswith` or `contains`.
-        let has_leading_wildcard =
-            ["contains", "endswith"].contains(&self.comparison) || glob.first() == Some(&Glob::Any);
+        let has_leading_wildcard = ["contains", "endswith"].contains(&self.comparison)
+            || glob.first() == Some(&GlobToken::Any);
         let has_trailing_wildcard = ["contains", "startswith"].contains(&self.comparison)
-            || glob.last() == Some(&Glob::Any);
+            || glob.last() == Some(&GlobToken::Any);
         let glob = without_outer_stars(&glob);
 
         // Wildcards in the middle of the value need a regular expression.
@@ -426,7 +426,7 @@ impl<'a> Field<'a> {
 
     /// Wraps an operand in `tolower()`, unless the field is a hostname or has the `cased` modifier.
     fn lowercase_unless_cased(&self, operand: String) -> String {
-        if self.has("cased") || self.kind == Type::Hostname {
+        if self.has_modifier("cased") || self.kind == Type::Hostname {
             operand
         } else {
             format!("tolower({operand})")
@@ -453,46 +453,46 @@ fn as_text(field: &str, kind: Type) -> String {
 
 /// Splits a value into characters and wildcards. A backslash escapes `*`, `?` and itself, and is
 /// otherwise literal.
-fn parse_glob(value: &str) -> Vec<Glob> {
+fn parse_glob(value: &str) -> Vec<GlobToken> {
     let mut glob = Vec::new();
     let mut characters = value.chars().peekable();
     while let Some(character) = characters.next() {
         glob.push(match character {
-            '*' => Glob::Any,
-            '?' => Glob::One,
+            '*' => GlobToken::Any,
+            '?' => GlobToken::One,
             '\\' => {
                 let escaped = characters.next_if(|next| "*?\\".contains(*next));
-                Glob::Character(escaped.unwrap_or('\\'))
+                GlobToken::Character(escaped.unwrap_or('\\'))
             }
-            other => Glob::Character(other),
+            other => GlobToken::Character(other),
         });
     }
     glob
 }
 
-fn without_outer_stars(mut glob: &[Glob]) -> &[Glob] {
-    while let [Glob::Any, rest @ ..] | [rest @ .., Glob::Any] = glob {
+fn without_outer_stars(mut glob: &[GlobToken]) -> &[GlobToken] {
+    while let [GlobToken::Any, rest @ ..] | [rest @ .., GlobToken::Any] = glob {
         glob = rest;
     }
     glob
 }
 
 /// Returns the pattern as a literal string, or `None` if it contains a wildcard.
-fn to_literal(glob: &[Glob]) -> Option<String> {
+fn to_literal(glob: &[GlobToken]) -> Option<String> {
     glob.iter()
         .map(|part| match part {
-            Glob::Character(character) => Some(*character),
-            Glob::One | Glob::Any => None,
+            GlobToken::Character(character) => Some(*character),
+            GlobToken::One | GlobToken::Any => None,
         })
         .collect()
 }
 
-fn to_regex(glob: &[Glob]) -> String {
+fn to_regex(glob: &[GlobToken]) -> String {
     glob.iter()
         .map(|part| match part {
-            Glob::Character(character) => regex::escape(character.encode_utf8(&mut [0; 4])),
-            Glob::One => ".".to_owned(),
-            Glob::Any => ".*".to_owned(),
+            GlobToken::Character(character) => regex::escape(character.encode_utf8(&mut [0; 4])),
+            GlobToken::One => ".".to_owned(),
+            GlobToken::Any => ".*".to_owned(),
         })
         .collect()
 }

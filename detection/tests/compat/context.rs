@@ -14,7 +14,7 @@ pub(crate) struct Context {
 }
 
 /// Maps each mock field from Falco's tests to a real field of the same type.
-const MOCKS: [(&str, &str); 5] = [
+const MOCK_FIELDS: [(&str, &str); 5] = [
     ("c.true", "proc.env[true]"),
     ("c.false", "proc.env[false]"),
     ("c.singlequote", "proc.env[singlequote]"),
@@ -25,7 +25,7 @@ const MOCKS: [(&str, &str); 5] = [
 /// Replaces the fields that exist only in Falco's tests.
 pub(crate) fn replace_mock_fields(condition: &str) -> String {
     let mut text = condition.to_owned();
-    for (mock, real) in MOCKS {
+    for (mock, real) in MOCK_FIELDS {
         let mut from = 0;
         while let Some(at) = text[from..].find(mock).map(|at| from + at) {
             let is_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_');
@@ -81,7 +81,7 @@ pub(crate) fn by_name(name: &str) -> Option<Context> {
 }
 
 /// Returns the fields that an `Event` can't hold because they exist only in Falco's tests or
-/// contain invalid UTF-8 (`ff` in `hex`).
+/// contain invalid UTF-8 (the `ff` bytes in the hex strings).
 fn extra_fields_json(name: &str) -> &'static str {
     match name {
         "E0" => {

@@ -59,14 +59,14 @@ fn event(kind: EventKind, result: i64, parameters: Vec<(&'static str, ParameterV
     }
 }
 
-fn path(path: &str) -> ParameterValue {
+fn path_parameter(path: &str) -> ParameterValue {
     ParameterValue::Path {
         given: path.into(),
         resolved: None,
     }
 }
 
-fn descriptor(number: i64, kind: FdKind, name: &str) -> ParameterValue {
+fn fd_parameter(number: i64, kind: FdKind, name: &str) -> ParameterValue {
     let kind = Some(kind).filter(|_| number >= 0);
     ParameterValue::Fd {
         number,
@@ -82,7 +82,7 @@ pub(crate) fn getcwd() -> Event {
         -1,
         vec![
             ("res", ParameterValue::Errno(-1)),
-            ("path", path("/test/dir")),
+            ("path", path_parameter("/test/dir")),
         ],
     )
 }
@@ -92,7 +92,7 @@ pub(crate) fn read(data: &[u8]) -> Event {
     let parameters = vec![
         ("res", ParameterValue::Errno(length)),
         ("data", ParameterValue::Bytes(data.into())),
-        ("fd", descriptor(4, FdKind::File, "/tmp/data")),
+        ("fd", fd_parameter(4, FdKind::File, "/tmp/data")),
         ("size", ParameterValue::Unsigned(data.len() as u64)),
     ];
     Event {
@@ -115,8 +115,8 @@ fn file(number: i64, name: &str) -> FileDescriptor {
 pub(crate) fn open(number: i64, name: &str) -> Event {
     let flags = ppm_open_flags(0o102, false, false, false);
     let parameters = vec![
-        ("fd", descriptor(number, FdKind::File, name)),
-        ("name", path(name)),
+        ("fd", fd_parameter(number, FdKind::File, name)),
+        ("name", path_parameter(name)),
         ("flags", ParameterValue::Flags(flags, FILE_FLAGS)),
         ("mode", ParameterValue::Mode(0)),
     ];
@@ -151,7 +151,7 @@ pub(crate) fn connect(client: &str, server: &str) -> Event {
     let parameters = vec![
         ("res", ParameterValue::Errno(0)),
         ("tuple", ParameterValue::Text(name.as_str().into())),
-        ("fd", descriptor(7, kind, &name)),
+        ("fd", fd_parameter(7, kind, &name)),
         ("addr", ParameterValue::Text(format!("{server}:443").into())),
     ];
     let fd = FileDescriptor {
@@ -169,7 +169,7 @@ pub(crate) fn connect(client: &str, server: &str) -> Event {
 
 pub(crate) fn socket() -> Event {
     let parameters = vec![
-        ("fd", descriptor(4, FdKind::Ipv4, "")),
+        ("fd", fd_parameter(4, FdKind::Ipv4, "")),
         ("domain", ParameterValue::Enum(2, SOCKET_FAMILIES)),
         ("type", ParameterValue::Unsigned(1)),
         ("proto", ParameterValue::Unsigned(0)),
@@ -204,7 +204,7 @@ pub(crate) fn execve(name: &str, ancestors: &[&str]) -> Event {
         ("res", ParameterValue::Errno(0)),
         ("exe", ParameterValue::Text(exe.as_str().into())),
         ("comm", ParameterValue::Text(name.into())),
-        ("filename", path(&exe)),
+        ("filename", path_parameter(&exe)),
     ];
     let pids = (1..=10).rev();
     let lineage: Vec<_> = ancestors
@@ -222,21 +222,21 @@ pub(crate) fn execve(name: &str, ancestors: &[&str]) -> Event {
 pub(crate) fn rename() -> Event {
     let parameters = vec![
         ("res", ParameterValue::Errno(0)),
-        ("oldpath", path("/tmp/s\u{fffd}")),
-        ("newpath", path("/tmp/t\u{fffd}")),
+        ("oldpath", path_parameter("/tmp/s\u{fffd}")),
+        ("newpath", path_parameter("/tmp/t\u{fffd}")),
     ];
     event(kinds::RENAME, 0, parameters)
 }
 
 pub(crate) fn open_by_handle_at(name: &str) -> Event {
     let parameters = vec![
-        ("fd", descriptor(4, FdKind::File, name)),
-        ("mountfd", descriptor(5, FdKind::Directory, "/tmp")),
+        ("fd", fd_parameter(4, FdKind::File, name)),
+        ("mountfd", fd_parameter(5, FdKind::Directory, "/tmp")),
         (
             "flags",
             ParameterValue::Flags(ppm_open_flags(0o2, false, false, false), FILE_FLAGS),
         ),
-        ("path", path(name)),
+        ("path", path_parameter(name)),
     ];
     Event {
         fd: Some(file(4, name)),
@@ -250,7 +250,7 @@ pub(crate) fn chdir(path: &str) -> Event {
         0,
         vec![
             ("res", ParameterValue::Errno(0)),
-            ("path", self::path(path)),
+            ("path", self::path_parameter(path)),
         ],
     )
 }

@@ -2,7 +2,7 @@
 //! results.
 //!
 //! Each line's keys determine what is tested, and new files are picked up automatically. The
-//! submodules test behavior that these files don't cover.
+//! submodules provide fixtures and test behavior that the case files don't cover.
 
 #![expect(clippy::unwrap_used, reason = "invalid test data fails the test")]
 #![expect(clippy::print_stdout, reason = "the tests print their results")]

@@ -83,7 +83,7 @@ fn compat_constants_are_parsed_by_field_type() {
         ("fd.snet != 10.0.0.0/8", false),
         ("fd.snet = fe80::/10", false),
         ("fd.snet != fe80::/10", true),
-        // As in Falco, this field is only compared with the first network in a list.
+        // As in Falco, `fd.net` is only compared with the first network in a list.
         ("fd.net in (1.0.0.0/8, 10.0.0.0/8)", false),
         ("fd.net in (10.0.0.0/8, 1.0.0.0/8)", true),
         ("evt.buffer = \"\\x00\\xff\\x10\"", true),
@@ -125,21 +125,21 @@ fn compat_constants_are_parsed_by_field_type() {
 
 #[test]
 fn compat_operators_depend_on_the_type() {
-    let numeric = "operator not supported for numeric filters";
-    let string = "operator not supported for string filters";
-    let address = "operator not supported for ip address and network filters";
-    let list = "operator not supported for list filters";
+    let numeric_error = "operator not supported for numeric filters";
+    let string_error = "operator not supported for string filters";
+    let address_error = "operator not supported for ip address and network filters";
+    let list_error = "operator not supported for list filters";
 
     check_invalid(&[
-        ("proc.pid contains 1", numeric),
-        ("proc.pid startswith 1", numeric),
-        ("proc.pid regex 1", numeric),
-        ("proc.pid pmatch (1)", numeric),
-        ("fd.sport glob 4*", numeric),
-        ("evt.is_open_read > 1", numeric),
-        ("proc.duration icontains 1", numeric),
-        ("proc.name bcontains 00", string),
-        ("proc.name bstartswith 00", string),
+        ("proc.pid contains 1", numeric_error),
+        ("proc.pid startswith 1", numeric_error),
+        ("proc.pid regex 1", numeric_error),
+        ("proc.pid pmatch (1)", numeric_error),
+        ("fd.sport glob 4*", numeric_error),
+        ("evt.is_open_read > 1", numeric_error),
+        ("proc.duration icontains 1", numeric_error),
+        ("proc.name bcontains 00", string_error),
+        ("proc.name bstartswith 00", string_error),
         (
             "evt.buffer > 1",
             "operator not supported for buffer filters",
@@ -152,12 +152,12 @@ fn compat_operators_depend_on_the_type() {
             "evt.buffer regex a",
             "operator not supported for buffer filters",
         ),
-        ("fd.sip > 1", address),
-        ("fd.ip contains 1", address),
-        ("fd.snet pmatch (10.0.0.0/8)", address),
-        ("fd.types = file", list),
-        ("fd.types contains file", list),
-        ("fd.types pmatch (file)", list),
+        ("fd.sip > 1", address_error),
+        ("fd.ip contains 1", address_error),
+        ("fd.snet pmatch (10.0.0.0/8)", address_error),
+        ("fd.types = file", list_error),
+        ("fd.types contains file", list_error),
+        ("fd.types pmatch (file)", list_error),
     ]);
 
     // For a list field, `in` requires every item to be in the set, while `intersects` requires at

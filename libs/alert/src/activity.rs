@@ -25,8 +25,8 @@ impl Alert {
         }
     }
 
-    /// The command, followed by the object unless the command already mentions it. Falls back to
-    /// the rule's message if both are missing.
+    /// The command, followed by its target ([`Self::object`]) unless the command already mentions
+    /// it. Falls back to the rule's message if both are missing.
     pub fn activity(&self) -> String {
         match (self.command(), self.object()) {
             (Some(command), Some(object)) if !command.contains(object) => {

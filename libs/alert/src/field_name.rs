@@ -60,7 +60,7 @@ fn words(text: &'static str) -> FxHashSet<&'static str> {
 }
 
 /// Words for things that get a new ID on each occurrence, as in `request.id`.
-static OCCURRENCES: Words = LazyLock::new(|| {
+static OCCURRENCE_WORDS: Words = LazyLock::new(|| {
     words(
         "activity alert audit boot cgroup connection correlation delivery event evt execution externalsession flow \
          insert invocation job logon message msg notification operation process record request run session sharedevent span trace \
@@ -69,11 +69,11 @@ static OCCURRENCES: Words = LazyLock::new(|| {
 });
 
 /// Words that indicate a time, in addition to words ending in `time`.
-static TIMES: Words =
+static TIME_WORDS: Words =
     LazyLock::new(|| words("at date elapsed latency published seen since timestamp ts until"));
 
 /// Words for counters, measurements and per-process numbers.
-static NUMBERS: Words = LazyLock::new(|| {
+static NUMBER_WORDS: Words = LazyLock::new(|| {
     words(
         "alerts apid attempt attempts buflen bytes cnt count counter countlast cpu dirfd drops end events evts fd \
          fdopencount fdusage ino inode length loginshellid nchilds newfd notifications nthreads num offset oldfd \
@@ -83,7 +83,7 @@ static NUMBERS: Words = LazyLock::new(|| {
 });
 
 /// Words for people, accounts, addresses and machines.
-static IDENTIFIERS: Words = LazyLock::new(|| {
+static IDENTIFIER_WORDS: Words = LazyLock::new(|| {
     words(
         "account actor address arn customer email group host hostname ip login node owner principal project role \
          server srcip subscription tenant user username",
@@ -91,7 +91,7 @@ static IDENTIFIERS: Words = LazyLock::new(|| {
 });
 
 /// Fields that belong to one instance of a workload.
-static INSTANCE: Words = LazyLock::new(|| {
+static INSTANCE_FIELDS: Words = LazyLock::new(|| {
     words(
         "container.id container.full.id container.image.digest container.image.id container.image.tag \
          container.ip container.labels evt.hostname fd.lip k8s.pod.labels",
@@ -157,8 +157,8 @@ impl FieldName {
         &self.0
     }
 
-    /// Whether the name indicates an event ID. On Windows and some other systems, this identifies
-    /// the event type rather than an occurrence: 4625 is a failed logon.
+    /// Whether the name indicates an event ID. On Windows and some other systems, an event ID
+    /// identifies the event type rather than an occurrence: 4625 is a failed logon.
     pub(super) fn is_event_id(&self) -> bool {
         ["event.id", "eventid"]
             .iter()
@@ -204,7 +204,7 @@ impl FieldName {
             "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is.incomplete" => {
                 FieldClass::Volatile
             }
-            name if INSTANCE.contains(name) => FieldClass::Instance,
+            name if INSTANCE_FIELDS.contains(name) => FieldClass::Instance,
             _ => return None,
         };
         Some(class)
@@ -221,7 +221,7 @@ impl FieldName {
         }
 
         // A leading `n` also marks a counter, as in `n_drops`.
-        if is_number && (NUMBERS.contains(last) || self.0.starts_with("n.")) {
+        if is_number && (NUMBER_WORDS.contains(last) || self.0.starts_with("n.")) {
             return FieldClass::Volatile;
         }
 
@@ -245,7 +245,13 @@ impl FieldName {
                 | "command" | "cmd",
             )
             | (_, "args" | "aargs" | "uargs") => FieldClass::Command,
-            _ if self.0.split('.').any(|word| IDENTIFIERS.contains(word)) => FieldClass::Identifier,
+            _ if self
+                .0
+                .split('.')
+                .any(|word| IDENTIFIER_WORDS.contains(word)) =>
+            {
+                FieldClass::Identifier
+            }
             _ => FieldClass::Other,
         }
     }
@@ -260,7 +266,7 @@ fn is_index_or_unit(word: &str) -> bool {
 }
 
 fn is_time(word: &str) -> bool {
-    TIMES.contains(word) || (word.ends_with("time") && word != "runtime")
+    TIME_WORDS.contains(word) || (word.ends_with("time") && word != "runtime")
 }
 
 /// Whether the words name a per-occurrence ID, such as `event.id` or `eventid`.
@@ -271,7 +277,7 @@ fn is_occurrence_id(second_last: &str, last: &str) -> bool {
     } else {
         last.strip_suffix("id")
     };
-    stem.is_some_and(|stem| OCCURRENCES.contains(stem))
+    stem.is_some_and(|stem| OCCURRENCE_WORDS.contains(stem))
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::field_name::{Classification, FieldClass};
-use super::normalize::{normalize, without_hostname, without_times, words};
-use super::parts::Parts;
+use super::hash_input::HashInput;
+use super::normalize::{mask_hostname, mask_timestamps, normalize, words};
 use super::resource::without_random_suffix;
 use super::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, OriginKind, Text};
 
@@ -89,9 +89,12 @@ impl Alert {
         let mut builder = FingerprintBuilder {
             alert: self,
             is_in_pod: self.pod().is_some(),
-            has_connection: self.fields.iter().any(|(_, value)| has_arrow(value)),
-            activity: Parts::default(),
-            location: Parts::default(),
+            has_connection: self
+                .fields
+                .iter()
+                .any(|(_, value)| contains_connection(value)),
+            activity: HashInput::default(),
+            location: HashInput::default(),
         };
 
         builder.location.push(&resource);
@@ -101,7 +104,7 @@ impl Alert {
         }
         for (name, value) in &self.fields {
             let depth = 0;
-            builder.add(name, value, depth);
+            builder.add_field(name, value, depth);
         }
 
         // An agent rule's message is a fixed template filled in from the fields, so it adds no
@@ -124,10 +127,10 @@ impl Alert {
             spread_key
         } else {
             let program = self.first_text(&["proc.exepath", "proc.name"]);
-            let mut group_parts = origin_parts.host_independent_parts(sender_kind);
-            group_parts.push(&self.rule);
-            group_parts.push(program.unwrap_or_default());
-            group_parts.hash()
+            let mut group_input = origin_parts.host_independent_hash_input(sender_kind);
+            group_input.push(&self.rule);
+            group_input.push(program.unwrap_or_default());
+            group_input.hash()
         };
 
         Identity {
@@ -148,15 +151,15 @@ struct FingerprintBuilder<'a> {
     /// redundant.
     has_connection: bool,
     /// What happened, independent of the resource.
-    activity: Parts,
+    activity: HashInput,
     /// Where it happened.
-    location: Parts,
+    location: HashInput,
 }
 
 impl FingerprintBuilder<'_> {
     /// Adds a field to `activity`. JSON object members are added as separate fields, and `depth` is
     /// the current nesting level.
-    fn add(&mut self, key: &str, value: &FieldValue, depth: usize) {
+    fn add_field(&mut self, key: &str, value: &FieldValue, depth: usize) {
         let classification = Classification::for_key(key);
         let name = &classification.name;
         let number = to_unsigned(value);
@@ -197,7 +200,9 @@ impl FingerprintBuilder<'_> {
         self.activity.push(name.as_str());
         match value {
             FieldValue::Missing => self.activity.bytes.push(0),
-            FieldValue::List(items) => items.iter().for_each(|item| self.add(key, item, depth + 1)),
+            FieldValue::List(items) => items
+                .iter()
+                .for_each(|item| self.add_field(key, item, depth + 1)),
             FieldValue::Text(text) => self.add_text(key, class, text, depth),
             FieldValue::Bool(_)
             | FieldValue::Signed(_)
@@ -216,12 +221,12 @@ impl FingerprintBuilder<'_> {
                 let members: BTreeMap<String, Value> = members.into_iter().collect();
                 for (member, value) in members {
                     let value = FieldValue::from_json(&value, LIST_DEPTH_MAX);
-                    self.add(&format!("{key}.{member}"), &value, depth + 1);
+                    self.add_field(&format!("{key}.{member}"), &value, depth + 1);
                 }
             }
             Some(array) => {
                 let items = FieldValue::from_json(&array, LIST_DEPTH_MAX);
-                self.add(key, &items, depth + 1);
+                self.add_field(key, &items, depth + 1);
             }
             None => match split_connection(text) {
                 Some((client, server)) => self.add_connection(client, server),
@@ -230,11 +235,11 @@ impl FingerprintBuilder<'_> {
         }
     }
 
-    /// Adds a string with the hostname removed. Many commands contain it, and the resource already
-    /// distinguishes hosts.
+    /// Adds a string with the hostname masked. Many commands contain the hostname, and the resource
+    /// already distinguishes hosts.
     fn add_without_hostname(&mut self, text: &str) {
         self.activity
-            .push(&without_hostname(text, &self.alert.hostname));
+            .push(&mask_hostname(text, &self.alert.hostname));
     }
 
     /// Adds a connection, omitting the client port and the resource's own address. `client` and
@@ -338,7 +343,7 @@ fn stable_part(class: FieldClass, text: &str) -> Cow<'_, str> {
         // A single word is an object name, so keep its numbers and UUIDs and strip only timestamps
         // and random suffixes.
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => text.into(),
-        _ if is_word(text) => without_times(without_random_suffix(text).unwrap_or(text)),
+        _ if is_word(text) => mask_timestamps(without_random_suffix(text).unwrap_or(text)),
         FieldClass::Volatile
         | FieldClass::Instance
         | FieldClass::Pod
@@ -386,9 +391,9 @@ fn to_unsigned(value: &FieldValue) -> Option<u64> {
 }
 
 /// Whether the value or any of its items contains the `->` that separates connection endpoints.
-fn has_arrow(value: &FieldValue) -> bool {
+fn contains_connection(value: &FieldValue) -> bool {
     if let FieldValue::List(items) = value {
-        return items.iter().any(has_arrow);
+        return items.iter().any(contains_connection);
     }
     matches!(value, FieldValue::Text(text) if text.contains("->"))
 }
@@ -434,7 +439,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(expect_equal: bool, left: &str, right: &str) {
+    fn check_same_fingerprint(expect_equal: bool, left: &str, right: &str) {
         let [first, second] = identities(("a", left), ("a", right));
         assert_eq!(
             first.fingerprint == second.fingerprint,
@@ -492,35 +497,35 @@ mod tests {
             ),
         ] {
             let expect_equal = true;
-            check(expect_equal, left, right);
+            check_same_fingerprint(expect_equal, left, right);
         }
     }
 
     #[test]
     fn optional_context_does_not_split_finding() {
-        check(
+        check_same_fingerprint(
             true,
             r#"{"proc.exepath":"/a","proc.exe.sha256":"ab","proc.script.sha256":"cd"}"#,
             r#"{"proc.exepath":"/a"}"#,
         );
-        check(
+        check_same_fingerprint(
             true,
             r#"{"fd.sip":"192.0.2.7","fd.sip.name":"a.test"}"#,
             r#"{"fd.sip":"192.0.2.7","fd.sip.name":null}"#,
         );
-        check(
+        check_same_fingerprint(
             true,
             r#"{"dns.name":"a.test","dns.type":"A"}"#,
             r#"{"dns.name":"a.test","dns.type":"AAAA"}"#,
         );
 
         // Without the address, only the hostname identifies the destination.
-        check(
+        check_same_fingerprint(
             false,
             r#"{"fd.sip.name":"a.test"}"#,
             r#"{"fd.sip.name":"b.test"}"#,
         );
-        check(
+        check_same_fingerprint(
             false,
             r#"{"dns.name":"a.test"}"#,
             r#"{"dns.name":"b.test"}"#,
@@ -594,7 +599,7 @@ mod tests {
             ),
         ] {
             let expect_equal = false;
-            check(expect_equal, left, right);
+            check_same_fingerprint(expect_equal, left, right);
         }
     }
 
@@ -659,8 +664,8 @@ mod tests {
         assert_eq!(first, second);
         assert_eq!(&*first.resource, "shop/web");
 
-        // If the alert includes the workload, that becomes the resource. The origin is still
-        // derived from the pod name, so these are two incidents in one group.
+        // If the alert names the workload, the workload becomes the resource. The origin is still
+        // derived from the pod name, so the two alerts start separate incidents in the same group.
         let pod_with_workload =
             |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
         let [first, second] = identities(

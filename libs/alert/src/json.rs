@@ -303,19 +303,21 @@ fn rfc3339(time: Timestamp) -> String {
 mod tests {
     use super::*;
 
-    const SHADOW: &str = r#"{"hostname":"vm","output":"10:33:53.419063181: Warning read","output_fields":{"container.id":"host","evt.time":1795430033419063181,"fd.name":"/etc/\"shadow\"","k8s.ns.name":null,"proc.tty":0,"user.loginuid":-1},"priority":"Warning","rule":"Read sensitive file untrusted","source":"syscall","tags":["T1555","host"],"time":"2026-11-23T10:33:53.419063181Z"}"#;
+    const SAMPLE_ALERT: &str = r#"{"hostname":"vm","output":"10:33:53.419063181: Warning read","output_fields":{"container.id":"host","evt.time":1795430033419063181,"fd.name":"/etc/\"shadow\"","k8s.ns.name":null,"proc.tty":0,"user.loginuid":-1},"priority":"Warning","rule":"Read sensitive file untrusted","source":"syscall","tags":["T1555","host"],"time":"2026-11-23T10:33:53.419063181Z"}"#;
 
     #[test]
     fn json_round_trips() {
         assert_eq!(
-            Alert::from_falco_json(SHADOW).unwrap().to_falco_json(),
-            SHADOW
+            Alert::from_falco_json(SAMPLE_ALERT)
+                .unwrap()
+                .to_falco_json(),
+            SAMPLE_ALERT
         );
     }
 
     #[test]
     fn writes_only_selected_keys() {
-        let alert = Alert::from_falco_json(SHADOW).unwrap();
+        let alert = Alert::from_falco_json(SAMPLE_ALERT).unwrap();
         let keys = JsonKeys {
             output: false,
             message: true,

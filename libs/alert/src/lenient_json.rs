@@ -63,8 +63,8 @@ pub fn repair_with_limit(text: &str, values_max: usize) -> Result<RepairedJson, 
         text,
         values_max,
         repaired: RepairedJson::default(),
-        copied: 0,
-        open: Vec::new(),
+        copied_until: 0,
+        open_containers: Vec::new(),
         quoting: None,
         current_key: String::new(),
     };
@@ -77,13 +77,15 @@ pub fn repair_with_limit(text: &str, values_max: usize) -> Result<RepairedJson, 
             "}" | "]" => repairer.close_bracket(token)?,
             _ => repairer.add_value(token)?,
         }
-        repairer.limit_values()?;
+        repairer.enforce_value_limit()?;
 
         // The top-level container is closed. Copy the input since the last repair, and ignore
         // anything after the closing bracket.
-        if repairer.open.is_empty() {
+        if repairer.open_containers.is_empty() {
             let mut repaired = repairer.repaired;
-            repaired.text.push_str(&text[repairer.copied..position]);
+            repaired
+                .text
+                .push_str(&text[repairer.copied_until..position]);
             repaired.original_len = position;
             return Ok(repaired);
         }
@@ -128,9 +130,9 @@ struct Repairer<'a> {
     values_max: usize,
     repaired: RepairedJson,
     /// The offset up to which the input has been copied or replaced.
-    copied: usize,
+    copied_until: usize,
     /// The containers that enclose the current token, outermost first.
-    open: Vec<Container>,
+    open_containers: Vec<Container>,
     /// Set while reading a container that is too deep or too large. When the container closes, its
     /// source text is emitted as a single string.
     quoting: Option<Quoting>,
@@ -141,13 +143,13 @@ struct Repairer<'a> {
 struct Container {
     /// The input offset of the opening bracket.
     start: usize,
-    /// The output length when the container was opened. Used with `copied` to roll back repairs
-    /// made inside the container.
+    /// The output length when the container was opened. Used with `copied_until` to roll back
+    /// repairs made inside the container.
     repaired_len: usize,
-    copied: usize,
+    copied_until: usize,
     keys: FxHashSet<String>,
     /// The number of keys and values in the container, at any depth.
-    values: usize,
+    value_count: usize,
 }
 
 struct Quoting {
@@ -161,15 +163,15 @@ impl Repairer<'_> {
     fn open_bracket(&mut self, start: usize) {
         if let Some(quoting) = &mut self.quoting {
             quoting.depth += 1;
-        } else if self.open.len() + 1 == DEPTH_MAX {
+        } else if self.open_containers.len() + 1 == DEPTH_MAX {
             self.quoting = Some(Quoting { start, depth: 1 });
         } else {
-            self.open.push(Container {
+            self.open_containers.push(Container {
                 start,
                 repaired_len: self.repaired.text.len(),
-                copied: self.copied,
+                copied_until: self.copied_until,
                 keys: FxHashSet::default(),
-                values: 0,
+                value_count: 0,
             });
         }
     }
@@ -186,8 +188,8 @@ impl Repairer<'_> {
             return Ok(());
         }
 
-        let container = self.open.pop().ok_or(RepairError::Incomplete)?;
-        self.count_values(container.values + 1);
+        let container = self.open_containers.pop().ok_or(RepairError::Incomplete)?;
+        self.count_values(container.value_count + 1);
 
         // Remove a trailing comma.
         let before = self.text[..bracket.start].trim_end();
@@ -202,8 +204,11 @@ impl Repairer<'_> {
         if self.quoting.is_some() {
             return Ok(());
         }
-        let container = self.open.last_mut().ok_or(RepairError::Incomplete)?;
-        container.values += 1;
+        let container = self
+            .open_containers
+            .last_mut()
+            .ok_or(RepairError::Incomplete)?;
+        container.value_count += 1;
 
         let raw = &self.text[token.clone()];
         let valid = repair_value(raw);
@@ -221,21 +226,25 @@ impl Repairer<'_> {
     }
 
     fn count_values(&mut self, values: usize) {
-        if let Some(container) = self.open.last_mut() {
-            container.values += values;
+        if let Some(container) = self.open_containers.last_mut() {
+            container.value_count += values;
         }
     }
 
-    /// Starts converting the innermost container to a string if it has too many values.
-    fn limit_values(&mut self) -> Result<(), RepairError> {
-        if let [outermost] = &self.open[..] {
-            if outermost.values > self.values_max.saturating_mul(4) {
+    /// If the innermost container has too many values, starts converting it to a string, or fails
+    /// if it's the top-level container.
+    fn enforce_value_limit(&mut self) -> Result<(), RepairError> {
+        if let [outermost] = &self.open_containers[..] {
+            if outermost.value_count > self.values_max.saturating_mul(4) {
                 return Err(RepairError::TooManyValues);
             }
-        } else if let Some(container) = self.open.pop_if(|inner| inner.values > self.values_max) {
+        } else if let Some(container) = self
+            .open_containers
+            .pop_if(|inner| inner.value_count > self.values_max)
+        {
             // The string holds the original text, so roll back any repairs inside the container.
             self.repaired.text.truncate(container.repaired_len);
-            self.copied = container.copied;
+            self.copied_until = container.copied_until;
             self.quoting = Some(Quoting {
                 start: container.start,
                 depth: 1,
@@ -248,9 +257,9 @@ impl Repairer<'_> {
     fn replace(&mut self, range: Range<usize>, replacement: &str) {
         self.repaired
             .text
-            .push_str(&self.text[self.copied..range.start]);
+            .push_str(&self.text[self.copied_until..range.start]);
         self.repaired.text.push_str(replacement);
-        self.copied = range.end;
+        self.copied_until = range.end;
 
         if self.repaired.keys.len() < REPORTED_KEYS_MAX {
             self.repaired.keys.insert(self.current_key.clone());

@@ -12,11 +12,11 @@
 mod activity;
 mod field_name;
 mod fingerprint;
+mod hash_input;
 mod json;
 pub mod lenient_json;
 mod normalize;
 mod origin;
-mod parts;
 mod redaction;
 mod resource;
 mod tactics;
@@ -62,9 +62,9 @@ pub struct ProcessSummary {
 
 impl ProcessSummary {
     /// Returns whether both summaries describe the same process. Start times may differ by up to a
-    /// second because the host clock can be adjusted. This is safe because the kernel doesn't reuse
-    /// PIDs that quickly.
-    pub fn is_same(&self, other: &Self) -> bool {
+    /// second because the host clock can be adjusted. The tolerance is safe because the kernel
+    /// doesn't reuse PIDs that quickly.
+    pub fn is_same_process(&self, other: &Self) -> bool {
         self.pid == other.pid && self.started_near(other.started_at)
     }
 

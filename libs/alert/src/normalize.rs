@@ -15,8 +15,8 @@ use super::resource::without_random_suffix;
 
 /// The placeholder for a masked substring.
 const WILDCARD: &str = "*";
-/// The placeholder for the hostname. NUL can't appear in a command.
-const HOSTNAME: &str = "\0";
+/// NUL can't appear in a command, so this placeholder never collides with real text.
+const HOSTNAME_PLACEHOLDER: &str = "\0";
 
 /// The number of digits in the shortest [`TIMES`] match, such as `10:33:53`.
 const TIME_DIGITS_MIN: usize = 6;
@@ -84,7 +84,7 @@ fn is_delimiter(character: char) -> bool {
 }
 
 /// Replaces dates and times with [`WILDCARD`].
-pub(super) fn without_times(text: &str) -> Cow<'_, str> {
+pub(super) fn mask_timestamps(text: &str) -> Cow<'_, str> {
     if text.bytes().filter(u8::is_ascii_digit).count() < TIME_DIGITS_MIN {
         return text.into();
     }
@@ -106,7 +106,7 @@ pub(super) fn without_times(text: &str) -> Cow<'_, str> {
 }
 
 /// Masks `hostname` wherever it isn't part of a longer word or number.
-pub(super) fn without_hostname<'a>(text: &'a str, hostname: &str) -> Cow<'a, str> {
+pub(super) fn mask_hostname<'a>(text: &'a str, hostname: &str) -> Cow<'a, str> {
     if hostname.is_empty() || !text.contains(hostname) {
         return text.into();
     }
@@ -118,7 +118,7 @@ pub(super) fn without_hostname<'a>(text: &'a str, hostname: &str) -> Cow<'a, str
             !text[..name.start].ends_with(char::is_alphanumeric)
                 && !text[name.end..].starts_with(char::is_alphanumeric)
         });
-    replace_ranges(text, names, HOSTNAME)
+    replace_ranges(text, names, HOSTNAME_PLACEHOLDER)
 }
 
 /// Replaces each range in `text`. The ranges must be sorted and non-empty.
@@ -153,8 +153,8 @@ pub(super) fn normalize(text: &str) -> Cow<'_, str> {
 }
 
 fn without_volatile_parts(text: &str) -> String {
-    let text = without_generated(text);
-    let text = without_times(&text);
+    let text = mask_generated(text);
+    let text = mask_timestamps(&text);
 
     // Check paths and numbers word by word. Keep a number if the previous word makes it meaningful,
     // as in `chmod 755`, or if it continues a list such as `105,109,112`, which may be encoded
@@ -199,7 +199,7 @@ fn is_plain(text: &str) -> bool {
 }
 
 /// Masks UUIDs, hashes and client ports, unless the context shows that they are stable names.
-fn without_generated(text: &str) -> Cow<'_, str> {
+fn mask_generated(text: &str) -> Cow<'_, str> {
     let generated = GENERATED.find_iter(text).filter(|candidate| {
         !is_stable_name(
             &text[..candidate.start()],

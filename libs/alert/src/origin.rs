@@ -7,9 +7,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::normalize::without_hostname;
-use super::parts::Parts;
-use super::resource::workload;
+use super::hash_input::HashInput;
+use super::normalize::mask_hostname;
+use super::resource::infer_workload;
 use super::{Alert, Text};
 
 /// The maximum length of each origin field. These strings are sender-controlled and stored in the
@@ -104,15 +104,15 @@ impl<'a> OriginParts<'a> {
         }
     }
 
-    /// Returns hash input that is the same for this origin on every host. A job's command often
-    /// includes the hostname, as in `backup --to /srv/web-1`.
-    pub(super) fn host_independent_parts(self, sender_kind: &str) -> Parts {
-        let name = &without_hostname(self.name, self.host);
-        OriginParts { name, ..self }.all_but_host(sender_kind)
+    /// Returns hash input that is the same for this origin on every host. The hostname is masked in
+    /// the name because a job's command often includes it, as in `backup --to /srv/web-1`.
+    pub(super) fn host_independent_hash_input(self, sender_kind: &str) -> HashInput {
+        let name = &mask_hostname(self.name, self.host);
+        OriginParts { name, ..self }.hash_input_without_host(sender_kind)
     }
 
-    fn all_but_host(self, sender_kind: &str) -> Parts {
-        let mut parts = Parts::default();
+    fn hash_input_without_host(self, sender_kind: &str) -> HashInput {
+        let mut input = HashInput::default();
         for text in [
             sender_kind,
             self.kind.name(),
@@ -120,17 +120,17 @@ impl<'a> OriginParts<'a> {
             self.address,
             self.name,
         ] {
-            parts.push(text);
+            input.push(text);
         }
-        parts
+        input
     }
 
     pub(super) fn to_origin(self, sender_kind: &str) -> Origin {
-        let mut parts = self.all_but_host(sender_kind);
-        parts.push(self.host);
+        let mut input = self.hash_input_without_host(sender_kind);
+        input.push(self.host);
 
         Origin {
-            key: OriginKey(parts.secure_hash()),
+            key: OriginKey(input.secure_hash()),
             kind: self.kind,
             host: truncate(self.host),
             user: truncate(self.user),
@@ -212,7 +212,7 @@ impl Alert {
     /// This gives a pod's audit events and syscalls the same origin.
     pub fn workload(&self) -> Option<String> {
         let (namespace, pod) = self.own_or_target_pod()?;
-        Some(format!("{namespace}/{}", workload(pod)))
+        Some(format!("{namespace}/{}", infer_workload(pod)))
     }
 
     /// Returns the namespace and name of the pod where the event happened, or of an audit event's

@@ -70,9 +70,9 @@ const PATTERNS: &[&str] = &[
 
 /// The built-in patterns. They're compiled on the first alert, so an idle agent doesn't pay for
 /// them.
-static BUILT_IN: LazyLock<BuiltIn> = LazyLock::new(BuiltIn::compile);
+static BUILTIN: LazyLock<BuiltinPatterns> = LazyLock::new(BuiltinPatterns::compile);
 
-struct BuiltIn {
+struct BuiltinPatterns {
     /// The union of all patterns. Most strings contain no secrets and need only this search.
     any: Regex,
     patterns: Vec<Regex>,
@@ -80,7 +80,7 @@ struct BuiltIn {
     name: Regex,
 }
 
-impl BuiltIn {
+impl BuiltinPatterns {
     fn compile() -> Self {
         let expand = |template: &&str| {
             template
@@ -108,6 +108,8 @@ impl BuiltIn {
 pub struct SecretPattern(regex::Regex);
 
 impl SecretPattern {
+    /// Compiles a pattern.
+    ///
     /// # Errors
     ///
     /// Fails if `pattern` is not a valid regex.
@@ -208,14 +210,14 @@ impl Redactor {
     fn find(&self, text: &str) -> Vec<Range<usize>> {
         let mut secrets = Vec::new();
         let bytes = text.as_bytes();
-        if BUILT_IN.any.is_match(bytes) {
-            let matches = BUILT_IN
+        if BUILTIN.any.is_match(bytes) {
+            let matches = BUILTIN
                 .patterns
                 .iter()
                 .flat_map(|regex| regex.captures_iter(bytes));
             let values = matches.filter_map(|captures| Some(captures.get(1)?.range()));
             let values = values.filter(|value| !is_key_path(text, value));
-            secrets.extend(values.map(|value| without_expansion(text, value)));
+            secrets.extend(values.map(|value| truncate_at_expansion(text, value)));
         }
 
         for pattern in &self.patterns {
@@ -263,7 +265,7 @@ fn is_key_path(text: &str, value: &Range<usize>) -> bool {
 
 /// Truncates a secret's range at `${`, `$IFS` or a comma inside braces. The shell can expand these
 /// into additional words, which could form a command that must remain visible.
-fn without_expansion(text: &str, secret: Range<usize>) -> Range<usize> {
+fn truncate_at_expansion(text: &str, secret: Range<usize>) -> Range<usize> {
     let value = &text[secret.clone()];
     let word_before = text[..secret.start].bytes().rev().take(LOOKBEHIND_BYTES);
     let is_in_braces = word_before
@@ -283,7 +285,7 @@ fn is_secret_field(field: &str) -> bool {
         .strip_suffix(']')
         .and_then(|rest| rest.rsplit_once('['));
     let name = argument.map_or(field, |(_, argument)| argument);
-    !name.contains('.') && BUILT_IN.name.is_match(name.as_bytes())
+    !name.contains('.') && BUILTIN.name.is_match(name.as_bytes())
 }
 
 fn string_values(fields: &[(Text, FieldValue)]) -> HashSet<&str> {

@@ -29,7 +29,10 @@ impl Alert {
             let owner = self
                 .text("k8smeta.workload.name")
                 .or_else(|| self.text("k8smeta.deployment.name"));
-            return format!("{namespace}/{}", owner.unwrap_or_else(|| workload(pod)));
+            return format!(
+                "{namespace}/{}",
+                owner.unwrap_or_else(|| infer_workload(pod))
+            );
         }
 
         let host = self.host(sender);
@@ -93,7 +96,7 @@ impl Alert {
 }
 
 /// Guesses the name of the Deployment, DaemonSet, StatefulSet, Job or CronJob that created the pod.
-pub(super) fn workload(pod: &str) -> &str {
+pub(super) fn infer_workload(pod: &str) -> &str {
     without_random_suffix(pod).unwrap_or_else(|| match pod.rsplit_once('-') {
         Some((name, suffix))
             if !name.is_empty()
@@ -106,8 +109,8 @@ pub(super) fn workload(pod: &str) -> &str {
 }
 
 /// Strips the generated suffix from a Deployment or CronJob pod name. The suffix is the pod
-/// template hash or the scheduled minute, followed by five random characters, which is distinctive
-/// enough not to match other names.
+/// template hash or the scheduled time in minutes, followed by five random characters. This pattern
+/// is distinctive enough not to match other names.
 pub(super) fn without_random_suffix(pod: &str) -> Option<&str> {
     let (name, _) = pod
         .rsplit_once('-')
@@ -164,7 +167,7 @@ mod tests {
             ("web-proxy", "web-proxy"),
             ("shop-a", "shop-a"),
         ] {
-            assert_eq!(workload(pod), owner, "{pod}");
+            assert_eq!(infer_workload(pod), owner, "{pod}");
         }
     }
 }

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_control_characters_are_escaped() {
+    fn escapes_only_control_and_layout_characters() {
         for (text, expected) in [
             ("a\nb\r\tc", "a|nb|r|tc"),
             ("\x1b[2J\x1b]0;title\x07", "|u001b[2J|u001b]0;title|u0007"),

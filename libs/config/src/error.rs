@@ -39,7 +39,7 @@ impl ConfigError {
     }
 
     /// Renders the error on one line, prefixed with its location.
-    fn line(&self, file: &str, text: &str) -> String {
+    fn render_line(&self, file: &str, text: &str) -> String {
         let location = match &self.location {
             Location::Variable(name) => format!("environment variable {name}"),
             Location::File { end: 0, .. } => file.to_owned(),
@@ -73,7 +73,7 @@ pub struct ConfigWarning {
 impl ConfigWarning {
     pub(crate) fn new(warning: &ConfigError, file: &str, text: &str) -> Self {
         Self {
-            line: warning.line(file, text),
+            line: warning.render_line(file, text),
             report: warning.render(Level::WARNING, file, text),
         }
     }
@@ -98,7 +98,7 @@ impl ConfigErrors {
     pub fn lines(&self) -> Vec<String> {
         self.errors
             .iter()
-            .map(|error| error.line(&self.file, &self.text))
+            .map(|error| error.render_line(&self.file, &self.text))
             .collect()
     }
 }

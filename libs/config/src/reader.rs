@@ -35,7 +35,7 @@ impl<T> Located<T> {
     pub fn child(&self, name: &str) -> Located<IgnoredAny> {
         Located {
             value: IgnoredAny,
-            key: join(&self.key, name),
+            key: join_key(&self.key, name),
         }
     }
 }
@@ -109,7 +109,7 @@ pub(crate) fn children<'a>(node: &'a Node, key: &str) -> Vec<Child<'a>> {
         }
         NodeValue::Mapping(entries) => {
             let entry = |(name, value): &'a (Node, Node)| Child {
-                key: join(key, scalar_or_empty(name)),
+                key: join_key(key, scalar_or_empty(name)),
                 name,
                 value,
             };
@@ -136,7 +136,7 @@ pub(crate) fn read<T: DeserializeOwned>(node: &Node) -> Result<T, ReadError> {
     .read(PhantomData)
 }
 
-pub(crate) fn join(key: &str, name: &str) -> String {
+pub(crate) fn join_key(key: &str, name: &str) -> String {
     if key.is_empty() {
         name.to_owned()
     } else {
@@ -161,10 +161,12 @@ impl<'a> Reader<'a> {
                 ..error
             },
             None => match (error.missing_key, &error.unknown_key) {
-                (Some(name), _) => ReadError::new(format!("missing key `{}`", join(&key, name)))
-                    .at(join(&key, name)),
+                (Some(name), _) => {
+                    ReadError::new(format!("missing key `{}`", join_key(&key, name)))
+                        .at(join_key(&key, name))
+                }
                 (None, Some(name)) => {
-                    let key = join(&key, name);
+                    let key = join_key(&key, name);
                     error.at(key)
                 }
                 (None, None) => error.at(key),
@@ -214,7 +216,7 @@ impl<'a> Reader<'a> {
         // Supply an empty value (`None`) for each reported field, and for all fields if the mapping
         // itself is `None`. Otherwise serde would report those fields again as missing.
         for name in fields {
-            let key = join(&self.key, name);
+            let key = join_key(&self.key, name);
             if self.node.is_none() || self.reported.contains(&key) {
                 readers.push((name, self.child(None, key)));
             }

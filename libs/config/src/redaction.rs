@@ -31,7 +31,8 @@ impl Redaction {
             match compile(&text.value) {
                 Ok(pattern) => patterns.push(pattern),
                 Err(error) => {
-                    // The earlier lines of the message only repeat the pattern.
+                    // Keep only the reason. The preceding lines of the regex error just repeat the
+                    // pattern.
                     let error = error.to_string();
                     let reason = error.rsplit("error: ").next().unwrap_or_default();
                     document.error(text, format!("expected a regular expression: {reason}"));

@@ -36,7 +36,7 @@ pub fn is_file(text: &str) -> bool {
 /// # Errors
 ///
 /// Fails if a directory can't be read.
-pub fn find(root: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn list_files(root: &Path) -> io::Result<Vec<PathBuf>> {
     // Mark `root` and its ancestors as seen, so that symlinks to them are ignored.
     let mut seen: BTreeSet<_> = root
         .canonicalize()?
@@ -89,7 +89,7 @@ mod tests {
         );
         let top = directory.path().join("top");
         assert_eq!(
-            super::find(&top).unwrap(),
+            super::list_files(&top).unwrap(),
             [top.join("linux/a"), top.join("own/b")]
         );
     }

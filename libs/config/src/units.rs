@@ -105,9 +105,9 @@ mod tests {
 
     #[test]
     fn durations_need_a_unit() {
-        let read = |text: &str| TimeSpan::try_from(text.to_owned());
-        assert_eq!(read("1h30m"), Ok(TimeSpan(Duration::from_mins(90))));
-        assert_eq!(read("0"), Ok(TimeSpan(Duration::ZERO)));
-        assert!(read("60").is_err());
+        let parse = |text: &str| TimeSpan::try_from(text.to_owned());
+        assert_eq!(parse("1h30m"), Ok(TimeSpan(Duration::from_mins(90))));
+        assert_eq!(parse("0"), Ok(TimeSpan(Duration::ZERO)));
+        assert!(parse("60").is_err());
     }
 }

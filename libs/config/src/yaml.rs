@@ -109,7 +109,7 @@ pub(crate) fn parse_with(
 
     Ok(documents
         .into_iter()
-        .map(|document| node(document, text))
+        .map(|document| convert_node(document, text))
         .collect())
 }
 
@@ -198,7 +198,7 @@ impl<'de> Deserialize<'de> for RawNode {
 
 /// Converts a raw node. The parser discards the spelling of numbers and booleans, so they are
 /// copied from `text`, which is the entire file.
-fn node(raw: RawNode, text: &str) -> Node {
+fn convert_node(raw: RawNode, text: &str) -> Node {
     let RawNode {
         offset,
         length,
@@ -213,13 +213,16 @@ fn node(raw: RawNode, text: &str) -> Node {
                 .trim()
                 .to_owned(),
         ),
-        RawValue::Sequence(items) => {
-            NodeValue::Sequence(items.into_iter().map(|item| node(item, text)).collect())
-        }
+        RawValue::Sequence(items) => NodeValue::Sequence(
+            items
+                .into_iter()
+                .map(|item| convert_node(item, text))
+                .collect(),
+        ),
         RawValue::Mapping(entries) => NodeValue::Mapping(
             entries
                 .into_iter()
-                .map(|(key, value)| (node(key, text), node(value, text)))
+                .map(|(key, value)| (convert_node(key, text), convert_node(value, text)))
                 .collect(),
         ),
     };

@@ -14,8 +14,9 @@ pub const PRIVATE_FILE_MODE: u32 = 0o600;
 /// the next write to the same path, so callers that never reuse a path must clean up at startup.
 pub const TEMPORARY_EXTENSION: &str = "partial";
 
-/// Large files are synced in chunks of this size, which an SSD writes in a few milliseconds. Every
-/// ack needs an fsync of the Raft log, which would otherwise queue behind the whole file.
+/// Large files are synced in chunks of this size, which an SSD writes in a few milliseconds.
+/// Otherwise, syncing a large file would stall the Raft log's fsyncs, and with them the acks to
+/// agents.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
 /// The durability guarantee for a write.

@@ -77,7 +77,7 @@ pub fn parse(bytes: &[u8]) -> ParseResult<'_> {
 
 /// Returns the next valid record at or after `from` with a sequence number in `sequences`, along
 /// with its offset. Checksums are computed only for plausible sequence numbers, so the search takes
-/// about one pass over the input.
+/// roughly linear time.
 pub fn find(
     bytes: &[u8],
     from: usize,

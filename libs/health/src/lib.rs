@@ -62,8 +62,8 @@ impl Component {
         format!("{RECEIVER_PREFIX}{receiver}")
     }
 
-    /// Returns whether this failure prevents the member from sending notifications, in which case
-    /// another member should take over as leader.
+    /// Returns whether this component has failed in a way that prevents the member from sending
+    /// notifications, in which case another member should take over as leader.
     pub fn is_fatal(&self) -> bool {
         self.state == State::Failed && ["batcher", "dispatcher"].contains(&&*self.name)
     }
@@ -156,7 +156,7 @@ impl Components {
 
     /// Records a heartbeat. The component is considered failed unless it reports progress again
     /// within `timeout`.
-    pub fn progress(&self, name: &str, timeout: Duration) {
+    pub fn record_progress(&self, name: &str, timeout: Duration) {
         let reason = format!("no progress for more than {}s", timeout.as_secs());
         let stalled = Component {
             name: name.to_owned(),
@@ -226,13 +226,13 @@ mod tests {
     #[test]
     fn stalled_component_fails() {
         let components = Components::default();
-        components.progress("dispatcher", Duration::from_secs(100));
+        components.record_progress("dispatcher", Duration::from_secs(100));
         components.set("dispatcher", State::Ok, "");
         assert_eq!(
             [0, 101].map(|seconds| state_after(&components, seconds)),
             [State::Ok, State::Failed]
         );
-        components.progress("dispatcher", Duration::from_secs(1000));
+        components.record_progress("dispatcher", Duration::from_secs(1000));
         assert_eq!(state_after(&components, 101), State::Ok);
     }
 

@@ -22,7 +22,7 @@ const REDIRECTS_MAX: usize = 3;
 /// Caps `Retry-After` so that a bogus value can't stall deliveries for a day.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
-/// The maximum response body size. The results for a batch of 10,000 alerts take a few megabytes.
+/// The maximum response body size. The response to a batch of 10,000 alerts can be a few megabytes.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// How much of an error response body is read, and how much is quoted in the error message.
@@ -190,7 +190,9 @@ impl HttpClient {
         let tls_error = tls_error.map(|error| tls::describe(&HandshakeError::from_tls(error)));
         let is_tls_error = tls_error.is_some();
         let cause = tls_error.unwrap_or_else(|| cause.to_string());
-        let route = self.proxies.route(error.url().unwrap_or(&self.url));
+        let route = self
+            .proxies
+            .describe_route(error.url().unwrap_or(&self.url));
 
         RequestError {
             status: None,
@@ -208,7 +210,10 @@ impl HttpClient {
         let (retryable, may_have_arrived) = classify(status);
         let retry_after = retry_after(response.headers(), SystemTime::now());
 
-        let mut message = format!("{} returned {status}", self.proxies.route(response.url()));
+        let mut message = format!(
+            "{} returned {status}",
+            self.proxies.describe_route(response.url())
+        );
         let detail = match redirect_target(&response) {
             Some(url) => format!(
                 "redirect to {}; set the URL to the new address",

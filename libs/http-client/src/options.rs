@@ -15,7 +15,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// The maximum `timeout`. An in-flight request blocks all others to the same server.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// Headers that describe the connection and the body.
+/// Headers that the HTTP library sets and that the `headers` option must not override.
 const RESERVED_HEADERS: [&str; 3] = ["content-length", "host", "transfer-encoding"];
 
 /// HTTP client settings. Certificate verification can't be disabled; instead, add the server's own

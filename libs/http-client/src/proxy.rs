@@ -20,7 +20,7 @@ impl Proxies {
     ) -> (ClientBuilder, Self) {
         match proxy_url {
             _ if is_local(server) => (builder.no_proxy(), Self(Matcher::builder().build())),
-            None if is_service(server) || is_excluded(server, &no_proxy()) => {
+            None if is_kubernetes_service(server) || is_excluded(server, &no_proxy()) => {
                 (builder.no_proxy(), Self(Matcher::builder().build()))
             }
             None => (builder, Self(Matcher::from_env())),
@@ -43,7 +43,7 @@ impl Proxies {
 
     /// Describes a request's server and proxy for error messages, omitting paths, queries and
     /// passwords.
-    pub fn route(&self, url: &Url) -> String {
+    pub fn describe_route(&self, url: &Url) -> String {
         let origin = url.origin().ascii_serialization();
         match url
             .as_str()
@@ -75,8 +75,7 @@ fn is_local(url: &Url) -> bool {
         })
 }
 
-/// Whether the server is a Service in the same Kubernetes cluster.
-fn is_service(url: &Url) -> bool {
+fn is_kubernetes_service(url: &Url) -> bool {
     host(url)
         .trim_end_matches(".cluster.local")
         .ends_with(".svc")

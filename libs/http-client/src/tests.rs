@@ -24,7 +24,7 @@ use crate::*;
 /// Reads a request, sends `response` and closes the connection. Returns the request.
 fn respond(mut stream: impl Read + Write, response: &str) -> String {
     let mut request = Vec::new();
-    // Every request here ends with this body.
+    // Every request in these tests has the body `alert`.
     while !request.ends_with(b"\r\n\r\nalert") {
         let mut byte = [0];
         if stream.read(&mut byte).unwrap_or(0) == 0 {

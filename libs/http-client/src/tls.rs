@@ -1,4 +1,4 @@
-//! TLS to servers outside the cluster.
+//! TLS configuration for connections to servers outside the cluster.
 
 use std::path::PathBuf;
 use std::sync::Arc;

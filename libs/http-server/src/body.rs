@@ -29,8 +29,9 @@ pub enum BodyError {
 
 /// Reads the entire body of a request received by a [`Server`](crate::Server).
 ///
-/// Handlers must use this instead of axum's extractors, which store each chunk separately. With
-/// those, a client that sends one byte at a time would use far more memory than it is charged for.
+/// Handlers must use this function instead of axum's extractors. The extractors store each chunk
+/// separately, so a client that sends one byte at a time would use far more memory than it is
+/// charged for.
 pub async fn read_body(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
     let mut blocks = Blocks::default();
     while let Some(frame) = body.frame().await {
@@ -88,10 +89,10 @@ impl Blocks {
     }
 }
 
-/// The buffering overhead of a request body, as a multiple of the bytes received or the header size
-/// limit, whichever is smaller. It covers hyper's read buffer (which grows up to that limit), the
-/// allocations left behind as that buffer grows, chunks in transit to the handler, and unused space
-/// in the last block.
+/// Estimates a request body's buffering overhead. The factor is applied to the number of bytes
+/// received, capped at the maximum size of hyper's read buffer. It covers the read buffer itself,
+/// the allocations left behind as it grows, chunks in transit to the handler, and unused space in
+/// the last block.
 const READ_BUFFERS_FACTOR: usize = 4;
 
 /// The request body passed to the router.
@@ -106,7 +107,7 @@ pub(crate) struct RequestBody {
     /// The maximum size of the connection's read buffer.
     read_buffer_bytes_max: usize,
     timeout: Duration,
-    /// The deadline starts when the server first has to wait for the client.
+    /// The timeout timer, started when the server first has to wait for the client.
     deadline: Option<Pin<Box<Sleep>>>,
     on_timeout: Box<dyn Fn() + Send + Sync>,
 }

@@ -103,8 +103,8 @@ fn is_unreachable(error: &(dyn Error + 'static)) -> bool {
 
 /// The charge for all bytes that an anonymous client has sent on an HTTP/2 connection.
 ///
-/// The h2 crate keeps up to 107 paths in its HPACK table, and each path pins the entire buffer it
-/// arrived in, so these bytes can outlive their requests.
+/// The h2 crate keeps up to 107 request paths in its HPACK table, and each path pins the entire
+/// buffer it arrived in, so these bytes can outlive their requests.
 #[derive(Debug, Clone)]
 struct ReceivedBytes(Arc<Mutex<Option<Charge>>>);
 
@@ -153,7 +153,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// A connection that is ready for HTTP.
-struct ReadyConnection {
+struct EstablishedConnection {
     stream: Box<dyn Stream>,
     address: SocketAddr,
     is_http2: bool,
@@ -197,7 +197,7 @@ impl Shared {
     }
 
     /// Returns `None` if the client is rejected or disconnects.
-    async fn establish(&self, socket: Socket) -> Option<ReadyConnection> {
+    async fn establish(&self, socket: Socket) -> Option<EstablishedConnection> {
         match (socket, &self.handshaker) {
             (Socket::Tcp(stream, address), Some(handshaker)) => {
                 if matches!(self.limits.protocol, Protocol::Grpc { .. }) {
@@ -206,7 +206,7 @@ impl Shared {
                 establish_tls(handshaker, stream, address).await
             }
             (Socket::Tcp(stream, address), None) => self.establish_plain(stream, address).await,
-            (Socket::Unix(stream), _) => Some(ReadyConnection {
+            (Socket::Unix(stream), _) => Some(EstablishedConnection {
                 stream: Box::new(stream),
                 address: UNIX_CLIENT,
                 is_http2: false,
@@ -220,7 +220,7 @@ impl Shared {
         &self,
         stream: TcpStream,
         address: SocketAddr,
-    ) -> Option<ReadyConnection> {
+    ) -> Option<EstablishedConnection> {
         let mut pending = self.add_anonymous(address)?;
         stream.set_nodelay(true).ok()?;
 
@@ -238,7 +238,7 @@ impl Shared {
             return None;
         }
 
-        Some(ReadyConnection {
+        Some(EstablishedConnection {
             stream: Box::new(stream),
             address,
             is_http2: false,
@@ -255,13 +255,13 @@ impl Shared {
     }
 
     /// Serves a connection until it closes or is evicted, and reports any limit violation.
-    async fn serve_requests(self: Arc<Self>, ready: ReadyConnection) {
-        let ReadyConnection {
+    async fn serve_requests(self: Arc<Self>, established: EstablishedConnection) {
+        let EstablishedConnection {
             stream,
             address,
             is_http2,
             mut credential,
-        } = ready;
+        } = established;
 
         let (account, evicted) = credential.open_account(&self.ledger, address);
         let account = Arc::new(account);
@@ -314,7 +314,7 @@ async fn establish_tls(
     handshaker: &Handshaker,
     stream: TcpStream,
     address: SocketAddr,
-) -> Option<ReadyConnection> {
+) -> Option<EstablishedConnection> {
     let (mut stream, pending) = handshaker.complete(stream, address).await?;
     let (_, tls) = stream.get_mut();
     tls.set_buffer_limit(Some(TLS_SEND_BYTES_MAX));
@@ -331,7 +331,7 @@ async fn establish_tls(
         }
     };
 
-    Some(ReadyConnection {
+    Some(EstablishedConnection {
         is_http2: tls.alpn_protocol() == Some(b"h2"),
         stream: Box::new(stream),
         address,
@@ -408,7 +408,8 @@ fn configure(limits: &Limits, is_http2: bool) -> Builder<TokioExecutor> {
                 .header_read_timeout(HEADERS_TIMEOUT)
                 .max_buf_size(limits.headers_bytes_max as usize)
                 .half_close(!cancel_on_disconnect)
-                // Otherwise hyper copies a response into its own buffer, where it is not charged.
+                // Without vectored writes, hyper would copy the response into its own buffer, which
+                // isn't charged to the client.
                 .writev(true);
             builder.http1_only()
         }

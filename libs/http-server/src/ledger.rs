@@ -113,7 +113,7 @@ impl Drop for Charge {
     }
 }
 
-/// A keyed hash of a [`Client`]. The key is secret, so an attacker can't cause collisions.
+/// A keyed hash of a [`Client`]. The hash seed is secret, so an attacker can't cause collisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct ClientKey(u64);
 
@@ -181,7 +181,7 @@ impl Accounts {
         self.buffered_bytes = self.buffered_bytes - previous + bytes;
 
         while self.exceeds_limits(key.client)
-            && let Some(victim) = self.victim()
+            && let Some(victim) = self.pick_victim()
         {
             self.evict(victim, Violation::BufferedBytes);
         }
@@ -198,7 +198,7 @@ impl Accounts {
     /// Behind a proxy, an attacker and an operator look like the same client, so it matters which
     /// connection is picked. Connections that use far less than the average are spared. Of the
     /// rest, the oldest is evicted, because legitimate requests finish quickly.
-    fn victim(&self) -> Option<AccountKey> {
+    fn pick_victim(&self) -> Option<AccountKey> {
         let (client, connections) = self
             .by_client
             .iter()

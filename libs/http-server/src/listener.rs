@@ -7,8 +7,8 @@ use std::os::unix::net::UnixListener;
 /// The Linux errno for an unsupported address family.
 const EAFNOSUPPORT: i32 = 97;
 
-/// The listen backlog, which matches Linux's default limit. The standard library's 128 would
-/// overflow when, for example, all agents connect at the same time, forcing clients to wait a
+/// The listen backlog, which matches Linux's default limit. The standard library's backlog of 128
+/// would overflow when, for example, all agents connect at the same time, forcing clients to wait a
 /// second or more before retrying.
 const BACKLOG: i32 = 4096;
 

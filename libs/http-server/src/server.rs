@@ -23,9 +23,9 @@ use crate::listener::{Acceptor, Listener};
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The maximum number of accepted connections whose tasks haven't started yet. Additional
-/// connections wait in the kernel's backlog. Without this limit, a burst of new tasks would run
-/// before the connections they evict could close, and all of them would hold memory at the same
-/// time.
+/// connections wait in the kernel's backlog. Without this limit, a burst of new connections would
+/// start before the evicted connections had a chance to close, and both would hold memory at the
+/// same time.
 const UNSTARTED_MAX: usize = 32;
 
 /// How long to wait for in-flight requests during shutdown.
@@ -104,7 +104,7 @@ impl Server {
             stop,
         };
 
-        Ok(accept(acceptor, Arc::new(shared)))
+        Ok(accept_loop(acceptor, Arc::new(shared)))
     }
 
     /// Serves on dedicated threads, so that handlers and the rest of the process can't delay each
@@ -171,7 +171,7 @@ fn runtime(threads: usize) -> io::Result<Runtime> {
 }
 
 /// Accepts connections until the server is stopped. Dropping this future closes all of them.
-async fn accept(acceptor: Acceptor, shared: Arc<Shared>) {
+async fn accept_loop(acceptor: Acceptor, shared: Arc<Shared>) {
     let mut connections = JoinSet::new();
     let unstarted = Arc::new(Semaphore::new(UNSTARTED_MAX));
 

@@ -1,5 +1,5 @@
 //! Tests that clients using the wrong protocol or exceeding a limit are counted and logged, and
-//! can't lock out other clients.
+//! can't lock out other clients. Also covers graceful shutdown and request cancellation.
 
 #![expect(clippy::unwrap_used, reason = "panicking is fine in tests")]
 
@@ -97,7 +97,7 @@ impl TestServer {
 }
 
 /// Returns a `/count` request with a `Content-Length` of `length` and a body of `sent` bytes.
-fn upload(length: usize, sent: usize) -> Vec<u8> {
+fn upload_request(length: usize, sent: usize) -> Vec<u8> {
     let headers = format!("host: a\r\nconnection: close\r\ncontent-length: {length}");
     let body = "x".repeat(sent);
     format!("POST /count HTTP/1.1\r\n{headers}\r\n\r\n{body}").into_bytes()
@@ -243,7 +243,7 @@ fn enforces_body_timeout_and_size_limit() {
     };
     let server = TestServer::start(limits, None);
 
-    let response = server.response_to(&upload(100, 99));
+    let response = server.response_to(&upload_request(100, 99));
     assert!(
         response.ends_with("not received within 200ms"),
         "{response}"
@@ -255,7 +255,7 @@ fn enforces_body_timeout_and_size_limit() {
         (524_288, "524288 bytes"),
         (524_289, "larger than 524288 bytes"),
     ] {
-        let response = server.response_to(&upload(length, length));
+        let response = server.response_to(&upload_request(length, length));
         assert!(response.contains(expected), "{response}");
     }
 }
@@ -266,11 +266,11 @@ fn evicts_incomplete_uploads() {
 
     // Counting read buffers, only two of these 20 uploads fit within the memory limit.
     let _incomplete: Vec<_> = (0..20)
-        .map(|_| server.connect_and_write(&upload(240_001, 240_000)))
+        .map(|_| server.connect_and_write(&upload_request(240_001, 240_000)))
         .collect();
     server.wait_for_rejections("buffered_bytes", 18);
 
-    let response = server.response_to(&upload(400_000, 400_000));
+    let response = server.response_to(&upload_request(400_000, 400_000));
     assert!(response.ends_with("400000 bytes"), "{response}");
 }
 

@@ -121,11 +121,11 @@ impl Reference {
             version: version.to_owned(),
         };
         let plain_http = false;
-        reference.repository(plain_http).map(|_| reference)
+        reference.repository_url(plain_http).map(|_| reference)
     }
 
     /// Returns `https://HOST/v2/NAME/`. As with Docker, a registry on localhost doesn't need TLS.
-    fn repository(&self, plain_http: bool) -> Option<Url> {
+    fn repository_url(&self, plain_http: bool) -> Option<Url> {
         let host = if self.host == "docker.io" {
             "registry-1.docker.io"
         } else {
@@ -182,7 +182,7 @@ pub fn is_rule_file(name: &str) -> bool {
 /// rules.
 pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<Artifact> {
     let repository = reference
-        .repository(registry.plain_http)
+        .repository_url(registry.plain_http)
         .context("invalid host")?;
 
     // If the reference pins a digest, the manifest must match it.
@@ -411,7 +411,7 @@ mod tests {
             let actual = Reference::parse(text, mirror).map(|parsed| {
                 format!(
                     "{} {}",
-                    parsed.repository(plain_http).unwrap(),
+                    parsed.repository_url(plain_http).unwrap(),
                     parsed.version
                 )
             });

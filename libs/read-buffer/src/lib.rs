@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
-/// The read size: enough for several hundred events, but small enough to fit in a core's cache.
+/// The read size: enough for several hundred events, but small enough to fit in the CPU cache.
 const READ_BYTES: usize = 64 << 10;
 
 /// Opens a file for use with a [`ReadBuffer`].

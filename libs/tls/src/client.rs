@@ -46,7 +46,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMBER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const MEMBER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The buffer size for the server's first bytes. Its HTTP/2 settings take about 60 bytes.
+/// The buffer size for the server's greeting. The greeting is an HTTP/2 `SETTINGS` frame of about
+/// 60 bytes.
 const GREETING_BYTES_MAX: usize = 1024;
 
 /// Connects to cluster members. The server certificate must be issued by our CA, match the

@@ -137,7 +137,8 @@ impl Credentials {
     }
 }
 
-/// File stamps for the CA, certificate and key. A missing file is `None`.
+/// The metadata used to detect changes to the CA, certificate and key files. A missing file is
+/// `None`.
 type Stamp = [Option<FileStamp>; 3];
 
 fn stamp(files: &TlsFiles) -> Stamp {

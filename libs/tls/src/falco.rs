@@ -1,8 +1,8 @@
 //! TLS for the Falco-compatible gRPC API.
 //!
-//! These clients' certificates have no Tiercel identity. Most were created with `openssl x509 -req`
-//! and are therefore X.509 v1. webpki rejects v1 because it has no extensions to restrict a
-//! certificate's usage, so this module verifies v1 certificates itself.
+//! The certificates of Falco gRPC clients have no Tiercel identity. Most were created with
+//! `openssl x509 -req` and are therefore X.509 v1. webpki rejects v1 certificates because they have
+//! no extensions to restrict their usage, so this module verifies them itself.
 
 use std::path::Path;
 use std::sync::Arc;

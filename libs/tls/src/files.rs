@@ -99,10 +99,12 @@ pub(super) struct CaVerifiers {
 impl CaVerifiers {
     /// Reads the CA certificates in a PEM file, and builds verifiers that trust all of them.
     pub(super) fn load(path: &Path) -> Result<Self, TlsFileError> {
-        Self::from_certificates(certificates(CA, path)?).map_err(|reason| TlsFileError::Content {
-            what: CA,
-            path: path.to_owned(),
-            reason,
+        Self::from_certificates(read_pem_certificates(CA, path)?).map_err(|reason| {
+            TlsFileError::Content {
+                what: CA,
+                path: path.to_owned(),
+                reason,
+            }
         })
     }
 
@@ -168,8 +170,8 @@ impl CaVerifiers {
     }
 }
 
-/// Checks that peers that trust `ca_pem` would currently accept a certificate. `chain_pem` is the
-/// certificate followed by any intermediates.
+/// Checks whether a peer that trusts `ca_pem` would currently accept a certificate. `chain_pem` is
+/// the certificate followed by any intermediates.
 pub fn verify_issued(chain_pem: &str, ca_pem: &str) -> Result<(), HandshakeError> {
     let parse = |text: &str| -> Vec<_> {
         let certificates = CertificateDer::pem_slice_iter(text.as_bytes());
@@ -352,10 +354,10 @@ pub fn check_validity(certificate: &Path, key: &Path) -> Result<(), TlsFileError
 
 /// Reads all certificates from a PEM file. Fails if there are none.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    certificates(CERTIFICATE, path)
+    read_pem_certificates(CERTIFICATE, path)
 }
 
-fn certificates(
+fn read_pem_certificates(
     what: &'static str,
     path: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
@@ -367,13 +369,13 @@ fn certificates(
         reason,
     };
     match result {
-        Ok(chain) if chain.is_empty() => Err(invalid(pem_reason(
+        Ok(chain) if chain.is_empty() => Err(invalid(describe_pem_error(
             &pem::Error::NoItemsFound,
             &text,
             "certificate",
         ))),
         Ok(chain) => Ok(chain),
-        Err(error) => Err(invalid(pem_reason(&error, &text, "certificate"))),
+        Err(error) => Err(invalid(describe_pem_error(&error, &text, "certificate"))),
     }
 }
 
@@ -384,7 +386,7 @@ pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileEr
     PrivateKeyDer::from_pem_slice(&text).map_err(|error| TlsFileError::Content {
         what: KEY,
         path: path.to_owned(),
-        reason: pem_reason(&error, &text, "private key"),
+        reason: describe_pem_error(&error, &text, "private key"),
     })
 }
 
@@ -399,7 +401,8 @@ fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsFileError> {
 /// The first byte of a DER certificate or key: the `SEQUENCE` tag.
 const DER_START: u8 = 0x30;
 
-/// Describes what a file contains instead of the expected item. Usually two paths were swapped.
+/// Describes what a file contains instead of the expected item. The usual cause is that two paths
+/// were swapped in the configuration.
 fn describe_unexpected_content(bytes: &[u8], expected: &str) -> String {
     let text = String::from_utf8_lossy(bytes);
     match text
@@ -430,7 +433,7 @@ fn describe_unexpected_content(bytes: &[u8], expected: &str) -> String {
     clippy::wildcard_enum_match_arm,
     reason = "the library's error enum is non-exhaustive"
 )]
-fn pem_reason(error: &pem::Error, text: &[u8], expected: &str) -> String {
+fn describe_pem_error(error: &pem::Error, text: &[u8], expected: &str) -> String {
     // `ENCRYPTED` appears in the PEM label for PKCS #8 keys, and in a header for older formats.
     if String::from_utf8_lossy(text).contains("ENCRYPTED") {
         return format!(

@@ -8,8 +8,8 @@ use rustls::{AlertDescription, CertificateError, Error as TlsError, InvalidMessa
 
 use super::identity::{Identity, IdentityError, Role};
 
-/// The timeout for the rest of the handshake after the `ClientHello`: ten times what the slowest
-/// link to a node needs.
+/// The timeout for the rest of the handshake after the `ClientHello`. It is ten times as long as a
+/// handshake takes over the slowest expected link.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for the `ClientHello`. Peers send it as soon as they connect, so this allows for

@@ -55,7 +55,8 @@ impl Handshaker {
     ) -> Option<(TlsStream<TcpStream>, PendingPeer)> {
         match self.handshake(socket, address).await {
             Ok(completed) => return Some(completed),
-            // Port scanners and health checks do this, so don't count it as a rejection.
+            // Port scanners and health checks connect and then disconnect, so don't count this as a
+            // rejection.
             Err(HandshakeError::Closed) => {
                 tracing::debug!(peer = %address, "peer closed connection during handshake");
             }
@@ -81,20 +82,20 @@ impl Handshaker {
         // Redirect `http://` requests to `https://`, then close the connection.
         if self.redirect_to_https {
             let redirecting = redirect(&mut socket);
-            let was_plain_http = first_step(&mut peer, redirecting).await?;
+            let was_plain_http = wait_for_first_message(&mut peer, redirecting).await?;
             if was_plain_http {
                 return Err(HandshakeError::Plaintext);
             }
         }
 
         let hello = LazyConfigAcceptor::new(Acceptor::default(), socket);
-        let handshake = first_step(&mut peer, hello).await?;
+        let handshake = wait_for_first_message(&mut peer, hello).await?;
 
         // A complete `ClientHello` has arrived and the expensive part of the handshake is next, so
         // protect the peer from eviction.
         peer.protect();
         let rest = handshake.into_stream(Arc::clone(&self.config));
-        let stream = step(&mut peer, rest, HANDSHAKE_TIMEOUT, HandshakeError::Timeout).await?;
+        let stream = run_step(&mut peer, rest, HANDSHAKE_TIMEOUT, HandshakeError::Timeout).await?;
         Ok((stream, peer))
     }
 }
@@ -139,16 +140,15 @@ fn https_url(head: &[u8]) -> Option<String> {
     ))
 }
 
-/// Waits for a peer's first message.
-async fn first_step<T>(
+async fn wait_for_first_message<T>(
     peer: &mut PendingPeer,
     read: impl Future<Output = io::Result<T>>,
 ) -> Result<T, HandshakeError> {
-    step(peer, read, CLIENT_HELLO_TIMEOUT, HandshakeError::Silent).await
+    run_step(peer, read, CLIENT_HELLO_TIMEOUT, HandshakeError::Silent).await
 }
 
 /// Runs a handshake step, failing on timeout or eviction.
-async fn step<T>(
+async fn run_step<T>(
     peer: &mut PendingPeer,
     step: impl Future<Output = io::Result<T>>,
     timeout: Duration,

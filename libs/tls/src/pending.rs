@@ -69,7 +69,8 @@ impl PendingPeer {
         (&mut self.evicted).await.unwrap_or_default();
     }
 
-    /// Protects the connection while its handshake is in progress.
+    /// Protects the connection from eviction for [`HANDSHAKE_PROTECTION`], so that its handshake
+    /// can finish.
     pub(super) fn protect(&self) {
         let mut table = self.peers.lock();
         if let Some(connection) = table
@@ -91,7 +92,7 @@ impl PendingPeer {
 
 impl Drop for PendingPeer {
     fn drop(&mut self) {
-        self.peers.lock().fail(self.network, self.id);
+        self.peers.lock().remove_failed(self.network, self.id);
     }
 }
 
@@ -126,8 +127,8 @@ impl Table {
 
     fn add(&mut self, network: IpAddr, now: Instant) -> Option<(u64, oneshot::Receiver<()>)> {
         if self.count >= self.connections_max {
-            let (network, id) = self.victim(network, now)?;
-            self.fail(network, id);
+            let (network, id) = self.pick_victim(network, now)?;
+            self.remove_failed(network, id);
         }
 
         let (open, evicted) = oneshot::channel();
@@ -146,7 +147,7 @@ impl Table {
 
     /// Picks a connection to evict in favor of a new one from the `newcomer` network. Returns
     /// `None` if the new connection should be rejected instead.
-    fn victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
+    fn pick_victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
         // Evict from the highest-ranked network. Spared networks rank below all others; after that,
         // networks rank by connection count. Ties go against the network with the oldest connection
         // (the lowest ID).
@@ -177,8 +178,8 @@ impl Table {
         Some((*network, *id))
     }
 
-    /// Removes a connection that never authenticated.
-    fn fail(&mut self, network: IpAddr, id: u64) {
+    /// Removes a connection that never authenticated. Its network is no longer considered known.
+    fn remove_failed(&mut self, network: IpAddr, id: u64) {
         if self.remove(network, id) {
             self.known.remove(&network);
         }
@@ -307,7 +308,7 @@ mod tests {
         assert!(table.add(network("192.0.2.3"), now).is_some());
         assert!(is_evicted(&mut connections[2]) && !is_evicted(&mut connections[0]));
         // After a failure the network is unknown again.
-        table.fail(network("192.0.2.1"), 1);
+        table.remove_failed(network("192.0.2.1"), 1);
         assert!(table.add(network("192.0.2.3"), now).is_some());
         assert!(table.add(network("192.0.2.3"), now).is_some());
         assert!(is_evicted(&mut connections[1]));

@@ -45,8 +45,8 @@ impl Rejections {
         }
     }
 
-    /// Counts a rejection. Returns the number omitted since the last log line, or `None` if this
-    /// one should be omitted too.
+    /// Counts a rejection. If it should be logged, returns the number of rejections omitted since
+    /// the last log line. Otherwise, returns `None`.
     fn count(&self, reason: &'static str, now: Instant) -> Option<u64> {
         let mut rejections = self.0.lock();
         let new = ReasonStats {

@@ -65,7 +65,7 @@ impl<T, E: std::error::Error> Reloading<T, E> {
 
     /// Returns the last good value, or the error if no load has ever succeeded.
     pub fn get(&self) -> Result<Arc<T>, Arc<E>> {
-        self.read(|state| {
+        self.with_current_state(|state| {
             let value = state.value.clone();
             value.ok_or_else(|| {
                 state
@@ -78,10 +78,10 @@ impl<T, E: std::error::Error> Reloading<T, E> {
 
     /// Returns the error from loading the current files, if any.
     pub fn error(&self) -> Option<Arc<E>> {
-        self.read(|state| state.error.clone())
+        self.with_current_state(|state| state.error.clone())
     }
 
-    fn read<R>(&self, read: impl FnOnce(&State<T, E>) -> R) -> R {
+    fn with_current_state<R>(&self, read: impl FnOnce(&State<T, E>) -> R) -> R {
         let mut state = self.state.lock();
 
         // Stat the files before reading them, so that the next call notices any change made during

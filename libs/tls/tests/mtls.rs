@@ -1,4 +1,5 @@
-//! Tests which peers a listener accepts and how it logs rejections.
+//! Tests which peers a listener accepts, how it logs rejections, and how certificate files are
+//! loaded.
 #![expect(clippy::unwrap_used, reason = "panicking is fine in tests")]
 
 use std::io::{self, Write};
@@ -346,7 +347,7 @@ async fn v1_certificate_is_rejected_with_clear_error() {
     let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     let socket = TcpStream::connect(&listener.address).await.unwrap();
     let name = "localhost".try_into().unwrap();
-    let _connection = TlsConnector::from(Arc::new(trusting_client(&files)))
+    let _connection = TlsConnector::from(Arc::new(plain_rustls_client(&files)))
         .connect(name, socket)
         .await;
     let line = listener.wait_for_rejection().await;
@@ -382,7 +383,7 @@ async fn server_rejects_other_trust_domain() {
     // Connect without `ClientTls`, which would reject this server.
     let socket = TcpStream::connect(&listener.address).await.unwrap();
     let name = "localhost".try_into().unwrap();
-    let _connection = TlsConnector::from(Arc::new(trusting_client(&files)))
+    let _connection = TlsConnector::from(Arc::new(plain_rustls_client(&files)))
         .connect(name, socket)
         .await;
     let line = listener.wait_for_rejection().await;
@@ -390,7 +391,7 @@ async fn server_rejects_other_trust_domain() {
     assert!(line.contains(reason), "{line}");
 }
 
-fn trusting_client(files: &TlsFiles) -> rustls::ClientConfig {
+fn plain_rustls_client(files: &TlsFiles) -> rustls::ClientConfig {
     let mut roots = rustls::RootCertStore::empty();
     roots.add_parsable_certificates(
         CertificateDer::pem_file_iter(&files.ca)
@@ -574,10 +575,10 @@ fn load_errors_include_path_and_reason() {
     );
 }
 
-/// A shell prelude that creates a CA and a key with openssl instead of our own tools. `ca`
+/// A shell prelude that creates a CA and a key with openssl instead of our own tools. `authority`
 /// regenerates the CA with a given key type. `issue` signs `cert.pem` for `key.pem`, with the SANs
 /// in `$names` and the extensions in `$more`.
-const OPENSSL: &str = r#"
+const OPENSSL_PRELUDE: &str = r#"
 authority() { openssl req -x509 -newkey $1 -nodes -subj /O=Lab/CN=lab.example -keyout ca.key -out ca.pem; }
 names=URI:spiffe://lab/aggregator/one,DNS:localhost
 issue() {
@@ -593,7 +594,7 @@ openssl ecparam -name prime256v1 -genkey -out key.pem
 fn run_openssl(dir: &Path, script: &str) {
     let mut shell = std::process::Command::new("sh");
     let output = shell
-        .args(["-ec", &[OPENSSL, script].concat()])
+        .args(["-ec", &[OPENSSL_PRELUDE, script].concat()])
         .current_dir(dir)
         .output()
         .unwrap();
@@ -723,7 +724,7 @@ fn bad_certificates_produce_helpful_errors() {
 
 #[tokio::test]
 async fn falco_clients_need_ca_signed_certificate() {
-    // `named` and `version-1` are signed by the trusted CA, and `ca` is that CA itself.
+    // `named` and `version-1` are signed by the trusted CA, and `authority` is that CA itself.
     // `wrong-ca` is signed by a second CA with the same name, and `stolen` is a valid certificate
     // with the wrong key. Signing without extensions produces X.509 v1, and the final sleep lets
     // `expired` expire.
@@ -758,7 +759,7 @@ async fn falco_clients_need_ca_signed_certificate() {
         key: path("named.key"),
     };
 
-    for (name, is_accepted) in [
+    for (name, should_accept) in [
         ("named", true),
         ("version-1", true),
         ("expired", false),
@@ -774,7 +775,7 @@ async fn falco_clients_need_ca_signed_certificate() {
             .load_private_key(key)
             .unwrap();
         let chain = read_certificates(&path(&format!("{name}.pem"))).unwrap();
-        let mut config = trusting_client(&files);
+        let mut config = plain_rustls_client(&files);
         config.client_auth_cert_resolver =
             Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, signer)));
         let address = listener.local_addr().unwrap();
@@ -789,7 +790,7 @@ async fn falco_clients_need_ca_signed_certificate() {
             handshaker.complete(socket, address).await.is_some()
         };
         let (_connection, accepted) = tokio::join!(client, server);
-        assert_eq!(accepted, is_accepted, "{name}");
+        assert_eq!(accepted, should_accept, "{name}");
     }
 }
 
@@ -862,7 +863,7 @@ async fn stalled_handshakes_do_not_lock_out_agents() {
     // Capture a real `ClientHello` from an unconnected client.
     let mut client_hello = Vec::new();
     let files = pki.issue(Role::Agent, "scanner", Validity::days(SystemTime::now(), 1));
-    let config = Arc::new(trusting_client(&files));
+    let config = Arc::new(plain_rustls_client(&files));
     let mut connection =
         rustls::ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
     connection.write_tls(&mut client_hello).unwrap();

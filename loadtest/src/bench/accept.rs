@@ -17,8 +17,8 @@ use crate::recorded::Mix;
 pub(super) struct FloodProfile {
     pub(super) mix: Mix,
     pub(super) description: &'static str,
-    /// Stop early after this many alerts. Up to this point their findings fit in the state, so the
-    /// cluster has to fully process every alert.
+    /// Stop early after this many alerts. Below this limit, the replicated state has room for all
+    /// of their findings, so the cluster has to fully process every alert.
     pub(super) alerts_max: u64,
 }
 
@@ -54,9 +54,9 @@ pub(super) fn measure(
         arguments,
         report,
     };
-    let new_findings_rate = bench.throughput(&NEW_FINDINGS)?;
-    bench.throughput(&DAY)?;
-    bench.latency(new_findings_rate)
+    let new_findings_rate = bench.measure_throughput(&NEW_FINDINGS)?;
+    bench.measure_throughput(&DAY)?;
+    bench.measure_latency(new_findings_rate)
 }
 
 struct AcceptBench<'a> {
@@ -67,7 +67,7 @@ struct AcceptBench<'a> {
 
 impl AcceptBench<'_> {
     /// Measures throughput with and without silences, and returns the rate without them.
-    fn throughput(&self, profile: &FloodProfile) -> anyhow::Result<f64> {
+    fn measure_throughput(&self, profile: &FloodProfile) -> anyhow::Result<f64> {
         let description = profile.description;
         let rate = self.flood(profile, 0)?;
         self.report.result(
@@ -118,10 +118,10 @@ impl AcceptBench<'_> {
     }
 
     /// Measures ack latency for all-new findings, at a low rate and at half the peak rate.
-    fn latency(&self, peak_rate: f64) -> anyhow::Result<()> {
+    fn measure_latency(&self, peak_rate: f64) -> anyhow::Result<()> {
         let directory = self.directory.join("latency");
         let testbed = Testbed::start(&directory, self.arguments, self.report)?;
-        testbed.steady_latency("low", &format!("{LOW_RATE} alerts/s"), LOW_RATE)?;
+        testbed.measure_steady_latency("low", &format!("{LOW_RATE} alerts/s"), LOW_RATE)?;
 
         #[expect(
             clippy::cast_possible_truncation,
@@ -129,7 +129,7 @@ impl AcceptBench<'_> {
             reason = "a measured rate is non-negative and fits in a u64"
         )]
         let half = (peak_rate / 2.0) as u64;
-        testbed.steady_latency(
+        testbed.measure_steady_latency(
             "half",
             &format!("{half} alerts/s, half the peak rate"),
             half,
@@ -151,8 +151,9 @@ fn describe_outcomes(counters: &Value) -> String {
     text
 }
 
-/// Returns a silence in Alertmanager's format. It checks fields that the alerts have but never
-/// matches, because silenced alerts are cheaper to process.
+/// Returns a silence in Alertmanager's format. It checks fields that the alerts have, but
+/// deliberately matches none of them, because silenced alerts are cheaper to process and would
+/// inflate the result.
 fn silence(number: usize) -> Value {
     let equal = |name, value: &str| json!({ "name": name, "value": value, "isRegex": false });
     let pattern = |name, value: &str| json!({ "name": name, "value": value, "isRegex": true });

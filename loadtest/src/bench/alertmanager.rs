@@ -1,5 +1,5 @@
-//! Alertmanager in its documented high-availability setup: three nodes with gossip, and producers
-//! that send each alert to all of them.
+//! Runs and benchmarks Alertmanager in its documented high-availability setup: three nodes with
+//! gossip, and producers that send each alert to all of them.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -24,7 +24,7 @@ const MARGIN: Duration = Duration::from_secs(10);
 
 /// The number of alerts sent individually for the falcosidekick comparison.
 const UNBATCHED_ALERTS: u64 = 4_000;
-/// The number of connections that falcosidekick would use for those alerts.
+/// The number of connections that falcosidekick would use to send the unbatched alerts.
 const CONNECTIONS: u64 = 4;
 
 /// Generous enough for a busy machine.
@@ -95,7 +95,7 @@ pub(super) fn measure(
     let label = "max member RSS growth in the last 3/4 of the outage";
     report.result(label, outcome.growth_mib, "MiB", Target::AtMost(64.0));
 
-    throughput(&cluster, receivers, &servers.postgresql, directory, report)
+    measure_throughput(&cluster, receivers, &servers.postgresql, directory, report)
 }
 
 struct OutageResult {
@@ -113,7 +113,11 @@ fn run_outage(
     outage: Duration,
 ) -> anyhow::Result<OutageResult> {
     watch_for("the first archived alert", STEP_TIMEOUT, || {
-        servers.kafka.messages().ok().filter(|count| *count > 0)
+        servers
+            .kafka
+            .message_count()
+            .ok()
+            .filter(|count| *count > 0)
     })?;
 
     // Let the load run for `MARGIN` before starting the outage.
@@ -166,15 +170,15 @@ fn report_stored(
 }
 
 /// Measures how fast a new archive is backfilled, compared with one request per alert.
-fn throughput(
+fn measure_throughput(
     cluster: &Cluster,
     mut receivers: Vec<Value>,
     database: &Postgresql,
     directory: &Path,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    // The earlier archive already wrote every alert to `falco_alerts`. A new archive is backfilled
-    // with the same alerts from the history.
+    // The outage benchmark already archived every alert in `falco_alerts`. A new archive is
+    // backfilled with the same alerts from the history.
     let alerts = count_rows(database, "falco_alerts").context("the database has no alerts")?;
     let mut add_archive = |kind: &str, options: Value| {
         receivers.push(json!({ "name": kind, (kind): options }));
@@ -185,7 +189,7 @@ fn throughput(
         "address": database.address(), "user": "tiercel", "database": "postgres", "table": "batches",
     });
     add_archive("postgresql", options)?;
-    let rate = fill_rate(alerts, || count_rows(database, "batches"))?;
+    let rate = backfill_rate(alerts, || count_rows(database, "batches"))?;
     report.result("postgresql in batches", rate, "alerts/s", Target::None);
 
     // For comparison, send alerts one at a time, as falcosidekick does.
@@ -205,7 +209,7 @@ fn throughput(
         return Ok(());
     };
     add_archive("kafka", json!({ "brokers": [kafka.address()] }))?;
-    let rate = fill_rate(alerts, || Some(kafka.messages().ok()? as f64))?;
+    let rate = backfill_rate(alerts, || Some(kafka.message_count().ok()? as f64))?;
     report.result("kafka in batches", rate, "alerts/s", Target::None);
     report.result(
         &format!("kafka {label}"),
@@ -224,7 +228,7 @@ fn count_rows(database: &Postgresql, table: &str) -> Option<f64> {
 }
 
 /// Waits for `stored` to reach `alerts`. Returns alerts per second, timed from the first arrival.
-fn fill_rate(alerts: f64, stored: impl Fn() -> Option<f64>) -> anyhow::Result<f64> {
+fn backfill_rate(alerts: f64, stored: impl Fn() -> Option<f64>) -> anyhow::Result<f64> {
     let first = watch_for("the first alerts", STEP_TIMEOUT, || {
         stored().filter(|stored| *stored > 0.0)
     })?;

@@ -116,7 +116,7 @@ impl<'a> ArchiveServers<'a> {
         ]
     }
 
-    /// Counts the generated alerts on each server. Their rule names start with `Storm`.
+    /// Counts the generated alerts, whose rule names start with `Storm`, on each server.
     pub(super) fn alert_counts(&self) -> anyhow::Result<[(&'static str, AlertCounts); 4]> {
         let count = |expression| {
             let sql =

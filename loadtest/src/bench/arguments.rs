@@ -19,7 +19,8 @@ pub struct BenchArguments {
     /// Number of connected agents in the `agents` benchmark.
     #[arg(long, default_value_t = 10_000)]
     pub agents: u64,
-    /// Number of findings in the `findings` benchmark. The agents' quotas add up to about 700,000.
+    /// Number of findings in the `findings` benchmark. The agents' quotas allow about 700,000 in
+    /// total.
     #[arg(long, default_value_t = 600_000)]
     pub findings: u64,
     /// Duration of the outage in the `archive` benchmark, in seconds.

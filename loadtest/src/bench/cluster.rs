@@ -33,7 +33,8 @@ const FAILOVER_RATE: u64 = 120;
 /// How many times to kill the leader.
 const KILLS: usize = 3;
 
-/// How long the load runs before a fault, so that all agents connect, and after a rolling restart.
+/// How long to let the load or the cluster settle: before a fault (so that all agents are
+/// connected), after a rolling restart, and after a flood.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// How long the load continues after the leader fails. This caps the reported failover time.
@@ -42,7 +43,8 @@ const FAILOVER_TIME_MAX: Duration = Duration::from_secs(6);
 /// Per-step timeout, long enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long to spend adding findings. A slow machine ends up with fewer.
+/// The maximum time to spend adding findings. A slow machine ends up with fewer findings than
+/// requested.
 const FILL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Metric that counts log writes.
@@ -56,7 +58,7 @@ const HISTORY_DROPPED: &str = "tiercel_aggregator_history_dropped_alerts_total";
 /// A benchmark that runs on the shared cluster.
 type BenchmarkFn<'a> = dyn Fn(&mut Testbed<'_>) -> anyhow::Result<()> + 'a;
 
-/// A cluster and its receiver, shared by the benchmarks in this module.
+/// A cluster and its receiver, used by the benchmarks in this module and in `accept`.
 pub(super) struct Testbed<'a> {
     directory: &'a Path,
     pki: Pki,
@@ -79,7 +81,7 @@ pub(super) fn measure(
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
     let benchmarks: [(Benchmark, &BenchmarkFn<'_>); 5] = [
-        (Benchmark::Idle, &|testbed| testbed.idle()),
+        (Benchmark::Idle, &|testbed| testbed.measure_idle()),
         (Benchmark::Findings, &|testbed| {
             testbed.store_findings(arguments.findings)
         }),
@@ -90,7 +92,7 @@ pub(super) fn measure(
         }),
         (Benchmark::Restart, &|testbed| testbed.rolling_restart()),
         (Benchmark::Agents, &|testbed| {
-            testbed.connect(arguments.agents)
+            testbed.connect_agents(arguments.agents)
         }),
     ];
     if !benchmarks
@@ -106,7 +108,7 @@ pub(super) fn measure(
         .filter(|(benchmark, _)| is_selected(*benchmark))
     {
         let result = measure(&mut testbed);
-        report.outcome(benchmark, result);
+        report.record_outcome(benchmark, result);
     }
     Ok(())
 }
@@ -148,7 +150,7 @@ impl<'a> Testbed<'a> {
     }
 
     /// Measures CPU time and log writes on an idle cluster.
-    fn idle(&self) -> anyhow::Result<()> {
+    fn measure_idle(&self) -> anyhow::Result<()> {
         self.wait_ready()?;
         let before = self.usage()?;
         let started_at = Instant::now();
@@ -241,7 +243,7 @@ impl<'a> Testbed<'a> {
     }
 
     /// Measures ack and log write latency at a constant rate.
-    pub(super) fn steady_latency(
+    pub(super) fn measure_steady_latency(
         &self,
         load_name: &str,
         rate_label: &str,
@@ -355,7 +357,7 @@ impl<'a> Testbed<'a> {
 
     /// Connects all agents to one member and measures its memory usage. This worst case occurs
     /// while the other members are being upgraded.
-    fn connect(&self, agents: u64) -> anyhow::Result<()> {
+    fn connect_agents(&self, agents: u64) -> anyhow::Result<()> {
         self.wait_ready()?;
         let before = resident_mib(self.pid(0))?;
         let fleet = fleet::connect(
@@ -378,7 +380,7 @@ impl<'a> Testbed<'a> {
         );
         self.report.result(
             "agents connected, including TLS handshake",
-            fleet.per_second(),
+            fleet.connections_per_second(),
             "/s",
             Target::None,
         );
@@ -407,7 +409,7 @@ impl<'a> Testbed<'a> {
             "{findings} findings stored, {overflowed} alerts over quota"
         ));
 
-        self.snapshot()?;
+        self.measure_snapshot()?;
 
         let label = "highest member memory usage with these findings";
         self.report.result(
@@ -427,10 +429,11 @@ impl<'a> Testbed<'a> {
         self.restart_follower()
     }
 
-    /// Returns the maximum of `mib` across the member processes.
-    fn max_memory_mib(&self, mib: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
-        self.member_indexes()
-            .try_fold(0.0, |highest, index| Ok(mib(self.pid(index))?.max(highest)))
+    /// Returns the highest memory usage of any member, as reported by `read_mib` for its PID.
+    fn max_memory_mib(&self, read_mib: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
+        self.member_indexes().try_fold(0.0, |highest, index| {
+            Ok(read_mib(self.pid(index))?.max(highest))
+        })
     }
 
     /// Kills a follower, and measures how long it takes to become ready again.
@@ -453,8 +456,9 @@ impl<'a> Testbed<'a> {
         Ok(())
     }
 
-    /// Takes a snapshot on the leader during a constant load.
-    fn snapshot(&self) -> anyhow::Result<()> {
+    /// Takes a snapshot on the leader under constant load, and measures its duration and its effect
+    /// on ack latency.
+    fn measure_snapshot(&self) -> anyhow::Result<()> {
         let leader = self.cluster.wait_for_leader(TIMEOUT)?;
         let rate = 3_000;
         let limits = LoadLimits {

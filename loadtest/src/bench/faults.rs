@@ -47,15 +47,15 @@ enum Fault {
 
 /// Notifications counted by the receiver.
 #[derive(Debug, Clone, Copy)]
-struct Notifications {
+struct NotificationCounts {
     lost: u64,
     duplicates: u64,
-    /// Notifications that were flagged as possible duplicates.
+    /// Notifications that were marked as possible duplicates.
     marked: u64,
 }
 
 /// Runs one system with one fault.
-type System = fn(&Path, Fault) -> anyhow::Result<Notifications>;
+type RunFn = fn(&Path, Fault) -> anyhow::Result<NotificationCounts>;
 
 /// Runs each system with each fault in parallel, and reports lost and duplicate notifications.
 pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<()> {
@@ -64,7 +64,7 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
         return Ok(());
     }
 
-    let mut systems: Vec<(&str, System)> = vec![("Tiercel", run_tiercel)];
+    let mut systems: Vec<(&str, RunFn)> = vec![("Tiercel", run_tiercel)];
     match alertmanager::missing_requirement() {
         None => systems.push(("Alertmanager", run_alertmanager)),
         Some(reason) => report.skip("Alertmanager faults", &reason),
@@ -89,7 +89,7 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
 }
 
 /// Prints the results of one run. Lost notifications are a failure only for Tiercel.
-fn report_run(report: &Report<'_>, name: &str, fault: Fault, counts: Notifications) {
+fn report_run(report: &Report<'_>, name: &str, fault: Fault, counts: NotificationCounts) {
     let target = if name == "Tiercel" {
         Target::Exactly(0.0)
     } else {
@@ -111,7 +111,7 @@ fn report_run(report: &Report<'_>, name: &str, fault: Fault, counts: Notificatio
 }
 
 /// Sends the load to a Tiercel cluster and injects the fault into the leader.
-fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
+fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<NotificationCounts> {
     std::fs::create_dir_all(directory)?;
     let network = Network::create(3, directory)?;
     let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
@@ -156,13 +156,13 @@ fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> 
     };
     watch_for("all notifications", TIMEOUT, all_delivered)?;
 
-    Ok(Notifications::new(&receiver.deliveries(), |body| {
+    Ok(NotificationCounts::new(&receiver.deliveries(), |body| {
         vec![body["tiercel"]["alert_id"].clone()]
     }))
 }
 
 /// Sends the load to three Alertmanagers and injects the fault into the first.
-fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
+fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<NotificationCounts> {
     std::fs::create_dir_all(directory)?;
     let network = Network::create(3, directory)?;
     let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
@@ -203,7 +203,7 @@ fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notificati
     network.restore()?;
     sleep(ALERTMANAGER_RUN_TIME.saturating_sub(started_at.elapsed()));
 
-    Ok(Notifications::new(&receiver.deliveries(), |body| {
+    Ok(NotificationCounts::new(&receiver.deliveries(), |body| {
         let alerts = body["alerts"].as_array().into_iter().flatten();
         alerts
             .map(|alert| alert["labels"]["number"].clone())
@@ -221,7 +221,7 @@ fn isolate(network: &Network, host: usize) -> anyhow::Result<()> {
         })
 }
 
-impl Notifications {
+impl NotificationCounts {
     /// Counts lost and duplicate notifications. `alert_ids` extracts the IDs from a request body.
     fn new(deliveries: &[Delivery], alert_ids: impl Fn(&Value) -> Vec<Value>) -> Self {
         let alerts: Vec<String> = deliveries

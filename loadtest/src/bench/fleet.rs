@@ -58,7 +58,7 @@ pub(super) fn connect(directory: &Path, agents: u64, address: &str) -> anyhow::R
 }
 
 impl Fleet {
-    pub(super) fn per_second(&self) -> f64 {
+    pub(super) fn connections_per_second(&self) -> f64 {
         self.agents.len() as f64 / self.duration.as_secs_f64()
     }
 }

@@ -124,7 +124,8 @@ pub(super) fn start_with_senders(
             .build()?;
         let traffic = per_agent_traffic(senders, limits);
 
-        // Fingerprints ignore digits in paths. If several hosts reported the same finding, the
+        // Give each agent's file paths a distinct directory. It has to differ in letters, because
+        // fingerprints ignore digits in paths. If several hosts reported the same finding, the
         // cluster would combine their notifications and the benchmark would count them as lost.
         let directory = match senders.content {
             Content::Numbered { .. } => format!("{name}/{}", "x".repeat(number + 1)),

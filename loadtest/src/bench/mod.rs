@@ -39,7 +39,8 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
     let report = Report::begin(scratch.path())?;
     let is_selected = |benchmark| arguments.only.is_empty() || arguments.only.contains(&benchmark);
 
-    // These benchmarks share one cluster. Each of the `others` starts its own servers.
+    // The benchmarks in `cluster` share one cluster, whereas each of the `others` starts its own
+    // servers.
     cluster::measure(&scratch.join("cluster"), arguments, &is_selected, &report)?;
 
     let outage = Duration::from_secs(arguments.outage);
@@ -66,7 +67,7 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
         .into_iter()
         .filter(|(benchmark, _)| is_selected(*benchmark))
     {
-        report.outcome(
+        report.record_outcome(
             benchmark,
             measure(&scratch.join(&format!("{benchmark:?}")), &report),
         );

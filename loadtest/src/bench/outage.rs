@@ -39,17 +39,17 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     let receiver = WebhookReceiver::start_at(address)?;
     let recovered_at = Instant::now();
     watch_for("the first notification", TIMEOUT, || {
-        (receiver.deliveries_len() > 0).then_some(())
+        (receiver.delivery_count() > 0).then_some(())
     })?;
     let first_at = Instant::now();
     let pending = usize::try_from(PENDING)?;
     // On a slow machine, not all notifications arrive in time. The rate counts those that do.
     watch_for("all notifications", TIMEOUT, || {
-        (receiver.deliveries_len() >= pending).then_some(())
+        (receiver.delivery_count() >= pending).then_some(())
     })
     .ok();
 
-    let rate = receiver.deliveries_len() as f64 / first_at.elapsed().as_secs_f64();
+    let rate = receiver.delivery_count() as f64 / first_at.elapsed().as_secs_f64();
     report.result(
         &format!("receiver recovery: delivery of {PENDING} pending notifications"),
         rate,

@@ -80,7 +80,7 @@ impl<'a> Report<'a> {
 
     /// Prints and counts a benchmark's error instead of returning it, so that the remaining
     /// benchmarks still run.
-    pub(super) fn outcome(&self, benchmark: Benchmark, outcome: anyhow::Result<()>) {
+    pub(super) fn record_outcome(&self, benchmark: Benchmark, outcome: anyhow::Result<()>) {
         if let Err(error) = outcome {
             self.failed.set(self.failed.get() + 1);
             print_line(&format!("FAILED {benchmark:?}: {error:#}"));

@@ -69,7 +69,7 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
 
     // Ignore a timeout, since the results report any missing notifications.
     watch_for("all notifications", TIMEOUT, || {
-        let arrived: usize = webhooks.iter().map(WebhookReceiver::deliveries_len).sum();
+        let arrived: usize = webhooks.iter().map(WebhookReceiver::delivery_count).sum();
         (arrived as u64 >= alerts).then_some(())
     })
     .ok();
@@ -106,9 +106,9 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
 /// Verifies that a route to an unknown receiver is rejected and leaves the active version
 /// unchanged.
 fn check_invalid_route(cluster: &Cluster, report: &Report<'_>) -> anyhow::Result<()> {
-    let current =
+    let current_version =
         || anyhow::Ok(cluster.get(0, "/api/v1/config/versions")?["versions"][0]["version"].clone());
-    let version = current()?;
+    let version = current_version()?;
 
     let result = cluster.apply_config(&json!({ "route": { "receiver": "missing" } }));
     let reason = result
@@ -116,7 +116,7 @@ fn check_invalid_route(cluster: &Cluster, report: &Report<'_>) -> anyhow::Result
         .context("an invalid configuration was applied")?
         .to_string();
     anyhow::ensure!(
-        current()? == version,
+        current_version()? == version,
         "an invalid configuration changed the version"
     );
 

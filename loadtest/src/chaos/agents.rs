@@ -23,7 +23,7 @@ const LOW_RATE: u64 = 20;
 const RULES: u64 = 10;
 
 /// Settings for one simulated agent.
-struct Sender {
+struct AgentConfig {
     tls: TlsFiles,
     spool: SpoolId,
     rate: u64,
@@ -61,7 +61,7 @@ impl Fleet<'_> {
         let timeout = self.duration + self.grace_period;
 
         let original_spool = new_spool();
-        let steady = |tls, spool| Sender {
+        let steady = |tls, spool| AgentConfig {
             tls,
             spool,
             rate: RATE,
@@ -74,7 +74,7 @@ impl Fleet<'_> {
         let second = second?;
         // Simulate disk loss: halfway through the run, an agent starts with the second agent's name
         // and a new spool.
-        let wiped = Sender {
+        let wiped = AgentConfig {
             rate: LOW_RATE,
             start_delay: self.duration / 2,
             ..steady(second.clone(), new_spool())
@@ -92,7 +92,7 @@ impl Fleet<'_> {
         wait_for_original(original_spool)?;
         // The clone shares the first agent's spool ID, so it reuses that agent's alert IDs for
         // different alerts. The cluster must reject them.
-        let cloned_agent = Sender {
+        let cloned_agent = AgentConfig {
             rate: LOW_RATE,
             timeout: self.duration,
             ..steady(third?, original_spool)
@@ -104,14 +104,14 @@ impl Fleet<'_> {
     }
 
     /// Spawns a thread that sends one agent's alerts and returns its final counters.
-    fn spawn_agent(&self, sender: Sender) -> anyhow::Result<JoinHandle<Counters>> {
-        let Sender {
+    fn spawn_agent(&self, config: AgentConfig) -> anyhow::Result<JoinHandle<Counters>> {
+        let AgentConfig {
             tls,
             spool,
             rate,
             start_delay,
             timeout,
-        } = sender;
+        } = config;
         let traffic = Traffic {
             alerts: rate * self.duration.as_secs().max(1),
             // Large enough to sustain the rate on a busy machine, where acks take longer.
@@ -124,9 +124,9 @@ impl Fleet<'_> {
             rate,
         };
 
-        // Give each agent's alerts their own directory, named by encoding a prefix of the spool ID
-        // as letters. If agents shared findings, only the first would trigger a notification and
-        // the rest would be grouped.
+        // Give each agent's file paths a distinct directory, named by encoding a prefix of the
+        // spool ID as letters. If agents shared findings, only the first would trigger a
+        // notification and the rest would be grouped.
         let directory: String = spool.0[..8]
             .iter()
             .map(|byte| char::from(b'a' + byte % 26))

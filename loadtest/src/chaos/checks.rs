@@ -274,7 +274,7 @@ impl Evidence {
             "notifications counted as delivered but never confirmed".to_owned(),
         );
 
-        let expected: BTreeSet<&str> = member.with_outcome("notified").collect();
+        let expected: BTreeSet<&str> = member.alert_ids_with_outcome("notified").collect();
         let received: BTreeSet<&str> = self
             .accepted_requests()
             .filter(|arrival| !self.is_minimal_summary(arrival))
@@ -401,7 +401,7 @@ impl Evidence {
             .filter(|arrival| arrival.mode != ResponseMode::Busy)
     }
 
-    /// Returns every agent's alert IDs, from sequence 1 through `last`.
+    /// Returns every agent's alert IDs, from sequence 1 through `last(agent)`.
     fn alert_ids_through(&self, last: impl Fn(&Counters) -> u64) -> BTreeSet<String> {
         let mut ids = BTreeSet::new();
         for agent in &self.agents {
@@ -431,7 +431,7 @@ impl Member {
             .count() as u64
     }
 
-    fn with_outcome(&self, kind: &str) -> impl Iterator<Item = &str> {
+    fn alert_ids_with_outcome(&self, kind: &str) -> impl Iterator<Item = &str> {
         self.alerts
             .iter()
             .filter(move |alert| alert["outcome"]["kind"] == kind)
@@ -621,8 +621,8 @@ mod tests {
                 .push(json!({"id": "0-0-1-1", "source": "internal", "output_fields": fields}));
         });
 
-        // So does an internal alert about a diverged history, because this run didn't corrupt any
-        // member's state.
+        // An internal alert about a diverged history is unexpected too, because this run didn't
+        // corrupt any member's state.
         assert_violation("never sent", |evidence| {
             let (fields, output) = (
                 json!({"component.name": "history_replica"}),

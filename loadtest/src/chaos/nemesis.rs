@@ -39,12 +39,12 @@ pub(super) struct Nemesis<'a> {
     pub(super) pki: &'a Pki,
     pub(super) random: &'a mut StdRng,
     pub(super) observer: &'a Observer,
-    pub(super) permanent_fault: PermanentFault,
+    pub(super) persistent_fault: PersistentFault,
 }
 
 /// A fault that can't be undone by restarting a process or restoring the network.
 #[derive(Debug)]
-pub(super) enum PermanentFault {
+pub(super) enum PersistentFault {
     None,
     /// The small disk is full.
     FullDisk,
@@ -65,7 +65,7 @@ pub(super) enum PermanentFault {
 
 impl Nemesis<'_> {
     /// Injects a fault. `leader` is the current leader's index. Faults that need an explicit repair
-    /// are recorded in `permanent_fault` for [`Self::recover`].
+    /// are recorded in `persistent_fault` for [`Self::recover`].
     pub(super) fn inject(&mut self, fault: Fault, leader: usize) -> anyhow::Result<()> {
         let members = self.cluster.len();
         let follower = (leader + 1) % members;
@@ -92,7 +92,7 @@ impl Nemesis<'_> {
             }
             Fault::SlowLink(target) => self.network()?.slow_down(index_of(target)),
             Fault::FullDisk => {
-                self.permanent_fault = PermanentFault::FullDisk;
+                self.persistent_fault = PersistentFault::FullDisk;
                 self.disk.context("no small disk is mounted")?.fill()
             }
             Fault::CorruptFile(disk_fault, file) => self.corrupt_file(follower, disk_fault, file),
@@ -100,11 +100,11 @@ impl Nemesis<'_> {
             Fault::CorruptHistory => self.corrupt_history(leader),
             Fault::ClockSkew(seconds) => self.skew_clock(follower, seconds),
             Fault::Replace(target) => {
-                self.permanent_fault = PermanentFault::MembershipChange;
+                self.persistent_fault = PersistentFault::MembershipChange;
                 self.replace(index_of(target))
             }
             Fault::Transfer => {
-                self.permanent_fault = PermanentFault::MembershipChange;
+                self.persistent_fault = PersistentFault::MembershipChange;
                 // Retry, because the election can time out on a busy machine.
                 let transfer = || {
                     self.cluster
@@ -118,19 +118,19 @@ impl Nemesis<'_> {
 
     /// Undoes the fault and returns whether it had any effect.
     pub(super) fn recover(&mut self) -> anyhow::Result<bool> {
-        let fault = std::mem::replace(&mut self.permanent_fault, PermanentFault::None);
+        let fault = std::mem::replace(&mut self.persistent_fault, PersistentFault::None);
 
         // Handle faults that need an explicit repair first. The rest are undone by restarting or
         // resuming processes and restoring the network.
         let mut had_effect = match fault {
-            PermanentFault::None => false,
-            PermanentFault::MembershipChange => true,
-            PermanentFault::FullDisk => self.free_disk()?,
-            PermanentFault::CorruptFile { member, file } => {
+            PersistentFault::None => false,
+            PersistentFault::MembershipChange => true,
+            PersistentFault::FullDisk => self.free_disk()?,
+            PersistentFault::CorruptFile { member, file } => {
                 self.repair_corrupt_file(member, &file)?
             }
-            PermanentFault::CorruptState { member } => self.repair_state(member)?,
-            PermanentFault::ClockSkew { member } => self.restore_clock(member)?,
+            PersistentFault::CorruptState { member } => self.repair_state(member)?,
+            PersistentFault::ClockSkew { member } => self.restore_clock(member)?,
         };
 
         for index in 0..self.cluster.len() {
@@ -210,7 +210,7 @@ impl Nemesis<'_> {
 
         fs::write(&file, bytes).context("failed to corrupt the file")?;
         self.cluster.member_mut(member).restart()?;
-        self.permanent_fault = PermanentFault::CorruptFile { member, file };
+        self.persistent_fault = PersistentFault::CorruptFile { member, file };
         Ok(())
     }
 
@@ -275,7 +275,7 @@ impl Nemesis<'_> {
         endpoints.remove(member);
         self.observer.set_endpoints(endpoints);
         self.cluster.member_mut(member).restart()?;
-        self.permanent_fault = PermanentFault::CorruptState { member };
+        self.persistent_fault = PersistentFault::CorruptState { member };
         Ok(())
     }
 
@@ -305,7 +305,7 @@ impl Nemesis<'_> {
         let aggregator = self.cluster.member_mut(member);
         aggregator.kill()?;
         aggregator.restart_with_clock(Some(&clock))?;
-        self.permanent_fault = PermanentFault::ClockSkew { member };
+        self.persistent_fault = PersistentFault::ClockSkew { member };
 
         let responds = || self.cluster.get(member, "/api/v1/counters").ok();
         wait_for("a member with a skewed clock", START_TIMEOUT, responds)?;

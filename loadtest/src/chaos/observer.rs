@@ -169,9 +169,9 @@ impl Worker {
             return;
         };
         self.observations.reads += 1;
-        let decreased = decreased(&self.counters, &counters, "");
+        let decreases = find_decreases(&self.counters, &counters, "");
         self.observations.contradictions.extend(
-            decreased
+            decreases
                 .into_iter()
                 .map(|description| format!("{description} at {endpoint}")),
         );
@@ -223,15 +223,15 @@ fn is_not_found(error: &anyhow::Error) -> bool {
 /// Fields in the counters response that are gauges and may decrease.
 const GAUGES: [&str; 3] = ["pending", "waiting", "imbalance"];
 
-/// Returns all counters that are lower than before.
-fn decreased(before: &Value, now: &Value, name: &str) -> Vec<String> {
+/// Returns a description of each counter that is lower in `now` than in `before`.
+fn find_decreases(before: &Value, now: &Value, name: &str) -> Vec<String> {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => {
             let counters = before
                 .iter()
                 .filter(|(key, _)| !GAUGES.contains(&key.as_str()));
             counters
-                .flat_map(|(key, value)| decreased(value, &now[key], &format!("{name}/{key}")))
+                .flat_map(|(key, value)| find_decreases(value, &now[key], &format!("{name}/{key}")))
                 .collect()
         }
         (Value::Number(before), now) if now.as_u64() < before.as_u64() => {
@@ -266,10 +266,13 @@ mod tests {
     #[test]
     fn decreasing_counters_are_detected() {
         let counters = |accepted: u64, pending: u64| json!({"accepted": accepted, "notifications": {"pending": pending}});
-        assert_eq!(decreased(&Value::Null, &counters(5, 3), ""), [""; 0]);
-        assert_eq!(decreased(&counters(5, 3), &counters(6, 0), ""), [""; 0]);
+        assert_eq!(find_decreases(&Value::Null, &counters(5, 3), ""), [""; 0]);
         assert_eq!(
-            decreased(&counters(5, 3), &counters(4, 3), ""),
+            find_decreases(&counters(5, 3), &counters(6, 0), ""),
+            [""; 0]
+        );
+        assert_eq!(
+            find_decreases(&counters(5, 3), &counters(4, 3), ""),
             ["/accepted decreased from 5 to 4"]
         );
     }

@@ -91,9 +91,9 @@ pub(super) struct Episode {
 /// Kinds of faults that this machine supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Capabilities {
-    /// Virtual network and small disk.
+    /// Whether a virtual network and a small disk can be created.
     pub(super) network: bool,
-    /// libfaketime.
+    /// Whether libfaketime is installed.
     pub(super) clock: bool,
 }
 
@@ -132,8 +132,9 @@ const NETWORK_FAULTS: [Fault; 9] = [
     Fault::SlowLink(Follower),
 ];
 
-/// Faults that need libfaketime. The slow clock is only four minutes behind because certificates
-/// are backdated by five minutes, and a member beyond that couldn't connect.
+/// Faults that need libfaketime. The slow clock is only four minutes behind, because certificates
+/// are backdated by five minutes. A member that was further behind would reject them as not yet
+/// valid.
 const CLOCK_FAULTS: [Fault; 2] = [Fault::ClockSkew(3_600), Fault::ClockSkew(-240)];
 
 /// Plans as many faults as fit in `duration`, and at least one. Consecutive seeds start with
@@ -234,7 +235,7 @@ mod tests {
         clock: false,
     };
 
-    fn all() -> impl Iterator<Item = Fault> {
+    fn all_faults() -> impl Iterator<Item = Fault> {
         PROCESS_FAULTS
             .into_iter()
             .chain(NETWORK_FAULTS)
@@ -253,7 +254,10 @@ mod tests {
             .into_iter()
             .map(|episode| episode.fault)
             .collect();
-        assert!(all().all(|fault| faults.contains(&fault)), "{faults:?}");
+        assert!(
+            all_faults().all(|fault| faults.contains(&fault)),
+            "{faults:?}"
+        );
         let basic_faults: Vec<Fault> = generate_plan(1, LONG, NONE)
             .into_iter()
             .map(|episode| episode.fault)
@@ -274,7 +278,7 @@ mod tests {
             .collect();
         assert_eq!(first_faults.len(), 25);
         assert!(
-            all().all(|fault| first_faults.contains(&fault)),
+            all_faults().all(|fault| first_faults.contains(&fault)),
             "{first_faults:?}"
         );
     }

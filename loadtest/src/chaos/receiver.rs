@@ -31,7 +31,8 @@ const BIND_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum request body size. Notifications are much smaller.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// How the receiver responds to requests.
+/// How the receiver responds to requests. A request that it *accepts* counts as received, whatever
+/// the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ResponseMode {

@@ -19,7 +19,7 @@ use tiercel_tls::Role;
 
 use super::agents::{Fleet, RATE};
 use super::checks::{Counts, Evidence, Member, Violation};
-use super::nemesis::{Nemesis, PermanentFault, SMALL_DISK_MEMBER};
+use super::nemesis::{Nemesis, PersistentFault, SMALL_DISK_MEMBER};
 use super::observer::Observer;
 use super::plan::{Capabilities, Episode, Fault, generate_plan};
 use super::receiver::{Arrival, RESPONSE_TIMEOUT, Receiver, ResponseMode};
@@ -133,13 +133,13 @@ pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome
             pki: &pki,
             random: &mut *random,
             observer: &observer,
-            permanent_fault: PermanentFault::None,
+            persistent_fault: PersistentFault::None,
         };
         let effects = run_episode(episode, nemesis, &receiver)?;
         observer.set_endpoints(cluster.api_addresses());
         recovered_at = effects.recovered_at;
         recovery = recovery.max(effects.recovery);
-        faults.push(describe(episode, effects.was_retried));
+        faults.push(describe_episode(episode, effects.was_retried));
         if !effects.had_effect {
             violations.push(Violation {
                 count: 1,
@@ -205,7 +205,7 @@ fn collect_end_state(
 ) -> anyhow::Result<EndState> {
     loop {
         // The accepted count includes internal alerts, so it can exceed `acked`.
-        let accepted_before = accepted(cluster);
+        let accepted_before = accepted_count(cluster);
         let time_left = DELIVERY_TIMEOUT.saturating_sub(recovered_at.elapsed());
         let replicas = wait_for_delivery(cluster, acked.max(accepted_before), time_left);
         let delivered_after = recovered_at.elapsed();
@@ -218,7 +218,7 @@ fn collect_end_state(
                 description: format!("{error:#}"),
             });
             (0..cluster.len())
-                .map(|member| replica(cluster, member).unwrap_or_default())
+                .map(|member| replica_state(cluster, member).unwrap_or_default())
                 .collect()
         });
         let end = EndState {
@@ -230,7 +230,7 @@ fn collect_end_state(
         // The cluster raises an internal alert when the receiver recovers. If that alert arrived
         // during collection, the collected state is inconsistent, so try again.
         let must_give_up = timed_out || delivered_after > DELIVERY_TIMEOUT;
-        if must_give_up || accepted(cluster) == accepted_before {
+        if must_give_up || accepted_count(cluster) == accepted_before {
             return Ok(end);
         }
     }
@@ -307,10 +307,10 @@ fn run_episode(
     receiver: &Receiver,
 ) -> anyhow::Result<Effects> {
     let leader = nemesis.cluster.wait_for_leader(RECOVERY_TIMEOUT)?;
-    let retries_before = retries(nemesis.cluster);
+    let retries_before = retry_count(nemesis.cluster);
 
     receiver.set_mode(episode.mode);
-    let error_context = || format!("failed to inject: {}", episode.fault);
+    let error_context = || format!("failed to inject or undo fault `{}`", episode.fault);
     nemesis
         .inject(episode.fault, leader)
         .with_context(error_context)?;
@@ -324,12 +324,12 @@ fn run_episode(
     watch_for("all members to respond", RECOVERY_TIMEOUT, || {
         all_recovered().then_some(())
     })
-    .with_context(|| format!("failed to recover: {}", episode.fault))?;
+    .with_context(|| format!("cluster did not recover from fault `{}`", episode.fault))?;
     let recovery = recovered_at.elapsed();
 
     // The receiver keeps failing until a delivery has been retried.
     let retried = wait_for("a delivery attempt", RETRY_TIMEOUT, || {
-        (retries(cluster) > retries_before).then_some(())
+        (retry_count(cluster) > retries_before).then_some(())
     });
     receiver.set_mode(ResponseMode::Healthy);
     std::thread::sleep(episode.delay);
@@ -360,7 +360,7 @@ fn is_serving(cluster: &Cluster, member: usize) -> bool {
 }
 
 /// Returns the highest number of delivery retries known to any member.
-fn retries(cluster: &Cluster) -> u64 {
+fn retry_count(cluster: &Cluster) -> u64 {
     let counters = (0..cluster.len()).filter_map(|member| counters(cluster, member));
     counters
         .filter_map(|counters| counters["notifications"]["retries"].as_u64())
@@ -369,7 +369,7 @@ fn retries(cluster: &Cluster) -> u64 {
 }
 
 /// Returns the highest number of accepted alerts known to any member.
-fn accepted(cluster: &Cluster) -> u64 {
+fn accepted_count(cluster: &Cluster) -> u64 {
     (0..cluster.len())
         .filter_map(|member| counters(cluster, member)?["accepted"].as_u64())
         .max()
@@ -383,7 +383,7 @@ fn counters(cluster: &Cluster, member: usize) -> Option<Value> {
         .ok()
 }
 
-fn describe(episode: &Episode, was_retried: bool) -> String {
+fn describe_episode(episode: &Episode, was_retried: bool) -> String {
     let seconds = episode.duration.as_secs_f64();
     let receiver = if was_retried {
         episode.mode.description()
@@ -412,7 +412,7 @@ fn wait_for_delivery(
         RECOVERY_TIMEOUT,
         || {
             let replicas = (0..cluster.len())
-                .map(|member| replica(cluster, member).ok())
+                .map(|member| replica_state(cluster, member).ok())
                 .collect::<Option<Vec<_>>>()?;
             let are_equal = replicas.windows(2).all(|pair| pair[0] == pair[1]);
             are_equal.then_some(replicas)
@@ -458,7 +458,7 @@ fn collect_members(cluster: &mut Cluster, replicas: &[Value]) -> anyhow::Result<
 }
 
 /// Returns a member's log index and state checksum, taken from a backup manifest.
-fn replica(cluster: &Cluster, member: usize) -> anyhow::Result<Value> {
+fn replica_state(cluster: &Cluster, member: usize) -> anyhow::Result<Value> {
     let backup = cluster.fetch(member, "/api/v1/cluster/backup")?;
     let line = backup
         .split(|byte| *byte == b'\n')

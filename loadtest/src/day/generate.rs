@@ -106,7 +106,7 @@ fn process(pid: u32, started_ms: u64, line: &str, user: &str) -> ProcessSummary 
     }
 }
 
-fn name(process: &ProcessSummary) -> Text {
+fn process_name(process: &ProcessSummary) -> Text {
     process
         .command_line
         .split(' ')
@@ -271,8 +271,8 @@ impl Activity {
         let mut fields = vec![
             ("proc.cmdline", actor.command_line.clone()),
             ("proc.exepath", actor.exe_path.clone()),
-            ("proc.name", name(&actor)),
-            ("proc.pname", name(&processes[0])),
+            ("proc.name", process_name(&actor)),
+            ("proc.pname", process_name(&processes[0])),
             ("user.name", actor.user.clone()),
         ];
         fields.extend(step.object_field(pid, host));

@@ -80,7 +80,7 @@ pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
         let now_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
         let day = generate(seed, arguments.alerts, now_ms);
         for round in day.chunks(ROUND_ALERTS) {
-            let sending = send(arguments, directory.path(), &mut agents, round);
+            let sending = send_round(arguments, directory.path(), &mut agents, round);
             runtime
                 .block_on(async { tokio::time::timeout(ROUND_TIMEOUT, sending).await })
                 .context("timed out waiting for the cluster to accept alerts")??;
@@ -101,7 +101,7 @@ pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
 }
 
 /// Sends one round of alerts. Each host's agent connects on first use.
-async fn send(
+async fn send_round(
     arguments: &DayArguments,
     directory: &Path,
     agents: &mut BTreeMap<Text, Agent>,

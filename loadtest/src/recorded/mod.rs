@@ -167,7 +167,8 @@ impl Replay {
     }
 }
 
-/// Counts an alert's processes, excluding init and the ancestor started by init.
+/// Counts an alert's short-lived processes: all of them except init and the service (init's child).
+/// The alerting process itself is always counted.
 fn count_short_lived(processes: &[ProcessSummary]) -> usize {
     match processes.iter().position(|process| process.pid == INIT_PID) {
         Some(init) => init.saturating_sub(1).max(1),

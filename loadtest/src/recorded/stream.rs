@@ -16,13 +16,13 @@ use super::{
 const FINDING_WORD: &str = "zqzqzq";
 const ORIGIN_WORD: &str = "xqxq";
 
-/// Switch to new origins after this many findings so that no incident reaches its limit.
+/// Switch to new origins after this many findings, so that no incident reaches its finding limit.
 const FINDINGS_PER_ORIGIN: u64 = 10_000;
 
 /// How many times [`Mix::Day`] repeats the recording with the same findings.
 const REPETITIONS: u64 = 20;
 
-/// PIDs stay between 2.1 and 3.1 million, where they have the same length in all encodings.
+/// PIDs stay between 2.1 and 3.1 million, so that their encoded length never changes.
 const FIRST_PID: u32 = 2_100_000;
 const PID_SHIFTS: u64 = 900_000;
 const PIDS_PER_REPLAY: u64 = 1_000;

@@ -37,7 +37,7 @@ pub struct StormArguments {
     /// Private key for the certificate (PEM).
     #[arg(long)]
     pub key: PathBuf,
-    /// Content and rate.
+    /// The content and rate of the alerts.
     #[command(flatten)]
     pub traffic: Traffic,
     /// Stop after this many seconds.

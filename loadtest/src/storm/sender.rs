@@ -147,9 +147,9 @@ impl Storm {
         ))
     }
 
-    /// Gives the agent distinct findings. `name` becomes the hostname in recorded alerts and the
-    /// file's directory in numbered alerts. Fingerprints ignore digits in that directory, so agent
-    /// names must differ by more than digits.
+    /// Gives the agent its own set of findings. `name` becomes the hostname in recorded alerts and
+    /// the directory of the file path in numbered alerts. Fingerprints ignore digits in paths, so
+    /// names that differ only in their digits produce the same numbered findings.
     #[must_use]
     pub fn with_name(self, name: &str) -> Self {
         Self {
@@ -262,7 +262,7 @@ impl Storm {
     /// Sends as much as the window and rate allow. Returns `false` if the connection is lost.
     async fn fill_window(&mut self, requests: &mpsc::Sender<EncodedRequest>) -> bool {
         while self.until_due().is_zero() {
-            let due = self.due();
+            let due = self.due_time();
             let Some(range) = self.send_window.take_batch() else {
                 break;
             };
@@ -295,7 +295,7 @@ impl Storm {
     }
 
     /// Returns when the next batch is due, relative to the start.
-    fn due(&self) -> Duration {
+    fn due_time(&self) -> Duration {
         match self.traffic.rate {
             0 => self.started.elapsed(),
             rate => Duration::from_secs_f64(self.send_window.next() as f64 / rate as f64),
@@ -303,7 +303,7 @@ impl Storm {
     }
 
     fn until_due(&self) -> Duration {
-        self.due().saturating_sub(self.started.elapsed())
+        self.due_time().saturating_sub(self.started.elapsed())
     }
 
     /// Reads one response, or waits until the next batch is due. Returns `None` if the connection

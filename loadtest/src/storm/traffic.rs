@@ -60,7 +60,9 @@ impl Alerts {
     /// Prepares an agent's alerts. Agents with different names have different findings.
     pub(super) fn new(traffic: &Traffic, name: &str) -> Self {
         match traffic.recorded {
-            Some(mix) => Self::Recorded(AlertStream::new(mix, name, |alert| item(alert.into()))),
+            Some(mix) => Self::Recorded(AlertStream::new(mix, name, |alert| {
+                encode_item(alert.into())
+            })),
             None => Self::Numbered {
                 traffic: traffic.clone(),
                 directory: name.to_owned(),
@@ -71,7 +73,9 @@ impl Alerts {
     /// Returns the alerts for a range of sequence numbers, each encoded as an `Item`.
     pub(super) fn items(&self, sequences: Range<u64>) -> Vec<Bytes> {
         let encode = |sequence| match self {
-            Self::Numbered { traffic, directory } => item(alert(traffic, directory, sequence)),
+            Self::Numbered { traffic, directory } => {
+                encode_item(numbered_alert(traffic, directory, sequence))
+            }
             Self::Recorded(stream) => {
                 let mut bytes = Vec::new();
                 stream.write(sequence, &mut bytes);
@@ -82,7 +86,7 @@ impl Alerts {
     }
 }
 
-fn item(alert: v1::Alert) -> Vec<u8> {
+fn encode_item(alert: v1::Alert) -> Vec<u8> {
     let kind = Some(v1::item::Kind::Alert(alert));
     v1::Item { kind }.encode_to_vec()
 }
@@ -98,7 +102,7 @@ fn letters(number: u64) -> String {
 }
 
 /// Builds the numbered alert for `sequence`. The result is deterministic.
-fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
+fn numbered_alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
     // Consecutive alerts cycle through the rules, advancing to the next file on each cycle. Each
     // (rule, file) pair is one finding.
     let rule = sequence % traffic.rules.max(1);
@@ -159,7 +163,7 @@ mod tests {
         };
         for sequence in [1, 1_000, 1_000_000, 10_000_000] {
             assert_eq!(
-                alert(&traffic, "storm", sequence).encoded_len(),
+                numbered_alert(&traffic, "storm", sequence).encoded_len(),
                 ALERT_BYTES
             );
         }

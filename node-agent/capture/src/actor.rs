@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use tiercel_agent_host::health::{HEARTBEAT, Stage};
+use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage};
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tokio::io::unix::AsyncFd;
 use tracing::{debug, error, info, warn};
@@ -22,7 +22,8 @@ use super::{
     DropReport, KernelEvent, Progress, Repair, RequiredSyscalls, SharedCapabilities, Source,
 };
 
-/// Control messages only; events do not pass through the mailbox.
+/// The mailbox capacity. It can be small because the mailbox carries only control messages, not
+/// events.
 const MAILBOX_MAX: usize = 16;
 
 /// Maximum batches to read in one turn before yielding to other actors on this arbiter.
@@ -223,7 +224,7 @@ impl CaptureActor {
 
     /// Runs one turn and schedules the next. Once the source has finished, this only flushes the
     /// pending batch.
-    fn drain(&mut self, ctx: &mut Context<Self>) {
+    fn run_scheduled_turn(&mut self, ctx: &mut Context<Self>) {
         if self.finished && self.pending.is_none() {
             return;
         }
@@ -248,7 +249,7 @@ impl CaptureActor {
 
         let timer = ctx.spawn(wait.into_actor(self).map(|(), actor, ctx| {
             actor.timer = None;
-            actor.drain(ctx);
+            actor.run_scheduled_turn(ctx);
         }));
         if let Some(previous) = self.timer.replace(timer) {
             ctx.cancel_future(previous);
@@ -305,10 +306,10 @@ impl Actor for CaptureActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         Stage::Capture.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_MAX);
-        ctx.run_interval(HEARTBEAT, |actor, _| actor.heartbeat());
+        ctx.run_interval(HEARTBEAT_INTERVAL, |actor, _| actor.heartbeat());
         ctx.run_interval(PROBE_INTERVAL, |actor, _| actor.source.send_probe());
         self.watch_ring_buffers(ctx);
-        self.drain(ctx);
+        self.run_scheduled_turn(ctx);
     }
 }
 
@@ -321,8 +322,8 @@ impl Handler<Wake> for CaptureActor {
         }
 
         for _ in 0..WAKE_TURNS_MAX {
-            // Wait until the new events are old enough to be released in order. Block the thread,
-            // because a tokio timer would take at least a millisecond.
+            // Wait until the new events are old enough to be released in timestamp order. Block the
+            // thread, because a tokio timer would take at least a millisecond.
             std::thread::sleep(Duration::from_nanos(SETTLE_NS));
 
             let delay = self.turn();

@@ -1,4 +1,4 @@
-//! A source's capabilities: its hooks, how each one is attached, and which syscalls need it.
+//! A source's capabilities: its hooks, how each one is attached, and why it is needed.
 
 use std::fmt;
 use std::sync::Arc;

@@ -33,7 +33,7 @@ pub struct CgroupDrops {
 }
 
 impl CgroupDrops {
-    /// Returns the number of events dropped by a full ring buffer or by the rate limit.
+    /// Returns the number of events dropped because of a full ring buffer or the rate limit.
     pub fn undelivered(&self) -> u64 {
         self.dropped + self.rate_limited
     }
@@ -78,7 +78,7 @@ impl DropReport {
         self.classes.iter().map(|counts| counts.dropped).sum()
     }
 
-    /// Returns the number of events dropped by a full ring buffer or by a rate limit.
+    /// Returns the number of events dropped because of a full ring buffer or a rate limit.
     pub fn undelivered(&self) -> u64 {
         self.dropped() + self.rate_limited()
     }

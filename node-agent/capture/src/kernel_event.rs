@@ -328,8 +328,8 @@ pub struct SocketObject {
     pub unix_pointers: [u64; 2],
 }
 
-/// `connect` results that leave a TCP connection attempt in progress: `EINTR` and `ERESTARTSYS`
-/// after a signal, and `ECANCELED` for a canceled io_uring request.
+/// Results of an interrupted `connect`, which leaves the TCP connection attempt in progress:
+/// `EINTR` and `ERESTARTSYS` after a signal, and `ECANCELED` for a canceled io_uring request.
 pub const CONNECT_INTERRUPTED: [i64; 3] = [-4, -512, -125];
 
 /// A syscall on a socket.
@@ -435,8 +435,8 @@ pub struct Dup {
     pub file: Option<FileObject>,
     /// The socket behind the new file descriptor, if any.
     pub socket: Option<SocketObject>,
-    /// The file descriptors after the call, if it replaced a standard stream and a rule reads the
-    /// streams.
+    /// The process's file descriptors after the call. Set only if the call replaced a standard
+    /// stream and a rule uses the standard streams.
     #[serde(deserialize_with = "or_default")]
     pub descriptors: Option<Box<OpenDescriptors>>,
 }

@@ -34,7 +34,8 @@ pub(crate) fn send_probe() -> io::Result<()> {
 }
 
 impl KernelEvent {
-    /// Returns whether this event belongs to a probe. All other events are numbered from 1.
+    /// Returns whether this event belongs to a probe. Sequence numbers start at 1 for all other
+    /// events.
     pub fn is_probe(&self) -> bool {
         self.sequence == 0
     }

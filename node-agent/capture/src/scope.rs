@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directory_outside_cgroups_is_rejected() {
+    fn rejects_non_cgroup_paths() {
         assert!(matches!(
             cgroup_id(Path::new("/tmp")),
             Err(ScopeError::NotUnified(_))

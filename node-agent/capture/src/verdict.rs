@@ -8,7 +8,7 @@ use tiercel_health::State;
 use super::{CapabilityMatrix, Hook, HookState};
 
 /// Maximum number of affected rules to list in a verdict.
-const NAMED_RULES_MAX: usize = 3;
+const LISTED_RULES_MAX: usize = 3;
 
 /// The `capture` component's state, with a human-readable reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl CapabilityMatrix {
 fn describe_rules(rules: &BTreeSet<&str>) -> String {
     let names: Vec<String> = rules
         .iter()
-        .take(NAMED_RULES_MAX)
+        .take(LISTED_RULES_MAX)
         .map(|rule| format!("\"{rule}\""))
         .collect();
 

@@ -63,7 +63,7 @@ struct KnownContainer {
     /// Whether the container's cgroup was removed. If the name reappears, it belongs to a new or
     /// restarted container.
     is_removed: bool,
-    /// The value of [`Containers::seconds`] when the container was added.
+    /// The value of [`Containers::age_seconds`] when the container was added.
     added_at: u64,
 }
 
@@ -101,8 +101,8 @@ pub(super) struct Containers {
     /// Number of containers with pending metadata.
     pending: usize,
     polled_ns: u64,
-    /// The table's age in seconds, advanced by [`Containers::tick`].
-    seconds: u64,
+    /// The table's age, advanced by [`Containers::tick`].
+    age_seconds: u64,
     /// Removal times and IDs of removed containers, oldest first.
     removed: VecDeque<(u64, Text)>,
     counts: TableCounts,
@@ -173,7 +173,7 @@ impl Containers {
         self.removed.retain(|(_, removed)| **removed != *id);
 
         self.counts.prefetched += 1;
-        let container = self.by_id(engine, id, host);
+        let container = self.get_or_insert(engine, id, host);
         self.insert_cgroup(path, Some(&container), None, now_ns);
     }
 
@@ -232,7 +232,7 @@ impl Containers {
     /// Root can move a process to any cgroup, so the cgroup path alone isn't enough. A process in
     /// the host's PID and mount namespaces belongs to a container only if it was started from that
     /// container. Conversely, a process that was started from a container and has its own
-    /// namespaces still belongs to it after leaving its cgroup.
+    /// namespaces still belongs to the container after leaving the container's cgroup.
     pub(super) fn for_process(
         &mut self,
         process: &ProcessContext<'_>,
@@ -240,7 +240,7 @@ impl Containers {
         host: &mut dyn Host,
     ) -> Option<Arc<Container>> {
         let inherited = process.inherited;
-        match self.by_cgroup(process, now_ns, host) {
+        match self.resolve_cgroup(process, now_ns, host) {
             Some(container) if !self.has_host_namespaces(process.namespaces) => Some(container),
             Some(container)
                 if inherited.is_some_and(|inherited| inherited.full_id == container.full_id) =>
@@ -262,7 +262,7 @@ impl Containers {
     }
 
     /// Resolves a process's cgroup path to a container and caches the result.
-    fn by_cgroup(
+    fn resolve_cgroup(
         &mut self,
         process: &ProcessContext<'_>,
         now_ns: u64,
@@ -289,7 +289,7 @@ impl Containers {
                 None
             }
             Membership::Container { engine, id } => {
-                let container = self.by_id(engine, &id, host);
+                let container = self.get_or_insert(engine, &id, host);
                 self.insert_cgroup(path, Some(&container), None, now_ns);
                 Some(container)
             }
@@ -303,7 +303,7 @@ impl Containers {
                     return self.started_by_runc(path);
                 };
                 let from_state = describe::from_state(&state);
-                let container = self.by_state(from_state, host);
+                let container = self.upsert_from_state(from_state, host);
                 let valid_until_ns = now_ns.saturating_add(PLAIN_NAME_TTL_NS);
                 self.insert_cgroup(path, Some(&container), Some(valid_until_ns), now_ns);
                 Some(container)
@@ -334,7 +334,7 @@ impl Containers {
             engine: "runc".into(),
             ..RuntimeContainer::default()
         };
-        self.by_state(describe::from_state(&state), host);
+        self.upsert_from_state(describe::from_state(&state), host);
 
         // Insert the entry as already expired so that the next lookup still tries the runtime's
         // state file, which has more metadata.
@@ -363,9 +363,13 @@ impl Containers {
         self.host_namespaces
     }
 
-    /// Returns the container described by a state file. If it's new or has changed, requests
-    /// additional metadata from containerd.
-    fn by_state(&mut self, from_state: Arc<Container>, host: &mut dyn Host) -> Arc<Container> {
+    /// Returns the container described by a state file, storing it if it's new or has changed.
+    /// Storing a containerd container also requests its remaining metadata.
+    fn upsert_from_state(
+        &mut self,
+        from_state: Arc<Container>,
+        host: &mut dyn Host,
+    ) -> Arc<Container> {
         let id = from_state.full_id.clone();
         if let Some(known) = self.containers.get(&id)
             && known.from_state.as_ref() == Some(&from_state)
@@ -383,7 +387,12 @@ impl Containers {
 
     /// Returns the container with this ID. If it is new, its metadata is requested from the
     /// runtime.
-    fn by_id(&mut self, engine: &'static str, id: &str, host: &mut dyn Host) -> Arc<Container> {
+    fn get_or_insert(
+        &mut self,
+        engine: &'static str,
+        id: &str,
+        host: &mut dyn Host,
+    ) -> Arc<Container> {
         if let Some(known) = self.containers.get(id) {
             return known.container.clone();
         }
@@ -413,7 +422,7 @@ impl Containers {
             from_state,
             pending,
             is_removed: false,
-            added_at: self.seconds,
+            added_at: self.age_seconds,
         }
     }
 
@@ -433,18 +442,18 @@ impl Containers {
         }
         host.container_updates()
             .into_iter()
-            .filter_map(|update| self.update(&update, host))
+            .filter_map(|update| self.apply_update(&update, host))
             .collect()
     }
 
     /// Applies metadata and pod updates, and resends any requests that are due. Returns the updated
     /// containers. Must be called once per second.
     pub(super) fn tick(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
-        self.seconds += 1;
+        self.age_seconds += 1;
         let updates = host.container_updates();
         let mut updated: Vec<_> = updates
             .iter()
-            .filter_map(|update| self.update(update, host))
+            .filter_map(|update| self.apply_update(update, host))
             .collect();
 
         // Retry every container that is missing metadata. The rest are only queried as a health
@@ -465,10 +474,10 @@ impl Containers {
             let is_due = if has_metadata {
                 // Only check runtimes that have a running container, because a request would start
                 // a stopped Docker daemon.
-                self.seconds.is_multiple_of(RETRY_INTERVAL_SECONDS)
+                self.age_seconds.is_multiple_of(RETRY_INTERVAL_SECONDS)
                     && checked_engines.insert(engine.clone())
             } else {
-                (self.seconds - known.added_at).is_multiple_of(RETRY_INTERVAL_SECONDS)
+                (self.age_seconds - known.added_at).is_multiple_of(RETRY_INTERVAL_SECONDS)
             };
 
             // Events shouldn't wait for a retry, so mark it as `Pending::Remainder`.
@@ -489,7 +498,11 @@ impl Containers {
     }
 
     /// Applies a runtime's response. Returns the container if its metadata changed.
-    fn update(&mut self, update: &ContainerUpdate, host: &dyn Host) -> Option<Arc<Container>> {
+    fn apply_update(
+        &mut self,
+        update: &ContainerUpdate,
+        host: &dyn Host,
+    ) -> Option<Arc<Container>> {
         let known = self.containers.get_mut(&update.id)?;
         if known.pending != Pending::Nothing {
             known.pending = if update.is_partial {

@@ -1,12 +1,13 @@
 //! Recognizes the files that rules refer to, regardless of the path used to open them.
 //!
 //! Hard links, bind mounts and `/proc/self/root/...` all lead to the same device and inode as the
-//! path in the rule. The map from device and inode to path is rebuilt every few seconds, because
-//! files can be replaced. Filesystems also reuse inode numbers, so a match under an unexpected path
-//! is verified first.
+//! path in the rule. The map from device and inode to path is rebuilt periodically, because files
+//! can be replaced. Filesystems also reuse inode numbers, so a match under an unexpected path is
+//! verified first.
 //!
 //! Btrfs subvolumes and overlayfs layers (both called volumes here) have independent inode numbers,
-//! but the BPF programs report the same device for all of them. Only `stat` can distinguish them.
+//! but the BPF programs report the same device for all of a filesystem's volumes. Only `stat` can
+//! distinguish them.
 
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -150,8 +151,8 @@ impl FileIdentities {
     }
 
     /// Returns whether the entry for `key` is stale because `file` reused a tracked file's inode
-    /// number. A file with multiple hard links is never treated as reuse, because an attacker could
-    /// use a link to hide the access.
+    /// number. Always returns `false` for a file with multiple hard links, because an attacker
+    /// could otherwise use a link to hide the access.
     fn is_inode_reused(
         &mut self,
         key: (u64, u64),

@@ -31,7 +31,6 @@ const SOCK_RAW: u16 = 3;
 /// Socket state accumulated from earlier syscalls.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct SocketState {
-    /// Client or server.
     pub(super) role: Role,
     /// The latest peer.
     pub(super) peer: Option<Endpoint>,
@@ -203,8 +202,8 @@ fn name(socket: &SocketObject, state: SocketState, local: Option<Endpoint>) -> T
     text.unwrap_or_default().into()
 }
 
-/// Infers the state of a socket opened before capture started. The side with an ephemeral port is
-/// assumed to be the client.
+/// Infers the state of an untracked socket, such as one opened before capture started. The side
+/// with an ephemeral port is assumed to be the client.
 fn infer(socket: &SocketObject) -> SocketState {
     let local = endpoint(socket.local.as_ref());
     let peer = endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);

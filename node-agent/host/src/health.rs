@@ -9,7 +9,7 @@ use std::time::Duration;
 use tiercel_health::{Components, State};
 
 /// How often each stage must report progress.
-pub const HEARTBEAT: Duration = Duration::from_secs(1);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a stage can go without progress before it's considered stalled. Allows several missed
 /// heartbeats to tolerate heavy load.
@@ -38,9 +38,9 @@ impl Stage {
     }
 
     /// Records that the stage is alive. Must be called when the stage starts, and then once per
-    /// [`HEARTBEAT`].
+    /// [`HEARTBEAT_INTERVAL`].
     pub fn report_progress(self) {
-        components().progress(self.name(), PROGRESS_TIMEOUT);
+        components().record_progress(self.name(), PROGRESS_TIMEOUT);
     }
 }
 

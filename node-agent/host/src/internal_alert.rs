@@ -23,7 +23,7 @@ pub fn alert(
     );
     for (index, (key, value)) in fields.iter().enumerate() {
         let separator = if index == 0 { " (" } else { " " };
-        write!(output, "{separator}{key}={}", quoted(value))
+        write!(output, "{separator}{key}={}", format_value(value))
             .expect("writing to a String cannot fail");
     }
     if !fields.is_empty() {
@@ -54,7 +54,7 @@ pub fn number(name: &str, value: impl Into<u64>) -> (Text, FieldValue) {
 }
 
 /// Formats a value for the alert output. Strings are quoted, as in Falco's internal alerts.
-fn quoted(value: &FieldValue) -> String {
+fn format_value(value: &FieldValue) -> String {
     match value {
         FieldValue::Text(text) => serde_json::Value::from(&**text).to_string(),
         FieldValue::Missing

@@ -44,7 +44,7 @@ pub fn trim_heap() {
 /// This is a no-op in debug builds, where it would remove breakpoints.
 pub fn release_startup_code() {
     if !cfg!(debug_assertions) {
-        unmap(executable_range);
+        release_pages(executable_range);
     }
 }
 
@@ -111,11 +111,11 @@ pub fn unmap_ring_copies() {
     let Ok(page_bytes) = usize::try_from(procfs::page_size()) else {
         return;
     };
-    unmap(|line| unused_range(line, page_bytes));
+    release_pages(|line| unused_range(line, page_bytes));
 }
 
 /// Releases the pages that `select` returns for each line of `/proc/self/maps`.
-fn unmap(select: impl Fn(&str) -> Option<Range<usize>>) {
+fn release_pages(select: impl Fn(&str) -> Option<Range<usize>>) {
     let mappings = fs::read_to_string("/proc/self/maps").unwrap_or_default();
     for pages in mappings.lines().filter_map(select) {
         // SAFETY: The mapping remains valid. Its pages are either unmodified file-backed code or

@@ -58,13 +58,15 @@ const LEGACY: &[i64] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const LEGACY: &[i64] = &[];
 
-/// The responder has no network access and only signals processes through pidfds.
+/// Syscalls in [`ALLOWED`] that the responder doesn't need. It has no network access and only
+/// signals processes through pidfds.
 #[rustfmt::skip]
 const RESPONDER_DENIED: &[i64] = &[
     libc::SYS_socket, libc::SYS_connect, libc::SYS_bind, libc::SYS_listen, libc::SYS_kill,
 ];
 
-/// Syscalls for sending signals, and for the responder's collectors to sandbox themselves.
+/// Additional syscalls that the responder needs to send signals and to sandbox its evidence
+/// collectors.
 #[rustfmt::skip]
 const RESPONDER_ONLY: &[i64] = &[
     libc::SYS_pidfd_open, libc::SYS_pidfd_send_signal, libc::SYS_capget, libc::SYS_capset, libc::SYS_setitimer,
@@ -75,7 +77,7 @@ pub fn restrict_responder() -> anyhow::Result<()> {
     let shared = ALLOWED
         .iter()
         .filter(|call| !RESPONDER_DENIED.contains(call));
-    let filter = filter(shared.chain(RESPONDER_ONLY))?;
+    let filter = build_filter(shared.chain(RESPONDER_ONLY))?;
     seccompiler::apply_filter_all_threads(&filter).context("failed to install the seccomp filter")
 }
 
@@ -94,7 +96,7 @@ pub fn restrict(allow_exec: bool) {
         );
     }
 
-    match filter(ALLOWED.iter())
+    match build_filter(ALLOWED.iter())
         .and_then(|filter| Ok(seccompiler::apply_filter_all_threads(&filter)?))
     {
         Ok(()) => active.set(1.0),
@@ -107,7 +109,7 @@ pub fn restrict(allow_exec: bool) {
 
 /// Builds the filter. Denied syscalls fail with `ENOSYS`, so that a newer libc falls back to older
 /// syscalls.
-fn filter(calls: impl Iterator<Item = &'static i64>) -> anyhow::Result<BpfProgram> {
+fn build_filter(calls: impl Iterator<Item = &'static i64>) -> anyhow::Result<BpfProgram> {
     let allowed = calls
         .chain(LEGACY)
         .map(|call| (*call, Vec::new()))
@@ -134,8 +136,8 @@ mod tests {
 
     #[test]
     fn filter_denies_only_unneeded_syscalls() {
-        let filtered = std::thread::spawn(|| {
-            seccompiler::apply_filter(&filter(ALLOWED.iter()).unwrap()).unwrap();
+        let sandboxed_thread = std::thread::spawn(|| {
+            seccompiler::apply_filter(&build_filter(ALLOWED.iter()).unwrap()).unwrap();
             assert_eq!(execv(c"/no/such/program", &[c"x"]), Err(Errno::ENOSYS));
             assert_eq!(unshare(CloneFlags::empty()), Err(Errno::ENOSYS));
             assert_eq!(chroot("/no/such/directory"), Err(Errno::ENOSYS));
@@ -144,6 +146,6 @@ mod tests {
                 .unwrap()
                 .unwrap();
         });
-        filtered.join().unwrap();
+        sandboxed_thread.join().unwrap();
     }
 }

@@ -151,10 +151,10 @@ pub async fn step<T>(
 /// Aborts the process on any panic, even in unwinding builds. Otherwise a stage could die while the
 /// process still looks healthy.
 pub fn abort_on_panic() {
-    let default = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         error!(%panic, "aborting after a panic");
-        default(panic);
+        default_hook(panic);
         std::process::abort();
     }));
 }

@@ -36,8 +36,8 @@ pub(super) struct BacklogQuery {
     pub(super) origin: Bytes,
     /// The process trees that raised an alert.
     pub(super) tree_pids: Vec<u32>,
-    /// When the first of these trees started. Later gaps are relevant even if no entry precedes
-    /// them.
+    /// When the first of these trees started. Gaps after this time are included even if they're
+    /// older than all of the origin's entries.
     pub(super) began_micros: u64,
     /// The cluster already has the entries up to this time.
     pub(super) after_micros: u64,
@@ -46,7 +46,7 @@ pub(super) struct BacklogQuery {
 /// The entries found so far.
 #[derive(Debug, Default)]
 struct Backlog {
-    related: Vec<JournalEntry>,
+    in_alerting_trees: Vec<JournalEntry>,
     others: Vec<JournalEntry>,
     gaps: Vec<JournalEntry>,
     /// The timestamp of the origin's oldest entry, or the current time if there are no entries.
@@ -93,7 +93,7 @@ pub(super) fn read(reader: &Reader, query: &BacklogQuery, now_micros: u64) -> Ve
         }
     }
 
-    let mut entries = backlog.select(query);
+    let mut entries = backlog.into_entries(query);
     entries.extend(failure.map(|reason| gap(now_micros, reason)));
     entries
 }
@@ -118,7 +118,7 @@ impl Backlog {
 
         self.oldest_micros = self.oldest_micros.min(entry.time_unix_micros);
         let list = if query.tree_pids.contains(&entry.tree_pid) {
-            &mut self.related
+            &mut self.in_alerting_trees
         } else {
             &mut self.others
         };
@@ -130,22 +130,22 @@ impl Backlog {
         }
     }
 
-    fn select(mut self, query: &BacklogQuery) -> Vec<JournalEntry> {
-        self.truncated |= keep_newest(&mut self.related, ENTRIES_MAX);
-        self.truncated |= keep_newest(&mut self.others, ENTRIES_MAX - self.related.len());
+    fn into_entries(mut self, query: &BacklogQuery) -> Vec<JournalEntry> {
+        self.truncated |= keep_newest(&mut self.in_alerting_trees, ENTRIES_MAX);
+        self.truncated |= keep_newest(&mut self.others, ENTRIES_MAX - self.in_alerting_trees.len());
 
         let start = self.oldest_micros.min(query.began_micros);
         let gaps = self.gaps.into_iter();
         let mut entries = Vec::from_iter(gaps.filter(|gap| gap.time_unix_micros > start));
         if self.truncated {
             // Older entries were omitted, so place the gap at the oldest entry kept in `others`, or
-            // in `related` if `others` is empty.
-            let complete_from = self.others.last().or(self.related.last());
+            // in `in_alerting_trees` if `others` is empty.
+            let complete_from = self.others.last().or(self.in_alerting_trees.last());
             let time = complete_from.map_or(self.oldest_micros, |entry| entry.time_unix_micros);
             entries.push(gap(time, "too much earlier activity to send"));
         }
 
-        entries.append(&mut self.related);
+        entries.append(&mut self.in_alerting_trees);
         entries.append(&mut self.others);
         entries.sort_by_key(|entry| entry.time_unix_micros);
         entries

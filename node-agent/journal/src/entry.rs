@@ -1,4 +1,5 @@
-//! Builds journal entries. Every string is masked here before it reaches an entry.
+//! Builds journal entries and formats them as JSON. Secrets are masked here, before they reach an
+//! entry.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -50,7 +51,7 @@ impl EntryBuilder {
             ..JournalEntry::default()
         };
 
-        let mask = |text: &str| masked(text, self.redactor.as_ref());
+        let mask = |text: &str| mask_secrets(text, self.redactor.as_ref());
         let kind = match &observation.action {
             Action::Exit(status) => {
                 entry.set_kind(Kind::Exit);
@@ -63,12 +64,12 @@ impl EntryBuilder {
                 Kind::Exec
             }
             Action::Connect(server, domain) => {
-                entry.target = address(*server);
+                entry.target = format_address(*server);
                 entry.resolution = domain.as_deref().map(mask).unwrap_or_default();
                 Kind::Connect
             }
             Action::Listen(local) => {
-                entry.target = address(*local);
+                entry.target = format_address(*local);
                 Kind::Listen
             }
             Action::Resolve(name, addresses) => {
@@ -163,7 +164,7 @@ pub fn process_origin(process: &Process, redactor: Option<&Redactor>) -> OriginF
 /// Returns the origin fields that don't change over a process's lifetime.
 ///
 /// In a shared session such as tmux, `origin.address` lists the currently active logins, so it's
-/// removed. Shared sessions are identified by also having `origin.name`.
+/// removed. Only shared sessions have both `origin.address` and `origin.name`.
 pub fn stable_origin(origin: &OriginFields) -> OriginFields {
     let mut origin = origin.clone();
     if origin.fields.contains_key("origin.name") {
@@ -191,7 +192,7 @@ pub(super) fn decode_origin(entry: &JournalEntry) -> OriginFields {
 }
 
 /// Returns `text` with its secrets masked.
-pub fn masked(text: &str, redactor: Option<&Redactor>) -> String {
+pub fn mask_secrets(text: &str, redactor: Option<&Redactor>) -> String {
     let masked = redactor.and_then(|redactor| redactor.mask(text));
     masked.unwrap_or_else(|| text.to_owned())
 }
@@ -203,7 +204,7 @@ fn user_name(process: &Process) -> String {
     }
 }
 
-fn address(endpoint: Endpoint) -> String {
+fn format_address(endpoint: Endpoint) -> String {
     SocketAddr::new(endpoint.address, endpoint.port).to_string()
 }
 

@@ -95,8 +95,8 @@ struct FollowedOrigin {
     phase: Phase,
     rules: Vec<Text>,
     backoff_micros: u64,
-    /// Whether a warning, which may have opened a new incident, arrived after the last message was
-    /// built.
+    /// Whether a warning arrived after the last message was built. That warning may have opened a
+    /// new incident.
     has_new_warning: bool,
 
     /// The entries that the cluster has not stored yet, and their encoded size.
@@ -188,7 +188,8 @@ impl Follower {
             lost_entries("too_many_incidents").increment(followed.pending.len() as u64);
             let origin = origin.clone();
             self.origins.remove(&origin);
-            self.in_flight.take_if(|(sent, _)| *sent == origin);
+            self.in_flight
+                .take_if(|(in_flight_origin, _)| *in_flight_origin == origin);
         }
     }
 
@@ -348,7 +349,8 @@ impl FollowedOrigin {
             return;
         }
 
-        // Under tmux, the latest warning determines which incident gets the activity.
+        // In a shared session such as tmux, `origin.address` changes over time, so the latest
+        // warning determines which incident gets the activity.
         self.progress.fields = trigger.origin.fields;
         insert_bounded(&mut self.progress.tree_pids, trigger.tree_pid);
         let is_new_rule = insert_bounded(&mut self.rules, trigger.rule);
@@ -397,13 +399,13 @@ impl FollowedOrigin {
         }
         let content = (entry.kind, &entry.command_line, &entry.target);
         let is_new = self.seen.insert(FxBuildHasher.hash_one(content));
-        let is_related = self.progress.tree_pids.contains(&entry.tree_pid);
+        let in_alerting_tree = self.progress.tree_pids.contains(&entry.tree_pid);
 
         let time = Timestamp(entry.time_unix_micros.saturating_mul(1_000));
-        let [any_bucket, new_bucket, related_bucket] = &mut self.buckets;
+        let [any_bucket, new_bucket, alerting_tree_bucket] = &mut self.buckets;
         let is_admitted = any_bucket.take(time)
             || (is_new && new_bucket.take(time))
-            || (is_new && is_related && related_bucket.take(time));
+            || (is_new && in_alerting_tree && alerting_tree_bucket.take(time));
         if is_admitted {
             self.enqueue(entry.clone(), free_bytes);
         } else {

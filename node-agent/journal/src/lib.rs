@@ -44,7 +44,7 @@ use tiercel_agent_uplink::UplinkHandle;
 use tiercel_alert::Redactor;
 
 pub use config::JournalConfig;
-pub use entry::{have_same_origin, masked, process_origin, stable_origin};
+pub use entry::{have_same_origin, mask_secrets, process_origin, stable_origin};
 pub use recorder::{Recorder, Trigger};
 pub use search::search;
 pub use store::Reader;

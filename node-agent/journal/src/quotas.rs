@@ -11,14 +11,14 @@ use super::entry::{JOURNAL_ORIGIN, decode_origin};
 /// The per-origin quota: an initial burst, plus one entry every six seconds. At this rate, a
 /// constantly busy origin fills 5% of a default-size journal in a week.
 const BURST: f64 = 3_000.0;
-const PER_SECOND: f64 = 1.0 / 6.0;
+const TOKENS_PER_SECOND: f64 = 1.0 / 6.0;
 
 /// A user can create any number of origins, such as cron jobs, so each non-root user is limited to
 /// this many origin quotas in total.
 const QUOTAS_PER_USER: f64 = 4.0;
 
-/// An entry costs one token, plus one for every `ENTRY_BYTES` of its encoded size.
-const ENTRY_BYTES: usize = 512;
+/// An entry costs one token, plus one for every `BYTES_PER_TOKEN` of its encoded size.
+const BYTES_PER_TOKEN: usize = 512;
 
 /// The maximum number of origins or users to track. Reaching it resets all of their quotas.
 const TRACKED_MAX: usize = 2_048;
@@ -46,7 +46,7 @@ impl Quotas {
         let (origin_quota, user) = self.origins.entry(entry.origin.clone()).or_insert_with(|| {
             let user = decode_origin(entry).fields.remove("origin.user");
             (
-                TokenBucket::new(PER_SECOND, BURST),
+                TokenBucket::new(TOKENS_PER_SECOND, BURST),
                 user.filter(|user| user != "root"),
             )
         });
@@ -56,7 +56,7 @@ impl Quotas {
 
         user.as_ref().is_none_or(|user| {
             let new_bucket =
-                || TokenBucket::new(QUOTAS_PER_USER * PER_SECOND, QUOTAS_PER_USER * BURST);
+                || TokenBucket::new(QUOTAS_PER_USER * TOKENS_PER_SECOND, QUOTAS_PER_USER * BURST);
             charge(
                 entry,
                 self.users.entry(user.clone()).or_insert_with(new_bucket),
@@ -67,5 +67,5 @@ impl Quotas {
 
 fn charge(entry: &JournalEntry, quota: &mut TokenBucket) -> bool {
     let time = Timestamp(entry.time_unix_micros.saturating_mul(1_000));
-    (0..=entry.encoded_len() / ENTRY_BYTES).all(|_| quota.take(time))
+    (0..=entry.encoded_len() / BYTES_PER_TOKEN).all(|_| quota.take(time))
 }

@@ -1,5 +1,5 @@
-//! Selects the events that belong in the journal. This is on the hot path, so it only copies
-//! pointers. All strings are built on the journal thread.
+//! Selects the events that belong in the journal. This is on the hot path, so it copies as little
+//! as possible and leaves building the entries to the journal thread.
 
 use std::hash::{BuildHasher as _, Hash};
 use std::net::IpAddr;
@@ -66,7 +66,8 @@ pub(super) struct Observation {
 pub struct Trigger {
     pub(super) origin: OriginFields,
     pub(super) rule: Text,
-    /// A warning opens an incident. Other alerts only extend one.
+    /// Whether the priority is warning or higher. These alerts open an incident, while lower
+    /// priorities only extend one.
     pub(super) is_warning: bool,
     /// The root of the alerting process's tree.
     pub(super) tree_pid: u32,
@@ -222,7 +223,8 @@ impl Recorder {
             kinds::CONNECT => {
                 let server = socket?.server()?;
 
-                // libc connects to port 0 to find out which address it would use.
+                // Also skip port 0, which libc connects to only to find out which source address it
+                // would use.
                 let is_dns = server.port == DNS_PORT && socket?.protocol == L4Protocol::Udp;
                 let should_record = server.port != 0
                     && !is_dns

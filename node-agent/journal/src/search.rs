@@ -29,8 +29,8 @@ const STARTUP_MICROS: u64 = 30_000_000;
 /// A compiled search term.
 #[derive(Debug)]
 pub(super) struct Needle {
-    /// The term as given and, for a hash, domain or IP address, the canonical form that the journal
-    /// records, such as lowercase.
+    /// The term as given, plus its canonical form if it's a hash, domain or IP address. The journal
+    /// records the canonical form, such as a lowercase hash.
     forms: Vec<Finder<'static>>,
     /// Whether to match whole words only, so that `192.0.2.1` doesn't match `192.0.2.17`.
     whole_word: bool,

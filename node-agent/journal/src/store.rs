@@ -136,7 +136,7 @@ impl Reader {
 
         let mut is_intact = true;
         let mut decompressed = Vec::new();
-        for path in std::iter::once(self.open_path(stream)).chain(older) {
+        for path in std::iter::once(self.open_segment_path(stream)).chain(older) {
             let file = SegmentFile::read(&path)?;
             let (blocks, is_corrupt) = file.blocks();
             is_intact &= !is_corrupt;
@@ -157,7 +157,7 @@ impl Reader {
         Ok(is_intact)
     }
 
-    fn open_path(&self, stream: Stream) -> PathBuf {
+    fn open_segment_path(&self, stream: Stream) -> PathBuf {
         self.directory.join(format!("{}.open", stream.name()))
     }
 
@@ -371,7 +371,7 @@ impl Store {
         let is_expiry_due = self
             .expiry_checked_at
             .is_none_or(|at| now >= at + EXPIRY_INTERVAL);
-        let is_full = |bytes: &u64| *bytes >= self.segment_bytes();
+        let is_full = |bytes: &u64| *bytes >= self.segment_bytes_max();
         if is_expiry_due || self.open_bytes.iter().any(is_full) {
             self.expiry_checked_at = Some(now);
 
@@ -398,7 +398,7 @@ impl Store {
         Ok(())
     }
 
-    fn segment_bytes(&self) -> u64 {
+    fn segment_bytes_max(&self) -> u64 {
         SEGMENT_BYTES_MAX.min(self.bytes_max / SEGMENTS_MIN)
     }
 
@@ -411,7 +411,7 @@ impl Store {
     }
 
     fn write(&mut self, stream: Stream, records: &[u8]) -> io::Result<()> {
-        let path = self.reader.open_path(stream);
+        let path = self.reader.open_segment_path(stream);
         let open = || {
             let mut options = OpenOptions::new();
             options
@@ -430,7 +430,8 @@ impl Store {
         let length = file.metadata()?.len();
         let expected = std::mem::replace(&mut self.open_bytes[stream as usize], length);
         if let Err(error) = file.write_all(records) {
-            // The next record must not follow an incomplete one.
+            // Roll back the partial write, so that the next record doesn't follow an incomplete
+            // one.
             drop(file.set_len(length));
             return Err(error);
         }
@@ -449,12 +450,12 @@ impl Store {
     }
 
     fn seal_if_due(&mut self, stream: Stream) -> io::Result<()> {
-        let path = self.reader.open_path(stream);
+        let path = self.reader.open_segment_path(stream);
         let Some((length, first_unix_micros)) = length_and_start_time(&path)? else {
             return Ok(());
         };
         let age = Duration::from_micros(micros(now()).abs_diff(first_unix_micros));
-        if length < self.segment_bytes() && age < self.age_max / SEAL_AGE_DIVISOR {
+        if length < self.segment_bytes_max() && age < self.age_max / SEAL_AGE_DIVISOR {
             return Ok(());
         }
 
@@ -514,7 +515,7 @@ impl Store {
             let matching = segments.iter().filter(|segment| segment.stream == stream);
             matching.map(|segment| segment.disk_bytes).sum()
         };
-        let capacity = self.bytes_max - 2 * self.segment_bytes();
+        let capacity = self.bytes_max - 2 * self.segment_bytes_max();
         let mut has_evicted_excess = false;
         loop {
             let [quota, excess] = Stream::ALL.map(|stream| stream_bytes(&kept, stream));
@@ -546,7 +547,7 @@ impl Store {
     }
 }
 
-/// Returns an open segment's size and first timestamp, or `None` if it's empty.
+/// Returns an open segment's size and first timestamp, or `None` if it's missing or empty.
 fn length_and_start_time(path: &Path) -> io::Result<Option<(u64, u64)>> {
     let mut header = [0; record::HEADER_BYTES];
     let result = File::open(path).and_then(|mut file| {

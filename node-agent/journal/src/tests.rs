@@ -22,7 +22,7 @@ use super::store::Store;
 
 const SECOND: u64 = 1_000_000;
 const MINUTE: u64 = 60 * SECOND;
-const SIZE: u64 = 1 << 20;
+const JOURNAL_BYTES_MIN: u64 = 1 << 20;
 
 fn origin(user: &str) -> OriginFields {
     let fields = [("origin.kind", "login"), ("origin.user", user)];
@@ -63,7 +63,7 @@ struct TestJournal {
 
 impl TestJournal {
     fn new() -> Self {
-        Self::with_size(SIZE)
+        Self::with_size(JOURNAL_BYTES_MIN)
     }
 
     fn with_size(max_size: u64) -> Self {
@@ -91,8 +91,9 @@ impl TestJournal {
 
     /// Adds 1,000 execs per second, with random arguments that compress poorly.
     fn simulate_build(&mut self, from: u64, count: u64) {
-        let name = |number| format!("cc {number}.c {:x}", rand::random::<u128>());
-        let execs = (0..count).map(|number| exec("builder", from + number * 1_000, &name(number)));
+        let command = |number| format!("cc {number}.c {:x}", rand::random::<u128>());
+        let execs =
+            (0..count).map(|number| exec("builder", from + number * 1_000, &command(number)));
         self.add(&Vec::from_iter(execs));
     }
 
@@ -130,11 +131,11 @@ fn large_build_does_not_evict_other_origins() {
         .iter()
         .map(|path| path.metadata().unwrap().len())
         .sum();
-    assert!(bytes <= SIZE, "{bytes}");
+    assert!(bytes <= JOURNAL_BYTES_MIN, "{bytes}");
     assert_eq!(journal.search("cat notes").origins.len(), 1);
 
-    // The build keeps its in-quota entries and its latest ones. The search reports the rest as a
-    // gap.
+    // The journal keeps the build's in-quota entries and its latest ones. The search reports the
+    // rest as a gap.
     let count = |text| journal.search(text).origins.len();
     assert_eq!(["cc 7.c", "cc 20000.c", "cc 99999.c"].map(count), [1, 0, 1]);
     assert!(journal.search("cc 20000.c").has_gaps);
@@ -210,8 +211,8 @@ fn user_with_many_origins_does_not_evict_other_users() {
         journal.add(&Vec::from_iter(noise));
     }
 
-    let found = journal.search("cat notes");
-    assert_eq!((found.origins.len(), found.has_gaps), (1, true));
+    let result = journal.search("cat notes");
+    assert_eq!((result.origins.len(), result.has_gaps), (1, true));
 }
 
 #[test]
@@ -247,8 +248,8 @@ fn address_search_finds_logins() {
     };
     journal.add(&[login("192.0.2.1", "id"), login("192.0.2.17", "uname")]);
 
-    let found = journal.search("192.0.2.1").origins.into_iter();
-    let latest = Vec::from_iter(found.filter_map(|matches| matches.latest));
+    let origins = journal.search("192.0.2.1").origins.into_iter();
+    let latest = Vec::from_iter(origins.filter_map(|matches| matches.latest));
     assert_eq!(summaries(&latest), ["id"]);
 }
 

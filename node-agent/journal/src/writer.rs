@@ -117,7 +117,7 @@ pub(super) struct Writer {
     follower: Follower,
     /// Receives the cluster's response to the message in flight.
     response: Option<oneshot::Receiver<Outcome>>,
-    saved: Vec<Progress>,
+    saved_progress: Vec<Progress>,
     saved_at: Instant,
 }
 
@@ -159,7 +159,7 @@ impl Writer {
             next_gap_at: Instant::now(),
             follower: Follower::default(),
             response: None,
-            saved: Vec::new(),
+            saved_progress: Vec::new(),
             saved_at: Instant::now(),
         }
     }
@@ -169,9 +169,9 @@ impl Writer {
         self.write(&[gap(micros(now()), "the agent was not running")]);
 
         // If the file is unreadable, origins are picked up again on their next warning.
-        let saved = fs::read(self.progress_path()).unwrap_or_default();
-        self.saved = serde_json::from_slice(&saved).unwrap_or_default();
-        self.follower = Follower::resume(self.saved.clone());
+        let json = fs::read(self.progress_path()).unwrap_or_default();
+        self.saved_progress = serde_json::from_slice(&json).unwrap_or_default();
+        self.follower = Follower::resume(self.saved_progress.clone());
 
         loop {
             std::thread::sleep(ROUND_INTERVAL);
@@ -297,7 +297,7 @@ impl Writer {
 
         // If the previous write failed, record a gap on disk. The follower doesn't need one,
         // because it received every entry in memory.
-        let write_error_gap = self.write_error_gap();
+        let write_error_gap = self.gap_for_write_error();
         let result = self.store.append(write_error_gap.as_slice());
         self.write_error = result.and_then(|()| self.store.append(entries)).err();
         if self.write_error.is_some() {
@@ -313,7 +313,7 @@ impl Writer {
         }
     }
 
-    fn write_error_gap(&self) -> Option<JournalEntry> {
+    fn gap_for_write_error(&self) -> Option<JournalEntry> {
         let error = self.write_error.as_ref()?;
         let reason = format!("the journal could not be written: {error}");
         Some(gap(micros(now()), reason))
@@ -342,7 +342,7 @@ impl Writer {
         let now_micros = micros(now());
         if let Some(query) = self.follower.advance(now_micros) {
             let mut entries = backlog::read(self.store.reader(), &query, now_micros);
-            entries.extend(self.write_error_gap());
+            entries.extend(self.gap_for_write_error());
             self.follower.start(&query.origin, entries);
         }
 
@@ -366,14 +366,14 @@ impl Writer {
     fn save_progress(&mut self, round_at: Instant) {
         self.saved_at = round_at;
         let progress = self.follower.progress();
-        if progress == self.saved {
+        if progress == self.saved_progress {
             return;
         }
 
         // A failed save is retried a second later.
         let json = serde_json::to_vec(&progress).expect("progress should serialize to JSON");
         match write_atomically(&self.progress_path(), &json, Durability::Cached) {
-            Ok(()) => self.saved = progress,
+            Ok(()) => self.saved_progress = progress,
             Err(error) => components().warn(
                 COMPONENT,
                 &self.describe_error(&error),

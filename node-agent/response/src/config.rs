@@ -45,7 +45,7 @@ pub struct Protect {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
     pub selector: RuleSelector,
-    /// The source of a validated condition.
+    /// An additional condition, as source text that has already been validated.
     pub when: Option<String>,
     /// In execution order. Never empty.
     pub actions: Vec<Action>,
@@ -62,7 +62,7 @@ pub enum RuleSelector {
 }
 
 impl RuleSelector {
-    pub fn selects(&self, rule: &str, tags: &[tiercel_alert::Text]) -> bool {
+    pub fn matches(&self, rule: &str, tags: &[tiercel_alert::Text]) -> bool {
         match self {
             Self::Name(name) => name == rule,
             Self::Tag(tag_name) => tags.iter().any(|tag| **tag == **tag_name),
@@ -71,16 +71,18 @@ impl RuleSelector {
 }
 
 impl ResponseConfig {
-    /// Returns a warning for each policy that none of these rules can trigger.
+    /// Returns a warning for each policy that no rule in `rules` can trigger.
     pub fn unused_policy_warnings(&self, rules: &[Rule]) -> Vec<String> {
-        let active = || {
+        let enabled_rules = || {
             rules
                 .iter()
                 .filter(|rule| rule.enabled && &*rule.source == "syscall")
         };
         let selectors = self.policies.iter().map(|policy| &policy.selector);
         selectors
-            .filter(|selector| !active().any(|rule| selector.selects(&rule.name, &rule.tags)))
+            .filter(|selector| {
+                !enabled_rules().any(|rule| selector.matches(&rule.name, &rule.tags))
+            })
             .map(|selector| {
                 let (RuleSelector::Name(name) | RuleSelector::Tag(name)) = selector;
                 format!("the response policy for `{name}` does not match any enabled syscall rule")

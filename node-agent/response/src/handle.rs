@@ -36,7 +36,7 @@ pub fn responder_pid() -> Option<u32> {
 }
 
 /// Reports that response is configured but had to be disabled.
-pub fn report_problem(problem: &str) {
+pub fn report_disabled(problem: &str) {
     error!(problem, "response is disabled; detection is unaffected");
     tiercel_agent_host::health::report_problem(
         COMPONENT,

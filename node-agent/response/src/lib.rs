@@ -32,7 +32,9 @@ mod responder;
 mod targets;
 
 pub use config::{Policy, Protect, ResponderSettings, ResponseConfig, RuleSelector};
-pub use handle::{ResponderHandle, ResponderProcess, ResponseError, report_problem, responder_pid};
+pub use handle::{
+    ResponderHandle, ResponderProcess, ResponseError, report_disabled, responder_pid,
+};
 pub use policies::{AlertInfo, Policies};
 pub use responder::{list, preflight_errors, serve, undo_all, undo_leftovers};
 

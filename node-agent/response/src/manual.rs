@@ -13,8 +13,9 @@ use super::messages::{Cause, Command, Origin, Request, ResponseEntry, Verdict};
 use super::targets::{Suspect, applicable_targets};
 use super::{ResponderHandle, ResponseError};
 
-/// The maximum number of command lines in a result, and of ancestors per process.
-const COMMANDS_MAX: usize = 10;
+/// The maximum number of command lines in a result, and the maximum number of ancestors per
+/// process.
+const COMMANDS_SHOWN_MAX: usize = 10;
 const ANCESTORS_MAX: usize = 16;
 
 /// The maximum number of active actions to report. This leaves room in the message for the process
@@ -140,7 +141,7 @@ impl ResponderHandle {
         };
         let final_record = self.call(command, deadline)?;
 
-        let shown = selection.members.iter().take(COMMANDS_MAX);
+        let shown = selection.members.iter().take(COMMANDS_SHOWN_MAX);
         Ok(v1::ResponseResult {
             commands: shown.map(|member| suspect.command(member)).collect(),
             processes: u32::try_from(selection.members.len()).unwrap_or(u32::MAX),
@@ -172,7 +173,11 @@ impl ResponderHandle {
     ///
     /// # Errors
     /// Fails if there's no confirmation by the deadline.
-    pub fn suspend(&self, is_suspended: bool, deadline: Instant) -> Result<(), ResponseError> {
+    pub fn set_suspended(
+        &self,
+        is_suspended: bool,
+        deadline: Instant,
+    ) -> Result<(), ResponseError> {
         const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
         let mut is_sent = false;

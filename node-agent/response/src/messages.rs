@@ -48,7 +48,7 @@ pub(super) enum Command {
         request: Box<Record>,
         reply: ReplyId,
     },
-    /// This origin raised an alert.
+    /// Records that this origin raised an alert, which allows users to act on it.
     RecordOffender(Origin),
     Suspend(bool),
     /// The agent has forwarded the record with this receipt.
@@ -208,7 +208,8 @@ pub(super) struct Identity {
     pub(super) cgroup: String,
 }
 
-/// The names that a container can be protected by. They're `None` until the runtime reports them.
+/// The container's names, which are checked against the `protect` settings. They're `None` until
+/// the runtime reports them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct ContainerNames {
     pub(super) namespace: Option<String>,

@@ -8,7 +8,7 @@ use tiercel_agent_capture::Scope;
 use tiercel_agent_enrich::Enricher;
 use tiercel_agent_host::clock::now;
 use tiercel_agent_journal::{have_same_origin, process_origin};
-use tiercel_agent_uplink::{BundleExchange, Outgoing};
+use tiercel_agent_uplink::{BundleExchange, OutgoingAlert};
 use tiercel_alert::{Alert, Redactor, TokenBucket};
 use tiercel_detection::condition::{Condition, DEPTH_MAX};
 use tiercel_detection::event::cgroup::is_managed_by_user;
@@ -34,7 +34,8 @@ const MATCHES_BURST: f64 = 100.0;
 const OFFENDER_REFRESH_INTERVAL: Duration = Duration::from_mins(10);
 const OFFENDERS_MAX: usize = 1_024;
 
-/// A failed bundle's rules remain active briefly after its canary period ends.
+/// How long policies remain dry runs after a canary period ends. A failed bundle's rules are still
+/// active until the rollback completes.
 const CANARY_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The delay before confirming a sent record, which gives it time to reach the spool.
@@ -109,7 +110,7 @@ impl Policies {
         }
     }
 
-    /// Warns about policies that these rules can't trigger.
+    /// Warns about policies that no rule in `rules` can trigger.
     pub fn set_rules(&mut self, rules: &RuleSet) {
         let warnings = self.responder.config.unused_policy_warnings(rules.rules());
         for warning in &warnings {
@@ -191,7 +192,7 @@ impl Policies {
         let mut veto = veto_reason(info);
 
         for compiled in &mut self.policies {
-            if !compiled.policy.selector.selects(rule, tags) {
+            if !compiled.policy.selector.matches(rule, tags) {
                 continue;
             }
 
@@ -204,7 +205,7 @@ impl Policies {
                 // later, possibly harsher policy must not act instead, so a missing field vetoes
                 // the action even if this policy doesn't match.
                 if is_match || is_in_pod {
-                    veto = veto.or_else(|| missing_field(when, &view, info.process));
+                    veto = veto.or_else(|| missing_field_reason(when, &view, info.process));
                 }
                 if !is_match {
                     continue;
@@ -274,7 +275,7 @@ impl Policies {
     }
 
     /// Returns the alerts that carry new records. Must be called several times a second.
-    pub fn take_records(&mut self, has_pending_alerts: bool) -> Vec<Outgoing> {
+    pub fn take_records(&mut self, has_pending_alerts: bool) -> Vec<OutgoingAlert> {
         self.poll_canary_period();
 
         let now = Instant::now();
@@ -290,11 +291,11 @@ impl Policies {
     }
 
     /// Returns alerts for all remaining records.
-    pub fn finish(&mut self) -> Vec<Outgoing> {
+    pub fn finish(&mut self) -> Vec<OutgoingAlert> {
         self.release(Release::All)
     }
 
-    fn release(&mut self, release: Release) -> Vec<Outgoing> {
+    fn release(&mut self, release: Release) -> Vec<OutgoingAlert> {
         let now = Instant::now();
         let records = &mut self.responder.shared().records;
 
@@ -308,7 +309,11 @@ impl Policies {
                 self.redactor.as_ref(),
             ));
         }
-        alerts.extend(records.take_budget_alert(&self.context).map(Outgoing::from));
+        alerts.extend(
+            records
+                .take_budget_alert(&self.context)
+                .map(OutgoingAlert::from),
+        );
         alerts
     }
 }
@@ -316,7 +321,8 @@ impl Policies {
 /// Returns a reason not to act automatically if the event's data is missing or could be forged. The
 /// real data might have matched one of the rule's exceptions.
 fn veto_reason(info: AlertInfo<'_>) -> Option<String> {
-    // Any user can give a cgroup a container-like name. That must not let them evade all policies.
+    // Any user can give one of their cgroups a container-like name. Ignore those cgroups here, or
+    // the missing container metadata would let the user evade all policies.
     let is_trusted = !is_managed_by_user(&info.process.cgroup);
     let container = info.process.container.as_deref().filter(|_| is_trusted);
 
@@ -339,7 +345,11 @@ fn veto_reason(info: AlertInfo<'_>) -> Option<String> {
 /// Returns a reason not to act if `when` tests a field that has no value. Comparisons with a
 /// missing value are false, so their negation would match by accident. A missing label is fine as
 /// long as the labels have been loaded.
-fn missing_field(when: &Condition, view: &EventView<'_>, process: &Process) -> Option<String> {
+fn missing_field_reason(
+    when: &Condition,
+    view: &EventView<'_>,
+    process: &Process,
+) -> Option<String> {
     let container = process.container.as_deref();
     let labels_loaded = |class| {
         if class == Class::Kubernetes {

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::internal_alert;
 use tiercel_agent_host::metrics::{counter, counter_with};
-use tiercel_agent_journal::masked;
-use tiercel_agent_uplink::Outgoing;
+use tiercel_agent_journal::mask_secrets;
+use tiercel_agent_uplink::OutgoingAlert;
 use tiercel_alert::{Alert, FieldValue, Priority, Redactor};
 use tiercel_detection::OutputContext;
 use tiercel_proto::response::{Action, Outcome, Record, Requester};
@@ -72,8 +72,9 @@ pub(super) struct Records {
 /// Selects which records to release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Release {
-    /// Only records that have waited for `ALERT_WAIT_MAX`. Used while alerts are waiting for
-    /// hashes. A record must follow its alert because the cluster needs the incident first.
+    /// Only records that have waited for `ALERT_WAIT_MAX`. Used while alerts are waiting for file
+    /// hashes. A record must not overtake its alert, because the alert opens the incident that the
+    /// record belongs to.
     Overdue,
     Due,
     /// Used at shutdown.
@@ -100,8 +101,8 @@ impl Records {
         self.exhausted_budget = Some(reason);
     }
 
-    /// Adds a decision to its summary. Returns `false` if it's the first of its kind, which the
-    /// caller must record in full.
+    /// Adds a decision to its summary. Returns `false` if it's the first of its kind, in which case
+    /// the caller must record it in full.
     fn summarize(&mut self, entry: &ResponseEntry, now: Instant) -> bool {
         let record = &entry.record;
         let mut key = SummaryKey {
@@ -205,15 +206,15 @@ pub(super) fn to_outgoing(
     ResponseEntry { mut record, origin }: ResponseEntry,
     context: &OutputContext,
     redactor: Option<&Redactor>,
-) -> Outgoing {
+) -> OutgoingAlert {
     let alert = to_alert(&record, origin, context);
 
-    record.target = masked(&record.target, redactor);
-    record.detail = masked(&record.detail, redactor);
+    record.target = mask_secrets(&record.target, redactor);
+    record.detail = mask_secrets(&record.detail, redactor);
     if let Requester::User { note, .. } = &mut record.requester {
-        *note = masked(note, redactor);
+        *note = mask_secrets(note, redactor);
     }
-    Outgoing {
+    OutgoingAlert {
         alert,
         response: Some(Box::new(record)),
     }
@@ -261,10 +262,10 @@ mod tests {
             &OutputContext::new("web-1".into(), jiff::tz::TimeZone::UTC),
             Some(&Redactor::default()),
         );
-        let sent = format!("{:?}", outgoing.response.unwrap());
+        let debug_output = format!("{:?}", outgoing.response.unwrap());
         assert!(
-            sent.contains("mysql") && !sent.contains("hunter2"),
-            "{sent}"
+            debug_output.contains("mysql") && !debug_output.contains("hunter2"),
+            "{debug_output}"
         );
     }
 

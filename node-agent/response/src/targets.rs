@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tiercel_agent_journal::{masked, process_origin};
+use tiercel_agent_journal::{mask_secrets, process_origin};
 use tiercel_alert::Redactor;
 use tiercel_detection::event::cgroup::{
     Membership, is_managed_by_user, membership, outermost_unit,
@@ -119,7 +119,7 @@ impl Suspect<'_> {
 
     /// Returns a masked and truncated command line.
     pub(super) fn command(self, process: &Process) -> String {
-        let mut command = masked(&process.command_line, self.redactor);
+        let mut command = mask_secrets(&process.command_line, self.redactor);
         truncate_with_ellipsis(&mut command, COMMAND_BYTES_MAX);
         command
     }
@@ -162,18 +162,18 @@ impl Suspect<'_> {
             return Err(TargetError::WrongKind(target));
         }
         match (target, &self.process.container) {
-            _ if action == Action::Collect => Ok(self.evidence()),
-            (Target::Process, _) => Ok(self.with_descendants(table)),
-            (Target::Login, _) => self.login(table),
-            (Target::Container, Some(container)) => self.container(action, container, table),
+            _ if action == Action::Collect => Ok(self.select_for_evidence()),
+            (Target::Process, _) => Ok(self.select_process_tree(table)),
+            (Target::Login, _) => self.select_login(table),
+            (Target::Container, Some(container)) => self.select_container(action, container, table),
             (Target::Container, None) => Err(TargetError::NoContainer),
         }
     }
 
-    fn evidence(self) -> Selection {
+    fn select_for_evidence(self) -> Selection {
         let mut ancestors = String::new();
         for process in self.process.summarize(self.lineage) {
-            let command = masked(&process.command_line, self.redactor);
+            let command = mask_secrets(&process.command_line, self.redactor);
             let fields = [&*process.user, &process.exe_path, &command];
             ancestors += &format!("{} {fields:?}\n", process.pid);
         }
@@ -191,7 +191,7 @@ impl Suspect<'_> {
 
     /// Selects the process and its descendants, including reparented ones such as daemons. If the
     /// process started a server such as sshd or cron, that server's logins and jobs are excluded.
-    fn with_descendants(self, table: &[Arc<Process>]) -> Selection {
+    fn select_process_tree(self, table: &[Arc<Process>]) -> Selection {
         let root = self.process;
         let is_descendant = |other: &&Arc<Process>| {
             let has_other_origin = matches!(
@@ -211,7 +211,7 @@ impl Suspect<'_> {
         }
     }
 
-    fn login(self, table: &[Arc<Process>]) -> Result<Selection, TargetError> {
+    fn select_login(self, table: &[Arc<Process>]) -> Result<Selection, TargetError> {
         let origin = self
             .process
             .origin
@@ -279,8 +279,9 @@ impl Suspect<'_> {
         members
     }
 
-    /// Containers in a pod share a loopback interface, so they're isolated together.
-    fn container(
+    /// Selects the container. For isolation, selects the whole pod instead, because its containers
+    /// share a loopback interface.
+    fn select_container(
         self,
         action: Action,
         container: &Container,
@@ -418,7 +419,7 @@ fn session_cgroup(cgroup: &str) -> Option<&str> {
 }
 
 /// Returns the cgroup that the runtime created. This is always the process's cgroup or an ancestor,
-/// so a process that impersonates another container only affects its own cgroup.
+/// so a process that impersonates another container can't redirect an action to that container.
 ///
 /// Returns `None` if the process has escaped to another cgroup, which might contain every service
 /// on the host.
@@ -492,7 +493,7 @@ mod tests {
             })];
 
             let container_only = format!("[7] {pod}/{name}");
-            let isolated = if pod.contains(uid) {
+            let isolation_target = if pod.contains(uid) {
                 &format!("[7] {pod}")
             } else {
                 &container_only
@@ -503,7 +504,7 @@ mod tests {
             );
             assert_eq!(
                 resolve(Action::Isolate, Target::Container, &table).unwrap(),
-                *isolated
+                *isolation_target
             );
         }
     }

@@ -50,7 +50,7 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 
         let mut supervision = Supervision::new(failure);
 
-        // The helper only runs when capturing from the kernel.
+        // `tiercel-helper` only runs when the agent captures from the kernel.
         if privileged.is_some() {
             supervision.add_probe(helper::report_health);
         }

@@ -35,7 +35,7 @@ pub(super) struct PrivilegedResources {
     rule_writers: RuleWriters,
     /// The thread that attaches the DNS programs, or `None` if DNS capture is disabled.
     dns_thread: Option<PrivilegedThread>,
-    /// `None` if response is disabled or the responder failed to start.
+    /// `None` if `response` is disabled or the responder failed to start.
     responder: Option<ResponderProcess>,
 }
 
@@ -45,7 +45,7 @@ impl PrivilegedResources {
         Ok(Self {
             files: FileWatch::open(config, &config_files),
             rule_writers: RuleWriters::open(),
-            dns_thread: dns_thread.context("failed to start a thread")?,
+            dns_thread: dns_thread.context("failed to start the DNS capture thread")?,
             responder: start_responder(config),
             config_files,
         })
@@ -72,7 +72,7 @@ fn start_responder(config: &Config) -> Option<ResponderProcess> {
         }
     };
     result
-        .inspect_err(|problem| tiercel_agent_response::report_problem(problem))
+        .inspect_err(|problem| tiercel_agent_response::report_disabled(problem))
         .ok()
 }
 
@@ -114,7 +114,7 @@ impl Parts {
             enricher,
             context,
             engine_name,
-            boot_ns,
+            booted_at_ns,
             self_protection,
         } = open_input(config, &rules.rules, dns_thread)?;
         if let Some(state) = enricher.host_state() {
@@ -129,10 +129,11 @@ impl Parts {
             ..context
         };
 
-        // The kernel maps each ring buffer twice, which doubles its reported memory. The copies
-        // must be unmapped now, before capture moves to its own thread.
+        // The kernel maps each ring buffer twice, so the buffers count double in the agent's
+        // reported memory usage. The duplicate mappings must be unmapped now, before capture moves
+        // to its own thread.
         memory::unmap_ring_copies();
-        status::publish_identity(&config.node_name, engine_name, boot_ns);
+        status::publish_info_metrics(&config.node_name, engine_name, booted_at_ns);
 
         let outputs =
             Outputs::start(&config.outputs).context("failed to open the local outputs")?;
@@ -205,7 +206,7 @@ impl Parts {
 /// Loads the saved bundle if there is one, otherwise the configured rules.
 fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
     let watch = RuleWatch::new(&config.rules);
-    let recorded_kinds = rules::kinds_captured_by(&config.capture.source);
+    let captured_kinds = rules::kinds_captured_by(&config.capture.source);
 
     let mut pulled = match config.rules.pull.clone() {
         Some(pull) => Artifacts::open(pull, config.state_directory()).start()?,
@@ -214,7 +215,7 @@ fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
     };
 
     let state_directory = config.state_directory();
-    let mut loader = RuleLoader::new(config.rules.clone(), recorded_kinds, state_directory)
+    let mut loader = RuleLoader::new(config.rules.clone(), captured_kinds, state_directory)
         .with_pulled(pulled.borrow_and_update().clone())
         .with_kubernetes_api(config.containers.kubernetes_api.is_some());
 
@@ -248,7 +249,7 @@ fn open_input(
                 None => KindSet::EMPTY,
             };
             let options = KernelOptions {
-                syscalls: RequiredSyscalls::for_rules_and(rules, journal_kinds),
+                syscalls: RequiredSyscalls::for_rules_and_kinds(rules, journal_kinds),
                 ring_buffer_size: *ring_buffer_size,
                 kernel_filtering: config.capture.kernel_filtering,
                 cgroup_rate_limit: config.capture.cgroup_rate_limit,
@@ -273,7 +274,9 @@ fn connect_responder(
     privileged: Option<&mut PrivilegedResources>,
 ) -> anyhow::Result<Option<ResponderHandle>> {
     if privileged.is_none() && config.response != ResponseSection::Off {
-        tiercel_agent_response::report_problem("the agent is not capturing events from the kernel");
+        tiercel_agent_response::report_disabled(
+            "the agent is not capturing events from the kernel",
+        );
     }
     let process = privileged.and_then(|resources| resources.responder.take());
     let handle = process.map(ResponderProcess::connect).transpose();

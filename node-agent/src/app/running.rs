@@ -25,7 +25,7 @@ use super::parts::{Parts, RuleSources};
 use super::supervision::Supervision;
 use crate::config::{Config, ConfigSource};
 use crate::detect::Statistics;
-use crate::detect::actor::{DetectActor, Finish, RuleSubscribers};
+use crate::detect::actor::{CaptureSubscription, DetectActor, Finish};
 use crate::kubernetes_audit::{self, Webhook};
 use crate::messages::InternalAlert;
 use crate::requests::Requests;
@@ -79,7 +79,7 @@ impl RunningAgent {
         } = parts;
 
         // Rule reloads bypass the events queued in the detection mailbox.
-        let express = detect.express();
+        let express = detect.express_lane();
         let detect = start_on_arbiter(c"detect", detect);
         if let Some(uplink) = &uplink {
             supervision.monitor_uplink(uplink);
@@ -244,7 +244,7 @@ async fn report_lost_alerts(
     context: &OutputContext,
     detect: &Addr<DetectActor>,
 ) -> anyhow::Result<()> {
-    let Some(alert) = uplink.status().lost_alerts(context, now()) else {
+    let Some(alert) = uplink.status().data_loss_alert(context, now()) else {
         return Ok(());
     };
     detect
@@ -276,12 +276,12 @@ async fn start_capture(
         capture.with_shutdown_report(Arc::clone(&supervision.shutdown_report)),
     );
 
-    let subscribers = RuleSubscribers {
+    let subscription = CaptureSubscription {
         capture: capture.clone().recipient(),
         capabilities: capabilities.clone(),
     };
     detect
-        .send(subscribers)
+        .send(subscription)
         .await
         .context("detection has stopped")?;
 
@@ -293,8 +293,9 @@ async fn start_capture(
     Ok(capture)
 }
 
-/// Waits for the first probe to reach detection, so that capture isn't reported as failed at
-/// startup. Returns immediately if no probe can arrive.
+/// Waits for capture's first probe (a test event) to reach detection, so that capture isn't
+/// reported as failed at startup. Returns immediately if the hooks that the probe needs aren't
+/// attached.
 async fn wait_for_probe(capabilities: &SharedCapabilities) {
     let deadline = Instant::now() + FIRST_PROBE_TIMEOUT;
     let is_probe_pending = || {

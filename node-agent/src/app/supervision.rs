@@ -25,7 +25,7 @@ use crate::status::Status;
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Number of consecutive health checks with a stalled stage before the agent requests a restart.
-/// This gives the cluster time to raise an alert first.
+/// The delay gives the cluster time to raise an alert first.
 const STALLED_CHECKS_MAX: u32 = 20;
 
 /// Polls a component that doesn't report its own health. Must not block.
@@ -67,7 +67,7 @@ impl Supervision {
 
         self.add_probe(move || {
             // If the node is itself a container, its other processes can start and exit at any
-            // time, so recheck whether the agent is the only one.
+            // time, so recheck whether the agent is the only process in it.
             let current = CapabilityMatrix {
                 sees_only_itself: is_agent_alone(),
                 ..capabilities.get()
@@ -192,8 +192,8 @@ fn publish(component: &Component, previous: Option<State>) {
     }
 }
 
-/// Signals readiness to systemd. `systemctl start` blocks until this point, so anything that runs
-/// after it is monitored.
+/// Signals readiness to systemd. `systemctl start` blocks until then, so the agent sees everything
+/// that runs after that command returns.
 pub(super) fn notify_ready() {
     if let Err(error) = notify_systemd("READY=1") {
         warn!(%error, "failed to notify systemd of readiness");

@@ -9,8 +9,8 @@ use tiercel_tls::{Credentials, HttpsFiles, Role, check_validity};
 
 use super::shared::{ConfigArguments, load_rules, stdout};
 
-/// Prints a summary of the configuration. Returns false if a rule is invalid, and an error if a
-/// certificate is invalid.
+/// Prints a summary of the configuration. Returns false if a rule is invalid. Fails if the
+/// configuration or a certificate is invalid, or if rules can't be pulled.
 pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let config = arguments.load()?;

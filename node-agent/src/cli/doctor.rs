@@ -10,7 +10,7 @@ use tiercel_agent_capture::{
     CapabilityMatrix, FIRST_PROBE_TIMEOUT, HookState, KernelOptions, KernelSource,
     RequiredSyscalls, Scope, Source, Verdict,
 };
-use tiercel_agent_enrich::containers::{ContainerOptions, Runtime, Socket, runtimes};
+use tiercel_agent_enrich::containers::{ContainerOptions, Runtime, Socket, probe_runtimes};
 use tiercel_config::pluralize;
 use tiercel_detection::{LoadReport, RuleSet};
 use tiercel_health::State;
@@ -41,11 +41,11 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let required = RequiredSyscalls::for_rules(&loaded.rules).unfiltered();
 
     let mut checks = vec![
-        kernel(),
-        btf(),
-        cgroup2(),
-        processes(),
-        rules(&loaded.report),
+        check_kernel(),
+        check_btf(),
+        check_cgroup2(),
+        check_procfs(),
+        check_rules(&loaded.report),
     ];
     for warning in loaded.warnings() {
         checks.push(check("rules", Status::Limited, warning));
@@ -57,10 +57,10 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
             format!("{error:#}"),
         ));
     }
-    checks.extend(indicators(&config));
-    checks.extend(container_runtimes(&config.containers));
-    checks.extend(programs(&config, required));
-    checks.extend(response(&config.response, &loaded.rules));
+    checks.extend(check_indicators(&config));
+    checks.extend(check_container_runtimes(&config.containers));
+    checks.extend(check_bpf_programs(&config, required));
+    checks.extend(check_response(&config.response, &loaded.rules));
 
     let out = &mut stdout();
     for Check {
@@ -92,7 +92,7 @@ fn check(subject: &str, status: Status, detail: impl Into<String>) -> Check {
 }
 
 /// Returns a check for each indicator list and each indicator file error.
-fn indicators(config: &Config) -> Vec<Check> {
+fn check_indicators(config: &Config) -> Vec<Check> {
     let files = IndicatorFiles::read(config.indicator_files.clone());
     let lists = files.lists().0.into_iter().map(|list| {
         let count = pluralize(list.entry_count(), "indicator");
@@ -105,8 +105,8 @@ fn indicators(config: &Config) -> Vec<Check> {
     lists.chain(problems).collect()
 }
 
-/// Returns a check for each allowed action and each error in the `response` section.
-fn response(section: &ResponseSection, rules: &RuleSet) -> Vec<Check> {
+/// Returns a check for each allowed action, unused policy and error in the `response` section.
+fn check_response(section: &ResponseSection, rules: &RuleSet) -> Vec<Check> {
     let limited = |problem: &String| check("response", Status::Limited, problem);
     let response = match section {
         ResponseSection::Off => return Vec::new(),
@@ -130,7 +130,7 @@ fn response(section: &ResponseSection, rules: &RuleSet) -> Vec<Check> {
     checks
 }
 
-fn kernel() -> Check {
+fn check_kernel() -> Check {
     let names = nix::sys::utsname::uname().ok();
     let text =
         |value: Option<&std::ffi::OsStr>| value.unwrap_or_default().to_string_lossy().into_owned();
@@ -139,7 +139,7 @@ fn kernel() -> Check {
     check("kernel", Status::Ok, format!("{release} {machine}"))
 }
 
-fn btf() -> Check {
+fn check_btf() -> Check {
     match fs::metadata("/sys/kernel/btf/vmlinux") {
         Ok(metadata) => check(
             "kernel type information",
@@ -154,7 +154,7 @@ fn btf() -> Check {
     }
 }
 
-fn cgroup2() -> Check {
+fn check_cgroup2() -> Check {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let mount_point = mounts.lines().find_map(|line| {
         let mut words = line.split(' ');
@@ -171,7 +171,7 @@ fn cgroup2() -> Check {
     }
 }
 
-fn processes() -> Check {
+fn check_procfs() -> Check {
     // The `hidepid` mount option hides other users' processes.
     match fs::read(tiercel_agent_host::host_files::host_proc().join("1/status")) {
         Ok(_) => check("/proc", Status::Ok, "all processes are visible"),
@@ -186,7 +186,7 @@ fn processes() -> Check {
     }
 }
 
-fn rules(report: &LoadReport) -> Check {
+fn check_rules(report: &LoadReport) -> Check {
     let enabled = format!(
         "{} of {} enabled",
         report.rules_enabled, report.rules_loaded
@@ -204,8 +204,8 @@ fn rules(report: &LoadReport) -> Check {
     }
 }
 
-fn container_runtimes(options: &ContainerOptions) -> Vec<Check> {
-    let sockets = runtimes(options);
+fn check_container_runtimes(options: &ContainerOptions) -> Vec<Check> {
+    let sockets = probe_runtimes(options);
     if sockets.is_empty() {
         let detail =
             "no socket found: alerts will include the container ID, but not the name, image or pod";
@@ -213,11 +213,11 @@ fn container_runtimes(options: &ContainerOptions) -> Vec<Check> {
     }
     sockets
         .into_iter()
-        .map(|(socket, runtime)| container_runtime(&socket, runtime))
+        .map(|(socket, runtime)| check_container_runtime(&socket, runtime))
         .collect()
 }
 
-fn container_runtime(socket: &Socket, runtime: anyhow::Result<Runtime>) -> Check {
+fn check_container_runtime(socket: &Socket, runtime: anyhow::Result<Runtime>) -> Check {
     let subject = format!("container runtime {}", socket.engine.name());
     let path = socket.path.display();
     match runtime {
@@ -230,7 +230,7 @@ fn container_runtime(socket: &Socket, runtime: anyhow::Result<Runtime>) -> Check
 
 /// Loads the BPF programs as the agent would and returns a check for each hook, followed by the
 /// overall health of the `capture` component.
-fn programs(config: &Config, required: RequiredSyscalls) -> Vec<Check> {
+fn check_bpf_programs(config: &Config, required: RequiredSyscalls) -> Vec<Check> {
     // Limit this test capture to our own process tree.
     let mut options = KernelOptions {
         syscalls: required,

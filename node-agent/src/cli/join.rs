@@ -85,7 +85,7 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let name = &config.node_name;
 
     // A previous attempt may have left a configuration for a join that is still pending. Replace
-    // it, since its server address may be wrong.
+    // that configuration, since its server address may be wrong.
     let is_pending = uplink.is_some_and(|uplink| is_join_pending(uplink, file, name));
     let uplink = uplink.filter(|_| !is_pending);
 
@@ -104,8 +104,8 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     }
 
     // We need a new certificate if ours is missing or rejected. `None` means that no aggregator
-    // could confirm either way. In that case, keep the certificate unless the token shows that the
-    // cluster's CA has changed.
+    // could confirm whether the certificate is valid. In that case, keep it unless the token shows
+    // that the cluster's CA has changed.
     let needs_certificate = match uplink {
         Some(uplink) if has_certificate(&tls, name) => {
             let is_rejected = is_rejected(
@@ -220,7 +220,7 @@ fn keep_certificate(
     let file = tls.certificate.display();
     let local_ca = fs::read_to_string(&tls.ca).unwrap_or_default();
 
-    // We can only check this if the token includes the cluster's CA certificate.
+    // The clusters can only be compared if the token includes a CA certificate.
     let token_ca = arguments
         .token()
         .ok()

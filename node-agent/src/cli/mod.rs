@@ -36,7 +36,7 @@ Examples:
   tiercel-agent run --config /etc/tiercel/agent.yaml start the agent
   tiercel-agent join --server HOST:2802 --token ...  add this machine to a cluster
   tiercel-agent rules check rules.d/*.yaml           validate rule files
-  tiercel-agent rules list --rules                   list the default rules
+  tiercel-agent rules list --rules                   list the built-in rules
   tiercel-agent record suspicious.tcap --seconds 30  record all events for 30 seconds
   tiercel-agent replay suspicious.tcap --output json print alerts for the recorded events";
 

@@ -71,7 +71,7 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
         bytes_max: arguments.max_size.0,
     };
 
-    let is_signaled = stop_on_signal()?;
+    let is_signaled = shutdown_flag()?;
     let deadline = arguments
         .seconds
         .map(|seconds| Instant::now() + Duration::from_secs(seconds));
@@ -109,7 +109,7 @@ fn parse_size(text: &str) -> Result<ByteSize, tiercel_config::ParseUnitError> {
     text.to_owned().try_into()
 }
 
-/// Returns both the default and the configured rules, since the file may be replayed with either.
+/// Returns both the built-in and the configured rules, since the file may be replayed with either.
 /// Paths in the rules have to be resolved while recording, because a replay can't resolve them.
 fn rule_sets(config: &Config) -> anyhow::Result<Vec<RuleSet>> {
     let (configured, pull_result) = load_rules(config)?;
@@ -121,15 +121,15 @@ fn rule_sets(config: &Config) -> anyhow::Result<Vec<RuleSet>> {
 
     let mut sets = vec![configured.rules];
     if !config.rules.files.is_empty() || config.rules.pull.is_some() {
-        let mut default = config.rules.clone();
-        default.files.clear();
-        sets.push(rules::load(&default)?.rules);
+        let mut builtin_only = config.rules.clone();
+        builtin_only.files.clear();
+        sets.push(rules::load(&builtin_only)?.rules);
     }
     Ok(sets)
 }
 
 /// Returns a flag that is set on SIGINT or SIGTERM.
-fn stop_on_signal() -> anyhow::Result<Arc<AtomicBool>> {
+fn shutdown_flag() -> anyhow::Result<Arc<AtomicBool>> {
     use tokio::signal::unix::{SignalKind, signal};
     let signaled = Arc::new(AtomicBool::new(false));
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -37,7 +37,7 @@ pub(super) fn replay(arguments: &Arguments) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let is_audit = is_audit_log(&arguments.file)?;
     let files = match arguments.rules[..] {
-        [] if is_audit => builtin::with_audit(),
+        [] if is_audit => builtin::files_with_audit(),
         [] => builtin::files(),
         _ => rules::read_with_sigma(&arguments.rules)?,
     };

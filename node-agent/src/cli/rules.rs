@@ -204,9 +204,9 @@ fn list_fields(out: &mut impl Write) -> io::Result<()> {
 /// Returns a note if the field's value isn't part of the event, or an empty string otherwise.
 fn availability_note(field: &Field) -> &'static str {
     let notes = [
-        (FieldFlags::LATE, " [read on demand]"),
-        (FieldFlags::UNSET, " [not supported yet]"),
-        (FieldFlags::NEVER, " [always empty]"),
+        (FieldFlags::ON_DEMAND, " [read on demand]"),
+        (FieldFlags::NOT_LIVE, " [not supported yet]"),
+        (FieldFlags::NEVER_SET, " [always empty]"),
     ];
     notes
         .iter()
@@ -215,12 +215,12 @@ fn availability_note(field: &Field) -> &'static str {
 }
 
 fn list_events(out: &mut impl Write) -> io::Result<()> {
-    let recorded = recorded_kinds();
+    let captured = recorded_kinds();
     for kind in EventKind::all() {
-        let state = if recorded.contains(kind) {
+        let state = if captured.contains(kind) {
             ""
         } else {
-            " [not recorded]"
+            " [not captured]"
         };
         writeln!(out, "{}{state}", kind.name())?;
     }

@@ -21,7 +21,7 @@ impl ConfigArguments {
 }
 
 /// Loads the rules that the agent would use, pulling any artifacts that aren't cached on this node.
-/// The pull result is returned separately because the rules are loaded even if it fails.
+/// The pull result is returned separately because the rules are loaded even if the pull fails.
 pub(super) fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, anyhow::Result<()>)> {
     let (pulled, pull_result) = match config.rules.pull.clone() {
         Some(pull) => Artifacts::open(pull, config.state_directory()).get(),

@@ -60,7 +60,7 @@ pub struct Config {
     pub indicator_files: Vec<PathBuf>,
     /// Kubernetes audit event sources.
     pub kubernetes_audit: KubernetesAuditConfig,
-    /// Container metadata.
+    /// Container metadata settings.
     pub containers: ContainerOptions,
     /// Connection to the aggregators, if there are any.
     pub uplink: Option<UplinkConfig>,
@@ -68,7 +68,7 @@ pub struct Config {
     pub journal: Option<JournalConfig>,
     /// The actions that the agent may take in response to an alert.
     pub response: ResponseSection,
-    /// The responder's state directory. This is set even if response is disabled, so that actions
+    /// The responder's state directory. This is set even if `response` is disabled, so that actions
     /// from a previous run can be listed and undone.
     pub response_directory: PathBuf,
     /// Local outputs.
@@ -440,7 +440,7 @@ impl Config {
             &file.display().to_string(),
             &text,
             environment(),
-            &host_name(),
+            &system_hostname(),
         )?)
     }
 
@@ -470,7 +470,7 @@ impl Config {
 }
 
 /// Returns this machine's hostname.
-pub fn host_name() -> String {
+pub fn system_hostname() -> String {
     nix::unistd::gethostname().map_or_else(
         |_| "localhost".to_owned(),
         |name| name.to_string_lossy().into_owned(),

@@ -41,8 +41,8 @@ pub(super) fn outputs(raw: RawOutputs, document: &mut Document) -> OutputsConfig
     }
 }
 
-/// Moves the output that sets `fallback_after` out of `raw`, and validates it. Returns `None` if no
-/// enabled output sets it.
+/// Moves the output that sets `fallback_after` out of `raw` and validates that output. Returns
+/// `None` if no enabled output sets `fallback_after`.
 pub(super) fn take_fallback(
     raw: &mut RawOutputs,
     has_cluster: bool,

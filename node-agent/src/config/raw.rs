@@ -245,7 +245,7 @@ pub(super) struct RawHashes {
 }
 
 /// A record of commands, connections, domains and file writes, stored on the node. Incidents show
-/// the related entries, and you can search it with `tiercelctl activity search`.
+/// the related entries, and you can search the journal with `tiercelctl activity search`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawJournal {
@@ -491,8 +491,8 @@ pub(super) struct RawHttp {
 pub(super) struct RawGrpc {
     /// Whether to enable this output. Default: false.
     pub(super) enabled: Option<Located<bool>>,
-    /// Address to listen on: `unix://PATH` or `address:port`, which requires `tls`. Default:
-    /// unix:///run/falco/falco.sock, as in Falco.
+    /// Address to listen on: `unix://PATH` or `address:port`. A TCP address requires `tls`.
+    /// Default: unix:///run/falco/falco.sock, as in Falco.
     pub(super) listen: Option<Located<String>>,
     /// Unix socket path for local clients, served in addition to `listen`.
     pub(super) socket: Option<PathBuf>,

@@ -27,7 +27,7 @@ const DURATION_DEFAULT: TimeSpan = TimeSpan(Duration::from_mins(15));
 const PER_HOUR_MAX: usize = 1_000;
 const ACTIVE_MAX: usize = 100;
 
-/// The size of the map in `isolation.bpf.c`.
+/// Maximum number of `isolate.allow` entries. Matches the size of the map in `isolation.bpf.c`.
 const ALLOWED_NETWORKS_MAX: usize = 256;
 
 /// Response actions that stop the source of an alert. If this section is omitted, the agent only
@@ -128,13 +128,16 @@ struct RawIsolate {
 pub enum ResponseSection {
     #[default]
     Off,
-    /// Response is disabled because of these validation errors.
+    /// Response actions are disabled because of these validation errors.
     Invalid(Vec<String>),
     On(Box<ResponseConfig>),
 }
 
-/// Parses the section from a fresh `document`. Also returns the state directory, which is needed to
-/// undo actions even if the section is disabled or invalid.
+/// Parses the section. `document` must be a separate copy of the configuration, so that errors here
+/// don't invalidate the other sections.
+///
+/// Also returns the state directory, which is needed to undo actions even if the section is
+/// disabled or invalid.
 pub(super) fn read(section: &Section, mut document: Document) -> (ResponseSection, PathBuf) {
     let raw = document.read::<RawResponse>(section);
     let directory = directory(
@@ -308,5 +311,5 @@ fn is_allowed_in_policy(reference: &FieldRef) -> bool {
             | Class::Container
             | Class::Kubernetes
     );
-    is_process_field && !field.flags.has(FieldFlags::LATE) && !field.name.ends_with("env")
+    is_process_field && !field.flags.has(FieldFlags::ON_DEMAND) && !field.name.ends_with("env")
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tiercel_alert::Priority;
 use tiercel_config::{Document, Located};
 use tiercel_detection::correlation::MEMORY_BYTES;
-use tiercel_detection::rule::{AddedField, Addition, RuleOverride, Selector};
+use tiercel_detection::rule::{AdditionalField, OutputAddition, RuleOverride, Selector};
 use tiercel_detection::sigma::{DEFAULT_LEVEL, LEVELS};
 use tiercel_detection::{LoadOptions, Matching};
 use tiercel_oci::Reference;
@@ -15,7 +15,7 @@ use super::raw::{RawAddition, RawMatching, RawPull, RawRuleOverride, RawRules, R
 use super::{PullConfig, RulesConfig};
 
 /// Allowed range for `rules.correlation_memory`, in bytes. The minimum lets several correlations
-/// each store a maximum-size entry.
+/// each store a maximum-size partial match.
 const CORRELATION_MEMORY_RANGE: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
 /// Validates the `rules` section. `with_audit` is true if the agent receives Kubernetes audit
@@ -56,7 +56,7 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
                 .iter()
                 .flat_map(|raw| overrides(raw, document))
                 .collect(),
-            additions: raw.append_output.into_iter().map(addition).collect(),
+            output_additions: raw.append_output.into_iter().map(addition).collect(),
             ..LoadOptions::default()
         },
         skip_missing: raw.skip_missing,
@@ -177,16 +177,16 @@ fn overrides(raw: &Located<RawRuleOverride>, document: &mut Document) -> Vec<Rul
 }
 
 /// Converts one `rules.append_output` entry.
-fn addition(raw: RawAddition) -> Addition {
-    let plain = raw.fields.into_iter().map(AddedField::Field);
-    let formatted = raw
-        .formatted_fields
-        .into_iter()
-        .map(|(key, format)| AddedField::Formatted {
-            key: key.into(),
-            format,
-        });
-    Addition {
+fn addition(raw: RawAddition) -> OutputAddition {
+    let plain = raw.fields.into_iter().map(AdditionalField::Field);
+    let formatted =
+        raw.formatted_fields
+            .into_iter()
+            .map(|(key, format)| AdditionalField::Formatted {
+                key: key.into(),
+                format,
+            });
+    OutputAddition {
         rule: raw.rule,
         source: raw.source,
         tags: raw.tags,

@@ -202,7 +202,7 @@ fn environment_overrides_the_file() {
 }
 
 #[test]
-fn applies_output_defaults() {
+fn parses_and_validates_outputs() {
     let text = "\
 outputs:
   syslog: {enabled: true}
@@ -275,7 +275,7 @@ outputs:
 }
 
 #[test]
-fn audit_webhook_defaults_to_falco_path() {
+fn parses_and_validates_audit_webhook() {
     let webhook =
         "kubernetes_audit: {file: /var/log/audit.log, webhook: {listen: \"127.0.0.1:9765\"}}";
     let config = parse(webhook).unwrap();

@@ -40,7 +40,8 @@ const SPOOL_DIRECTORY_DEFAULT: &str = "/var/lib/tiercel/spool";
 const JOURNAL_SIZE_DEFAULT: ByteSize = ByteSize(128 << 20);
 const JOURNAL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
 const JOURNAL_AGE_DEFAULT: TimeSpan = TimeSpan(Duration::from_hours(7 * 24));
-/// An incident shows at least the hour of activity before its first warning-level alert.
+/// The journal must cover the activity that an incident shows: at least the hour before its first
+/// warning-level alert.
 const JOURNAL_AGE_MIN: TimeSpan = TimeSpan(Duration::from_hours(1));
 /// Maximum timeout for container metadata or a hash. Anything longer would delay alerts too much.
 const METADATA_TIMEOUT_MAX: TimeSpan = TimeSpan(Duration::from_secs(10));
@@ -176,7 +177,7 @@ fn node_name(name: Located<String>, document: &mut Document) -> String {
 }
 
 /// Validates `rules.public_keys`, which are used to verify rule bundle signatures. Returns `None`,
-/// disabling bundles, unless both keys and an uplink are configured.
+/// which disables bundles, if there are no keys or there is no uplink.
 fn bundles(
     keys: &[Located<String>],
     node: RawNode,
@@ -248,7 +249,7 @@ fn dns(raw: &RawDns, document: &mut Document) -> DnsConfig {
     }
 }
 
-/// Checks that `capture.source` and `capture.recording` are consistent.
+/// Returns the event source, checking that `capture.source` and `capture.recording` are consistent.
 fn capture_source(
     source: Option<Located<RawSource>>,
     recording: Option<Located<PathBuf>>,

@@ -11,10 +11,10 @@ use actix::prelude::*;
 use tiercel_agent_capture::SharedCapabilities;
 use tiercel_agent_capture::actor::{DropCounts, KernelEventBatch, SetSyscalls};
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::{HEARTBEAT, Stage, components};
+use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage, components};
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tiercel_agent_journal::Trigger;
-use tiercel_agent_uplink::{NodeReport, Outgoing, UplinkHandle};
+use tiercel_agent_uplink::{NodeReport, OutgoingAlert, UplinkHandle};
 use tiercel_alert::{Alert, Redactor};
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::Process;
@@ -53,7 +53,7 @@ pub struct ListProcesses;
 /// rules need.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct RuleSubscribers {
+pub struct CaptureSubscription {
     /// The capture actor.
     pub capture: Recipient<SetSyscalls>,
     /// The capture hook states, which are reported in heartbeats.
@@ -116,7 +116,7 @@ pub struct DetectActor {
     dropped: DroppedEvents,
     failure: FailureReporter,
     shutdown_report: Arc<ShutdownReport>,
-    subscribers: Option<RuleSubscribers>,
+    subscription: Option<CaptureSubscription>,
     /// Set if a syscall update couldn't be sent because the capture mailbox was full. It's retried
     /// on the next heartbeat.
     syscall_update_pending: bool,
@@ -153,7 +153,7 @@ impl DetectActor {
             dropped: DroppedEvents::default(),
             failure,
             shutdown_report,
-            subscribers: None,
+            subscription: None,
             syscall_update_pending: false,
             metrics: DetectMetrics::default(),
             statistics: Statistics::default(),
@@ -166,7 +166,7 @@ impl DetectActor {
     }
 
     /// Returns a sender for requests that bypass the mailbox, such as rule reloads.
-    pub fn express(&self) -> ExpressLane {
+    pub fn express_lane(&self) -> ExpressLane {
         self.express.clone()
     }
 
@@ -191,7 +191,7 @@ impl DetectActor {
     fn send_with_records(
         &mut self,
         mut alerts: Vec<Alert>,
-        mut records: Vec<Outgoing>,
+        mut records: Vec<OutgoingAlert>,
         ctx: &mut Context<Self>,
     ) {
         if alerts.is_empty() && records.is_empty() {
@@ -210,7 +210,7 @@ impl DetectActor {
 
         let journal = self.detector.journal();
         let triggers = journal.map(|_| Trigger::from_alerts(&alerts));
-        let batch = alerts.into_iter().map(Outgoing::from).chain(records);
+        let batch = alerts.into_iter().map(OutgoingAlert::from).chain(records);
         let send_result = uplink.try_send(batch.collect());
         if let Some((journal, triggers)) = journal.zip(triggers) {
             journal.follow(triggers);
@@ -232,7 +232,7 @@ impl DetectActor {
     }
 
     /// Handles one request that bypassed the mailbox, evaluates any delayed events that are ready,
-    /// and sends a heartbeat if one is due.
+    /// and runs [`Self::heartbeat`] if it's due.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         self.last_tick = Instant::now();
         match self.requests.try_recv() {
@@ -247,7 +247,7 @@ impl DetectActor {
         }
 
         let mut alerts = self.detector.tick();
-        if self.last_tick >= self.last_heartbeat + HEARTBEAT {
+        if self.last_tick >= self.last_heartbeat + HEARTBEAT_INTERVAL {
             self.last_heartbeat = self.last_tick;
             self.heartbeat();
             alerts.extend(self.outputs.tick(self.last_tick, &self.context));
@@ -271,8 +271,8 @@ impl DetectActor {
         let Some(AlertForwarder { uplink, report }) = &mut self.forwarder else {
             return;
         };
-        if let Some(subscribers) = &self.subscribers {
-            let capabilities = subscribers.capabilities.get();
+        if let Some(subscription) = &self.subscription {
+            let capabilities = subscription.capabilities.get();
             report.capabilities = capabilities.hook_states();
             report.not_monitored = capabilities.not_monitored().collect();
             report.bpf_programs_sha256 = capabilities.bpf_programs_sha256;
@@ -289,7 +289,7 @@ impl DetectActor {
 
     /// Sends the set of required syscalls to the capture actor.
     fn notify_capture(&mut self) {
-        let Some(RuleSubscribers { capture, .. }) = &self.subscribers else {
+        let Some(CaptureSubscription { capture, .. }) = &self.subscription else {
             return;
         };
         let message = SetSyscalls(self.detector.required_syscalls());
@@ -334,7 +334,7 @@ impl Handler<KernelEventBatch> for DetectActor {
 
         // Probe events only verify that capture reaches this actor, so record their arrival and
         // hide them from rules.
-        if let Some(RuleSubscribers { capabilities, .. }) = &self.subscribers {
+        if let Some(CaptureSubscription { capabilities, .. }) = &self.subscription {
             for event in batch.extract_if(.., |event| event.is_probe()) {
                 capabilities.record_probe(&event);
             }
@@ -343,7 +343,8 @@ impl Handler<KernelEventBatch> for DetectActor {
         let alerts = self.detector.handle(&batch);
         self.shutdown_report.count_evaluated(events);
         self.send(alerts, ctx);
-        // actix starves timers while an event flood keeps the mailbox full.
+        // Tick manually if the timer is overdue. Actix starves timers while an event flood keeps
+        // the mailbox full.
         if self.last_tick.elapsed() >= 2 * TICK {
             self.tick(ctx);
         }
@@ -377,11 +378,11 @@ impl Handler<DropCounts> for DetectActor {
     }
 }
 
-impl Handler<RuleSubscribers> for DetectActor {
+impl Handler<CaptureSubscription> for DetectActor {
     type Result = ();
 
-    fn handle(&mut self, subscribers: RuleSubscribers, _: &mut Self::Context) {
-        self.subscribers = Some(subscribers);
+    fn handle(&mut self, subscription: CaptureSubscription, _: &mut Self::Context) {
+        self.subscription = Some(subscription);
     }
 }
 

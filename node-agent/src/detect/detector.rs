@@ -8,7 +8,7 @@ use tiercel_agent_capture::{KernelEvent, RequiredSyscalls, reads_environment};
 use tiercel_agent_enrich::Enricher;
 use tiercel_agent_journal::Recorder;
 use tiercel_agent_response::Policies;
-use tiercel_agent_uplink::Outgoing;
+use tiercel_agent_uplink::OutgoingAlert;
 use tiercel_alert::{Alert, Timestamp};
 use tiercel_detection::event::{AuditEvent, Event, KindSet, Process};
 use tiercel_detection::field::{FieldFlags, FieldId};
@@ -124,7 +124,7 @@ impl Detector {
         self.response = Some(policies);
     }
 
-    /// Returns whether response is suspended, or `None` if there is no responder.
+    /// Returns whether response actions are suspended, or `None` if there is no responder.
     pub fn is_response_suspended(&self) -> Option<bool> {
         self.response.as_ref()?.is_suspended()
     }
@@ -156,7 +156,8 @@ impl Detector {
         self.evaluate_ready()
     }
 
-    /// Evaluates the delayed events that have waited long enough. Must be called once per [`TICK`].
+    /// Evaluates the delayed events that are ready or have timed out. Must be called once per
+    /// [`TICK`].
     pub fn tick(&mut self) -> Vec<Alert> {
         self.enricher.update_containers();
         self.enricher.continue_resync_when_idle();
@@ -173,7 +174,7 @@ impl Detector {
     }
 
     /// Returns the response records that are due. Call it after each [`Self::tick`].
-    pub fn take_records(&mut self) -> Vec<Outgoing> {
+    pub fn take_records(&mut self) -> Vec<OutgoingAlert> {
         let has_pending_alerts = self.pending_hashes.has_alerts();
         self.response.as_mut().map_or_else(Vec::new, |policies| {
             policies.take_records(has_pending_alerts)
@@ -181,7 +182,7 @@ impl Detector {
     }
 
     /// Returns all remaining response records. Call it after [`Self::finish`].
-    pub fn finish_records(&mut self) -> Vec<Outgoing> {
+    pub fn finish_records(&mut self) -> Vec<OutgoingAlert> {
         self.response
             .as_mut()
             .map_or_else(Vec::new, Policies::finish)
@@ -253,7 +254,7 @@ impl Detector {
 
     /// Returns the system calls that the rules and the journal need.
     pub fn required_syscalls(&self) -> RequiredSyscalls {
-        RequiredSyscalls::for_rules_and(self.engines.rules(), self.journal_kinds())
+        RequiredSyscalls::for_rules_and_kinds(self.engines.rules(), self.journal_kinds())
     }
 
     /// Returns the running processes in the capture scope.
@@ -321,7 +322,7 @@ impl Detector {
     fn evaluate_ready(&mut self) -> Vec<Alert> {
         let ready = self
             .pending
-            .ready(|event| self.enricher.awaits_metadata(event));
+            .take_ready(|event| self.enricher.awaits_metadata(event));
         self.evaluate_delayed(ready)
     }
 
@@ -332,7 +333,7 @@ impl Detector {
             self.enricher.complete(&mut event);
             self.evaluate_or_await_hashes(event);
         }
-        for event in self.pending_hashes.ready_events() {
+        for event in self.pending_hashes.take_ready_events() {
             self.engines.evaluate(event);
         }
 
@@ -356,7 +357,7 @@ fn configure_enricher(enricher: &mut Enricher, rules: &RuleSet) {
     enricher.set_event_kinds(rules.required_kinds());
     enricher.set_reads_environment(reads_environment(rules));
     enricher.set_paths(rules.literal_paths());
-    enricher.set_path_resolution(rules.reads(FieldId::is_changed_path));
-    let reads_on_demand = rules.reads(|field| field.field().flags.has(FieldFlags::LATE));
+    enricher.set_path_resolution(rules.uses_field(FieldId::is_changed_path));
+    let reads_on_demand = rules.uses_field(|field| field.field().flags.has(FieldFlags::ON_DEMAND));
     enricher.configure_host_state(reads_on_demand, rules.hostnames());
 }

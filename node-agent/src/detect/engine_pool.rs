@@ -41,7 +41,7 @@ pub struct EnginePool {
     hits: HitQueue,
 }
 
-/// The worker threads, which exit when this is dropped.
+/// The worker threads, which exit when this struct is dropped.
 #[derive(Debug)]
 struct Workers {
     /// The next chunk's position in event order.

@@ -111,7 +111,8 @@ pub(super) struct DropReporter {
     actions: Vec<DropAction>,
     threshold: f64,
     rate_limit: TokenBucket,
-    /// The counters at the last report, or when they were last below the threshold.
+    /// The counters as of the last report, or the last update in which the drop ratio didn't exceed
+    /// the threshold.
     reported: DropReport,
     latest: DropReport,
     /// When `reported` was updated.
@@ -196,7 +197,7 @@ impl DropReporter {
                 DropAction::Log => notice.log = Some(interval.message()),
                 DropAction::Alert => {
                     notice.alerts.push(interval.drop_alert(context));
-                    notice.alerts.extend(interval.rate_alert(context));
+                    notice.alerts.extend(interval.cgroup_alert(context));
                 }
                 DropAction::Exit => notice.exit = true,
             }
@@ -313,7 +314,7 @@ impl Interval {
     }
 
     /// Builds an alert for the cgroup with the most drops, if it reached [`CGROUP_DROPS_MIN`].
-    fn rate_alert(&self, context: &OutputContext) -> Option<Alert> {
+    fn cgroup_alert(&self, context: &OutputContext) -> Option<Alert> {
         let worst_cgroup = self
             .cgroups
             .first()

@@ -64,7 +64,7 @@ const CORRELATION_COUNTERS: [(&str, &str); 5] = [
     ),
     (
         "tiercel_agent_correlation_missing_key_total",
-        "Hits ignored because a `by` or `distinct` field was missing.",
+        "Step matches ignored because a `by` or `distinct` field was missing.",
     ),
 ];
 
@@ -227,7 +227,7 @@ fn rule_counter(alert: &Alert) -> Counter {
         alert
             .tags
             .iter()
-            .map(|tag| Label::new(format!("tag_{}", label_name(tag)), "true")),
+            .map(|tag| Label::new(format!("tag_{}", sanitize_label_name(tag)), "true")),
     );
     counter_with(
         "falcosecurity_falco_rules_matches_total",
@@ -237,7 +237,7 @@ fn rule_counter(alert: &Alert) -> Counter {
 }
 
 /// Replaces the characters that are not allowed in label names.
-fn label_name(text: &str) -> String {
+fn sanitize_label_name(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })
         .collect()

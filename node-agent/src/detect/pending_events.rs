@@ -74,7 +74,10 @@ impl PendingEvents {
     }
 
     /// Removes and returns the events that are done waiting, in order.
-    pub(super) fn ready(&mut self, is_metadata_missing: impl Fn(&Event) -> bool) -> Vec<Event> {
+    pub(super) fn take_ready(
+        &mut self,
+        is_metadata_missing: impl Fn(&Event) -> bool,
+    ) -> Vec<Event> {
         if self.events.is_empty() {
             return Vec::new();
         }
@@ -195,9 +198,9 @@ mod tests {
         for (number, id) in [(1, "a"), (2, "b"), (3, "a")] {
             assert!(pending.delay(event(number, id)).is_none());
         }
-        assert!(pending.ready(|_| true).is_empty());
+        assert!(pending.take_ready(|_| true).is_empty());
         assert_eq!(
-            numbers(&pending.ready(|event| is_in_container(event, "b"))),
+            numbers(&pending.take_ready(|event| is_in_container(event, "b"))),
             [1, 3]
         );
         assert_eq!(
@@ -215,9 +218,9 @@ mod tests {
         let mut pending = PendingEvents::new(2);
         assert!(pending.delay(event(1, "a")).is_none());
         pending.tick(|_| true);
-        assert!(pending.ready(|_| true).is_empty());
+        assert!(pending.take_ready(|_| true).is_empty());
         pending.tick(|_| true);
-        assert_eq!(numbers(&pending.ready(|_| true)), [1]);
+        assert_eq!(numbers(&pending.take_ready(|_| true)), [1]);
         assert_eq!(pending.delay(event(2, "a")).unwrap().number, 2);
         assert_eq!(
             pending.counts(),
@@ -235,7 +238,7 @@ mod tests {
         for number in 0..EVENTS_MAX as u64 + 2 {
             assert!(pending.delay(event(number, "a")).is_none());
         }
-        assert_eq!(numbers(&pending.ready(|_| true)), [0, 1]);
+        assert_eq!(numbers(&pending.take_ready(|_| true)), [0, 1]);
         assert_eq!(pending.drain().len(), EVENTS_MAX);
     }
 
@@ -249,7 +252,7 @@ mod tests {
         let mut pending = PendingEvents::new(1);
         assert!(pending.delay(host_event()).is_none());
         pending.tick(|id| **id == *HOST);
-        assert_eq!(numbers(&pending.ready(|_| true)), [1]);
+        assert_eq!(numbers(&pending.take_ready(|_| true)), [1]);
         assert!(pending.delay(host_event()).is_some());
     }
 }

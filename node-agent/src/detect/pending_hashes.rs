@@ -16,9 +16,9 @@ use tiercel_detection::RuleSet;
 use tiercel_detection::event::{Event, HashedFile, KindSet, Process, Trust, kinds};
 use tiercel_detection::field::{Class, FieldId};
 
-/// Minimum hash timeout for events, about twice the time it takes to hash the largest file. An
-/// alert without its hash is only missing a detail, but an event without one can fail to match a
-/// rule.
+/// Minimum hash timeout for events, about twice the time it takes to hash a file of the maximum
+/// size. Events wait longer than alerts by default: an alert without its hash is only missing a
+/// detail, but an event without one can fail to match a rule.
 const EVENT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// Maximum queue length, applied separately to alerts and events.
@@ -92,9 +92,9 @@ impl PendingHashes {
     }
 
     pub(super) fn set_rules(&mut self, rules: &RuleSet) {
-        self.kinds_with_hashes = rules.kinds_that_read(FieldId::is_hash);
+        self.kinds_with_hashes = rules.kinds_using_field(FieldId::is_hash);
         self.checks_exec_indicators = rules
-            .kinds_that_read(|id| id.field().class == Class::Indicator)
+            .kinds_using_field(|id| id.field().class == Class::Indicator)
             .contains(kinds::EXECVE);
     }
 
@@ -132,7 +132,7 @@ impl PendingHashes {
     }
 
     /// Removes and returns the events whose hashes are ready or have timed out.
-    pub(super) fn ready_events(&mut self) -> Vec<Event> {
+    pub(super) fn take_ready_events(&mut self) -> Vec<Event> {
         let mut ready = Vec::new();
         for (event, deadline) in std::mem::take(&mut self.events) {
             let is_pending = self.request_hashes(&event);
@@ -175,7 +175,7 @@ impl PendingHashes {
 
     /// Adds any known hashes to an alert. Returns false if a hash is still pending.
     fn add_hashes(&self, raised: &mut RaisedAlert) -> bool {
-        // Alerts about a correlation's state have no process.
+        // Internal alerts about a correlation's state have no process to hash.
         let needs_hashes = !self.alert_timeout.is_zero()
             && raised.alert.priority.is_at_least(Priority::Warning)
             && !raised.alert.processes.is_empty();

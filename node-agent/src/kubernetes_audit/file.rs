@@ -27,7 +27,7 @@ impl AuditFile {
     /// Opens an audit log.
     ///
     /// # Errors
-    /// When the file cannot be opened.
+    /// Returns an error if the file can't be opened.
     pub fn open(path: &Path) -> io::Result<Self> {
         let reader = BufReader::new(File::open(path)?);
         Ok(Self {
@@ -39,11 +39,11 @@ impl AuditFile {
         })
     }
 
-    /// Returns the next event, or `None` at the end. Invalid events are skipped, counted and
-    /// logged.
+    /// Returns the next event, or `None` at the end of the file. Invalid events are skipped,
+    /// counted and logged.
     ///
     /// # Errors
-    /// When the file cannot be read.
+    /// Returns an error if the file can't be read.
     pub fn next_event(&mut self) -> io::Result<Option<AuditEvent>> {
         while self.ready.is_empty() {
             let mut line = Vec::new();
@@ -77,7 +77,7 @@ impl AuditFile {
 /// Returns whether the file looks like JSON, which distinguishes it from a capture file.
 ///
 /// # Errors
-/// When the file cannot be read.
+/// Returns an error if the file can't be read.
 pub fn is_audit_log(path: &Path) -> io::Result<bool> {
     let mut reader = BufReader::with_capacity(SNIFF_BYTES, File::open(path)?);
     Ok(matches!(

@@ -19,7 +19,7 @@ pub struct AuditBatch(pub Vec<AuditEvent>);
 /// stopping the detection stage.
 ///
 /// # Errors
-/// When the webhook cannot listen or its certificate cannot be loaded.
+/// Returns an error if the webhook server fails to start. Invalid TLS files are only logged.
 pub fn start(
     config: &KubernetesAuditConfig,
     detect: &Recipient<AuditBatch>,

@@ -34,7 +34,8 @@ pub struct ParsedEvents {
 /// Parses a JSON document into audit events.
 ///
 /// # Errors
-/// When the document, or an array element, is neither an event nor an event list.
+/// Returns an error if the document isn't valid JSON, or if the document or one of its array
+/// elements is neither an event nor an event list.
 pub fn parse(text: &[u8]) -> Result<ParsedEvents, ParseError> {
     let mut parsed = ParsedEvents::default();
     let value = serde_json::from_slice(text).or_else(|error| {

@@ -84,7 +84,7 @@ impl Tail {
             splitter: Splitter::default(),
         };
         if let Err(error) = tail.open(at_end) {
-            info!(%error, path = %tail.path.display(), "audit log does not exist yet, waiting for it");
+            info!(%error, path = %tail.path.display(), "audit log is not readable yet, waiting for it");
         }
         tail
     }

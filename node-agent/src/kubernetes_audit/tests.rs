@@ -20,7 +20,7 @@ fn ids(events: &[tiercel_detection::event::AuditEvent]) -> Vec<&str> {
 }
 
 #[test]
-fn parses_events_lists_and_arrays() {
+fn parses_single_events_lists_and_arrays() {
     for (text, expected) in [
         (event_json("a"), vec!["a"]),
         (

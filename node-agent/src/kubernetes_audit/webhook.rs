@@ -99,7 +99,7 @@ struct WebhookState {
 /// Serves the webhook at `path`, over TLS if configured.
 ///
 /// # Errors
-/// When the address cannot be bound.
+/// Returns an error if the address can't be bound or the server fails to start.
 pub fn serve(
     listen: SocketAddr,
     path: &str,

@@ -1,7 +1,7 @@
 //! Falco's gRPC API, for falco-exporter and other Falco clients.
 //!
-//! Every connected client receives every alert. Alerts that no client has read are buffered for the
-//! next one, so a client can restart without missing any. If a client falls behind, its oldest
+//! Every connected client receives every alert. Unread alerts are buffered for the next client that
+//! connects, so a client can restart without missing any. If a client falls behind, its oldest
 //! alerts are dropped and counted.
 
 use std::fs;
@@ -228,7 +228,7 @@ type AlertStream = ReceiverStream<Result<outputs::Response, Status>>;
 impl AlertService {
     /// Spawns a task that streams alerts to a client until it closes `requests`. If `requests` is
     /// `None`, only the alerts already queued are sent.
-    fn send(
+    fn stream_alerts(
         &self,
         requests: Option<Streaming<outputs::Request>>,
     ) -> Result<Response<AlertStream>, Status> {
@@ -239,7 +239,7 @@ impl AlertService {
         let (client, alerts) = mpsc::channel(1);
         let mut stats = self.stats.clone();
         tokio::spawn(async move {
-            send_all(&mut unread, requests, &client, &mut stats).await;
+            forward_alerts(&mut unread, requests, &client, &mut stats).await;
             queue.lock().disconnect(unread);
         });
         Ok(Response::new(ReceiverStream::new(alerts)))
@@ -247,7 +247,7 @@ impl AlertService {
 }
 
 /// Forwards queued alerts until the client disconnects or the queue is closed.
-async fn send_all(
+async fn forward_alerts(
     unread: &mut broadcast::Receiver<Arc<outputs::Response>>,
     mut requests: Option<Streaming<outputs::Request>>,
     client: &mpsc::Sender<Result<outputs::Response, Status>>,
@@ -293,11 +293,11 @@ impl outputs::service_server::Service for AlertService {
         &self,
         requests: Request<Streaming<outputs::Request>>,
     ) -> Result<Response<AlertStream>, Status> {
-        self.send(Some(requests.into_inner()))
+        self.stream_alerts(Some(requests.into_inner()))
     }
 
     async fn get(&self, _: Request<outputs::Request>) -> Result<Response<AlertStream>, Status> {
-        self.send(None)
+        self.stream_alerts(None)
     }
 }
 
@@ -367,7 +367,7 @@ mod tests {
     use super::*;
 
     fn service() -> (Grpc, AlertService, OutputCounters) {
-        let counters = OutputCounters::for_all_alerts();
+        let counters = OutputCounters::for_regular_outputs();
         let (queue, unread) = broadcast::channel(QUEUE_ALERTS_MAX);
         let client_queue = Arc::new(Mutex::new(Queue { unread, clients: 0 }));
         let service = AlertService {
@@ -385,7 +385,7 @@ mod tests {
     }
 
     async fn read(service: &AlertService) -> Vec<String> {
-        let alerts = service.send(None).unwrap().into_inner();
+        let alerts = service.stream_alerts(None).unwrap().into_inner();
         alerts.map(|alert| alert.unwrap().output).collect().await
     }
 

@@ -70,9 +70,9 @@ impl Outputs {
     /// Starts the configured outputs.
     ///
     /// # Errors
-    /// If a certificate is invalid, or a thread cannot be started.
+    /// Returns an error if a certificate is invalid or a thread can't be spawned.
     pub fn start(config: &OutputsConfig) -> anyhow::Result<Self> {
-        Self::start_with(config, OutputCounters::for_all_alerts())
+        Self::start_with(config, OutputCounters::for_regular_outputs())
     }
 
     /// Starts the fallback output, which has its own counters.
@@ -133,7 +133,9 @@ impl Outputs {
         let mut alerts = Vec::new();
         if now >= self.next_report_at {
             let dropped = self.workers.iter().filter_map(Worker::take_dropped);
-            alerts.extend(dropped.map(|(output, dropped)| dropped_alert(output, dropped, context)));
+            alerts.extend(
+                dropped.map(|(output, dropped)| drop_report_alert(output, dropped, context)),
+            );
         }
         if !alerts.is_empty() {
             self.next_report_at = now + REPORT_INTERVAL;
@@ -157,8 +159,8 @@ impl Outputs {
         alerts
     }
 
-    /// Flushes and closes the outputs. Returns false if the deadline passes first, since a stalled
-    /// stdout reader can block a write forever.
+    /// Flushes and closes the outputs. Returns false if the deadline passes first. The deadline is
+    /// necessary because a stalled stdout reader can block a write forever.
     pub fn finish(&mut self, deadline: Instant) -> bool {
         self.workers.clear();
         self.grpc.clear();
@@ -265,7 +267,7 @@ fn start_workers(
     Ok(workers)
 }
 
-fn dropped_alert(output: &str, dropped: u64, context: &OutputContext) -> Alert {
+fn drop_report_alert(output: &str, dropped: u64, context: &OutputContext) -> Alert {
     let message = format!(
         "{DROP_RULE}. The `{output}` output is failing or too slow. Other outputs are not affected."
     );

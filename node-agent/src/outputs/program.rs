@@ -142,7 +142,7 @@ impl RunningProgram {
         if status.success() {
             Ok(())
         } else {
-            Err(anyhow!("program exited with {status}"))
+            Err(anyhow!("process did not exit successfully ({status})"))
         }
     }
 }

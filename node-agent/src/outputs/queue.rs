@@ -13,8 +13,8 @@ use tiercel_alert::Alert;
 use tiercel_proto::Lane;
 use tokio::sync::Notify;
 
-/// Maximum number of alerts per lane. A full lane holds about 8 MB of alerts, which all outputs
-/// share, and covers two minutes on a busy node.
+/// Maximum number of alerts per lane, enough for two minutes on a busy node. A full lane holds
+/// about 8 MB, and the alerts are shared between outputs rather than copied.
 pub(super) const LANE_ALERTS_MAX: usize = 8_192;
 
 /// How long an alert waits before it jumps ahead of lower-priority lanes.

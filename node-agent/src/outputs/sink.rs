@@ -108,7 +108,7 @@ impl LineWriter for LogFile {
 impl OpenFile {
     fn new(path: &Path) -> io::Result<Self> {
         // Without `O_NONBLOCK`, opening a named pipe would block until it has a reader. The flag is
-        // cleared below, because writes may block.
+        // cleared below, because we want writes to block.
         let flags = libc::O_NONBLOCK | symlink_flags(path)?;
         let file = OpenOptions::new()
             .create(true)
@@ -129,7 +129,8 @@ impl OpenFile {
         })
     }
 
-    /// Returns whether the file was deleted in place. Log rotation renames it first.
+    /// Returns whether the file was deleted while it still contained alerts. Log rotation doesn't
+    /// count, because it renames the file before deleting it.
     fn was_removed(&self) -> bool {
         let file = &self.lines.writer;
         let has_lost_alerts = file

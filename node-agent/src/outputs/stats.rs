@@ -32,7 +32,7 @@ pub(super) struct OutputCounters {
 
 impl OutputCounters {
     /// Returns the counters for the regular outputs, which receive every alert.
-    pub(super) fn for_all_alerts() -> Self {
+    pub(super) fn for_regular_outputs() -> Self {
         Self {
             written: Metric {
                 name: "tiercel_agent_output_alerts_written_total",
@@ -148,7 +148,8 @@ impl OutputStats {
         self.log_failure(error);
     }
 
-    /// Logs a failure that may still be retried.
+    /// Logs a failure and reports it as a health problem, unless the output is already failing.
+    /// Doesn't count the alert as failed, because it may still be retried.
     pub(super) fn log_failure(&mut self, error: &dyn Display) {
         if !std::mem::replace(&mut self.is_failing, true) {
             warn!(%error, output = self.output, target = self.target, "failed to write alerts");

@@ -1,8 +1,8 @@
 //! Runs each output on its own thread, so that it can't delay detection or other outputs.
 //!
 //! Failed deliveries are retried, so alerts survive a missing directory or a server restart.
-//! Overflow policy: a full lane drops new alerts, and also drops its oldest alert if delivery fails
-//! again. Every drop is counted.
+//! Overflow policy: while a lane is full, new alerts are dropped, and an alert that fails to be
+//! delivered is dropped instead of retried. Every drop is counted.
 
 use std::future::Future;
 use std::io;
@@ -163,8 +163,8 @@ impl Drop for Worker {
 
 impl Shared {
     fn count_dropped(&self, alert: &Alert, reason: &'static str) {
-        // Losing a drop report doesn't trigger another one, or an output that rejects everything
-        // would generate reports forever.
+        // A lost drop report doesn't trigger another report. Otherwise, an output that rejects
+        // everything would generate reports forever.
         self.dropped
             .fetch_add(u64::from(*alert.rule != *DROP_RULE), Ordering::Relaxed);
         self.stats.count_failed(reason);
@@ -317,7 +317,7 @@ mod tests {
     fn alert_that_always_fails_is_retried_until_the_queue_is_full() {
         let (attempts_tx, attempts_rx) = sync_channel(0);
         let accepted = Arc::new(AtomicUsize::new(0));
-        let counters = OutputCounters::for_all_alerts();
+        let counters = OutputCounters::for_regular_outputs();
         let stats = OutputStats::new(&counters, "test", "nowhere");
         let mut threads = Vec::new();
         let writer = RejectingWriter {
@@ -370,7 +370,7 @@ mod tests {
     #[test]
     fn failing_alert_does_not_block_a_more_urgent_one() {
         let (attempts_tx, attempts_rx) = sync_channel(0);
-        let stats = OutputStats::new(&OutputCounters::for_all_alerts(), "test", "nowhere");
+        let stats = OutputStats::new(&OutputCounters::for_regular_outputs(), "test", "nowhere");
         let writer = RecoveringWriter(false, attempts_tx);
         let worker = Worker::start(
             writer,
@@ -406,7 +406,7 @@ mod tests {
         let recorder = PrometheusBuilder::new().build_recorder();
         let (resume, stalled) = std::sync::mpsc::sync_channel(1);
         metrics::with_local_recorder(&recorder, || {
-            let stats = OutputStats::new(&OutputCounters::for_all_alerts(), "test", "nowhere");
+            let stats = OutputStats::new(&OutputCounters::for_regular_outputs(), "test", "nowhere");
             let mut threads = Vec::new();
             let worker = Worker::start(
                 StalledWriter(stalled),

@@ -43,7 +43,7 @@ enum RequestError {
     #[error("another search is still running")]
     SearchInProgress,
     #[error("too many searches; try again in a minute")]
-    SearchBudget,
+    SearchBudgetExceeded,
     #[error("failed to read journal: {0}")]
     Journal(io::Error),
     #[error("agent is too busy processing events")]
@@ -97,7 +97,7 @@ impl Requests {
 
         let started = Instant::now();
         if budget.debt(started) > SEARCH_BUDGET {
-            return Err(RequestError::SearchBudget);
+            return Err(RequestError::SearchBudgetExceeded);
         }
 
         let result =
@@ -177,7 +177,7 @@ impl RequestHandler for Requests {
                 .responder
                 .as_ref()
                 .map_or(Ok(()), |responder| {
-                    responder.suspend(request.is_suspended, deadline)
+                    responder.set_suspended(request.is_suspended, deadline)
                 })
                 .map(|()| agent_response::Kind::Suspension(request))
                 .map_err(RequestError::from),

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use prost::Message as _;
 use tiercel_agent_enrich::{ip_sockets, is_running};
-use tiercel_agent_journal::{masked, process_origin, stable_origin};
+use tiercel_agent_journal::{mask_secrets, process_origin, stable_origin};
 use tiercel_agent_response::ResponderHandle;
 use tiercel_alert::Redactor;
 use tiercel_detection::event::Process;
@@ -17,7 +17,8 @@ use tiercel_proto::v1;
 const PROCESSES_MAX: usize = 100;
 const COMMAND_BYTES_MAX: usize = 400;
 
-/// Selects matching processes from the process table. Preferred PIDs sort first, then the newest.
+/// Lists the running processes that belong to the requested origins, starting with the preferred
+/// PIDs and otherwise newest first.
 pub(super) fn list(
     mut table: Vec<Arc<Process>>,
     request: &v1::ListProcesses,
@@ -61,7 +62,7 @@ fn describe(
     redactor: Option<&Redactor>,
     responder: Option<&ResponderHandle>,
 ) -> v1::RunningProcess {
-    let mut command_line = masked(&process.command_line, redactor);
+    let mut command_line = mask_secrets(&process.command_line, redactor);
     truncate_with_ellipsis(&mut command_line, COMMAND_BYTES_MAX);
 
     v1::RunningProcess {

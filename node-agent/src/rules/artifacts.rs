@@ -317,7 +317,6 @@ fn repository(reference: &Reference) -> String {
     format!("{}/{}", reference.host, reference.name)
 }
 
-/// Returns the last segment of a path.
 fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
@@ -374,7 +373,6 @@ fn docker_host(key: &str) -> Option<&str> {
     address.split('/').next()
 }
 
-/// Splits a login into username and password.
 fn split_login(login: &str, separator: char) -> Option<(String, String)> {
     let (user, password) = login.split_once(separator)?;
     Some((user.to_owned(), password.to_owned()))

@@ -19,7 +19,7 @@ pub fn files() -> Vec<RuleFile> {
 }
 
 /// Returns all built-in rules, including the Kubernetes audit rules.
-pub fn with_audit() -> Vec<RuleFile> {
+pub fn files_with_audit() -> Vec<RuleFile> {
     FILES.iter().map(file).collect()
 }
 

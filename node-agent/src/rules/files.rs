@@ -56,11 +56,12 @@ impl LoadedRules {
             .chain(self.unused_overrides.iter().map(String::as_str))
     }
 
-    /// Describes the rules for the cluster: see [`v1::Rules`](tiercel_proto::v1::Rules).
+    /// Returns a gzipped JSON description of the rules for the cluster. See
+    /// [`v1::Rules`](tiercel_proto::v1::Rules).
     pub fn description(&self) -> Bytes {
         let mut document = self.rules.describe_conditions();
-        for items in ["rules", "macros"] {
-            for item in document[items].as_array_mut().into_iter().flatten() {
+        for section in ["rules", "macros"] {
+            for item in document[section].as_array_mut().into_iter().flatten() {
                 shorten_condition(item);
             }
         }
@@ -117,8 +118,8 @@ pub enum PulledRules {
 /// How deep to search a directory for rule files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
-    /// Only the files directly in the directory, as in Falco.
-    Top,
+    /// Include only the files directly in the directory, as Falco does.
+    TopLevel,
     /// Include all subdirectories.
     Recursive,
 }
@@ -212,7 +213,7 @@ pub(super) fn base_files(config: &RulesConfig, pulled: &PulledRules) -> Vec<Rule
 
 pub(super) fn builtin_files(config: &RulesConfig) -> Vec<RuleFile> {
     if config.with_audit {
-        builtin::with_audit()
+        builtin::files_with_audit()
     } else {
         builtin::files()
     }
@@ -309,7 +310,9 @@ pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    read_each(paths, Depth::Top, open).into_iter().collect()
+    read_each(paths, Depth::TopLevel, open)
+        .into_iter()
+        .collect()
 }
 
 /// Reads paths given on the command line: first the Sigma files in all subdirectories, then the
@@ -318,13 +321,13 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read_with_sigma(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    let top = expand_all(paths, Depth::Top)?;
+    let top_level = expand_all(paths, Depth::TopLevel)?;
     let mut nested = expand_all(paths, Depth::Recursive)?;
-    nested.retain(|file| !top.contains(file));
+    nested.retain(|file| !top_level.contains(file));
 
     let mut files = read(&nested)?;
     files.retain(|file| sigma::is_file(&file.text));
-    files.extend(read(&top)?);
+    files.extend(read(&top_level)?);
     Ok(files)
 }
 
@@ -361,7 +364,7 @@ fn read_file(path: &Path, open: fn(&Path) -> io::Result<fs::File>) -> Result<Rul
 
 /// Returns the configured paths, plus the rule files inside any directories among them.
 pub(crate) fn expanded_paths(config: &RulesConfig) -> Vec<PathBuf> {
-    let rule_paths = config.files.iter().map(|path| (path, Depth::Top));
+    let rule_paths = config.files.iter().map(|path| (path, Depth::TopLevel));
     let sigma_paths = config
         .sigma_files
         .iter()
@@ -419,10 +422,10 @@ fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
     }
 
     let mut files = match depth {
-        Depth::Top => {
+        Depth::TopLevel => {
             fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
         }
-        Depth::Recursive => sigma::find(path),
+        Depth::Recursive => sigma::list_files(path),
     }
     .map_err(read_error)?;
 
@@ -467,8 +470,8 @@ fn read_text(file: fs::File) -> io::Result<String> {
 
     // Limit the read as well, since devices and /proc files underreport their size.
     let mut text = String::with_capacity(size.try_into().unwrap_or(0));
-    let read = file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if read as u64 > FILE_BYTES_MAX {
+    let bytes_read = file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
+    if bytes_read as u64 > FILE_BYTES_MAX {
         Err(too_large())
     } else {
         Ok(text)

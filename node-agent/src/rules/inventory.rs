@@ -60,7 +60,7 @@ impl Inventory {
         with_audit: bool,
     ) -> Self {
         let diagnostics = loaded.report.errors().chain(loaded.report.warnings());
-        let mut inactive: BTreeMap<_, _> = diagnostics.filter_map(omitted_rule).collect();
+        let mut inactive: BTreeMap<_, _> = diagnostics.filter_map(skipped_rule).collect();
         let mut active = Vec::new();
         for rule in loaded.rules.rules() {
             if let Some(reason) = inactive_reason(rule, captured_kinds, with_audit) {
@@ -180,7 +180,7 @@ impl RuleChanges {
 pub(super) const CHANGE_KINDS: [&str; 4] = ["added", "removed", "changed", "inactive"];
 
 /// Returns the rule that was skipped because of `diagnostic`, if any.
-fn omitted_rule(diagnostic: &Diagnostic) -> Option<(Text, InactiveReason)> {
+fn skipped_rule(diagnostic: &Diagnostic) -> Option<(Text, InactiveReason)> {
     let reason = if diagnostic.code == Code::UnknownSource {
         InactiveReason::NoSource
     } else if diagnostic.code == Code::UnknownFilter {

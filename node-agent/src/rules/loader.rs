@@ -43,7 +43,7 @@ pub(super) enum Outcome {
     Unchanged,
     /// The files have no errors and replace the active ones.
     Loaded(Box<LoadedRules>),
-    /// The active rules are unchanged. The errors are recorded in the status.
+    /// The files have errors, which are recorded in the status. The active rules are unchanged.
     Failed,
 }
 
@@ -242,7 +242,8 @@ impl RuleLoader {
         } else {
             files::configured_paths(&self.config)
         };
-        let configured = files::read_each(&configured, Depth::Top, files::open_without_blocking);
+        let configured =
+            files::read_each(&configured, Depth::TopLevel, files::open_without_blocking);
         let sigma = files::read_each(
             &self.config.sigma_files,
             Depth::Recursive,
@@ -372,7 +373,12 @@ impl RuleLoader {
             active_errors,
             enabled: loaded.report.rules_enabled,
             inventory,
-            rules_without_plugin: loaded.report.files.iter().map(rules_without_plugin).sum(),
+            rules_without_plugin: loaded
+                .report
+                .files
+                .iter()
+                .map(count_rules_without_plugin)
+                .sum(),
             is_pod_metadata_missing,
             unused_overrides,
         };
@@ -407,7 +413,7 @@ fn check_bundle(loaded: &LoadedRules) -> anyhow::Result<()> {
 
 /// Counts the rules in a file that need a missing plugin: rules with an unknown source and, if the
 /// file requires an unknown plugin, rules with unknown fields.
-fn rules_without_plugin(file: &FileReport) -> usize {
+fn count_rules_without_plugin(file: &FileReport) -> usize {
     let count = |code| {
         file.warnings
             .iter()

@@ -103,7 +103,8 @@ fn changes(loader: &mut RuleLoader) -> String {
 
 #[test]
 fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
-    const ALL: &str = "rules=previous_version a.yaml=previous_version b.yaml=previous_version";
+    const ALL_PREVIOUS: &str =
+        "rules=previous_version a.yaml=previous_version b.yaml=previous_version";
 
     // `b.yaml` uses a macro from `a.yaml`, so losing that macro invalidates both files.
     for (command, expected) in [
@@ -117,9 +118,9 @@ fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
         ),
         (r"printf '\377' >>b.yaml", "b.yaml=previous_version"),
         ("rm a.yaml", "b.yaml=previous_version"),
-        ("rm -r ../rules", ALL),
-        ("cd ..; rm -r rules; mkfifo rules", ALL),
-        ("cd ..; rm -r rules; ln -s /dev/zero rules", ALL),
+        ("rm -r ../rules", ALL_PREVIOUS),
+        ("cd ..; rm -r rules; mkfifo rules", ALL_PREVIOUS),
+        ("cd ..; rm -r rules; ln -s /dev/zero rules", ALL_PREVIOUS),
     ] {
         let node = Node::new();
         let mut running = node.start();

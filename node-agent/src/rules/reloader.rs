@@ -1,4 +1,5 @@
-//! Reloads the rules on SIGHUP and when their files change, and reports each change.
+//! Reloads the rules on SIGHUP, when their files change, and when a bundle or pulled rules arrive.
+//! Reports each change.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -60,7 +61,7 @@ pub struct RuleWriter {
     pub fields: Vec<(Text, FieldValue)>,
 }
 
-/// Reloads the rules.
+/// Applies rule updates and reports them through alerts, logs and metrics.
 #[derive(Debug)]
 pub struct Reloader {
     /// Reread on SIGHUP.
@@ -228,7 +229,7 @@ impl Reloader {
             Some(rules) => self.express.replace_rules(rules).await,
             None => false,
         };
-        publish_bundle(status.version, failure.is_some());
+        publish_bundle_metrics(status.version, failure.is_some());
         uplink.report(status);
 
         if is_replaced {
@@ -370,7 +371,7 @@ impl Reloader {
     }
 }
 
-fn publish_bundle(version: u64, has_failed: bool) {
+fn publish_bundle_metrics(version: u64, has_failed: bool) {
     gauge(
         "tiercel_agent_rule_bundle_version",
         "Version of the active rule bundle; 0 for the configured rules.",

@@ -163,7 +163,7 @@ impl RulesState {
         status.publish();
         let previous = self.0.swap(Arc::new(status.clone()));
         if previous.files != status.files {
-            publish_files(&status.files, &previous.files);
+            publish_file_metrics(&status.files, &previous.files);
         }
     }
 
@@ -187,8 +187,8 @@ impl RulesState {
     }
 }
 
-/// Publishes the loaded files, and marks the previous ones as no longer loaded.
-fn publish_files(loaded: &[FileDigest], previous: &[FileDigest]) {
+/// Updates the rule file metrics, marking the previous files as no longer loaded.
+fn publish_file_metrics(loaded: &[FileDigest], previous: &[FileDigest]) {
     gauge(
         "falcosecurity_falco_reload_timestamp_nanoseconds",
         "Timestamp of the last rule load.",

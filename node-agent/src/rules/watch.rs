@@ -22,7 +22,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct RuleWatch {
     config: RulesConfig,
-    versions: Vec<Version>,
+    versions: Vec<FileVersion>,
     /// Number of checks that found a change since the last report.
     unsettled_checks: u32,
     checked_at: Instant,
@@ -31,7 +31,7 @@ pub struct RuleWatch {
 /// Metadata that changes whenever a file does. Uses ctime because, unlike mtime, programs can't set
 /// it.
 #[derive(Debug, PartialEq, Eq)]
-struct Version {
+struct FileVersion {
     path: PathBuf,
     device_and_inode: [u64; 2],
     bytes: u64,
@@ -80,7 +80,7 @@ impl RuleWatch {
     }
 }
 
-impl Version {
+impl FileVersion {
     /// Returns `None` if the path is not a file.
     fn read(path: PathBuf) -> Option<Self> {
         let metadata = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
@@ -93,11 +93,11 @@ impl Version {
     }
 }
 
-fn versions(config: &RulesConfig) -> Vec<Version> {
+fn versions(config: &RulesConfig) -> Vec<FileVersion> {
     expanded_paths(config)
         .into_iter()
         .chain(config.settings_files.iter().cloned())
-        .filter_map(Version::read)
+        .filter_map(FileVersion::read)
         .collect()
 }
 

@@ -13,7 +13,7 @@ use actix::prelude::*;
 use metrics::Counter;
 use tiercel_agent_capture::actor::{VerifyHooks, register};
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::{HEARTBEAT, Stage};
+use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage};
 use tiercel_agent_host::metrics::counter;
 use tiercel_alert::{Alert, Priority};
 use tiercel_detection::OutputContext;
@@ -30,7 +30,7 @@ const MAILBOX_MAX: usize = 16;
 
 /// How often hooks and BPF maps are checked against their expected state. Each check takes a few
 /// milliseconds.
-const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum number of queued alerts, far more than one attack produces. Each takes a few hundred
 /// bytes.
@@ -144,11 +144,11 @@ impl SelfProtectionActor {
         }
     }
 
-    /// Requests that the capture actor verify and repair its hooks and BPF maps, and raises an
-    /// alert for each repair.
-    fn inspect(&self, ctx: &mut Context<Self>) {
-        let inspection = self.capture.send(VerifyHooks).into_actor(self);
-        ctx.spawn(inspection.map(|repairs, actor, _| {
+    /// Has the capture actor verify and repair its hooks and BPF maps, and raises an alert for each
+    /// repair.
+    fn verify_hooks(&self, ctx: &mut Context<Self>) {
+        let request = self.capture.send(VerifyHooks).into_actor(self);
+        ctx.spawn(request.map(|repairs, actor, _| {
             // An error means that capture has stopped.
             let repairs = repairs.unwrap_or_default();
             let alerts = repairs
@@ -178,14 +178,14 @@ impl Actor for SelfProtectionActor {
         Stage::SelfProtection.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_MAX);
 
-        ctx.run_interval(HEARTBEAT, |actor, _| {
+        ctx.run_interval(HEARTBEAT_INTERVAL, |actor, _| {
             Stage::SelfProtection.report_progress();
             actor.monitor.heartbeat();
             actor.read_events();
         });
-        ctx.run_interval(INSPECT_INTERVAL, |actor, ctx| {
+        ctx.run_interval(CHECK_INTERVAL, |actor, ctx| {
             actor.check();
-            actor.inspect(ctx);
+            actor.verify_hooks(ctx);
         });
 
         if let Err(error) = self.watch_descriptors(ctx) {

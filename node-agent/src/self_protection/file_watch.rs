@@ -68,10 +68,10 @@ impl FileWatch {
     pub fn open(config: &Config, config_files: &[PathBuf]) -> Self {
         let mut directories = Vec::new();
         for path in input_paths(config, config_files) {
-            add(&mut directories, &path);
+            add_path(&mut directories, &path);
         }
         for path in sigma_directories(config) {
-            add(&mut directories, &path);
+            add_path(&mut directories, &path);
         }
         if let Some(uplink) = &config.uplink {
             let path = uplink.spool.directory.clone();
@@ -185,7 +185,7 @@ pub fn protected_paths(config: &Config, config_files: &[PathBuf]) -> Vec<PathBuf
 
 /// Adds a path to the watch list. A directory is watched in full, and a file is watched by name
 /// through its parent.
-fn add(directories: &mut Vec<Directory>, path: &Path) {
+fn add_path(directories: &mut Vec<Directory>, path: &Path) {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     if path.is_dir() {
         directories.retain(|directory| directory.path != path);
@@ -248,7 +248,7 @@ impl WatchedDirectory {
         let mut changes = Vec::new();
         let mut bytes = [0; READ_BYTES];
         while let Ok(length @ 1..) = nix::unistd::read(&self.group, &mut bytes) {
-            changes.extend(events(&bytes[..length]).filter_map(|event| self.change(event)));
+            changes.extend(parse_events(&bytes[..length]).filter_map(|event| self.change(event)));
         }
         changes
     }
@@ -318,7 +318,7 @@ pub(super) struct Event<'a> {
 }
 
 /// Parses the events in a buffer, as described in fanotify(7).
-pub(super) fn events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> {
+pub(super) fn parse_events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> {
     std::iter::from_fn(move || {
         let length = read_uint(bytes, 0, 4)?;
         let event = bytes
@@ -334,13 +334,13 @@ pub(super) fn events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> {
         Some(Event {
             mask,
             pid,
-            name: name(&event[metadata_bytes..]),
+            name: parse_name(&event[metadata_bytes..]),
         })
     })
 }
 
 /// Returns the file name that follows the directory handle in the first info record.
-fn name(info: &[u8]) -> Option<&OsStr> {
+fn parse_name(info: &[u8]) -> Option<&OsStr> {
     let record_bytes = read_uint(info, 2, 2)?;
     let record = info.get(..record_bytes)?;
     let handle_bytes = read_uint(record, HANDLE_OFFSET, 4)?;
@@ -393,7 +393,7 @@ mod tests {
         let complete_len = bytes.len();
         bytes.extend(event(MaskFlags::FAN_MODIFY, 9, "incomplete"));
         bytes.truncate(complete_len + 30);
-        let parsed: Vec<_> = events(&bytes)
+        let parsed: Vec<_> = parse_events(&bytes)
             .map(|event| (event.pid, verb(event.mask), event.name.unwrap()))
             .collect();
         assert_eq!(
@@ -415,11 +415,11 @@ mod tests {
             is_spool: false,
         };
         let mut directories = Vec::new();
-        add(&mut directories, &root.join("a"));
-        add(&mut directories, &root.join("b"));
+        add_path(&mut directories, &root.join("a"));
+        add_path(&mut directories, &root.join("b"));
         assert_eq!(directories, [directory(&["a", "b"])]);
-        add(&mut directories, &root);
-        add(&mut directories, &root.join("c"));
+        add_path(&mut directories, &root);
+        add_path(&mut directories, &root.join("c"));
         assert_eq!(directories, [directory(&[])]);
     }
 }

@@ -50,8 +50,8 @@ impl Limits {
         })
     }
 
-    /// Describes the limit that probably killed an earlier run, and how to raise it. `self` is that
-    /// run's last snapshot.
+    /// Describes the limit that probably killed an earlier run, and how to raise that limit. `self`
+    /// is the earlier run's last snapshot.
     pub(super) fn probable_cause(&self, current: &Self) -> Option<String> {
         if let Some(limit) = self.cpu_seconds_max
             && self.cpu_seconds + CPU_MARGIN_SECONDS >= limit

@@ -32,7 +32,7 @@ const BPFFS_MOUNT: &str = "/sys/fs/bpf";
 /// again.
 const EVENTS_MAX: usize = 1_024;
 
-/// What to monitor.
+/// Options for [`Monitor::start`].
 #[derive(Debug)]
 pub struct MonitorOptions {
     /// The BPF programs, or why they could not be loaded.
@@ -57,7 +57,7 @@ pub struct Monitor {
     host: LinuxHost,
     marker: Option<RunMarker>,
     pinned_signal: Option<PathBuf>,
-    own_parent: u32,
+    own_parent_pid: u32,
     dropped: u64,
     /// The pending alert, if the previous run didn't shut down cleanly.
     startup_alert: Option<Alert>,
@@ -83,7 +83,7 @@ impl Monitor {
             host: LinuxHost::without_environments(),
             marker: None,
             pinned_signal: None,
-            own_parent: own_parent(),
+            own_parent_pid: own_parent_pid(),
             dropped: 0,
             startup_alert: None,
         };
@@ -120,7 +120,7 @@ impl Monitor {
     /// Writes the run marker. If the previous run was killed, creates an alert about it.
     fn create_marker(&mut self, directory: &Path, now: Timestamp, context: &OutputContext) {
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        let (marker, unclean) = match RunMarker::create(directory, boot_id.trim()) {
+        let (marker, unclean_shutdown) = match RunMarker::create(directory, boot_id.trim()) {
             Ok(created) => created,
             Err(error) => {
                 warn!(%error, directory = %directory.display(), "failed to write run marker: a SIGKILL will not be reported");
@@ -151,7 +151,8 @@ impl Monitor {
             }
         }
 
-        self.startup_alert = unclean.map(|unclean| unclean.alert(signal.as_ref(), now, context));
+        self.startup_alert =
+            unclean_shutdown.map(|unclean| unclean.alert(signal.as_ref(), now, context));
     }
 
     /// Returns the alerts for all events since the last call.
@@ -186,7 +187,7 @@ impl Monitor {
         boot_offset_ns: u64,
     ) -> Option<TamperAttempt> {
         let mut process = OffendingProcess::from_kernel(&event.actor);
-        let from_manager = process.is_manager(self.own_parent);
+        let from_manager = process.is_manager(self.own_parent_pid);
         process.enrich(Some(event.actor.started_boot_ns), &mut self.host);
         Some(TamperAttempt {
             time: Timestamp(boot_offset_ns + event.boot_ns),
@@ -321,7 +322,7 @@ pub(super) fn drop_alert(count: u64, noun: &str, now: Timestamp, context: &Outpu
 }
 
 /// Returns the host PID of the agent's parent.
-fn own_parent() -> u32 {
+fn own_parent_pid() -> u32 {
     let agent = LinuxHost::without_environments().process(own_host_pid());
     agent.map_or_else(std::os::unix::process::parent_id, |agent| agent.parent_pid)
 }

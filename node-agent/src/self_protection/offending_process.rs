@@ -110,12 +110,12 @@ impl OffendingProcess {
 
     /// Returns whether the process manages the agent: init, the agent's parent or its container
     /// runtime.
-    pub(super) fn is_manager(&self, own_parent: u32) -> bool {
+    pub(super) fn is_manager(&self, own_parent_pid: u32) -> bool {
         let program = self.program.rsplit('/').next().unwrap_or_default();
-        let is_runtime = own_parent != INIT_PID
-            && self.parent_pid == own_parent
+        let is_runtime = own_parent_pid != INIT_PID
+            && self.parent_pid == own_parent_pid
             && CONTAINER_RUNTIMES.contains(&program);
-        self.pid == INIT_PID || self.pid == own_parent || is_runtime
+        self.pid == INIT_PID || self.pid == own_parent_pid || is_runtime
     }
 
     /// Returns the alert fields, using Falco's field names.

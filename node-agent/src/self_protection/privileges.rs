@@ -119,7 +119,10 @@ pub fn restrict(config: &Config) -> anyhow::Result<()> {
         inheritable: CapabilitySet::empty(),
     };
     set_capabilities(None, sets).context("failed to drop capabilities")?;
-    tracing::info!(capabilities = names(retained), "dropped privileges");
+    tracing::info!(
+        capabilities = capability_names(retained),
+        "dropped privileges"
+    );
     Ok(())
 }
 
@@ -130,7 +133,7 @@ fn restrict_children(required: CapabilitySet, effective: CapabilitySet) -> anyho
             // Older kernels don't support every capability.
             if capability_is_in_bounding_set(capability).unwrap_or(false) {
                 remove_capability_from_bounding_set(capability)
-                    .with_context(|| format!("failed to drop {}", names(capability)))?;
+                    .with_context(|| format!("failed to drop {}", capability_names(capability)))?;
             }
         }
     }
@@ -138,7 +141,7 @@ fn restrict_children(required: CapabilitySet, effective: CapabilitySet) -> anyho
     set_no_new_privs(true).context("failed to set no_new_privs")
 }
 
-fn names(set: CapabilitySet) -> String {
+fn capability_names(set: CapabilitySet) -> String {
     let names: Vec<String> = set
         .iter_names()
         .map(|(name, _)| format!("CAP_{name}"))

@@ -8,7 +8,7 @@ use nix::fcntl::AT_FDCWD;
 use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
 use tiercel_agent_host::host_files::has_host_pids;
 
-use super::file_watch::{READ_BYTES, events};
+use super::file_watch::{READ_BYTES, parse_events};
 
 /// Events to watch on a file or symlink.
 const FILE_EVENTS: MaskFlags = MaskFlags::FAN_MODIFY
@@ -65,7 +65,7 @@ impl RuleWriters {
         let mut last = None;
         let mut bytes = [0; READ_BYTES];
         while let Ok(length @ 1..) = nix::unistd::read(self.0.as_ref()?, &mut bytes) {
-            last = events(&bytes[..length]).last().map(|event| event.pid);
+            last = parse_events(&bytes[..length]).last().map(|event| event.pid);
         }
         // The PID is 0 if the agent was started without CAP_SYS_ADMIN.
         last.filter(|pid| *pid != 0)

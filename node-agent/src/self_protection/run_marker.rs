@@ -38,7 +38,7 @@ pub(super) struct UncleanShutdown {
     /// Whether the host has stayed up since that run.
     is_same_boot: bool,
     /// A description of the resource limit that the run probably exceeded.
-    limit: Option<String>,
+    probable_cause: Option<String>,
 }
 
 impl RunMarker {
@@ -80,7 +80,8 @@ impl RunMarker {
         let unclean = (!previous.is_empty()).then(|| UncleanShutdown {
             last_heartbeat,
             is_same_boot,
-            limit: previous_limits.and_then(|limits| limits.probable_cause(&Limits::read()?)),
+            probable_cause: previous_limits
+                .and_then(|limits| limits.probable_cause(&Limits::read()?)),
         });
 
         if !is_same_boot {
@@ -160,7 +161,7 @@ impl UncleanShutdown {
         };
 
         // If another process sent the signal, a resource limit wasn't the cause.
-        if let Some(limit) = &self.limit
+        if let Some(limit) = &self.probable_cause
             && signal.is_none_or(|signal| signal.action.is_signal_from_kernel())
         {
             cause = format!("{cause} The probable cause is {limit}.");

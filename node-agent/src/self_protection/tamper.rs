@@ -37,15 +37,15 @@ pub(super) enum TamperAction {
         from_manager: bool,
     },
     /// A debugger was attached.
-    Trace,
+    Ptrace,
     /// The agent's memory was read or written.
-    Memory { writes: bool },
+    Memory { is_write: bool },
     /// A file descriptor was copied.
     Descriptor { number: u32 },
     /// A resource limit, such as `CPU`, was set.
     Limit { resource: &'static str },
     /// A file in /proc/<agent> was opened.
-    ProcFile { name: Text, writes: bool },
+    ProcFile { name: Text, is_write: bool },
     /// bpf(2) was called for a program, map or link.
     Bpf {
         command: BpfCommand,
@@ -75,7 +75,7 @@ pub(super) struct TamperAttempt {
     pub(super) time: Timestamp,
     pub(super) action: TamperAction,
     pub(super) process: OffendingProcess,
-    /// The kernel denied the access.
+    /// Whether the kernel denied the access.
     pub(super) is_denied: bool,
 }
 
@@ -105,15 +105,15 @@ impl TamperAction {
     /// `object` depends on the action.
     pub(super) fn from_kernel(event: &TamperEvent, from_manager: bool) -> Option<Self> {
         // Only meaningful for memory and `/proc` file accesses.
-        let writes = event.detail != 0;
+        let is_write = event.detail != 0;
         Some(match event.action {
             TAMPER_SIGNAL => Self::Signal {
                 number: i32::try_from(event.detail).unwrap_or_default(),
                 from_kernel: event.object != 0,
                 from_manager,
             },
-            TAMPER_PTRACE => Self::Trace,
-            TAMPER_PROCESS_VM => Self::Memory { writes },
+            TAMPER_PTRACE => Self::Ptrace,
+            TAMPER_PROCESS_VM => Self::Memory { is_write },
             TAMPER_PIDFD_GETFD => Self::Descriptor {
                 number: event.object,
             },
@@ -122,7 +122,7 @@ impl TamperAction {
             },
             TAMPER_PROC_FILE => Self::ProcFile {
                 name: from_nul_terminated(&event.file),
-                writes,
+                is_write,
             },
             TAMPER_FILE => {
                 // `object` is the agent's own file descriptor for the protected file.
@@ -166,7 +166,7 @@ impl TamperAction {
     pub(super) fn rule(&self) -> &'static str {
         match self {
             Self::Signal { .. } => "Tiercel internal: signal sent to agent",
-            Self::Trace
+            Self::Ptrace
             | Self::Memory { .. }
             | Self::Descriptor { .. }
             | Self::Limit { .. }
@@ -196,7 +196,7 @@ impl TamperAction {
                 is_spool: false, ..
             } => Priority::Warning,
             Self::Signal { .. }
-            | Self::Trace
+            | Self::Ptrace
             | Self::Memory { .. }
             | Self::Descriptor { .. }
             | Self::Limit { .. }
@@ -216,7 +216,7 @@ impl TamperAction {
             Self::ProcFile { name, .. } => vec![text("file", name)],
             Self::Bpf { object, id, .. } => vec![text("object", object), number("object_id", *id)],
             Self::File { path, .. } => vec![text("fd.name", &path.to_string_lossy())],
-            Self::Trace | Self::Memory { .. } | Self::Descriptor { .. } => Vec::new(),
+            Self::Ptrace | Self::Memory { .. } | Self::Descriptor { .. } => Vec::new(),
         }
     }
 }
@@ -225,9 +225,9 @@ impl std::fmt::Display for TamperAction {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Signal { number, .. } => write!(f, "sent {} to the agent", signal_name(*number)),
-            Self::Trace => f.write_str("attached a debugger to the agent"),
-            Self::Memory { writes: true } => f.write_str("wrote to the agent's memory"),
-            Self::Memory { writes: false } => f.write_str("read the agent's memory"),
+            Self::Ptrace => f.write_str("attached a debugger to the agent"),
+            Self::Memory { is_write: true } => f.write_str("wrote to the agent's memory"),
+            Self::Memory { is_write: false } => f.write_str("read the agent's memory"),
             Self::Descriptor { number } => {
                 write!(f, "copied the agent's file descriptor {number}")
             }
@@ -235,8 +235,8 @@ impl std::fmt::Display for TamperAction {
             Self::ProcFile { name, .. } if name.is_empty() => {
                 f.write_str("opened a debugging file in /proc/<agent>")
             }
-            Self::ProcFile { name, writes } => {
-                let purpose = if *writes { "writing" } else { "reading" };
+            Self::ProcFile { name, is_write } => {
+                let purpose = if *is_write { "writing" } else { "reading" };
                 write!(f, "opened /proc/<agent>/{name} for {purpose}")
             }
             Self::Bpf {

@@ -5,6 +5,6 @@ mod server;
 mod snapshots;
 mod versions;
 
-pub use process::publish_identity;
+pub use process::publish_info_metrics;
 pub use server::{Server, Status, serve};
 pub use snapshots::start_snapshots;

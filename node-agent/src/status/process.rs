@@ -58,7 +58,7 @@ pub(super) fn refresh() {
 }
 
 /// Publishes the constant metrics, such as versions and the hostname.
-pub fn publish_identity(hostname: &str, engine_name: &'static str, boot_ns: u64) {
+pub fn publish_info_metrics(hostname: &str, engine_name: &'static str, boot_ns: u64) {
     // An info metric always has the value 1, and carries its content in its labels.
     let info = |name, description, labels: &[(&'static str, String)]| {
         gauge_with(name, description, labels).set(1.0)

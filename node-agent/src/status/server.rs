@@ -28,7 +28,7 @@ use super::{process, versions};
 use crate::config::WebserverOptions;
 use crate::exporter::REJECTIONS;
 
-/// This is far more than probes and scrapers need.
+/// The connection limit, which is far more than probes and scrapers need.
 const CONNECTIONS_MAX: usize = 64;
 
 const LIMITS: Limits = Limits {
@@ -86,10 +86,8 @@ impl Server {
     }
 }
 
-/// Starts the server as soon as the address can be bound. Detection doesn't wait for it.
-///
-/// # Errors
-/// If the certificate cannot be loaded.
+/// Starts the server in the background as soon as the address can be bound, so that detection never
+/// has to wait. Bind and certificate errors are only logged.
 pub fn serve(
     listen: SocketAddr,
     options: &WebserverOptions,

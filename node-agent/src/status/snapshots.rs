@@ -189,12 +189,12 @@ fn select_fields(
         .iter()
         .filter(|(key, value)| is_included(key) && (config.include_zeros || **value != 0.0));
     entries
-        .map(|(key, value)| field(key, *value, config))
+        .map(|(key, value)| to_falco_field(key, *value, config))
         .collect()
 }
 
 /// Converts a value to the unit and precision that Falco uses for `key`.
-fn field(key: &str, value: f64, config: &SnapshotConfig) -> (Text, FieldValue) {
+fn to_falco_field(key: &str, value: f64, config: &SnapshotConfig) -> (Text, FieldValue) {
     let rounded = |value: f64| FieldValue::Float((value * 10.0).round() / 10.0);
     match key {
         "falco.cpu_usage_perc" => (key.into(), rounded(value * 100.0)),

@@ -2,7 +2,7 @@
 
 use tiercel_detection::RuleFile;
 
-use super::{Score, capture_dir, captures, engine, files, fixture, for_each_event};
+use super::{Score, capture_dir, captures, engine, files_with_suffix, fixture, for_each_event};
 
 /// Every alert must match.
 const FLOOR_PPM: u64 = 1_000_000;
@@ -22,7 +22,7 @@ fn alerts_match_falco() {
     // For each capture, compare the alert count and then each alert.
     let rules = falco_rules(&dir);
     let mut score = Score::default();
-    for (name, path) in files(&results, ".ndjson") {
+    for (name, path) in files_with_suffix(&results, ".ndjson") {
         let Some(capture) = captures.get(&name) else {
             continue;
         };

@@ -39,7 +39,7 @@ fn events_without_an_alert_allocate_nothing() {
             }
         }
     }
-    println!("allocations: none for {without_alert} events without an alert");
+    println!("allocations: checked {without_alert} events that raised no alert");
     assert!(without_alert > 0, "every event raised an alert");
     assert!(
         allocations_by_type.is_empty(),

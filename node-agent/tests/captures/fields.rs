@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use tiercel_detection::RuleFile;
 use tiercel_detection::field::{FieldFlags, FieldRef};
 
-use super::{Score, capture_dir, captures, engine, files, fixture, for_each_event};
+use super::{Score, capture_dir, captures, engine, files_with_suffix, fixture, for_each_event};
 
 /// Minimum match rate, in parts per million. The known differences come from Falco printing
 /// uninitialized or stale memory: unset `proc.exe_ino.ctime_duration_*` fields, and the data of
@@ -28,10 +28,10 @@ fn field_values_match_falco() {
     let Some(results) = fixture(&dir, "golden-falco-fields") else {
         return;
     };
-    let expected: Vec<(String, FieldValues)> = files(&results, ".ndjson.gz")
+    let expected: Vec<(String, FieldValues)> = files_with_suffix(&results, ".ndjson.gz")
         .into_iter()
         .filter(|(name, _)| captures.contains_key(name))
-        .map(|(name, path)| (name, read(&path)))
+        .map(|(name, path)| (name, read_falco_values(&path)))
         .collect();
     let events = expected.iter().flat_map(|(_, events)| events.values());
     let names: BTreeSet<&String> = events.flat_map(|fields| fields.keys()).collect();
@@ -99,7 +99,7 @@ fn compare(
 }
 
 fn show(value: Option<&Value>) -> String {
-    value.map_or("nothing".to_owned(), |value| {
+    value.map_or("no value".to_owned(), |value| {
         value.to_string().chars().take(SHOWN_CHARS_MAX).collect()
     })
 }
@@ -133,7 +133,7 @@ fn is_printable(name: &str) -> bool {
     FieldRef::parse(name).is_ok_and(|field| !field.field().flags.has(FieldFlags::FILTER_ONLY))
 }
 
-fn read(path: &Path) -> FieldValues {
+fn read_falco_values(path: &Path) -> FieldValues {
     let mut text = String::new();
     flate2::read::GzDecoder::new(std::fs::File::open(path).unwrap())
         .read_to_string(&mut text)

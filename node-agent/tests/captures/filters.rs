@@ -21,8 +21,8 @@ struct FalcoResults {
     invalid: BTreeMap<String, serde_json::Value>,
 }
 
-/// The events that a filter matched in one capture: their count, a digest of their numbers, and the
-/// first few numbers.
+/// The events that a filter matched in one capture: their count, a digest of their event numbers,
+/// and the first few event numbers.
 #[derive(Deserialize)]
 struct Matches {
     n: u64,

@@ -15,8 +15,9 @@ struct Counts {
     filtered: u64,
 }
 
-/// Asserts that the kernel filters derived from `rules` discard no event that causes an alert, in
-/// any capture. Returns the total and filtered counts of each event type that the rules use.
+/// Asserts that the kernel filters derived from `rules` keep every event that causes an alert,
+/// across all captures. Returns the total and filtered counts for each event type that the rules
+/// use.
 fn assert_no_alert_is_filtered(rules: &[RuleFile]) -> BTreeMap<&'static str, Counts> {
     let mut kinds: BTreeMap<&'static str, Counts> = BTreeMap::new();
     let Some(dir) = capture_dir() else {
@@ -62,7 +63,7 @@ fn filters_keep_every_event_with_an_alert() {
 
         // Print the filter rates, for information only.
         println!(
-            "{} official rule files: event type, events with rules, filtered events",
+            "official rule files: {}; columns: event type, total events, filtered events",
             rules.len()
         );
         for (kind, Counts { total, filtered }) in &kinds {

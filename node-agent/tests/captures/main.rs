@@ -70,7 +70,7 @@ fn fixture(dir: &Path, name: &str) -> Option<PathBuf> {
 }
 
 /// Returns the files ending in `suffix`, keyed by name without the suffix.
-fn files(dir: &Path, suffix: &str) -> BTreeMap<String, PathBuf> {
+fn files_with_suffix(dir: &Path, suffix: &str) -> BTreeMap<String, PathBuf> {
     let entries =
         std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let paths = entries.map(|entry| entry.unwrap().path());

@@ -1,4 +1,4 @@
-//! The `replay` command.
+//! Tests for the `replay` command.
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -10,7 +10,7 @@ use tiercel_scap::file::Reader;
 use super::engine;
 use super::writer::{
     Capture, Layout, PROCESS_BLOCKS, PROVISIONAL_PROCESS_BLOCKS, le32, le64, length_prefixed,
-    process, text,
+    process_entry, text,
 };
 
 const OPEN: u16 = 3;
@@ -37,17 +37,17 @@ const PIDFD_GETFD: u16 = 407;
 const PIDFD_OPEN: u16 = 409;
 
 /// Creates a capture with the given `(tid, pid, parent)` threads running.
-fn host(threads: &[(i64, i64, i64)]) -> Capture {
+fn host_with_threads(threads: &[(i64, i64, i64)]) -> Capture {
     let list: Vec<u8> = threads
         .iter()
-        .flat_map(|(tid, pid, parent)| process(9, *tid, *pid, *parent))
+        .flat_map(|(tid, pid, parent)| process_entry(9, *tid, *pid, *parent))
         .collect();
     Capture::new().block(0x7777, b"later").block(0x215, &list)
 }
 
 /// Creates a capture with one single-threaded, parentless process.
 fn host_with_process(pid: i64) -> Capture {
-    host(&[(pid, pid, 0)])
+    host_with_threads(&[(pid, pid, 0)])
 }
 
 /// Returns `procexit` parameters. `reaper` is the process that adopts the orphans, or 0 if unknown.
@@ -147,7 +147,7 @@ fn check_matching(capture: Capture, condition: &str, fields: &[&str], expected: 
         name: "fields.yaml".to_owned(),
         text: rule.to_string(),
     }]);
-    let (mut reader, metadata) = Reader::from_input(Cursor::new(capture.bytes())).unwrap();
+    let (mut reader, metadata) = Reader::from_input(Cursor::new(capture.into_bytes())).unwrap();
     let mut state = CaptureState::new(&metadata);
     let mut actual = Vec::new();
     while let Some(captured) = reader.next_event().unwrap() {
@@ -184,8 +184,12 @@ fn reads_all_process_list_versions() {
         .zip(PROCESS_BLOCKS)
         .chain((1..).zip(PROVISIONAL_PROCESS_BLOCKS));
     for (version, kind) in versions {
-        let list = [process(version, 7, 7, 1), process(version, 8, 8, 7)].concat();
-        let bytes = Capture::new().block(kind, &list).bytes();
+        let list = [
+            process_entry(version, 7, 7, 1),
+            process_entry(version, 8, 8, 7),
+        ]
+        .concat();
+        let bytes = Capture::new().block(kind, &list).into_bytes();
         let (_, metadata) = Reader::from_input(Cursor::new(bytes)).unwrap();
         let [first, second] = &metadata.processes[..] else {
             panic!("{version}: {}", metadata.processes.len())
@@ -369,7 +373,7 @@ fn state_only_events_are_numbered_but_not_evaluated() {
 #[test]
 fn concatenated_capture_resets_state() {
     let first = open(host_with_process(7), 7, 5, "/etc/shadow");
-    let second = read(host(&[(9, 9, 0)]), 9, 5);
+    let second = read(host_with_threads(&[(9, 9, 0)]), 9, 5);
     let second = read(second, 7, 5);
     let expected = ["open /etc/shadow cat", "read - cat", "read - <NA>"];
     check(
@@ -410,7 +414,7 @@ fn vfork_children_are_created_by_their_own_event() {
 
 #[test]
 fn unknown_parents_are_omitted() {
-    let capture = read(host(&[(7, 7, 999), (8, 8, 7)]), 7, 3);
+    let capture = read(host_with_threads(&[(7, 7, 999), (8, 8, 7)]), 7, 3);
     check(
         read(capture, 8, 3),
         &["proc.pid", "proc.ppid"],
@@ -449,7 +453,7 @@ fn orphans_are_reparented_to_the_nearest_subreaper() {
     const SET_CHILD_SUBREAPER: u32 = 36;
 
     // The process tree is 1 -> 7 -> 8 -> 9, so process 9 is orphaned when 8 exits.
-    let process_tree = || host(&[(1, 1, 0), (7, 7, 1), (8, 8, 7), (9, 9, 8)]);
+    let process_tree = || host_with_threads(&[(1, 1, 0), (7, 7, 1), (8, 8, 7), (9, 9, 8)]);
     let exit_parent =
         |capture, reaper| with_event(capture, 3, 8, PROCEXIT, &exit_parameters(reaper));
     let with_subreaper_7 = |capture| {
@@ -596,8 +600,8 @@ fn legacy_execve_takes_path_from_enter_event() {
 
 #[test]
 fn legacy_execve_preserves_missing_attributes() {
-    let entry = with_event(host_with_process(7), 1, 7, EXECVE - 1, &[text("/bin/bash")]);
-    let capture = with_event(entry, 1, 7, EXECVE, &legacy_execve_parameters());
+    let with_enter_event = with_event(host_with_process(7), 1, 7, EXECVE - 1, &[text("/bin/bash")]);
+    let capture = with_event(with_enter_event, 1, 7, EXECVE, &legacy_execve_parameters());
     let fields = [
         "proc.exepath",
         "proc.cmdline",
@@ -610,7 +614,12 @@ fn legacy_execve_preserves_missing_attributes() {
 
 #[test]
 fn pidfd_getfd_copies_the_descriptor() {
-    let capture = open(host(&[(7, 7, 0), (8, 8, 7)]), 8, 6, "/etc/shadow");
+    let capture = open(
+        host_with_threads(&[(7, 7, 0), (8, 8, 7)]),
+        8,
+        6,
+        "/etc/shadow",
+    );
     let capture = with_event(capture, 1, 7, PIDFD_OPEN, &[le64(3), le64(8), le32(0)]);
     let capture = with_event(
         capture,
@@ -673,7 +682,7 @@ fn unsupported_files_are_rejected() {
         (header(0x1a2b_3c4d, 2), "unsupported format version"),
         (header(7, 1), "not a .scap file"),
     ] {
-        let bytes = Capture::default().block(0x0a0d_0d0a, &body).bytes();
+        let bytes = Capture::default().block(0x0a0d_0d0a, &body).into_bytes();
         let error = Reader::from_input(Cursor::new(bytes))
             .unwrap_err()
             .to_string();
@@ -687,7 +696,8 @@ fn loopback_addresses_are_local_in_a_container() {
     let document =
         serde_json::json!({"container": {"type": 0, "id": &id[..12], "ip": "172.17.0.2"}});
 
-    // Process 9 starts in the container and creates an IPv4 (2) stream (1) socket as descriptor 3.
+    // Process 9 starts in the container and creates an IPv4 stream socket (family 2, type 1) as
+    // descriptor 3.
     let parameters = clone_in_container(&id[..64]);
     let start = host_with_process(7).event(
         Layout::Large,
@@ -781,8 +791,8 @@ fn at_syscalls_report_directory_fd() {
 fn infers_preexisting_udp_socket_role_from_first_use() {
     let (local, peer) = (([10, 0, 0, 1], 5_000), ([10, 0, 0, 2], 53));
 
-    // Thread 7's descriptor list: descriptor 3, inode 42, is a bound IPv4 (type 5) UDP (protocol 3)
-    // socket.
+    // Thread 7 has one descriptor (number 3, inode 42): a bound IPv4 UDP socket (type 5, protocol
+    // 3).
     let descriptor_list = [
         le64(7),
         le64(3),

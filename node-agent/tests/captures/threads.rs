@@ -55,8 +55,8 @@ const CORRELATIONS: &str = "
   priority: INFO
 ";
 
-fn rules(official: Option<&Path>, text: &str) -> RuleSet {
-    let mut files = official.map(falco_rules).unwrap_or_default();
+fn rules(data_dir: Option<&Path>, text: &str) -> RuleSet {
+    let mut files = data_dir.map(falco_rules).unwrap_or_default();
     files.push(RuleFile {
         name: "frequent.yaml".to_owned(),
         text: text.to_owned(),
@@ -180,11 +180,11 @@ fn check(dir: &Path, rules: &RuleSet) {
     let outcome = runner.run(
         &(lengths, prop::sample::select(vec![1, 2, 4])),
         |(lengths, threads)| {
-            let found = evaluate(&events, rules, &lengths, threads);
+            let actual = evaluate(&events, rules, &lengths, threads);
             prop_assert!(
-                found == expected,
+                actual == expected,
                 "alerts differ: got {}, expected {}",
-                found.len(),
+                actual.len(),
                 expected.len()
             );
             Ok(())

@@ -1,4 +1,4 @@
-//! Writes synthetic capture files with all types of blocks and events.
+//! Builds synthetic capture files from arbitrary blocks and events.
 
 /// Process list block types, by version.
 pub(crate) const PROCESS_BLOCKS: [u32; 9] = [
@@ -80,7 +80,11 @@ impl Capture {
         };
         self.block(
             kind,
-            &[&[0; 2][..], &event(layout, seconds, tid, code, values)].concat(),
+            &[
+                &[0; 2][..],
+                &encode_event(layout, seconds, tid, code, values),
+            ]
+            .concat(),
         )
     }
 
@@ -93,16 +97,16 @@ impl Capture {
         code: u16,
         values: &[Vec<u8>],
     ) -> Self {
-        let body = event(Layout::V2, seconds, tid, code, values);
+        let body = encode_event(Layout::V2, seconds, tid, code, values);
         self.block(0x217, &[&[0; 2][..], &flags.to_le_bytes(), &body].concat())
     }
 
-    pub(crate) fn bytes(self) -> Vec<u8> {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.0
     }
 }
 
-fn event(layout: Layout, seconds: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Vec<u8> {
+fn encode_event(layout: Layout, seconds: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Vec<u8> {
     let has_count = layout != Layout::V1;
     let width = if layout == Layout::Large && LARGE_EVENT_TYPES.contains(&code) {
         4
@@ -151,7 +155,7 @@ pub(crate) fn le32(number: u32) -> Vec<u8> {
 
 /// Encodes a process list entry in the given format version. Most fields get distinct values so
 /// that tests catch swapped fields.
-pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
+pub(crate) fn process_entry(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
     // Returns the bytes only if this version has the field.
     let since = |added_in: u8, bytes: Vec<u8>| {
         if version >= added_in {

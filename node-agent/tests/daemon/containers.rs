@@ -9,8 +9,8 @@ use super::*;
 /// There is no container runtime to query in these tests, so don't wait for metadata.
 const NO_METADATA_WAIT: &str = "containers: {metadata_timeout: 0s}";
 
-/// Defines the shell function `run_container ID USER`. It runs `true mark` as user and group 1,
-/// which are `USER` and `USER-group` in the container, and `daemon` on the host.
+/// Defines the shell function `run_container ID USER`, which runs `true mark` with UID and GID 1.
+/// These IDs map to `USER` and `USER-group` in the container, and to `daemon` on the host.
 const RUN_CONTAINER: &str = r#"
     run_container() (
         mkdir -p $2/rootfs/bin $2/rootfs/etc
@@ -45,7 +45,7 @@ fn launch(deployment: Deployment, shell: &Shell, output: &str, commands: &str) -
 
 /// Waits for the nth alert, counting from 1, and asserts that it contains `expected`.
 #[track_caller]
-fn check_mark(agent: &Agent, number: usize, expected: &str) {
+fn assert_nth_alert_contains(agent: &Agent, number: usize, expected: &str) {
     let alert = agent.nth_alert("Mark", number);
     let output = alert["output"].as_str().unwrap();
     assert!(
@@ -96,7 +96,7 @@ fn resolves_users_and_groups_of_exited_containers() {
         agent.signal(Signal::SIGCONT);
 
         for (number, (id, user)) in (1..).zip(&containers) {
-            check_mark(
+            assert_nth_alert_contains(
                 &agent,
                 number,
                 &format!("<{id} {user} {user}-group /home/{user}>"),
@@ -174,7 +174,7 @@ fn container_is_found_in_any_hierarchy() {
             service.enter(),
             cgroup.enter()
         ));
-        check_mark(&agent, number, expected);
+        assert_nth_alert_contains(&agent, number, expected);
     }
 }
 
@@ -196,5 +196,5 @@ fn resolves_own_cgroup_path_inside_cgroup_namespace() {
     let agent = launch(Deployment::Host, &shell, "<%thread.cgroups>", &commands);
 
     shell.run("true </dev/full");
-    check_mark(&agent, 1, &format!("/{id}>"));
+    assert_nth_alert_contains(&agent, 1, &format!("/{id}>"));
 }

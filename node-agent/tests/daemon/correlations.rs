@@ -1,4 +1,5 @@
-//! End-to-end tests for correlations and Sigma rules: live, replayed, and with `rules eval`.
+//! End-to-end tests for correlations and Sigma rules, and for the `rules eval` and `rules test`
+//! commands.
 
 use serde_json::json;
 
@@ -74,7 +75,8 @@ fn replay_matches_live_alerts() {
     assert_eq!((live.len(), &live), (6, &replayed));
 }
 
-/// The first agent sees the fork, and the second one finds the process in /proc.
+/// The first agent sees the process being forked, while the restarted agent finds it in /proc. Both
+/// must compute the same keys.
 #[test]
 fn keys_survive_exec_and_agent_restart() {
     if !can_capture() {

@@ -1,4 +1,4 @@
-//! DNS capture with real clients, which query dnsmasq in an isolated network namespace.
+//! Tests DNS capture with real clients, which query dnsmasq in an isolated network namespace.
 
 use std::net::UdpSocket;
 
@@ -62,7 +62,7 @@ sock.sendto(b'x', ('127.0.0.1', 9))
 sock.send(b'ID\\1\\0\\0\\1' + bytes(6) + b'\\6detour\\4test\\0\\0\\1\\0\\1')
 sock.recv(512)";
 
-fn start(deployment: Deployment, shell: &mut Shell, settings: &str, commands: &str) -> Agent {
+fn start(deployment: Deployment, shell: &mut Shell, extra_config: &str, commands: &str) -> Agent {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir_all(dir.path().join("rules.d")).unwrap();
     for (name, text) in [
@@ -79,7 +79,7 @@ fn start(deployment: Deployment, shell: &mut Shell, settings: &str, commands: &s
         "cd {}; PATH=$PATH:/usr/sbin; in_network() {{ unshare --net --mount sh -e network.sh sh -c \"$1\" >/dev/null; }}",
         dir.path().display()
     ));
-    Agent::launch(deployment, dir, shell.process.id(), settings, commands)
+    Agent::launch(deployment, dir, shell.process.id(), extra_config, commands)
 }
 
 /// Returns a rule's alert messages without the timestamp, priority and container.
@@ -110,7 +110,7 @@ fn wait_for_message(agent: &Agent, rule: &str, message: &str) {
 fn attributes_queries_and_answers_to_common_clients() {
     for deployment in deployments() {
         let mut shell = Shell::start();
-        let agent = start(deployment, &mut shell, NO_SETTINGS, NO_COMMANDS);
+        let agent = start(deployment, &mut shell, NO_EXTRA_CONFIG, NO_COMMANDS);
 
         shell.run(
             r#"in_network 'getent ahostsv4 udp.test; getent ahosts alias.test; getent ahostsv4 missing.test
@@ -168,7 +168,7 @@ fn attributes_queries_and_answers_to_common_clients() {
 fn connection_reports_queried_name() {
     for deployment in deployments() {
         let mut shell = Shell::start();
-        let agent = start(deployment, &mut shell, NO_SETTINGS, NO_COMMANDS);
+        let agent = start(deployment, &mut shell, NO_EXTRA_CONFIG, NO_COMMANDS);
 
         // The agent reads `resolv.conf` through a process in the namespace, so keep one alive.
         shell.run(
@@ -215,7 +215,7 @@ fn resolves_names_in_rules_only_when_enabled() {
     let mut shell = Shell::start();
     let mut query = [0; 512];
 
-    let agent = start(Deployment::Host, &mut shell, NO_SETTINGS, &use_server);
+    let agent = start(Deployment::Host, &mut shell, NO_EXTRA_CONFIG, &use_server);
     shell.run("cat /etc/shadow >/dev/null");
     agent.nth_alert("Shadow read", 1);
     server.set_nonblocking(true).unwrap();
@@ -243,7 +243,7 @@ fn runs_without_net_admin_and_reports_dns_unavailable() {
     let agent = start(
         Deployment::Host,
         &mut shell,
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         without_capability,
     );
 
@@ -270,7 +270,7 @@ fn no_thread_retains_net_admin() {
         return;
     }
     let mut shell = Shell::start();
-    let agent = start(Deployment::Host, &mut shell, NO_SETTINGS, NO_COMMANDS);
+    let agent = start(Deployment::Host, &mut shell, NO_EXTRA_CONFIG, NO_COMMANDS);
 
     let process = procfs::process::Process::new(agent.pid().as_raw()).unwrap();
     let threads = process.tasks().unwrap().flatten();

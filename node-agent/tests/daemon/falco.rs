@@ -80,7 +80,7 @@ fn privileges_match_run_command() {
         Deployment::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         NO_COMMANDS,
     );
 

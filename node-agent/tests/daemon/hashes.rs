@@ -1,4 +1,7 @@
 //! Checks the hashes in alerts and rules against `sha256sum`.
+//!
+//! Each command's last argument is a marker that identifies its alert. Markers that end in `loud`
+//! raise a warning, and markers that end in `quiet` raise a notice.
 
 use super::*;
 

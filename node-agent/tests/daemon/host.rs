@@ -1,4 +1,5 @@
-//! Users and files are resolved against the host or their own container, wherever the agent runs.
+//! Tests that users and files are resolved on the host or in the process's container, regardless of
+//! where the agent runs.
 
 use super::rules::rule;
 use super::*;
@@ -184,7 +185,7 @@ fn agent_in_pod_resolves_host_users_files_and_processes() {
         Deployment::Pod,
         dir_with_rules(),
         shell.process.id(),
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         shadow,
     );
 
@@ -257,7 +258,7 @@ fn inode_collision_across_overlay_layers_does_not_match() {
         Deployment::Host,
         dir,
         shell.process.id(),
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         OVERLAY,
     );
     shell.run(&format!(
@@ -411,7 +412,7 @@ fn script_path_is_resolved_through_symlinks() {
         Deployment::Host,
         dir,
         shell.process.id(),
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         NO_COMMANDS,
     );
 

@@ -18,8 +18,8 @@ const MOUNTS: &str = r"
     trap 'kill -KILL $inner $outer' EXIT
     cd outer";
 
-/// Makes every kind of path-based syscall through a symlink, using both relative and absolute
-/// paths.
+/// Makes a variety of path-based syscalls through a symlink, using both relative and absolute
+/// paths, and then runs a command in the container.
 const PATH_SYSCALLS: &str = r"
     for directory in link $PWD/link; do
         echo >$directory/a; cat $directory/a >/dev/null; chmod 700 $directory/a; chown 0 $directory/a
@@ -30,9 +30,11 @@ const PATH_SYSCALLS: &str = r"
     echo 'su root -c /bin/true; echo >/ran' >&3
     until [ -e rootfs/ran ]; do sleep 0.05; done";
 
-/// Sets up a FUSE mount that hangs when its server is stopped. Returns a shell on that mount (with
-/// the server's PID in `$inner`), an agent directory with rules, and the directory holding the
-/// mounts, or `None` if the test must be skipped.
+/// Sets up a FUSE mount that hangs when its server is stopped. Returns `None` if the test must be
+/// skipped.
+///
+/// The tuple holds a shell on the mount (with the server's PID in `$inner`), an agent directory
+/// with rules, and the directory that contains the mounts.
 fn set_up_fuse_mount() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
     if ["runc", "busybox", "jq", "bindfs"]
         .iter()
@@ -82,7 +84,7 @@ fn hung_filesystem_does_not_block_detection_without_helper() {
             Deployment::Host,
             dir,
             shell.process.id(),
-            NO_SETTINGS,
+            NO_EXTRA_CONFIG,
             NO_COMMANDS,
         );
 
@@ -129,7 +131,7 @@ fn hung_filesystem_does_not_delay_other_alerts_or_shutdown() {
         return;
     };
     let scope = shell.process.id();
-    let agent = Agent::launch(Deployment::Host, dir, scope, NO_SETTINGS, NO_COMMANDS);
+    let agent = Agent::launch(Deployment::Host, dir, scope, NO_EXTRA_CONFIG, NO_COMMANDS);
 
     // Start a container and make syscalls on the FUSE mount, then hang the mount. The agent is
     // paused so that it only sees the syscalls afterward. Reading `/etc/shadow`, which is on
@@ -184,7 +186,7 @@ fn hung_filesystem_does_not_delay_other_alerts_or_shutdown() {
     // A new agent starts and detects events even though some processes have their working
     // directory, root and executable on the hung filesystem. It appends to the same file, so its
     // alert is the third.
-    let agent = Agent::launch(Deployment::Host, dir, scope, NO_SETTINGS, NO_COMMANDS);
+    let agent = Agent::launch(Deployment::Host, dir, scope, NO_EXTRA_CONFIG, NO_COMMANDS);
     shell.run("true </etc/shadow");
     agent.nth_alert("Shadow read", 3);
 
@@ -218,7 +220,7 @@ fn on_demand_field_timeout_marks_alert_incomplete() {
         Deployment::Host,
         dir,
         shell.process.id(),
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         NO_COMMANDS,
     );
     let alert_fields = |number| agent.nth_alert("Count", number)["output_fields"].clone();
@@ -268,7 +270,7 @@ fn helper_is_reused_after_it_recovers() {
         Deployment::Host,
         dir,
         shell.process.id(),
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         NO_COMMANDS,
     );
     let is_unresponsive = || {

@@ -42,7 +42,7 @@ const SHADOW_RULE: &str = r#"
   tags: [host, T1003.008]
 "#;
 
-const NO_SETTINGS: &str = "";
+const NO_EXTRA_CONFIG: &str = "";
 const NO_COMMANDS: &str = "";
 
 /// Returns a timeout long enough for a busy machine, scaled up under emulation.
@@ -373,7 +373,7 @@ fn alert_contains_the_process_and_its_ancestors() {
     assert_eq!(fields["proc.pname"], "sh");
     assert!(
         fields["proc.aname[2]"].is_string(),
-        "the test is the grandparent: {alert}"
+        "the test process should be the grandparent: {alert}"
     );
     assert_eq!(alert["priority"], "Warning");
     assert_eq!(alert["source"], "syscall");
@@ -412,7 +412,7 @@ fn agent_is_not_dumpable() {
         Deployment::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         other_group,
     );
 
@@ -448,7 +448,7 @@ fn memory_is_locked_on_machines_with_swap_space() {
             Deployment::Host,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
-            NO_SETTINGS,
+            NO_EXTRA_CONFIG,
             &commands,
         );
         let locked_kb = procfs::process::Process::new(agent.pid().as_raw())
@@ -531,7 +531,7 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     let alert = &agent.alerts_for("Shadow read, renamed")[0];
     assert_eq!(
         alert["output_fields"]["proc.pname"], "sh",
-        "the process table is kept: {alert}"
+        "the process table should survive a reload: {alert}"
     );
 
     // An invalid change is reported, and the previous rules stay active.
@@ -583,7 +583,7 @@ fn reports_cpu_limit_kill_after_restart() {
         Deployment::Host,
         tempfile::tempdir().unwrap(),
         shell.process.id(),
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         PERSIST_STATE,
     );
 
@@ -621,7 +621,7 @@ fn reports_cpu_limit_kill_after_restart() {
         Deployment::Host,
         dir,
         shell.process.id(),
-        NO_SETTINGS,
+        NO_EXTRA_CONFIG,
         PERSIST_STATE,
     );
     let alert = agent.nth_alert("Tiercel internal: monitoring gap", 1);
@@ -812,7 +812,8 @@ fn check_and_doctor_warn_about_suspicious_overrides() {
     }
 }
 
-/// Kernels with backports, such as RHEL 8's, report an old version.
+/// Kernels with backported BPF features, such as RHEL 8's, report an old version, so `doctor` can't
+/// rely on the version number.
 #[test]
 fn doctor_probes_kernel_regardless_of_version() {
     if !can_capture() {

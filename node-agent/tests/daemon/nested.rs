@@ -1,12 +1,12 @@
-//! Nodes that are themselves containers, as in a `kind` cluster: each has its own PID namespace and
-//! `/proc`.
+//! Tests for nodes that are themselves containers, as in a `kind` cluster. Each node has its own
+//! PID namespace and `/proc`.
 
 use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::{Agent, Deployment, NO_SETTINGS, can_capture};
+use crate::{Agent, Deployment, NO_EXTRA_CONFIG, can_capture};
 
 /// Wraps the agent's command line (`$@`) in a nested node. PID 1 is a shell, PID 2 is a subshell
 /// that predates the agent and runs each line from the `commands` FIFO, and PID 3 is the agent.
@@ -37,7 +37,7 @@ fn start_node(commands: &str) -> Agent {
     fs::write(dir.path().join("rules.d/reader.yaml"), RULE).unwrap();
 
     let init = 1;
-    Agent::launch(Deployment::Host, dir, init, NO_SETTINGS, commands)
+    Agent::launch(Deployment::Host, dir, init, NO_EXTRA_CONFIG, commands)
 }
 
 fn run_in(node: &Agent, command: &str) {

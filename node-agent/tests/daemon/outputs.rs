@@ -1,4 +1,4 @@
-//! Outputs that are unavailable, get rotated or receive attacker-controlled text.
+//! Tests for outputs that are unavailable, get rotated or receive attacker-controlled text.
 
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
@@ -22,7 +22,7 @@ fn outputs_recover_and_escape_control_characters() {
             deployment,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
-            NO_SETTINGS,
+            NO_EXTRA_CONFIG,
             &variables,
         );
 

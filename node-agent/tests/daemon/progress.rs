@@ -28,7 +28,7 @@ fn failed_checks(agent: &Agent) -> Vec<String> {
     names
 }
 
-fn trace(request: libc::c_uint, thread: i32) {
+fn ptrace(request: libc::c_uint, thread: i32) {
     // SAFETY: these requests take no pointer arguments.
     let result = unsafe { libc::ptrace(request, thread, 0_usize, 0_usize) };
     assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
@@ -72,8 +72,8 @@ fn agent_is_not_ready_while_an_actor_hangs() {
         let thread = thread
             .unwrap_or_else(|| panic!("thread `{name}` not found"))
             .tid;
-        trace(libc::PTRACE_SEIZE, thread);
-        trace(libc::PTRACE_INTERRUPT, thread);
+        ptrace(libc::PTRACE_SEIZE, thread);
+        ptrace(libc::PTRACE_INTERRUPT, thread);
         waitpid(
             nix::unistd::Pid::from_raw(thread),
             Some(WaitPidFlag::__WALL),
@@ -86,7 +86,7 @@ fn agent_is_not_ready_while_an_actor_hangs() {
                 failed_checks(&agent) == [check]
             });
         });
-        trace(libc::PTRACE_DETACH, thread);
+        ptrace(libc::PTRACE_DETACH, thread);
         result.unwrap();
     }
     agent.wait("the agent is ready again", || {

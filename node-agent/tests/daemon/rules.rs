@@ -1,4 +1,4 @@
-//! The agent reports its rule status and every rule change.
+//! Tests rule reloads and how the agent reports its rule status and rule changes.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn rule_change_alert_includes_diff_and_process() {
             deployment,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
-            NO_SETTINGS,
+            NO_EXTRA_CONFIG,
             links,
         );
 
@@ -90,7 +90,7 @@ fn startup_reports_invalid_file_and_uses_saved_version() {
 
         // On the first run there is no valid version to fall back to, so the agent rejects the file
         // and isn't ready. It still loads the rule in `other.yaml`.
-        let other = format!(
+        let commands = format!(
             "echo \"{}\" >rules.d/other.yaml; {CORRUPT_RULES}",
             rule("Other", "evt.type = mkdir", "o")
         );
@@ -98,8 +98,8 @@ fn startup_reports_invalid_file_and_uses_saved_version() {
             deployment,
             tempfile::tempdir().unwrap(),
             shell.process.id(),
-            NO_SETTINGS,
-            &other,
+            NO_EXTRA_CONFIG,
+            &commands,
         );
         assert_eq!(agent.nth_alert(LOAD_FAILED, 1)["priority"], "Critical");
         assert!(agent.get("/readyz").starts_with("HTTP/1.1 503"));
@@ -121,7 +121,7 @@ fn startup_reports_invalid_file_and_uses_saved_version() {
             deployment,
             dir,
             shell.process.id(),
-            NO_SETTINGS,
+            NO_EXTRA_CONFIG,
             CORRUPT_RULES,
         );
         agent.nth_alert(LOAD_FAILED, 2);
@@ -148,7 +148,7 @@ fn new_rules_get_the_environment_without_a_restart() {
             deployment,
             tempfile::tempdir().unwrap(),
             shell.borrow().process.id(),
-            NO_SETTINGS,
+            NO_EXTRA_CONFIG,
             NO_COMMANDS,
         );
 
@@ -210,7 +210,7 @@ fn warns_about_pod_owner_fields_without_kubernetes_api() {
             Deployment::Host,
             dir,
             shell.process.id(),
-            NO_SETTINGS,
+            NO_EXTRA_CONFIG,
             environment,
         );
         let log = agent.read("agent.log");
@@ -220,7 +220,7 @@ fn warns_about_pod_owner_fields_without_kubernetes_api() {
         );
         assert!(
             !log.contains("k8smeta.pod.name' requires"),
-            "the pod name is available from the runtime: {log}"
+            "the pod name comes from the runtime and should not cause a warning: {log}"
         );
 
         agent.wait("/readyz reports the rule status", || {

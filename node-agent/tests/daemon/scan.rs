@@ -49,8 +49,8 @@ for child in children.values():
 
 #[test]
 fn scan_finds_processes_in_every_state() {
-    // A `headless` process has lost its main thread, and a `lower` process has a lower PID than its
-    // parent.
+    // A `headless` process has lost its main thread, a `parent` process has a zombie child, and a
+    // `lower` process has a lower PID than its parent.
     let states = [
         "sleeping",
         "stopped",
@@ -86,7 +86,7 @@ fn scan_finds_processes_in_every_state() {
             deployment,
             dir,
             shell.process.id(),
-            NO_SETTINGS,
+            NO_EXTRA_CONFIG,
             NO_COMMANDS,
         );
 

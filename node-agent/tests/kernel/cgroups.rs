@@ -16,7 +16,7 @@ fn cgroup2_mount() -> Option<PathBuf> {
         .map(Path::to_owned)
 }
 
-/// Creates two nested cgroups and removes them.
+/// The `cgroups` workload: creates two nested cgroups and removes them.
 pub(crate) fn run() {
     let outer = cgroup2_mount()
         .unwrap()

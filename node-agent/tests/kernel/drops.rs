@@ -117,7 +117,7 @@ fn assert_all_accounted_for(drops: &DropReport, events: &[KernelEvent]) {
     assert_eq!(
         cgroup_total,
         drops.dropped() + drops.rate_limited(),
-        "each drop is attributed to a cgroup: {drops:?}"
+        "every drop should be attributed to a cgroup: {drops:?}"
     );
 }
 

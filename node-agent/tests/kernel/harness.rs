@@ -17,9 +17,9 @@ pub(crate) use tiercel_skip::skip;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The environment variable that selects the workload's scenario.
-pub(crate) const SCENARIO: &str = "TIERCEL_TEST_SCENARIO";
+pub(crate) const SCENARIO_ENV: &str = "TIERCEL_TEST_SCENARIO";
 /// The environment variable that holds the workload's temporary directory.
-pub(crate) const DIRECTORY: &str = "TIERCEL_TEST_DIRECTORY";
+pub(crate) const DIRECTORY_ENV: &str = "TIERCEL_TEST_DIRECTORY";
 
 /// Returns the reason why kernel tests can't run on this host, if any.
 pub(crate) fn missing_requirement() -> Option<&'static str> {
@@ -49,8 +49,8 @@ impl Workload {
         let directory = tempfile::tempdir().unwrap();
         let child = Command::new(std::env::current_exe().unwrap())
             .args(["workload::run", "--exact", "--nocapture"])
-            .env(SCENARIO, scenario)
-            .env(DIRECTORY, directory.path())
+            .env(SCENARIO_ENV, scenario)
+            .env(DIRECTORY_ENV, directory.path())
             .env_remove("NEXTEST")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -96,14 +96,14 @@ impl Workload {
 }
 
 /// Runs a scenario and returns its events.
-pub(crate) fn capture(scenario: &str) -> Option<Captured> {
+pub(crate) fn capture(scenario: &str) -> Option<CapturedRun> {
     let workload = Workload::start(scenario)?;
     let source = KernelSource::open(&workload.options()).unwrap();
     Some(capture_with(workload, source))
 }
 
 /// Runs a workload's scenario with an already open source.
-pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> Captured {
+pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> CapturedRun {
     assert!(
         source.capabilities().is_complete(),
         "{:?}",
@@ -112,11 +112,11 @@ pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> 
     workload.run();
     let pid = workload.pid();
     let events = drain_until(&mut source, |events| {
-        events.iter().any(|event| is_exit_of(event, pid))
+        events.iter().any(|event| is_process_exit(event, pid))
     });
     let drops = source.drops();
     assert_eq!(drops.malformed, 0);
-    Captured {
+    CapturedRun {
         pid,
         directory: workload.directory,
         events,
@@ -175,13 +175,14 @@ pub(crate) fn script_alert_outputs(
 /// Reads events until a condition holds.
 pub(crate) fn drain_until(
     source: &mut KernelSource,
-    done: impl Fn(&[KernelEvent]) -> bool,
+    is_done: impl Fn(&[KernelEvent]) -> bool,
 ) -> Vec<KernelEvent> {
     let deadline = Instant::now() + TIMEOUT;
     let mut events = Vec::new();
     loop {
         let read = source.next_batch(&mut events).unwrap();
-        if read.progress == Progress::CaughtUp && !source.has_unsettled_events() && done(&events) {
+        if read.progress == Progress::CaughtUp && !source.has_unsettled_events() && is_done(&events)
+        {
             return events;
         }
         assert!(
@@ -193,19 +194,19 @@ pub(crate) fn drain_until(
 }
 
 /// Returns whether the event marks the exit of process `pid`.
-pub(crate) fn is_exit_of(kernel_event: &KernelEvent, pid: u32) -> bool {
+pub(crate) fn is_process_exit(kernel_event: &KernelEvent, pid: u32) -> bool {
     kernel_event.pid == pid
         && matches!(&kernel_event.data, KernelEventData::Exit(exit) if exit.last_thread)
 }
 
 /// The events captured from a workload.
-pub(crate) struct Captured {
+pub(crate) struct CapturedRun {
     pub(crate) pid: u32,
     pub(crate) directory: TempDir,
     pub(crate) events: Vec<KernelEvent>,
 }
 
-impl Captured {
+impl CapturedRun {
     /// Returns the canonical path of a file in the workload's directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().canonicalize().unwrap().join(name)
@@ -231,15 +232,15 @@ impl Captured {
         })
     }
 
-    pub(crate) fn paths(&self) -> impl Iterator<Item = &PathCall> {
+    pub(crate) fn path_calls(&self) -> impl Iterator<Item = &PathCall> {
         self.events.iter().filter_map(|event| match &event.data {
             KernelEventData::Path(call) => Some(call),
             _ => None,
         })
     }
 
-    /// Returns the scalar syscalls with the given name.
-    pub(crate) fn scalars<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Scalar> {
+    /// Returns the calls to the `name` syscall that were captured as [`Scalar`] events.
+    pub(crate) fn scalar_calls<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Scalar> {
         self.events
             .iter()
             .filter_map(move |event| match &event.data {

@@ -9,11 +9,11 @@ use tiercel_agent_capture::{
 };
 use tiercel_detection::event::kinds;
 
-use crate::harness::{Captured, Workload, capture, capture_with, drain_until, is_exit_of};
+use crate::harness::{CapturedRun, Workload, capture, capture_with, drain_until, is_process_exit};
 use crate::workload::{MISSING_FILE, STOP};
 
-/// Number of rule changes during the flood.
-const CHANGES: usize = 50;
+/// Number of rule changes to make while the workload floods the sensor with events.
+const RULE_CHANGES: usize = 50;
 
 fn states(source: &KernelSource) -> Vec<(&'static str, HookState)> {
     source
@@ -66,8 +66,8 @@ fn syscall_hooks_are_attached_if_rules_need_them() {
     source.set_syscalls(&RequiredSyscalls::all()).unwrap();
     let captured = capture_with(workload, source);
     assert!(
-        captured.paths().count() > 10,
-        "reattached hooks capture events"
+        captured.path_calls().count() > 10,
+        "reattached hooks should capture events"
     );
 }
 
@@ -132,18 +132,19 @@ fn rule_changes_drop_no_events() {
             source.set_syscalls([&fewer, &all][changes % 2]).unwrap();
             source.next_batch(&mut events).unwrap();
             changes += 1;
-            if changes == CHANGES && !workload_thread.is_finished() {
+            if changes == RULE_CHANGES && !workload_thread.is_finished() {
                 std::fs::write(directory.join(STOP), "").unwrap();
             }
         }
         assert!(
-            changes >= CHANGES,
+            changes >= RULE_CHANGES,
             "the workload exited after {changes} changes"
         );
     });
 
     // Read the remaining events, up to the workload's exit.
-    let contains_exit = |batch: &[KernelEvent]| batch.iter().any(|event| is_exit_of(event, pid));
+    let contains_exit =
+        |batch: &[KernelEvent]| batch.iter().any(|event| is_process_exit(event, pid));
     let has_exited = contains_exit(&events);
     events.extend(drain_until(&mut source, |rest| {
         has_exited || contains_exit(rest)
@@ -165,12 +166,12 @@ fn rule_changes_drop_no_events() {
     assert_eq!(
         events.iter().filter(is_flood).count(),
         count,
-        "captured and attempted opens differ after {CHANGES} rule changes"
+        "captured and attempted opens differ after {RULE_CHANGES} rule changes"
     );
 }
 
 /// Counts the events by process and type.
-fn counts(captured: &Captured) -> BTreeMap<String, usize> {
+fn counts(captured: &CapturedRun) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for KernelEvent { pid, data, .. } in &captured.events {
         let name = format!("{data:?}")

@@ -50,9 +50,9 @@ const END_MARKER: &str = "/no/such/end";
 /// Runs the [`SCENARIO`] workload, which makes syscalls with a wide range of arguments. Each line
 /// on stdin starts a round, and a failed `chdir` to [`END_MARKER`] ends it.
 pub(crate) fn run(directory: &Path) {
-    let names = prepare(directory);
+    let paths = create_files(directory);
     for _ in std::io::stdin().lock().lines() {
-        open_all(&names);
+        open_all(&paths);
         use_sockets(directory);
         use_numeric_arguments(directory);
         call(libc::SYS_chdir, &[ptr(&c_string(END_MARKER))]);
@@ -62,7 +62,7 @@ pub(crate) fn run(directory: &Path) {
 /// Creates files and links in `directory` and returns the paths for the workload to open. Several
 /// paths resolve to the same file, and some don't exist. Also changes into `directory`, because two
 /// of the paths are relative.
-fn prepare(directory: &Path) -> Vec<PathBuf> {
+fn create_files(directory: &Path) -> Vec<PathBuf> {
     let inner = directory.join("inner");
     fs::create_dir_all(inner.join(".ssh")).unwrap();
     fs::write(inner.join("shadow"), "").unwrap();
@@ -103,7 +103,7 @@ fn prepare(directory: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-fn open_all(names: &[PathBuf]) {
+fn open_all(paths: &[PathBuf]) {
     const FLAGS: [i32; 6] = [
         libc::O_RDONLY,
         libc::O_WRONLY,
@@ -112,11 +112,11 @@ fn open_all(names: &[PathBuf]) {
         libc::O_RDONLY | libc::O_CREAT | libc::O_EXCL,
         libc::O_PATH,
     ];
-    for name in names.iter().map(c_string) {
+    for path in paths.iter().map(c_string) {
         for flags in FLAGS.map(|flags| (flags | libc::O_NOCTTY | libc::O_NONBLOCK) as usize) {
             for fd in [
-                call(libc::SYS_openat, &[AT_FDCWD, ptr(&name), flags, 0o600]),
-                call(numbers::SYS_open, &[ptr(&name), flags, 0]),
+                call(libc::SYS_openat, &[AT_FDCWD, ptr(&path), flags, 0o600]),
+                call(numbers::SYS_open, &[ptr(&path), flags, 0]),
             ] {
                 close(fd);
             }
@@ -124,7 +124,7 @@ fn open_all(names: &[PathBuf]) {
         let how = [u64::from(libc::O_RDONLY as u32), 0, 0];
         close(call(
             libc::SYS_openat2,
-            &[AT_FDCWD, ptr(&name), how.as_ptr() as usize, 24],
+            &[AT_FDCWD, ptr(&path), how.as_ptr() as usize, 24],
         ));
     }
 }
@@ -400,7 +400,7 @@ impl Sensor {
     fn set_rules(&mut self, rules: RuleSet) {
         match (&mut self.detector, self.enricher.take()) {
             (Some(detector), _) => detector.replace_rules(rules),
-            (none, Some(enricher)) => *none = Some(Detector::new(enricher, rules, context())),
+            (slot, Some(enricher)) => *slot = Some(Detector::new(enricher, rules, context())),
             (None, None) => unreachable!("the enricher is taken by the first detector"),
         }
         let syscalls = self.detector.as_ref().unwrap().required_syscalls();
@@ -553,10 +553,10 @@ fn official_rules_have_the_same_alerts_with_kernel_filtering() {
     assert!(filtered.values > 0 && filtered.path > 0, "{filtered:?}");
 }
 
-/// The default rules must let the kernel filter syscalls by path. A single rule with a path
+/// The built-in rules must let the kernel filter syscalls by path. A single rule with a path
 /// condition that the kernel can't evaluate could prevent this.
 #[test]
-fn default_rules_allow_filtering_by_path() {
+fn builtin_rules_allow_filtering_by_path() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../detection/rules");
     // Emulated machines only have the installed rules.
     let entries = fs::read_dir(directory)
@@ -577,7 +577,7 @@ fn default_rules_allow_filtering_by_path() {
     };
 
     let (count, filtered) = assert_same_alerts(
-        "default rules",
+        "built-in rules",
         workload,
         std::iter::once(paths.iter().map(read).collect()),
     );
@@ -725,9 +725,10 @@ fn transfers_without_a_new_peer_are_filtered() {
     );
 }
 
-/// Asserts that `condition` triggers exactly `alerts` alerts and that other syscalls are filtered.
+/// Asserts that `condition` triggers exactly `expected_alerts` alerts and that other syscalls are
+/// filtered.
 #[track_caller]
-fn check_filtered(name: &str, condition: &str, alerts: usize) {
+fn check_filtered(name: &str, condition: &str, expected_alerts: usize) {
     let Some(workload) = Workload::start(SCENARIO) else {
         return;
     };
@@ -737,7 +738,7 @@ fn check_filtered(name: &str, condition: &str, alerts: usize) {
     }];
     let (count, filtered) = assert_same_alerts(name, workload, std::iter::once(rules));
     assert!(
-        count == alerts && filtered.values > 0,
+        count == expected_alerts && filtered.values > 0,
         "{count} alerts, {filtered:?}"
     );
 }
@@ -755,14 +756,14 @@ fn processes_that_left_a_container_are_not_filtered() {
     let text = rules_for(&[format!(
         "evt.type in (open, openat) and fd.name = {ORDINARY_FILE} and container.id != host"
     )]);
-    let rules = vec![RuleFile {
+    let files = vec![RuleFile {
         name: "left.yaml".to_owned(),
         text,
     }];
     let (count, _) = assert_same_alerts(
         "process outside its container",
         workload,
-        std::iter::once(rules),
+        std::iter::once(files),
     );
     assert_eq!(count, 2);
 }

@@ -26,7 +26,8 @@ const RULE: &str = "
 ";
 
 /// Opens the marker twice, 50ms apart, then prints `ready` and waits for stdin to close.
-const SCRIPT: &str = "read -r sign; exec 7</dev/null; : <marker; read -t 0.05 -r none; : <marker; echo ready; read -r end";
+const SCRIPT: &str = "read -r go; exec 7</dev/null; : <marker; read -t 0.05 -r unused; : <marker; echo ready; read \
+     -r end";
 
 pub(crate) fn detector(rules: &str) -> Detector {
     let mut host = LinuxHost::new();

@@ -75,8 +75,8 @@ fn processes_in(directory: &Path, enricher: &Enricher) -> Vec<String> {
 }
 
 /// The workload starts processes with different users, terminals, namespaces and so on, then
-/// creates the `complete` file. The process table built from their kernel events must match one
-/// built from `/proc`.
+/// creates the `complete` file. The process table built from their kernel events must match the
+/// table built from `/proc`.
 #[test]
 fn tracked_processes_match_proc() {
     let Some(mut workload) = Workload::start("process kinds") else {

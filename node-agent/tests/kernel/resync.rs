@@ -144,12 +144,12 @@ fn process_iterator_matches_proc() {
     let mut source = KernelSource::open(&KernelOptions::default()).unwrap();
     let iter = source
         .take_process_iter()
-        .expect("the kernel supports BPF iterators");
+        .expect("the kernel should support BPF iterators");
     let from_iterator = LinuxHost::new()
         .with_process_iter(Some(iter))
-        .running()
+        .running_processes()
         .unwrap();
-    let from_proc = LinuxHost::new().running().unwrap();
+    let from_proc = LinuxHost::new().running_processes().unwrap();
     let own_pids = [std::process::id(), std::os::unix::process::parent_id()];
     for pid in own_pids {
         let find_in =

@@ -10,13 +10,14 @@ use tiercel_agent_capture::kernel_event::KernelEventData;
 use tiercel_agent_capture::{KernelOptions, KernelSource, RequiredSyscalls, Scope};
 use tiercel_detection::event::kinds;
 
-use crate::harness::{Workload, capture_with, drain_until, is_exit_of, skip};
+use crate::harness::{Workload, capture_with, drain_until, is_process_exit, skip};
 
 /// A cgroup that is removed on drop.
 pub(crate) struct Cgroup(PathBuf);
 
 impl Cgroup {
-    /// Creates a cgroup under the first cgroup2 mount. Returns `None` on failure.
+    /// Creates a cgroup with an `inner` child under the first cgroup2 mount. Returns `None` on
+    /// failure.
     pub(crate) fn create(name: &str) -> Option<Self> {
         let mounts = fs::read_to_string("/proc/mounts").unwrap();
         let unified = mounts
@@ -29,7 +30,7 @@ impl Cgroup {
         Some(Self(path))
     }
 
-    /// Moves a process into the cgroup.
+    /// Moves a process into the `inner` child cgroup.
     pub(crate) fn add(&self, pid: u32) {
         fs::write(self.0.join("inner/cgroup.procs"), pid.to_string()).unwrap();
     }
@@ -102,23 +103,25 @@ fn check_cgroup_scope(path_for_sensor: impl FnOnce(&Path) -> PathBuf) {
     inside.run();
     let pid = inside.pid();
     let events = drain_until(&mut source, |all| {
-        all.iter().any(|event| is_exit_of(event, pid))
+        all.iter().any(|event| is_process_exit(event, pid))
     });
 
     // All events must come from `inside` or its children. Its thread is also reported as a fork, so
-    // `members` has three entries.
-    let mut members = vec![pid];
+    // `pids_in_scope` has three entries.
+    let mut pids_in_scope = vec![pid];
     for event in &events {
         if let KernelEventData::Fork(fork) = &event.data {
-            members.push(fork.child_pid);
+            pids_in_scope.push(fork.child_pid);
         }
     }
     assert!(
-        members.len() > 2,
-        "the workload created a thread and a child"
+        pids_in_scope.len() > 2,
+        "the workload should have created a thread and a child"
     );
     assert!(
-        events.iter().all(|event| members.contains(&event.pid)),
+        events
+            .iter()
+            .all(|event| pids_in_scope.contains(&event.pid)),
         "captured a process outside the cgroup"
     );
 }

@@ -54,8 +54,8 @@ fn detached_hooks_are_reattached() {
     assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
     assert_eq!(source.verify_hooks().unwrap(), []);
     assert!(
-        capture_with(workload, source).paths().count() > 10,
-        "events are captured again"
+        capture_with(workload, source).path_calls().count() > 10,
+        "events should be captured again"
     );
 }
 
@@ -70,7 +70,7 @@ fn sys_exit_links() -> Vec<RawFd> {
 
 /// Closes the `sys_exit` links chosen by `select` and has the agent repair the hook. Then runs the
 /// `paths` workload and returns its path event count.
-fn paths_after_repair(select: impl Fn(&[RawFd]) -> &[RawFd]) -> Option<usize> {
+fn count_path_events_after_repair(select: impl Fn(&[RawFd]) -> &[RawFd]) -> Option<usize> {
     let workload = Workload::start("paths")?;
     let mut source = KernelSource::open(&workload.options()).unwrap();
 
@@ -78,7 +78,7 @@ fn paths_after_repair(select: impl Fn(&[RawFd]) -> &[RawFd]) -> Option<usize> {
         nix::unistd::close(*link).unwrap();
     }
     assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
-    Some(capture_with(workload, source).paths().count())
+    Some(capture_with(workload, source).path_calls().count())
 }
 
 /// Mounts a filesystem of the given type where the agent expects tracefs. The mount is only visible
@@ -162,7 +162,7 @@ fn sys_enter_has_standbys_where_programs_can_be_preempted() {
 #[test]
 fn typed_tracepoint_replaces_a_perf_event_that_cannot_be_restored() {
     mount_over_tracefs("tracefs");
-    let Some(expected) = capture("paths").map(|captured| captured.paths().count()) else {
+    let Some(expected) = capture("paths").map(|captured| captured.path_calls().count()) else {
         return;
     };
     let workload = Workload::start("paths").unwrap();
@@ -178,7 +178,10 @@ fn typed_tracepoint_replaces_a_perf_event_that_cannot_be_restored() {
     } else {
         check_sys_exit(&source, Backend::Typed, 1, None);
     }
-    assert_eq!(capture_with(workload, source).paths().count(), expected);
+    assert_eq!(
+        capture_with(workload, source).path_calls().count(),
+        expected
+    );
 }
 
 #[test]
@@ -193,15 +196,17 @@ fn each_event_is_recorded_once_after_a_repair_without_tracefs() {
     check_each_program_is_repaired();
 }
 
-/// The main program must run before its standbys, or each event would be recorded twice.
+/// Checks that the event count is unchanged after repairing the first, the last or all `sys_exit`
+/// links. The main program must still run before its standbys, or each event would be recorded
+/// twice.
 fn check_each_program_is_repaired() {
-    let Some(expected) = capture("paths").map(|captured| captured.paths().count()) else {
+    let Some(expected) = capture("paths").map(|captured| captured.path_calls().count()) else {
         return;
     };
 
-    let first = paths_after_repair(|links| &links[..1]);
-    let last = paths_after_repair(|links| &links[links.len() - 1..]);
-    let all = paths_after_repair(|links| links);
+    let first = count_path_events_after_repair(|links| &links[..1]);
+    let last = count_path_events_after_repair(|links| &links[links.len() - 1..]);
+    let all = count_path_events_after_repair(|links| links);
     assert_eq!([first, last, all], [Some(expected); 3]);
 }
 
@@ -224,8 +229,8 @@ fn modified_maps_are_restored() {
     let repairs = source.verify_hooks().unwrap();
     assert!(matches!(repairs[..], [Repair::Maps(100..)]), "{repairs:?}");
     assert!(
-        capture_with(workload, source).paths().count() > 10,
-        "events are captured again"
+        capture_with(workload, source).path_calls().count() > 10,
+        "events should be captured again"
     );
 }
 

@@ -13,7 +13,7 @@ use std::{fs, io, net, thread};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
-use crate::harness::{DIRECTORY, SCENARIO, TIMEOUT};
+use crate::harness::{DIRECTORY_ENV, SCENARIO_ENV, TIMEOUT};
 use crate::numbers;
 
 /// Makes a raw syscall, bypassing libc wrappers that might substitute a different one.
@@ -51,7 +51,8 @@ pub(crate) fn ptr(text: &CString) -> usize {
 /// Runs a scenario if this process was started as a workload, and is a no-op otherwise.
 #[test]
 fn run() {
-    let (Ok(scenario), Ok(directory)) = (std::env::var(SCENARIO), std::env::var(DIRECTORY)) else {
+    let (Ok(scenario), Ok(directory)) = (std::env::var(SCENARIO_ENV), std::env::var(DIRECTORY_ENV))
+    else {
         return;
     };
     let directory = PathBuf::from(directory).canonicalize().unwrap();
@@ -118,8 +119,8 @@ fn forks_and_execs() {
 }
 
 /// Starts 100 long-lived processes, interleaved with many short-lived threads. A third of the
-/// processes exec another program, and a third are reparented. They exit when their stdin is
-/// closed.
+/// processes exec another program, and another third leave orphans behind. They all exit when their
+/// stdin is closed.
 fn long_lived_processes(directory: &Path) {
     let children: Vec<_> = (0..100)
         .map(|number| {
@@ -242,7 +243,7 @@ fn process_kinds(directory: &Path) {
     run_until_stopped(directory, children, Some(terminal));
 }
 
-/// Opens a pseudo-terminal.
+/// Opens a pseudo-terminal and returns its master and slave ends.
 fn open_terminal() -> (OwnedFd, OwnedFd) {
     let (mut master, mut slave) = (0, 0);
     // SAFETY: openpty writes both descriptors, which have no other owner.
@@ -297,7 +298,7 @@ fn wait_for_execs(children: &[Child]) {
     }
 }
 
-/// Forks on all cores concurrently. Each process opens the marker before and after its child runs.
+/// Forks from four shells in parallel. Each forked process opens the marker twice.
 fn fork_storm(directory: &Path) {
     fs::write(directory.join("marker"), "").unwrap();
     let family = "n=0; while [ $n -lt 250 ]; do ( : <marker; ( : <marker; : <marker ); : <marker ); n=$((n+1)); done";
@@ -428,7 +429,7 @@ fn open(directory: &Path) {
     open_deep(directory);
 }
 
-/// Uses the flags whose values depend on the architecture.
+/// Tries to open a missing file with each flag whose value depends on the architecture.
 fn open_with_flags(directory: &Path) {
     let large_file = if cfg!(target_arch = "aarch64") {
         0o400_000
@@ -873,8 +874,8 @@ fn use_sendmsg_and_recvmsg() {
     recvmsg::<SockaddrIn>(receiver.as_raw_fd(), &mut slices, None, MsgFlags::empty()).unwrap();
 }
 
-/// Makes every syscall that modifies a file by path or descriptor, using relative paths. Modes and
-/// owners are arbitrary.
+/// Creates, modifies and removes files by relative path or by descriptor. Modes and owners are
+/// arbitrary.
 fn paths(directory: &Path) {
     std::env::set_current_dir(directory).unwrap();
     let dir = fs::File::open(directory).unwrap();
@@ -981,11 +982,12 @@ fn directories(directory: &Path) {
     let parent = fs::File::open(directory).unwrap();
     nix::unistd::fchdir(&parent).unwrap();
     nix::unistd::chroot("real").unwrap();
-    // The path is resolved from the root of the mount namespace.
+    // Despite the chroot, the sensor reports this file's path from the root of the mount namespace.
     fs::write("/in-jail", "").unwrap();
 }
 
-/// Makes every syscall that changes a process's identity, then runs a program as `nobody`.
+/// Changes the process's credentials, process group, name and namespaces, then runs a program as
+/// `nobody`.
 fn identity() {
     // Passing -1 leaves an ID unchanged.
     const UNCHANGED: usize = u32::MAX as usize;
@@ -1131,7 +1133,7 @@ fn simultaneous_exits() {
     }
 }
 
-/// A missing file that the floods try to open.
+/// A missing file that the flood workloads try to open.
 pub(crate) const MISSING_FILE: &str = "/absent/file";
 /// The test creates this file to stop a workload.
 pub(crate) const STOP: &str = "stop";
@@ -1143,11 +1145,11 @@ fn flood() {
 /// Opens a missing file until stopped, then saves the number of attempts to the `count` file.
 fn flood_until_stopped(directory: &Path) {
     const OPENS_MAX: usize = 10_000_000;
-    const ROUND: usize = 100;
+    const OPENS_PER_ROUND: usize = 100;
     let mut count = 0;
     while count < OPENS_MAX && !directory.join(STOP).exists() {
-        open_missing_file(ROUND);
-        count += ROUND;
+        open_missing_file(OPENS_PER_ROUND);
+        count += OPENS_PER_ROUND;
     }
     fs::write(directory.join("count"), count.to_string()).unwrap();
 }

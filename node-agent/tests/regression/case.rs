@@ -148,7 +148,7 @@ impl Suite {
         file.ok_or_else(|| format!("capture {name} was never published"))
     }
 
-    /// Builds the command line for a case. The error names the missing file.
+    /// Builds the command line for a case. The error names the missing file or unsupported option.
     pub(super) fn invocation(&self, case: &Case) -> Result<Invocation, String> {
         let mut invocation = Invocation::new(self.default_config.path());
         if let Some(input) = &case.k8saudit_input {
@@ -189,8 +189,9 @@ impl Suite {
         match option {
             "WithArgs" => {
                 for value in values {
-                    invocation
-                        .argument(&literal(value).ok_or_else(|| format!("unknown value {value}"))?);
+                    invocation.argument(
+                        &parse_go_string(value).ok_or_else(|| format!("unknown value {value}"))?,
+                    );
                 }
             }
             "WithConfig" => invocation.config = self.file(&values[0])?,
@@ -232,11 +233,11 @@ impl Suite {
 }
 
 fn unquote(value: &str) -> String {
-    literal(value).unwrap_or_else(|| panic!("{value} is not a string literal"))
+    parse_go_string(value).unwrap_or_else(|| panic!("{value} is not a string literal"))
 }
 
 /// Parses a Go string literal.
-pub(super) fn literal(value: &str) -> Option<String> {
+pub(super) fn parse_go_string(value: &str) -> Option<String> {
     let value = value.trim();
     if let Some(raw) = value.strip_prefix('`') {
         return raw.strip_suffix('`').map(str::to_owned);

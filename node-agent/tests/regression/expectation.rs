@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use regex::Regex;
 use serde_json::Value;
 
-use super::case::{Case, Detection, literal};
+use super::case::{Case, Detection, parse_go_string};
 use super::run::RunOutput;
 
 pub(super) enum Expectation {
@@ -106,7 +106,7 @@ fn parse_assertion(text: &str) -> Option<Expectation> {
         // The error or warning count.
         "Equal" => {
             let (count, actual) = rest.split_once(", ")?;
-            let kind = kind(actual).filter(|_| actual.ends_with(".Count())"))?;
+            let kind = diagnostic_kind(actual).filter(|_| actual.ends_with(".Count())"))?;
             Some(Expectation::DiagnosticCount {
                 kind,
                 count: count.parse().ok()?,
@@ -121,7 +121,7 @@ fn parse_assertion(text: &str) -> Option<Expectation> {
     }
 }
 
-fn kind(text: &str) -> Option<&'static str> {
+fn diagnostic_kind(text: &str) -> Option<&'static str> {
     let kinds = [("AllErrors", "errors"), ("AllWarnings", "warnings")];
     kinds
         .into_iter()
@@ -134,7 +134,7 @@ fn string_literals(expression: &str) -> String {
     let literals = Regex::new(r#"`[^`]*`|"(?:[^"\\]|\\.)*""#).unwrap();
     literals
         .find_iter(expression)
-        .filter_map(|found| literal(found.as_str()))
+        .filter_map(|found| parse_go_string(found.as_str()))
         .collect()
 }
 
@@ -143,7 +143,7 @@ fn warning_properties(text: &str) -> HashMap<String, String> {
     let calls = Regex::new(r#"(Of[A-Za-z]+)\(("(?:[^"\\]|\\.)*")\)"#).unwrap();
     let calls = calls
         .captures_iter(text)
-        .filter_map(|call| Some((call[1].to_owned(), literal(&call[2])?)));
+        .filter_map(|call| Some((call[1].to_owned(), parse_go_string(&call[2])?)));
     calls
         .chain([("kind".to_owned(), "AllWarnings".to_owned())])
         .collect()
@@ -151,7 +151,7 @@ fn warning_properties(text: &str) -> HashMap<String, String> {
 
 impl Expectation {
     /// Describes the mismatch if `output` doesn't meet this expectation.
-    pub(super) fn violation(&self, output: &RunOutput) -> Option<String> {
+    pub(super) fn mismatch(&self, output: &RunOutput) -> Option<String> {
         match self {
             Self::ExitCode(expected) => (output.exit_code != Some(*expected)).then(|| {
                 let code = output.exit_code;
@@ -162,7 +162,7 @@ impl Expectation {
             }),
             Self::Alerts(detection) => count_mismatch(detection, output),
             Self::Diagnostic(properties) => {
-                let diagnostics = output.diagnostics(kind(&properties["kind"]).unwrap());
+                let diagnostics = output.diagnostics(diagnostic_kind(&properties["kind"]).unwrap());
                 let missing = !diagnostics
                     .iter()
                     .any(|diagnostic| matches(diagnostic, properties));
@@ -221,7 +221,7 @@ fn count_mismatch(detection: &Detection, output: &RunOutput) -> Option<String> {
             .unwrap_or_default()
             .to_lowercase();
         rule.as_ref().is_none_or(|rule| alert["rule"] == rule.as_str())
-            // INFO stands for INFORMATIONAL.
+            // Match by substring, because the cases abbreviate INFORMATIONAL to INFO.
             && priority.as_ref().is_none_or(|priority| alert_priority.contains(&priority.to_lowercase()))
     };
     let actual = output.alerts().iter().filter(is_selected).count();

@@ -33,11 +33,12 @@ enum Outcome {
     Skipped(String),
 }
 
-/// `passing.txt` lists the cases that must pass. Falco 0.44.1 passes one fewer.
+/// `passing.txt` lists the cases that must pass. Falco 0.44.1 itself passes one case fewer than
+/// Tiercel.
 ///
-/// Tiercel and Falco both fail the gVisor cases, plus nine cases that expect alerts on both syscall
-/// entry and exit. Tiercel fails one more because it reports every error in a file instead of just
-/// the first. Falco fails two more because its messages have changed.
+/// Both fail the gVisor cases, plus nine cases that expect alerts on both syscall entry and exit.
+/// Tiercel also fails one case because it reports every error in a file instead of just the first.
+/// Falco also fails two cases because its messages have changed.
 #[test]
 #[ignore = "needs private data"]
 fn falco_regression_cases() {
@@ -92,14 +93,14 @@ fn run_case(suite: &Suite, case: &Case) -> Outcome {
         Err(reason) => return Outcome::Skipped(reason),
     };
     let output = invocation.run();
-    let violations: Vec<String> = expectation::for_case(case)
+    let mismatches: Vec<String> = expectation::for_case(case)
         .iter()
-        .filter_map(|expected| expected.violation(&output))
+        .filter_map(|expected| expected.mismatch(&output))
         .collect();
-    if violations.is_empty() {
+    if mismatches.is_empty() {
         Outcome::Passed
     } else {
-        Outcome::Failed(violations.join("; "))
+        Outcome::Failed(mismatches.join("; "))
     }
 }
 

@@ -76,8 +76,8 @@ impl Invocation {
             .spawn()
             .unwrap();
         let (stdout, stderr) = (
-            collect(child.stdout.take().unwrap()),
-            collect(child.stderr.take().unwrap()),
+            read_in_background(child.stdout.take().unwrap()),
+            read_in_background(child.stderr.take().unwrap()),
         );
         let exit_code = wait(&mut child);
         RunOutput {
@@ -88,7 +88,7 @@ impl Invocation {
     }
 }
 
-fn collect(mut stream: impl Read + Send + 'static) -> JoinHandle<String> {
+fn read_in_background(mut stream: impl Read + Send + 'static) -> JoinHandle<String> {
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
         stream.read_to_end(&mut bytes).unwrap();

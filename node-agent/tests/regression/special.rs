@@ -24,7 +24,7 @@ pub(super) fn run(suite: &Suite, case: &Case) -> Option<Outcome> {
         "TestFalco_Print_Rules" => print_rules(suite),
         "TestFlaco_Rule_Info" => rule_info(suite),
         "TestFalco_Config_RuleMatchingWrongValue" => invalid_rule_matching(suite),
-        "TestFalco_Miscs_StartupFail" => startup(suite),
+        "TestFalco_Miscs_StartupFail" => startup_failure(suite),
         "TestFalco_Miscs_HotReload" => hot_reload(suite),
         "TestFalco_Miscs_PrometheusMetricsNoDriver" => metrics(suite),
         "TestFalco_Legacy_StdoutOutputStrict" => text_lines(suite, case, |output| output.stdout),
@@ -238,7 +238,7 @@ fn invalid_rule_matching(suite: &Suite) -> CaseResult {
     )
 }
 
-fn startup(suite: &Suite) -> CaseResult {
+fn startup_failure(suite: &Suite) -> CaseResult {
     let mut run = suite.default_invocation();
     run.config = suite.file("configs.EmptyConfig").map_err(skipped)?;
     let output = run.run();
@@ -326,28 +326,28 @@ const MISSING_ENTER_EVENTS: &str =
 fn text_lines(suite: &Suite, case: &Case, lines: impl Fn(RunOutput) -> String) -> CaseResult {
     let output = suite.invocation(case).map_err(skipped)?.run();
     ensure(output.exit_code == Some(0), output.stderr.clone())?;
-    compare(
+    compare_lines(
         &lines(output),
-        &expected(suite, "outputs.SingleRuleWithCatWriteText")?,
+        &read_expected_output(suite, "outputs.SingleRuleWithCatWriteText")?,
     )
 }
 
 fn file_lines(suite: &Suite) -> CaseResult {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("alerts.txt");
-    let mut run = cat_write(suite, "configs.FileOutput", "rules.SingleRule")?;
+    let mut run = cat_write_invocation(suite, "configs.FileOutput", "rules.SingleRule")?;
     run.set("time_format_iso_8601=true");
     run.set(&format!("file_output.filename={}", path.display()));
     let output = run.run();
     ensure(output.exit_code == Some(0), output.stderr)?;
-    compare(
+    compare_lines(
         &fs::read_to_string(&path).unwrap(),
-        &expected(suite, "outputs.SingleRuleWithCatWriteText")?,
+        &read_expected_output(suite, "outputs.SingleRuleWithCatWriteText")?,
     )
 }
 
 /// Compares output lines, reporting unexpected and missing lines separately.
-fn compare(output: &str, expected: &str) -> CaseResult {
+fn compare_lines(output: &str, expected: &str) -> CaseResult {
     let actual: Vec<&str> = output
         .lines()
         .filter(|line| line.starts_with("20"))
@@ -367,7 +367,7 @@ fn compare(output: &str, expected: &str) -> CaseResult {
 }
 
 fn json_lines(suite: &Suite) -> CaseResult {
-    let mut run = cat_write(suite, "configs.StdoutOutput", "rules.SingleRuleWithTags")?;
+    let mut run = cat_write_invocation(suite, "configs.StdoutOutput", "rules.SingleRuleWithTags")?;
     run.set("json_output=true");
     for option in [
         "time_format_iso_8601",
@@ -378,7 +378,7 @@ fn json_lines(suite: &Suite) -> CaseResult {
     }
     run.set_env("FALCO_HOSTNAME", "test-falco-hostname");
     let actual = run.run().alerts();
-    let expected = expected(suite, "outputs.SingleRuleWithCatWriteJSON")?;
+    let expected = read_expected_output(suite, "outputs.SingleRuleWithCatWriteJSON")?;
     let expected: Vec<Value> = expected
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
@@ -392,7 +392,11 @@ fn json_lines(suite: &Suite) -> CaseResult {
     ensure(actual.len() == expected.len(), MISSING_ENTER_EVENTS)
 }
 
-fn cat_write(suite: &Suite, config: &str, rules: &str) -> Result<super::run::Invocation, Outcome> {
+fn cat_write_invocation(
+    suite: &Suite,
+    config: &str,
+    rules: &str,
+) -> Result<super::run::Invocation, Outcome> {
     let mut run = suite.default_invocation();
     run.config = suite.file(config).map_err(skipped)?;
     run.argument("-r");
@@ -405,6 +409,6 @@ fn cat_write(suite: &Suite, config: &str, rules: &str) -> Result<super::run::Inv
     Ok(run)
 }
 
-fn expected(suite: &Suite, name: &str) -> Result<String, Outcome> {
+fn read_expected_output(suite: &Suite, name: &str) -> Result<String, Outcome> {
     Ok(fs::read_to_string(suite.file(name).map_err(skipped)?).unwrap())
 }

@@ -22,8 +22,9 @@ use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand
 use super::request_handler::SharedHandler;
 use super::state_machine::WINDOW_BATCHES_MAX;
 
-/// The command queue's capacity: every lane's window, plus the hello, heartbeats and one activity
-/// message. The worker never has more than this in flight, so the queue never fills up.
+/// The command queue's capacity: a full window of batches for each lane, plus the hello, heartbeats
+/// and one activity message. The worker never has more than this in flight, so the queue never
+/// fills up.
 pub(super) const COMMANDS_MAX: usize = 3 * WINDOW_BATCHES_MAX + 8;
 
 /// How long an aggregator may take to open the stream.

@@ -19,7 +19,7 @@ use super::fallback::Fallback;
 use super::members::KnownMembers;
 use super::messages::{PendingActivity, WorkerCommand};
 use super::metrics::{NodeReport, UplinkStatus};
-use super::outgoing::Outgoing;
+use super::outgoing::OutgoingAlert;
 use super::renewal::{Certificate, Renewal};
 use super::request_handler::{RequestHandler, SharedHandler};
 use super::spool::{Spool, SpoolError};
@@ -29,7 +29,7 @@ use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker};
 #[derive(Debug, Clone)]
 pub struct UplinkHandle {
     commands: mpsc::Sender<WorkerCommand>,
-    bulk: mpsc::Sender<Vec<Outgoing>>,
+    bulk: mpsc::Sender<Vec<OutgoingAlert>>,
     status: SharedStatus,
     bundles: BundleExchange,
     certificate: Certificate,
@@ -38,23 +38,23 @@ pub struct UplinkHandle {
 
 impl UplinkHandle {
     /// Queues alerts without blocking. Returns them if the queue is full or the uplink has stopped.
-    pub fn try_send(&self, alerts: Vec<Outgoing>) -> Result<(), Vec<Outgoing>> {
+    pub fn try_send(&self, alerts: Vec<OutgoingAlert>) -> Result<(), Vec<OutgoingAlert>> {
         let (Ok(urgent), Ok(bulk)) = (self.commands.try_reserve(), self.bulk.try_reserve()) else {
             return Err(alerts);
         };
-        append(alerts, urgent, bulk);
+        enqueue(alerts, urgent, bulk);
         Ok(())
     }
 
     /// Queues alerts, waiting for room if necessary. Returns false if the uplink has stopped.
-    pub fn send(&self, alerts: Vec<Outgoing>) -> impl Future<Output = bool> + use<> {
+    pub fn send(&self, alerts: Vec<OutgoingAlert>) -> impl Future<Output = bool> + use<> {
         let commands = self.commands.clone();
         let bulk = self.bulk.clone();
         async move {
             let (Ok(bulk), Ok(urgent)) = (bulk.reserve().await, commands.reserve().await) else {
                 return false;
             };
-            append(alerts, urgent, bulk);
+            enqueue(alerts, urgent, bulk);
             true
         }
     }
@@ -146,10 +146,10 @@ impl UplinkHandle {
 }
 
 /// Sends critical alerts through the worker's command queue, and the rest through the bulk queue.
-fn append(
-    mut alerts: Vec<Outgoing>,
+fn enqueue(
+    mut alerts: Vec<OutgoingAlert>,
     urgent: mpsc::Permit<'_, WorkerCommand>,
-    bulk: mpsc::Permit<'_, Vec<Outgoing>>,
+    bulk: mpsc::Permit<'_, Vec<OutgoingAlert>>,
 ) {
     let critical: Vec<_> = alerts
         .extract_if(.., |outgoing| {
@@ -181,7 +181,7 @@ pub enum StartError {
 ///
 /// Fails if the spool can't be read or a thread can't be spawned.
 pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkHandle, StartError> {
-    // Without a certificate, the agent still detects attacks and spools its alerts. The cell
+    // Without a certificate, the agent still detects attacks and spools its alerts. `credentials`
     // remains empty until the agent joins or the files are fixed.
     let loaded = Credentials::load(config.tls.clone(), Role::Agent);
     let credentials = Arc::new(loaded.map_or_else(|_| OnceLock::new(), OnceLock::from));

@@ -1,4 +1,5 @@
-//! Obtains the agent's initial certificate from an aggregator.
+//! Obtains the agent's certificate by joining the cluster, and checks whether an existing
+//! certificate is still usable.
 
 use std::fs;
 use std::path::Path;

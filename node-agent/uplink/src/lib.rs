@@ -43,7 +43,7 @@ pub use fallback::{Fallback, FallbackOutput};
 pub use handle::{StartError, UplinkHandle, start};
 pub use join::{has_certificate, is_rejected, join};
 pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};
-pub use outgoing::Outgoing;
+pub use outgoing::OutgoingAlert;
 pub use request_handler::RequestHandler;
 pub use spool::{SkipReason, SpoolCounts, SpoolError, SpoolOptions};
 pub use worker::BundleExchange;

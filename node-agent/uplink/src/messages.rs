@@ -6,13 +6,13 @@ use tiercel_proto::v1;
 use tokio::sync::oneshot;
 
 use super::metrics::NodeReport;
-use super::outgoing::Outgoing;
+use super::outgoing::OutgoingAlert;
 
 /// A message to the worker, from the handle or from the connection.
 #[derive(Debug)]
 pub(super) enum WorkerCommand {
     /// Append critical alerts to the spool and send them.
-    AppendCritical(Vec<Outgoing>),
+    AppendCritical(Vec<OutgoingAlert>),
     /// Set the report to include in future heartbeats.
     Report(NodeReport),
     /// Send journal entries after the currently pending alerts.

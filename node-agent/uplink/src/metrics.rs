@@ -11,8 +11,9 @@ use tiercel_detection::OutputContext;
 
 use super::spool::{SkipReason, SpoolCounts};
 
-/// The internal rule that reports alerts that an earlier run couldn't write to disk.
-const LOST_RULE: &str = "Tiercel internal: alerts lost";
+/// The internal rule for reporting alerts that were lost because an earlier run couldn't write them
+/// to disk.
+const ALERTS_LOST_RULE: &str = "Tiercel internal: alerts lost";
 
 /// The state of the connection to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,16 +78,16 @@ pub struct NodeReport {
 impl UplinkStatus {
     /// Returns an internal alert if the previous run was killed while it held alerts only in
     /// memory. Call this after startup.
-    pub fn lost_alerts(&self, context: &OutputContext, now: Timestamp) -> Option<Alert> {
+    pub fn data_loss_alert(&self, context: &OutputContext, now: Timestamp) -> Option<Alert> {
         let lost = *self.spool.skipped.get(&SkipReason::DiskFailed)?;
         let alerts = if lost == 1 { "alert" } else { "alerts" };
         let message = format!(
-            "{LOST_RULE}. Lost {lost} {alerts} because the agent was killed while the spool \
+            "{ALERTS_LOST_RULE}. Lost {lost} {alerts} because the agent was killed while the spool \
              disk was full or failing."
         );
         Some(internal_alert::alert(
             context,
-            LOST_RULE,
+            ALERTS_LOST_RULE,
             Priority::Critical,
             &message,
             vec![number("n_lost", lost)],
@@ -135,7 +136,7 @@ impl Default for UplinkMetrics {
                 "tiercel_agent_alerts_acked_total",
                 "Alerts stored by a quorum of cluster members.",
             ),
-            dropped: SkipReason::ALL.map(|reason| {
+            dropped: SkipReason::EXPORTED.map(|reason| {
                 let description = "Alerts dropped from the spool, by reason.";
                 counter_with(
                     "tiercel_agent_spool_alerts_dropped_total",
@@ -184,7 +185,7 @@ impl UplinkMetrics {
         self.recovered.absolute(spool.recovered);
         self.spooled.absolute(spool.spooled);
         self.acked.absolute(spool.acked);
-        for (reason, counter) in SkipReason::ALL.iter().zip(&self.dropped) {
+        for (reason, counter) in SkipReason::EXPORTED.iter().zip(&self.dropped) {
             counter.absolute(spool.skipped.get(reason).copied().unwrap_or_default());
         }
         self.pending.set(spool.pending as f64);

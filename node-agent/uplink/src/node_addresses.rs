@@ -14,7 +14,7 @@ use tiercel_agent_host::host_files::host_proc;
 /// The maximum number of addresses per IP version. Most nodes have one or two.
 const ADDRESSES_MAX: usize = 8;
 
-/// Addresses rarely change, and the tables can be large on a router.
+/// How long addresses are cached. They rarely change, and the tables can be large on a router.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const TABLE_BYTES_MAX: u64 = 1 << 20;
 
@@ -86,8 +86,9 @@ fn ipv4_addresses(trie: &str, routes: &str) -> Vec<IpAddr> {
         }
     }
 
-    // Some clouds assign a node a single address with no subnet, so keep these if there are only a
-    // few. If there are many, they are Kubernetes service IPs, which kube-proxy adds to every node.
+    // Some clouds assign a node a single address with no subnet, so keep addresses without a subnet
+    // if there are only a few. If there are many, they are Kubernetes service IPs, which kube-proxy
+    // adds to every node.
     if without_subnet.len() <= ADDRESSES_MAX / 2 {
         addresses.append(&mut without_subnet);
     }
@@ -121,14 +122,14 @@ fn parse_subnet(line: &str) -> Option<Subnet<'_>> {
 
     let subnet = Subnet {
         interface,
-        network: address_bits(network)?,
-        mask: address_bits(mask)?,
+        network: parse_route_address(network)?,
+        mask: parse_route_address(mask)?,
     };
-    (address_bits(gateway)? == 0 && subnet.mask != 0).then_some(subnet)
+    (parse_route_address(gateway)? == 0 && subnet.mask != 0).then_some(subnet)
 }
 
 /// Parses an address from `route`, which is hexadecimal in network byte order.
-fn address_bits(text: &str) -> Option<u32> {
+fn parse_route_address(text: &str) -> Option<u32> {
     u32::from_str_radix(text, 16).ok().map(u32::from_be)
 }
 

@@ -6,13 +6,13 @@ use tiercel_proto::v1;
 
 /// An alert on its way to the spool.
 #[derive(Debug, Clone)]
-pub struct Outgoing {
+pub struct OutgoingAlert {
     pub alert: Alert,
     /// The response record that the alert describes, if any. Both are stored and acked as one item.
     pub response: Option<Box<Record>>,
 }
 
-impl From<Alert> for Outgoing {
+impl From<Alert> for OutgoingAlert {
     fn from(alert: Alert) -> Self {
         Self {
             alert,
@@ -21,8 +21,8 @@ impl From<Alert> for Outgoing {
     }
 }
 
-impl From<&Outgoing> for v1::Alert {
-    fn from(outgoing: &Outgoing) -> Self {
+impl From<&OutgoingAlert> for v1::Alert {
+    fn from(outgoing: &OutgoingAlert) -> Self {
         let record = outgoing.response.as_deref().cloned();
         Self {
             response: record.map(|record| Box::new(record.into())),

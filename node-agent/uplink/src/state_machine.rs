@@ -25,14 +25,15 @@ const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(30);
 /// seconds.
 const ACK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The longest time that an aggregator can pause a lane for.
+/// Caps the lane pause that an aggregator can request.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The minimum pause after a rejection, so that the other batches in the window don't each trigger
 /// a retransmission.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// The maximum number of member addresses to accept. A cluster has at most five members.
+/// The maximum number of member addresses to accept. This leaves plenty of headroom, because a
+/// cluster has at most five members.
 const MEMBERS_MAX: usize = 16;
 
 /// How often the agent sends a heartbeat.
@@ -79,7 +80,7 @@ pub(super) enum Input {
         addresses: Vec<String>,
     },
     /// The aggregator belongs to a cluster that was replaced by a recovered or restored one.
-    Superseded,
+    ClusterReplaced,
 }
 
 /// A random number from 0 to 1, provided by the caller.
@@ -119,7 +120,7 @@ pub(super) enum Command {
         through: Sequence,
     },
     /// Resume the stream at the sequence number that the cluster expects.
-    Expect {
+    RewindToExpected {
         stream: StreamId,
         sequence: Sequence,
     },
@@ -177,7 +178,7 @@ impl Window {
 }
 
 impl StateMachine {
-    /// Creates a disconnected uplink with at least one address.
+    /// Creates a state machine in the disconnected state. Panics if `addresses` is empty.
     pub(super) fn new(addresses: Vec<String>, now: Instant) -> Self {
         assert!(
             !addresses.is_empty(),
@@ -211,25 +212,25 @@ impl StateMachine {
                 }
                 Vec::new()
             }
-            Input::Disconnected { jitter } => self.disconnected(jitter, now),
+            Input::Disconnected { jitter } => self.on_disconnect(jitter, now),
             Input::Sent { stream, end } => {
                 let window = &mut self.lanes[stream.lane.index()];
                 window.sent.push_back((stream, end));
                 window.in_flight += 1;
                 Vec::new()
             }
-            Input::Acked { stream, through } => self.acked(stream, through, now),
+            Input::Acked { stream, through } => self.on_ack(stream, through, now),
             Input::Rejected {
                 lane,
                 stream,
                 pause,
                 expected,
-            } => self.rejected(lane, stream, pause, expected, now),
+            } => self.on_rejection(lane, stream, pause, expected, now),
             Input::Members { addresses } => {
                 self.update_members(addresses);
                 Vec::new()
             }
-            Input::Superseded => {
+            Input::ClusterReplaced => {
                 self.phase = Phase::Closing;
                 vec![Command::Disconnect {
                     reason: "aggregator belongs to a cluster that was replaced by a recovered or \
@@ -334,7 +335,7 @@ impl StateMachine {
         commands
     }
 
-    fn disconnected(&mut self, jitter: Jitter, now: Instant) -> Vec<Command> {
+    fn on_disconnect(&mut self, jitter: Jitter, now: Instant) -> Vec<Command> {
         // Decorrelated jitter keeps agents that lost the same aggregator from reconnecting in
         // lockstep.
         self.reconnect_delay = jitter
@@ -348,8 +349,9 @@ impl StateMachine {
         Lane::ALL.map(Command::Rewind).into()
     }
 
-    fn acked(&mut self, stream: StreamId, through: Sequence, now: Instant) -> Vec<Command> {
-        // Only an ack proves that the connection works.
+    fn on_ack(&mut self, stream: StreamId, through: Sequence, now: Instant) -> Vec<Command> {
+        // Reset the backoff here instead of on connect, because only an ack proves that the
+        // connection works.
         self.reconnect_delay = RECONNECT_DELAY_MIN;
         if let Phase::Connected { progress_at, .. } = &mut self.phase {
             *progress_at = now;
@@ -374,7 +376,7 @@ impl StateMachine {
 
     /// Pauses the lane and rewinds it to its first unacked alert, or to `expected` if the rejection
     /// specifies a sequence number.
-    fn rejected(
+    fn on_rejection(
         &mut self,
         lane: Lane,
         stream: Option<StreamId>,
@@ -399,7 +401,7 @@ impl StateMachine {
         window.paused_until = Some(now + pause.clamp(PAUSE_MIN, PAUSE_MAX));
         let mut commands = Vec::new();
         if let Some(sequence) = expected {
-            commands.push(Command::Expect {
+            commands.push(Command::RewindToExpected {
                 stream: stream.unwrap_or(oldest),
                 sequence,
             });

@@ -18,7 +18,7 @@ use super::messages::{
 };
 use super::metrics::{ConnectionState, NodeReport, UplinkStatus};
 use super::node_addresses::NodeAddresses;
-use super::outgoing::Outgoing;
+use super::outgoing::OutgoingAlert;
 use super::spool::{Batch, BatchLimits, Spool, StreamId};
 use super::state_machine::{Command, Input, Jitter, StateMachine};
 
@@ -82,7 +82,7 @@ pub(super) struct Worker {
     inbox: mpsc::Receiver<WorkerCommand>,
     /// Non-critical alerts have their own queue so that a flood can't delay critical alerts or
     /// acks.
-    bulk: mpsc::Receiver<Vec<Outgoing>>,
+    bulk: mpsc::Receiver<Vec<OutgoingAlert>>,
     connection: mpsc::Sender<ConnectionCommand>,
     status: SharedStatus,
     counters: Counters,
@@ -99,7 +99,7 @@ pub(super) struct Worker {
     /// The most recently logged rejection reason. Cleared by an ack.
     logged_rejection: Option<String>,
     /// Whether the aggregator belongs to a cluster that was replaced.
-    is_superseded: bool,
+    is_cluster_replaced: bool,
     has_sent_goodbye: bool,
     agent_version: String,
     boot_id: String,
@@ -122,7 +122,7 @@ impl Worker {
         fallback: Option<Fallback>,
         config: &UplinkConfig,
         inbox: mpsc::Receiver<WorkerCommand>,
-        bulk: mpsc::Receiver<Vec<Outgoing>>,
+        bulk: mpsc::Receiver<Vec<OutgoingAlert>>,
         connection: mpsc::Sender<ConnectionCommand>,
     ) -> Self {
         let now = Instant::now();
@@ -160,7 +160,7 @@ impl Worker {
             sync_at: now + SYNC_INTERVAL,
             has_unsynced_critical: false,
             logged_rejection: None,
-            is_superseded: false,
+            is_cluster_replaced: false,
             has_sent_goodbye: false,
             agent_version: config.agent_version.clone(),
             boot_id: config.boot_id.clone(),
@@ -226,7 +226,7 @@ impl Worker {
         flush.map_or(wake_at, |flush| flush.min(wake_at))
     }
 
-    /// Handles all queued commands, so that one fsync covers all their critical alerts.
+    /// Handles up to a full queue of commands, so that one fsync covers all their critical alerts.
     fn handle_all(&mut self, first: WorkerCommand) {
         self.handle(first);
         for _ in 1..COMMANDS_MAX {
@@ -286,7 +286,7 @@ impl Worker {
         match event {
             ConnectionEvent::Connected => {
                 self.counters.connections += 1;
-                self.is_superseded = false;
+                self.is_cluster_replaced = false;
                 if let ConnectionState::Connecting { address } = &self.counters.connection {
                     tracing::info!(%address, "connected to aggregator");
                     self.counters.connection = ConnectionState::Connected {
@@ -317,7 +317,7 @@ impl Worker {
     /// Handles an aggregator response and returns the resulting state machine input, if any.
     /// Invalid responses are ignored.
     fn handle_response(&mut self, response: v1::ForwardResponse) -> Option<Input> {
-        if self.is_superseded {
+        if self.is_cluster_replaced {
             // This aggregator's cluster was replaced by a recovered or restored one, so the
             // connection is already being closed.
             return None;
@@ -362,11 +362,11 @@ impl Worker {
             }
             forward_response::Kind::Members(members) => {
                 // The spool rejects clusters that are known to have been replaced.
-                self.is_superseded = !self
+                self.is_cluster_replaced = !self
                     .spool
                     .accept_cluster(&members.cluster_id, &members.ancestors);
-                if self.is_superseded {
-                    Some(Input::Superseded)
+                if self.is_cluster_replaced {
+                    Some(Input::ClusterReplaced)
                 } else {
                     self.members.write(&members.addresses);
                     Some(Input::Members {
@@ -419,12 +419,12 @@ impl Worker {
                 "rule set is too large for the cluster to display"
             );
         } else {
-            self.request(forward_request::Kind::Rules(v1::Rules { description }));
+            self.send_request(forward_request::Kind::Rules(v1::Rules { description }));
         }
     }
 
-    /// Warns once per reason until the next ack, because a busy cluster rejects many batches per
-    /// second.
+    /// Logs a rejection. Repeats of the same reason are logged at debug level until the next ack,
+    /// because a busy cluster rejects many batches per second.
     fn log_rejection(&mut self, retry: &v1::Retry) {
         let v1::Retry {
             lane,
@@ -492,7 +492,7 @@ impl Worker {
             return;
         };
         let is_connected = matches!(self.counters.connection, ConnectionState::Connected { .. })
-            && !self.is_superseded
+            && !self.is_cluster_replaced
             && !self.has_sent_goodbye;
         let counts = self.spool.counts();
         let settled = (counts.recovered + counts.spooled).saturating_sub(counts.pending);
@@ -503,7 +503,7 @@ impl Worker {
         {
             activity.sent_on = Some(self.attempt);
             let message = activity.message.clone();
-            self.request(forward_request::Kind::Activity(message));
+            self.send_request(forward_request::Kind::Activity(message));
         }
     }
 
@@ -544,22 +544,24 @@ impl Worker {
             }
             Command::Send(lane) => {
                 if let Some(batch) = self.spool.next_batch(lane, BATCH_LIMITS, now) {
-                    self.send(batch, now);
+                    self.send_batch(batch, now);
                 }
             }
             Command::SendHeartbeat => {
                 let heartbeat = self.heartbeat();
-                self.request(forward_request::Kind::Heartbeat(heartbeat));
+                self.send_request(forward_request::Kind::Heartbeat(heartbeat));
             }
             Command::Ack { stream, through } => {
                 self.spool.ack(stream, through);
             }
-            Command::Expect { stream, sequence } => self.spool.rewind_to_expected(stream, sequence),
+            Command::RewindToExpected { stream, sequence } => {
+                self.spool.rewind_to_expected(stream, sequence)
+            }
             Command::Rewind(lane) => self.spool.rewind(lane),
         }
     }
 
-    fn send(&mut self, batch: Batch, now: Instant) {
+    fn send_batch(&mut self, batch: Batch, now: Instant) {
         self.counters.sent += batch.alerts;
         self.counters.retransmitted += batch.retransmitted;
         self.state.handle(
@@ -569,7 +571,7 @@ impl Worker {
             },
             now,
         );
-        self.request(forward_request::Kind::Batch(v1::Batch {
+        self.send_request(forward_request::Kind::Batch(v1::Batch {
             spool_id: batch.stream.spool.0.to_vec().into(),
             generation: batch.stream.generation.0,
             lane: batch.stream.lane.number(),
@@ -580,7 +582,7 @@ impl Worker {
         }));
     }
 
-    fn request(&mut self, kind: forward_request::Kind) {
+    fn send_request(&mut self, kind: forward_request::Kind) {
         let request = Box::new(v1::ForwardRequest { kind: Some(kind) });
         self.send_to_connection(ConnectionCommand::Request {
             attempt: self.attempt,

@@ -46,8 +46,8 @@ pub struct Login {
 pub struct Session {
     /// How the caller was authenticated. Only a `user` can change a password or create tokens.
     pub kind: AuthorKind,
-    /// The username or certificate name. For a token, either `USER/TOKEN` or its name in
-    /// `api.tokens`.
+    /// The username or certificate name. For a user's API token, this is `USER/TOKEN`. For a token
+    /// configured in `api.tokens`, it is the configured name.
     pub name: String,
     /// For single sign-on, the name reported by the provider, which may not be unique. Otherwise,
     /// the same as `name`.

@@ -37,8 +37,8 @@ pub struct Command {
     pub user: String,
     /// The command line, or a description of the alert if the alert has no process.
     pub command: String,
-    /// Whether the process was already running, as is the case for a shell that redirects the
-    /// output of `echo`. If true, `time` is the time of the first event in this entry.
+    /// Whether the activity comes from a process that was already running, such as a shell that
+    /// writes a file with `echo`. If true, `time` is when the activity started, not the process.
     pub started_earlier: bool,
     /// Path to the script, or to the executable if there is no script. Empty if unknown.
     pub program: String,
@@ -141,11 +141,11 @@ pub struct Cleanup {
 }
 
 string_enum! {
-    /// Why a file needs attention. A `secret` is a file that was read; all other kinds were
-    /// written. `key`: SSH authorized keys. `job`: a scheduled job. `unit`: a service or timer.
-    /// `account`: users, groups or privileges. `startup`: a file that is read at every login or
-    /// program start. `program`: a file that was also executed or made setuid. `copy`: a copy of a
-    /// secret, made by a program such as `cp`.
+    /// Why a file needs attention. A `secret` is a credential file that was read. All other kinds
+    /// were written: `key` (SSH authorized keys), `job` (a scheduled job), `unit` (a service or
+    /// timer), `account` (users, groups or privileges), `startup` (a file that is read at every
+    /// login or program start), `program` (a file that was also executed or made setuid) and `copy`
+    /// (a copy of a secret, made by a program such as `cp`).
     pub enum CleanupKind {
         Key = "key",
         Job = "job",

@@ -1,4 +1,4 @@
-//! Agents.
+//! Agents, join tokens and enrollment.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -32,7 +32,7 @@ pub struct Agents {
 pub struct Agent {
     /// The name in the agent's certificate.
     pub name: String,
-    /// Whether the agent is connected.
+    /// The agent's connection state.
     pub state: AgentState,
     /// Time of the last heartbeat. Only updated when the agent's state changes.
     pub last_heartbeat_at: String,

@@ -1,4 +1,4 @@
-//! Alerts and routes.
+//! Alerts and route tests.
 
 use std::collections::BTreeMap;
 

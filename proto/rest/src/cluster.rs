@@ -1,4 +1,4 @@
-//! Members, backups, health and the audit log.
+//! Cluster membership, time, snapshots, health and the audit log.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -43,7 +43,7 @@ pub struct ConfigQuery {
 pub struct Config {
     /// The version number.
     pub version: u64,
-    /// The sections as written.
+    /// The shared sections, as the original YAML text.
     pub text: String,
     /// Whether any member has shared sections in its `aggregator.yaml`. Changes made through the
     /// API leave these files out of date.

@@ -78,7 +78,7 @@ pub struct FindingIncident {
     pub undelivered: Vec<String>,
 }
 
-/// A stream event. `event` and `data` are server-sent event fields, and `data` is JSON.
+/// A server-sent event. `event` holds the event type, and `data` holds its JSON payload.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", content = "data", rename_all = "snake_case")]
 pub enum StreamEvent {

@@ -1,8 +1,8 @@
 //! Request and response types for the `/api/v1` REST API and the `/api/v2` silences API.
 //!
 //! The aggregator serves these types, and `tiercelctl` and the agent consume them. The crate
-//! contains no logic, and each module covers one resource. Start with [`Alert`], [`Finding`] and
-//! [`Incident`], which build on each other. Types named `New...` are request bodies. Failed
+//! contains almost no logic, and each module covers one resource. Start with [`Alert`], [`Finding`]
+//! and [`Incident`], which build on each other. Types named `New...` are request bodies. Failed
 //! requests return an [`ErrorResponse`].
 //!
 //! Doc comments become descriptions in the OpenAPI document, which is used to generate the web UI's

@@ -1,4 +1,4 @@
-//! Notifications and receivers.
+//! Notifications, dead letters, receivers and routes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -137,7 +137,8 @@ pub struct DeadLetters {
     pub total: usize,
 }
 
-/// A notification or an archive alert that is no longer retried automatically.
+/// A notification, or an alert bound for an archive, that couldn't be delivered and is no longer
+/// retried automatically.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DeadLetter {

@@ -49,7 +49,7 @@ pub struct Process {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessAlert {
-    /// ID of the first of these alerts, or of the alert for which the tree was requested.
+    /// The requested alert's ID if this entry includes that alert. Otherwise, the first alert's ID.
     pub id: String,
     /// Name of the rule.
     pub rule: String,

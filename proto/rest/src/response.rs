@@ -134,7 +134,7 @@ pub struct ResponseResult {
 pub struct Suspension {
     /// While this is true, all actions on all hosts are dry runs.
     pub suspended: bool,
-    /// After a change, the hosts whose agents haven't confirmed it yet. They pick up the change
-    /// with their next heartbeat.
+    /// The hosts whose agents haven't confirmed the new setting yet. Only populated in the response
+    /// to a change. These agents pick up the setting with their next heartbeat.
     pub missing: Vec<crate::MissingHost>,
 }

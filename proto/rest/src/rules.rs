@@ -90,11 +90,11 @@ pub struct RuleDefinition {
     pub enabled: bool,
     /// The rule's `desc`.
     pub description: String,
-    /// Condition as written.
+    /// The condition as written in the rule file.
     pub condition: String,
     /// The condition with macros, lists and exceptions expanded.
     pub expanded_condition: String,
-    /// Output as written.
+    /// The output template as written in the rule file.
     pub output: String,
     /// The macros that the condition uses, directly or through other macros.
     pub macros: Vec<Macro>,
@@ -112,6 +112,6 @@ pub struct RuleDefinition {
 pub struct Macro {
     /// Name of the macro.
     pub name: String,
-    /// Condition as written.
+    /// The macro's condition as written in the rule file.
     pub condition: String,
 }

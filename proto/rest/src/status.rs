@@ -180,8 +180,8 @@ pub struct History {
     pub queued: u64,
     /// Number of alerts that this member is currently missing.
     pub missing: u64,
-    /// Number of alerts in the Raft log that were dropped before reaching the history, since the
-    /// member started.
+    /// Number of alerts since the member started that were committed to the Raft log but dropped
+    /// before reaching the history.
     pub dropped: u64,
     /// Number of alerts evicted because the history was full.
     pub evicted: u64,

@@ -16,7 +16,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tiercel_tests::harness::workloads::attack_steps::{
     AttackStep, AttackTest, HASH_GRACE_PERIOD, STEPS_TIMEOUT, is_complete, missed_steps,
-    print_errors, write_script,
+    print_stderr, write_script,
 };
 use tiercel_tests::harness::{
     Container, Rootfs, missing_kernel_support, official_rules, run_with_timeout, skip, wait_for,
@@ -38,7 +38,7 @@ const DISABLED_BY_DEFAULT: [&str; 8] = [
 
 /// Runs a script with all target addresses on the loopback device and listeners on two ports, so
 /// that no packets leave the machine.
-const NETWORK: &str = r#"
+const NETWORK_WRAPPER: &str = r#"
 ip link set lo up
 for address in 203.0.113.9 169.254.169.254 10.2.3.4; do ip address add $address/32 dev lo; done
 exec /usr/bin/python3 -c '
@@ -106,10 +106,10 @@ fn attack_host(test: &AttackTest) {
     write_script(&script, host::ATTACKS.iter().map(AttackStep::script)).unwrap();
     let mut command = test.scope.command(Path::new("/usr/bin/unshare"));
     command
-        .args(["--net", "bash", "-c", NETWORK])
+        .args(["--net", "bash", "-c", NETWORK_WRAPPER])
         .arg(&script)
         .arg(test.scratch.join("host"));
-    print_errors(&run_with_timeout(&mut command, STEPS_TIMEOUT).unwrap());
+    print_stderr(&run_with_timeout(&mut command, STEPS_TIMEOUT).unwrap());
 }
 
 fn attack_container(test: &AttackTest) {
@@ -127,12 +127,12 @@ fn attack_container(test: &AttackTest) {
     let command = [
         "/usr/bin/bash",
         "-c",
-        NETWORK,
+        NETWORK_WRAPPER,
         "/usr/bin/container.sh",
         "/tmp/attacks",
     ];
     let bundle = test.scratch.join("bundle");
     let container =
         Container::prepare_named(&bundle, &name, &rootfs, &test.scope, &command).unwrap();
-    print_errors(&container.run(STEPS_TIMEOUT).unwrap());
+    print_stderr(&container.run(STEPS_TIMEOUT).unwrap());
 }

@@ -17,7 +17,7 @@ const NAMESPACE_MODE_NODE: i32 = 2;
 const NAMESPACE_MODE_CONTAINER: i32 = 1;
 const NAMESPACE_MODE_POD: i32 = 0;
 
-/// A connection to a CRI runtime.
+/// A stand-in for the kubelet, connected to a CRI runtime.
 pub(crate) struct Kubelet {
     runtime: tokio::runtime::Runtime,
     client: Grpc<Channel>,

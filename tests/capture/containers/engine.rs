@@ -126,11 +126,12 @@ impl Engine {
         })
         .map_err(|error| format!("{error:#}{}", self.daemon.log_tail()))?;
         self.run(&["import", archive.to_str().unwrap(), IMAGE])?;
-        self.start(&["--network=none"], "/bin/true").map(drop)
+        self.run_container(&["--network=none"], "/bin/true")
+            .map(drop)
     }
 
     /// Runs a container until its program exits.
-    pub(crate) fn start(&self, options: &[&str], program: &str) -> Result<String, String> {
+    pub(crate) fn run_container(&self, options: &[&str], program: &str) -> Result<String, String> {
         // Podman's default ulimits aren't allowed in a nested container.
         let limits = [
             "--ulimit",

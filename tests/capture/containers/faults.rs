@@ -22,8 +22,8 @@ use super::image::{self, IMAGE};
 const TEST: &str = "agent_faults_are_reported_until_recovery";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Threads to stop, and the component that fails as a result. Each pair gets its own agent, named
-/// after the thread.
+/// Pairs of a thread to stop and the component that fails as a result. Each pair gets its own
+/// agent, named after the thread.
 const STAGES: [(&str, &str); 4] = [
     ("capture", "capture_loop"),
     ("detect", "detect"),
@@ -109,8 +109,9 @@ fn write_script(scratch: &Scratch, name: &str, commands: &str) -> std::path::Pat
     path
 }
 
-/// Injects faults into five agents. Four each have one thread stopped, as listed in `STAGES`. The
-/// `sources` agent loses Docker, the Kubernetes API, the name service and its rule file.
+/// Injects faults into five agents. Four of them have one thread stopped, as listed in `STAGES`.
+/// The fifth, named `sources`, loses Docker, the Kubernetes API, the name service and its rule
+/// file.
 #[test]
 fn agent_faults_are_reported_until_recovery() {
     if let Some(reason) = missing_kernel_support() {
@@ -274,7 +275,7 @@ fn agent_faults_are_reported_until_recovery() {
     // A stopped thread triggers the watchdog and fails `/healthz`. Degraded sources don't affect
     // `/healthz`.
     let [_, detect, ..] = &thread_agents;
-    let health = |agent: &Agent| get(agent.status(), "/healthz").unwrap().0;
+    let health = |agent: &Agent| get(agent.status_address(), "/healthz").unwrap().0;
     watchdog.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut message = [0; 32];
     let triggered = wait_for("the watchdog", TIMEOUT, || {

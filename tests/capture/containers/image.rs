@@ -18,7 +18,7 @@ pub(crate) const PROGRAM: &str = "/bin/busybox-first";
 pub(crate) const IMAGE: &str = "localhost/shop/web:v1";
 
 /// Creates the root filesystem.
-pub(crate) fn root(scratch: &Scratch) -> PathBuf {
+pub(crate) fn build_rootfs(scratch: &Scratch) -> PathBuf {
     let directory = scratch.join("image");
     for name in ["bin", "dev", "etc", "proc", "sys", "tmp", "usr", "run"] {
         fs::create_dir_all(directory.join(name)).unwrap();
@@ -35,7 +35,7 @@ pub(crate) fn root(scratch: &Scratch) -> PathBuf {
 /// Creates an archive for `docker import`.
 pub(crate) fn layer(scratch: &Scratch) -> PathBuf {
     let archive = scratch.join("layer.tar");
-    tar(&root(scratch), &archive);
+    tar(&build_rootfs(scratch), &archive);
     archive
 }
 

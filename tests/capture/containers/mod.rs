@@ -1,5 +1,5 @@
-//! Runs short-lived containers on real engines and checks that even their first event has container
-//! metadata.
+//! Container tests against real engines. The main check is that even a short-lived container's
+//! first event has container metadata.
 
 #![expect(
     clippy::unwrap_used,
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Scope, Scratch, default_rules, metric_sum, missing_kernel_support, skip,
+    Agent, AgentSetup, Scope, Scratch, builtin_rules_dir, metric_sum, missing_kernel_support, skip,
     system_program, wait_for,
 };
 
@@ -99,22 +99,22 @@ fn check(test: &str, engine_binary: &str, start: fn(&Scratch) -> anyhow::Result<
             "--name",
             &name,
         ];
-        engine.start(&options, PROGRAM).unwrap();
+        engine.run_container(&options, PROGRAM).unwrap();
     }
     check_counts(&agent, engine.name, SHORT_LIVED_CONTAINERS);
 
     // Run one more container in the host's namespaces, privileged if possible.
     let unisolated = name(SHORT_LIVED_CONTAINERS);
     let options = ["--network=host", "--pid=host", "--name", &unisolated];
-    let privileged = match engine.start(&[options.as_slice(), &["--privileged"]].concat(), PROGRAM)
-    {
-        Ok(_) => true,
-        Err(reason) => {
-            println!("cannot run a privileged container here: {reason}");
-            engine.start(&options, PROGRAM).unwrap();
-            false
-        }
-    };
+    let privileged =
+        match engine.run_container(&[options.as_slice(), &["--privileged"]].concat(), PROGRAM) {
+            Ok(_) => true,
+            Err(reason) => {
+                println!("cannot run a privileged container here: {reason}");
+                engine.run_container(&options, PROGRAM).unwrap();
+                false
+            }
+        };
 
     let count = SHORT_LIVED_CONTAINERS + 1;
     let alerts = wait_for("all alerts", ALERTS_TIMEOUT, || {
@@ -206,7 +206,7 @@ fn first_event_of_a_docker_container_has_metadata() {
 }
 
 #[test]
-fn default_rules_report_sensitive_host_mount() {
+fn builtin_rules_report_sensitive_host_mount() {
     const TEST: &str = "host-path";
     const RULE: &str = "Container started with a sensitive host mount";
     if let Some(reason) = missing_kernel_support() {
@@ -225,7 +225,7 @@ fn default_rules_report_sensitive_host_mount() {
         );
     }
     let setup = AgentSetup {
-        rules: vec![default_rules()],
+        rules: vec![builtin_rules_dir()],
         scope: Scope::ProcessTree.section(),
         uplink: None,
     };
@@ -238,7 +238,9 @@ fn default_rules_report_sensitive_host_mount() {
     // The harmless container runs first, so a false positive would precede the expected alert.
     for path in ["/usr/share", "/etc"] {
         let volume = format!("--volume={path}:/data:ro");
-        engine.start(&["--network=none", &volume], PROGRAM).unwrap();
+        engine
+            .run_container(&["--network=none", &volume], PROGRAM)
+            .unwrap();
     }
     let first_alert = || {
         agent

@@ -1,4 +1,5 @@
-//! Runs one container with each installed runtime, and prints the metadata of its first event.
+//! Runs one container with each installed runtime, then prints and checks the metadata of its first
+//! event.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -82,7 +83,7 @@ fn first_event_has_metadata_on_every_runtime() {
         ),
         ("podman", "/usr/bin/podman", Engine::podman),
     ] {
-        if installed(runtime, program).is_none() {
+        if require_installed(runtime, program).is_none() {
             continue;
         }
         let engine = start(&scratch).unwrap();
@@ -101,7 +102,7 @@ fn first_event_has_metadata_on_every_runtime() {
         let name = name.clone();
         subjects.push(Subject::new(runtime, &expected, move || {
             engine
-                .start(
+                .run_container(
                     &["--network=none", "--label", "tier=front", "--name", &name],
                     PROGRAM,
                 )
@@ -110,7 +111,7 @@ fn first_event_has_metadata_on_every_runtime() {
     }
 
     // Test containerd twice: through its `ctr` client, and through CRI with a Kubernetes-style pod.
-    if installed("containerd", "/usr/bin/containerd").is_some() {
+    if require_installed("containerd", "/usr/bin/containerd").is_some() {
         match Containerd::start(&scratch, &image::archive(&scratch, &layer)) {
             Err(reason) => skip("containerd", &reason),
             Ok(containerd) => {
@@ -155,8 +156,8 @@ fn first_event_has_metadata_on_every_runtime() {
     })
     .unwrap();
 
-    // Run each container and check its alert. Containers that couldn't be observed are only noted
-    // in the printed table.
+    // Run each container and check its alert. A runtime that fails to run its container is noted in
+    // the printed table, but doesn't fail the test.
     let observations: Vec<_> = subjects
         .iter()
         .map(|subject| (subject, observe(subject, &agent)))
@@ -175,7 +176,7 @@ fn first_event_has_metadata_on_every_runtime() {
 const REPOSITORY: (&str, &str) = ("container.image.repository", "localhost/shop/web");
 const TIER: (&str, &str) = ("container.label.tier", "front");
 
-fn installed(runtime: &str, program: &str) -> Option<()> {
+fn require_installed(runtime: &str, program: &str) -> Option<()> {
     let is_installed = Path::new(program).exists();
     if !is_installed {
         skip(runtime, &format!("{program} is not installed"));
@@ -187,7 +188,7 @@ fn installed(runtime: &str, program: &str) -> Option<()> {
 /// determine the container's type and name.
 fn daemonless_subjects(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
     let mut subjects = Vec::new();
-    if installed("runc", &system_program("runc")).is_some() {
+    if require_installed("runc", &system_program("runc")).is_some() {
         let (bundle, name) = (runc_bundle(scratch, root, name), name.to_owned());
         let expected = [("container.type", "runc"), ("container.name", &*name)];
         subjects.push(Subject::new("runc", &expected, {
@@ -201,7 +202,7 @@ fn daemonless_subjects(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subjec
             }
         }));
     }
-    if installed("lxc", "/usr/bin/lxc-execute").is_some() {
+    if require_installed("lxc", "/usr/bin/lxc-execute").is_some() {
         let directory = scratch.join("lxc");
         fs::create_dir_all(directory.join(name)).unwrap();
         let config = format!(
@@ -220,7 +221,7 @@ fn daemonless_subjects(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subjec
                 .args(options))
         }));
     }
-    if installed("systemd-nspawn", "/usr/bin/systemd-nspawn").is_some() {
+    if require_installed("systemd-nspawn", "/usr/bin/systemd-nspawn").is_some() {
         let expected = [
             ("container.type", "systemd-nspawn"),
             ("container.name", name),

@@ -127,47 +127,48 @@ fn isolates_pauses_and_kills_only_the_target_container() {
         return;
     };
     let changes = json!({ "targets": "containers", "duration": "12s", "isolate": { "allow": ["10.9.1.0/24"] } });
-    let mut web = fleet.node_with("web", 0, Scope::ProcessTree, |config| {
+    let mut web = fleet.start_node_with("web", 0, Scope::ProcessTree, |config| {
         docker.configure(config);
         config["response"] = permissive_config(&fleet.scratch, changes);
     });
 
-    // The `shop` container has three open connections, plus a file that shows whether it is running
-    // at all.
+    // The `shop` container sends ticks over three connections: to a denied address, to an allowed
+    // address and over loopback. Each container also writes ticks to `/tmp/runs`, which shows
+    // whether it is running at all.
     let listen =
         |port: u16, name: &str| format!("sleep 999 | busybox nc -l -p {port} >/tmp/{name} &");
     let send = |to: &str| format!("until {TICKS} | busybox nc {to}; do sleep 0.1; done &");
-    let peer = format!(
+    let peer_script = format!(
         "{} {} {TICKS} >/tmp/runs",
         listen(1, "denied"),
         listen(2, "allowed")
     );
-    let peer = docker.run("peer", &peer);
+    let peer = docker.run("peer", &peer_script);
     let streams = [
         listen(3, "loopback"),
         send("10.9.0.2 1"),
         send("10.9.1.2 2"),
         send("127.0.0.1 3"),
     ];
-    let shop = format!(
+    let shop_script = format!(
         "{} {TICKS} >/tmp/runs & /bin/true alarm; exec /bin/sleep 300",
         streams.concat()
     );
-    let shop = docker.run("shop", &shop);
+    let shop = docker.run("shop", &shop_script);
     connect(shop, peer);
 
     let [denied, allowed, neighbor] =
         ["denied", "allowed", "runs"].map(|name| Ticker::new(peer, name));
-    let [loopback, runs] = ["loopback", "runs"].map(|name| Ticker::new(shop, name));
+    let [loopback, heartbeat] = ["loopback", "runs"].map(|name| Ticker::new(shop, name));
     denied.wait_for_ticks(2);
 
     let incident = fleet.wait_for_incident("web");
     let path = format!("/api/v1/incidents/{incident}/responses");
     let respond = |action: &str| {
-        let process = running_process(&fleet, &incident, "sleep 300");
+        let process = wait_for_process(&fleet, &incident, "sleep 300");
         let result = fleet
             .cluster
-            .post(0, &path, &request(&process, action, "container"))
+            .post(0, &path, &action_request(&process, action, "container"))
             .unwrap();
         assert_eq!(result["result"], "applied", "{result}");
     };
@@ -207,9 +208,9 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     // A pause is lifted when it expires, when it is undone on the node, or when the agent restarts
     // after being killed.
     respond("pause");
-    runs.assert_stalled(&neighbor);
+    heartbeat.assert_stalled(&neighbor);
     wait_for_record(&web.agent, "pause", "expired", "container shop");
-    runs.wait_for_ticks(2);
+    heartbeat.wait_for_ticks(2);
 
     respond("pause");
     assert!(
@@ -220,16 +221,16 @@ fn isolates_pauses_and_kills_only_the_target_container() {
         run_agent(&web.agent, &["response", "undo", "--all"]),
         "actions undone: 1\n"
     );
-    runs.wait_for_ticks(2);
+    heartbeat.wait_for_ticks(2);
 
     respond("pause");
     web.agent.daemon().pause().unwrap();
     kill_responder(&web.agent);
     web.agent.kill().unwrap();
-    runs.assert_stalled(&neighbor);
+    heartbeat.assert_stalled(&neighbor);
     web.agent.restart().unwrap();
     wait_for_record(&web.agent, "pause", "undone", "the responder was restarted");
-    runs.wait_for_ticks(2);
+    heartbeat.wait_for_ticks(2);
 
     // A pause is also lifted if the restarted agent has no responder because of a typo in
     // `response.mode`.
@@ -241,7 +242,7 @@ fn isolates_pauses_and_kills_only_the_target_container() {
     let enforcing = fs::read_to_string(&file).unwrap();
     fs::write(&file, enforcing.replace("\"enforce\"", "\"of\"")).unwrap();
     web.agent.restart().unwrap();
-    runs.wait_for_ticks(2);
+    heartbeat.wait_for_ticks(2);
     fs::write(&file, enforcing).unwrap();
     restart(&mut web.agent);
 
@@ -272,8 +273,8 @@ fn isolates_pauses_and_kills_only_the_target_container() {
 
 /// Starts Docker and an agent with the given rule condition and response settings.
 ///
-/// The directory is first in the tuple so that the caller drops it last. It contains the socket
-/// that is needed to remove the containers.
+/// The temporary directory is first in the tuple so that the caller drops it last. It contains the
+/// Docker socket, which is needed to remove the containers.
 fn start_with_policies(
     test: &str,
     condition: &str,
@@ -354,7 +355,8 @@ fn nothing_is_killed_without_metadata() {
     })
     .unwrap();
 
-    // After the restart, the runtime accepts connections but never responds.
+    // Pause dockerd so that it accepts connections but never responds. The restarted agent then
+    // can't get any container metadata.
     host.agent.terminate().unwrap();
     docker.engine.daemon.pause().unwrap();
     host.agent.restart().unwrap();
@@ -433,10 +435,10 @@ fn kill_on_every_exec_spares_the_runtime_and_respects_the_budget() {
 
     std::thread::sleep(Duration::from_millis(100));
     assert!(is_running(spared) && is_running(after_restart));
-    let critical = host
+    let budget_alerts = host
         .agent
         .alerts()
         .into_iter()
         .filter(|alert| alert["rule"] == "Tiercel response budget exhausted");
-    assert_eq!(critical.count(), 1);
+    assert_eq!(budget_alerts.count(), 1);
 }

@@ -102,7 +102,7 @@ impl Aggregator {
     }
 
     /// Builds a request that the node would execute if its configuration allowed everything.
-    fn request_for(&self, pid: u32, origins: &[Value], action: &str) -> v1::Respond {
+    fn build_request(&self, pid: u32, origins: &[Value], action: &str) -> v1::Respond {
         let to_fields = |origin: &Value| v1::OriginFields {
             fields: serde_json::from_value(origin.clone()).unwrap(),
         };
@@ -143,8 +143,9 @@ impl Aggregator {
         }
     }
 
-    /// Sends a request and returns the result as `outcome: description`.
-    fn respond(&self, request: v1::Respond) -> String {
+    /// Sends a response action request and returns the result as `outcome: description`. Any other
+    /// reply is returned in its `Debug` format.
+    fn request_action(&self, request: v1::Respond) -> String {
         match self.query(agent_request::Kind::Respond(request)) {
             agent_response::Kind::ResponseResult(result) => {
                 format!(
@@ -176,7 +177,8 @@ fn send(stream: &Mutex<h2::SendStream<Bytes>>, kind: forward_response::Kind) {
     );
 }
 
-/// Forwards the agent's responses, and acks its alerts so that it doesn't reconnect.
+/// Forwards the agent's responses to `response_sender`, and acks its alerts and activity so that it
+/// doesn't reconnect.
 async fn read_stream(
     mut from_agent: h2::RecvStream,
     stream: Arc<Mutex<h2::SendStream<Bytes>>>,
@@ -274,7 +276,7 @@ impl Victim {
 
     fn request(&self, action: &str) -> v1::Respond {
         self.aggregator
-            .request_for(self.suspect, std::slice::from_ref(&self.origin), action)
+            .build_request(self.suspect, std::slice::from_ref(&self.origin), action)
     }
 
     #[track_caller]
@@ -359,7 +361,7 @@ fn each_safeguard_blocks_every_action() {
         let (result, reason) = expected;
         for action in ALL_ACTIONS {
             let request = victim.request(action);
-            let response = victim.aggregator.respond(request);
+            let response = victim.aggregator.request_action(request);
             assert!(
                 response.starts_with(result) && response.contains(reason),
                 "{changes}: {response}"
@@ -383,7 +385,7 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
     };
     let check = |victim: &Victim, request: v1::Respond, result: &str, reason: &str| {
         let action = Action::try_from(request.action).unwrap();
-        let response = victim.aggregator.respond(request);
+        let response = victim.aggregator.request_action(request);
         assert!(
             response.starts_with(result) && response.contains(reason),
             "{response}"
@@ -416,7 +418,7 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
         requests[0].action = number;
         requests[1].target = number;
         for request in requests {
-            let response = victim.aggregator.respond(request);
+            let response = victim.aggregator.request_action(request);
             assert!(response.contains("does not support this"), "{response}");
         }
     }
@@ -434,7 +436,7 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
     });
     let kill_bystander = v1::Respond {
         target: Target::Process.into(),
-        ..victim.aggregator.request_for(bystander, &login, "kill")
+        ..victim.aggregator.build_request(bystander, &login, "kill")
     };
     check(
         &victim,
@@ -464,7 +466,7 @@ fn stale_repeated_and_misdirected_requests_are_rejected_and_recorded() {
     check(&victim, collect.clone(), "applied", "/response/evidence/1");
     check(&victim, collect, "rejected", "already handled this request");
 
-    // Neither an undo nor a suspension refills the budget.
+    // Suspending responses undoes each pause, but doesn't refill the budget.
     for _ in 0..2 {
         let pause = victim.request("pause");
         check(&victim, pause, "applied", "for 15m");

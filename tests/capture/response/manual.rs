@@ -7,11 +7,11 @@ use tiercel_tests::harness::Api;
 use super::*;
 use crate::fleet::{Node, column};
 
-/// Starts an agent and an implant that triggers an alert. Also returns the incident ID and the
-/// implant's process entry.
+/// Starts an agent and an implant that triggers an alert. Returns both, along with the incident ID
+/// and the implant's entry in the incident's process list.
 fn start_implant(fleet: &Fleet, member: usize) -> (Node, Child, String, Value) {
     let test = fleet.scratch.path().file_name().unwrap().to_string_lossy();
-    let node = fleet.node_with("web", member, Scope::create(&test).unwrap(), |config| {
+    let node = fleet.start_node_with("web", member, Scope::create(&test).unwrap(), |config| {
         config["response"] = permissive_config(&fleet.scratch, json!({}));
     });
 
@@ -19,7 +19,7 @@ fn start_implant(fleet: &Fleet, member: usize) -> (Node, Child, String, Value) {
     fs::copy("/bin/sleep", &implant).unwrap();
     let child = node.scope.command(&implant).arg("200").spawn().unwrap();
     let incident = fleet.wait_for_incident("web");
-    let process = running_process(fleet, &incident, "implant 200");
+    let process = wait_for_process(fleet, &incident, "implant 200");
     (node, child, incident, process)
 }
 
@@ -33,11 +33,11 @@ fn request_is_executed_and_audited_once_across_leader_failover() {
     let (web, mut implant, incident, process) = start_implant(&fleet, follower);
 
     let path = format!("/api/v1/incidents/{incident}/responses");
-    let mut collect = request(&process, "collect", "process");
+    let mut collect = action_request(&process, "collect", "process");
     collect["request_id"] = "once".into();
 
-    // Stop the responder so that the leader dies while the request is in flight. The client then
-    // retries, as it would after any error.
+    // Pause the responder so that the request is still in flight when the leader is killed. The
+    // client then retries, as it would after any error.
     let leader_pid = fleet.cluster.member(leader).daemon().pid().to_string();
     let responder = responder_pid(&web.agent).unwrap().to_string();
     let audit_count = |member| {
@@ -128,7 +128,7 @@ fn suspension_reaches_offline_agent_and_survives_restart() {
     web.agent.terminate().unwrap();
     assert!(is_suspended(&web.agent).is_some());
     web.agent.restart().unwrap();
-    running_process(&fleet, &incident, "implant 200");
+    wait_for_process(&fleet, &incident, "implant 200");
     let dry_run = kill();
     assert!(
         dry_run.contains("would kill") && dry_run.contains("suspended in the cluster"),
@@ -144,8 +144,8 @@ fn suspension_reaches_offline_agent_and_survives_restart() {
     assert!(kill().starts_with(&format!("killed process {pid} (implant 200)")));
     assert!(!implant.wait().unwrap().success());
 
-    // Response records go to the incident log. They aren't findings, so a user can resolve the
-    // incident without having seen them.
+    // Response records appear in the incident log but aren't findings, so they don't add to the
+    // incident's rules. A user can therefore resolve the incident without having seen them.
     let details = || {
         let details = fleet
             .cluster
@@ -206,7 +206,7 @@ fn scoped_responder_cannot_act_outside_scope() {
     };
 
     let path = format!("/incidents/{incident}/responses");
-    let kill = request(&process, "kill", "process");
+    let kill = action_request(&process, "kill", "process");
     let mut other_host = kill.clone();
     other_host["hostname"] = "database".into();
     assert_eq!(post_as("hostname = database", &path, &kill).0, 404);
@@ -228,7 +228,7 @@ fn scoped_responder_cannot_act_outside_scope() {
 
 /// Prints the latency from request to result.
 #[test]
-fn request_latency_is_measured() {
+fn measure_request_latency() {
     const RUNS: usize = 30;
     let Some(fleet) = Fleet::start("response-click", 3) else {
         return;
@@ -244,13 +244,13 @@ fn request_latency_is_measured() {
             .arg(&seconds)
             .spawn()
             .unwrap();
-        let process = running_process(&fleet, &incident, &format!("implant {seconds}"));
+        let process = wait_for_process(&fleet, &incident, &format!("implant {seconds}"));
 
         let started = Instant::now();
         let path = format!("/api/v1/incidents/{incident}/responses");
         let result = fleet
             .cluster
-            .post(0, &path, &request(&process, "kill", "process"))
+            .post(0, &path, &action_request(&process, "kill", "process"))
             .unwrap();
         latencies_ms.push(started.elapsed().as_millis());
         assert_eq!(result["result"], "applied", "{result}");

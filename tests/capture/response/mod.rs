@@ -119,7 +119,7 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        // The agent undoes its pauses when it stops.
+        // Stop the agent first, so that it resumes any processes that it paused.
         drop(self.agent.terminate());
         if let Scope::Cgroup { directory, .. } = &self.scope {
             drop(fs::write(directory.join("cgroup.kill"), "1"));
@@ -203,9 +203,10 @@ fn run_agent(agent: &Agent, arguments: &[&str]) -> String {
     command_output(binary("tiercel-agent").unwrap(), &arguments)
 }
 
-/// Waits until an incident lists a running process with this command line, and returns it.
+/// Waits until `incident` lists a running process whose command line is `command`, and returns the
+/// process.
 #[track_caller]
-fn running_process(fleet: &Fleet, incident: &str, command: &str) -> Value {
+fn wait_for_process(fleet: &Fleet, incident: &str, command: &str) -> Value {
     let path = format!("/api/v1/incidents/{incident}/processes");
     let find = || {
         let running = fleet.cluster.get(0, &path).ok()?;
@@ -219,7 +220,7 @@ fn running_process(fleet: &Fleet, incident: &str, command: &str) -> Value {
         .unwrap_or_else(|_| panic!("{:#?}", fleet.cluster.get(0, &path)))
 }
 
-fn request(process: &Value, action: &str, target: &str) -> Value {
+fn action_request(process: &Value, action: &str, target: &str) -> Value {
     json!({
         "hostname": process["hostname"],
         "process": process["id"],

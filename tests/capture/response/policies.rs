@@ -7,7 +7,7 @@ use tiercel_tests::harness::{SmallDisk, get, metric_sum};
 
 use super::*;
 
-/// A program that triggers the alert and keeps running.
+/// A shell command that triggers the `Alarm` rule and keeps running.
 const SUSPECT: &str = "exec perl -e 'sleep 100' alarm";
 
 fn policy(actions: &[&str], target: &str) -> Value {
@@ -82,7 +82,7 @@ fn invalid_config_disables_response_but_not_detection() {
         .position(|line| line.contains("\"kil\""))
         .unwrap()
         + 1;
-    let health = get(host.agent.status(), "/readyz").unwrap().1;
+    let health = get(host.agent.status_address(), "/readyz").unwrap().1;
     for text in [health, run_agent(&host.agent, &["check"])] {
         assert!(
             text.contains(&format!("agent.yaml:{line}:")) && text.contains("`kill`"),
@@ -98,7 +98,7 @@ fn health_reports_policy_with_no_matching_rule() {
     }) else {
         return;
     };
-    let health = get(host.agent.status(), "/readyz").unwrap().1;
+    let health = get(host.agent.status_address(), "/readyz").unwrap().1;
     assert!(
         health.contains("`Alarms` does not match any enabled syscall rule"),
         "{health}"
@@ -111,17 +111,20 @@ fn kill_includes_detached_children() {
         return;
     }
 
-    // Setting the login UID starts a new login, as `pam_loginuid` does.
-    let children = "
+    // Starts two detached children. The `login` case below sets the login UID first, which starts a
+    // new login, as `pam_loginuid` does.
+    let spawn_children = "
         nohup sleep 101 >/dev/null 2>&1 & echo $! >nohup.pid
         setsid --fork sh -c 'echo $$ >setsid.pid; exec sleep 102'
         until [ -s setsid.pid ]; do sleep 0.01; done";
     for (target, script) in [
         (
             "login",
-            format!("echo 65534 >/proc/self/loginuid\n{children}\n/bin/true alarm; sleep 100"),
+            format!(
+                "echo 65534 >/proc/self/loginuid\n{spawn_children}\n/bin/true alarm; sleep 100"
+            ),
         ),
-        ("process", format!("{children}\n{SUSPECT}")),
+        ("process", format!("{spawn_children}\n{SUSPECT}")),
     ] {
         let Some(mut host) = Host::start(&format!("response-{target}"), |config| {
             config["response"]["policies"] = policy(&["kill"], target);
@@ -273,10 +276,10 @@ fn kill_succeeds_despite_hung_mount() {
     wait_for_exit(suspect);
 }
 
-/// Prints the latency from a suspect's exec event until it is killed. This excludes the time it
-/// takes the test to spawn the process.
+/// Prints the latency from a suspect's exec event to its exit. This excludes the time it takes the
+/// test to spawn the process.
 #[test]
-fn kill_latency_is_measured() {
+fn measure_kill_latency() {
     const RUNS: usize = 300;
     let Some(host) = Host::start("response-time", |config| {
         config["response"]["policies"] = policy(&["kill"], "process");
@@ -340,7 +343,7 @@ fn policy_is_a_dry_run_while_its_rule_is_in_canary_period() {
     let key = fleet.scratch.join("rules.key").display().to_string();
     let public_key = fleet.ctl(&["rules", "keygen", &key]);
     let scope = Scope::create("response-canary").unwrap();
-    let node = fleet.node_with("web", 0, scope, |config| {
+    let node = fleet.start_node_with("web", 0, scope, |config| {
         let policies = policy(&["kill"], "process");
         config["response"] = permissive_config(&fleet.scratch, json!({ "policies": policies }));
         config["rules"]["public_keys"] = json!([public_key.lines().next().unwrap()]);

@@ -42,7 +42,7 @@ const LABELS: [(&str, &[&str]); 9] = [
 ];
 
 /// Returns a random Alertmanager route with up to `depth` levels of child routes.
-fn route(rng: &mut StdRng, depth: usize) -> Value {
+fn random_route(rng: &mut StdRng, depth: usize) -> Value {
     let mut route = json!({"matchers": [], "continue": rng.random_bool(0.3)});
 
     // Add up to two matchers.
@@ -85,12 +85,14 @@ fn route(rng: &mut StdRng, depth: usize) -> Value {
     } else {
         rng.random_range(0..=3)
     };
-    route["routes"] = (0..children).map(|_| self::route(rng, depth - 1)).collect();
+    route["routes"] = (0..children)
+        .map(|_| self::random_route(rng, depth - 1))
+        .collect();
     route
 }
 
-/// Returns a Falco alert and the labels that falcosidekick would give it.
-fn alert(rng: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
+/// Returns a random Falco alert and the labels that falcosidekick would give it.
+fn random_alert(rng: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
     let (priority, severity) = *PRIORITIES.choose(rng).unwrap();
     let rule = *["Read file", "Shell"].choose(rng).unwrap();
     let source = *["syscall", "k8s_audit"].choose(rng).unwrap();
@@ -165,7 +167,7 @@ fn random_routes_select_the_same_receivers() {
     // One configuration holds many random routing trees. An alert's hostname selects the tree.
     let trees = (0..TREES).map(|tree| {
         let depth = 2;
-        let routes: Vec<_> = (0..4).map(|_| route(rng, depth)).collect();
+        let routes: Vec<_> = (0..4).map(|_| random_route(rng, depth)).collect();
         json!({"match": {"hostname": format!("tree-{tree}")}, "routes": routes})
     });
     let trees: Vec<_> = trees.collect();
@@ -180,7 +182,7 @@ fn random_routes_select_the_same_receivers() {
     // For random alerts, the aggregator must select the same receivers as Alertmanager's `amtool`.
     let mut results = BTreeSet::new();
     for tree in (0..TREES).flat_map(|tree| [tree; ALERTS_PER_TREE]) {
-        let (alert, labels) = alert(rng, &format!("tree-{tree}"));
+        let (alert, labels) = random_alert(rng, &format!("tree-{tree}"));
         let mut amtool = Command::new("amtool");
         amtool
             .args(["config", "routes", "test", "--config.file"])

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Runs `tiercelctl config import` on `text`, a configuration for the `source` tool. Checks that no
 /// secret is printed and that the aggregator accepts the result.
 #[track_caller]
-fn check(source: &str, text: &str) {
+fn check_import(source: &str, text: &str) {
     let scratch = Scratch::new("import").unwrap();
     let files = Pki::create(&scratch.join("pki"))
         .unwrap()
@@ -100,7 +100,7 @@ fn expect_success(output: Output) -> [String; 2] {
 
 #[test]
 fn imports_falcosidekick_config() {
-    check("falcosidekick", include_str!("falcosidekick.yaml"));
+    check_import("falcosidekick", include_str!("falcosidekick.yaml"));
 }
 
 /// `tiercelctl` converts Falco Helm chart values to `aggregator.yaml`, starting from a minimal base
@@ -174,5 +174,5 @@ fn invalid_falco_values_are_skipped_with_notes() {
 
 #[test]
 fn imports_alertmanager_config() {
-    check("alertmanager", include_str!("alertmanager.yml"));
+    check_import("alertmanager", include_str!("alertmanager.yml"));
 }

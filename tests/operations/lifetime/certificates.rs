@@ -1,4 +1,4 @@
-//! Certificates that expire while their hosts are offline, and lookalike node names.
+//! Tests certificate expiry, renewal and revocation, and the rejection of lookalike node names.
 
 use anyhow::ensure;
 use serde_json::Value;
@@ -14,23 +14,23 @@ fn expired_agent_reconnects_only_within_grace_period() {
         site.add_agent(name);
         site.machine(name).shut_down();
     }
-    site.expect("tiercelctl agents remove removed", "");
+    site.run_until("tiercelctl agents remove removed", "");
 
     site.advance_days(16);
     site.machine("laptop").power_on();
     site.machine("removed").power_on();
-    site.raise("laptop", "back-0");
+    site.raise_alert("laptop", "back-0");
     site.expect_markers(&markers("back", 1));
     site.expect_agent("removed", "rejected");
-    site.discard("laptop");
-    site.discard("removed");
+    site.destroy("laptop");
+    site.destroy("removed");
 
-    // Advance until the third host's certificate has been expired for 93 days.
+    // Advance the clocks until the certificate on `forgotten` has been expired for 93 days.
     site.advance_days(84);
     site.machine("forgotten").power_on();
-    site.raise("forgotten", "late-0");
+    site.raise_alert("forgotten", "late-0");
     site.expect_agent("forgotten", "rejected");
-    site.expect("tiercelctl agents show forgotten", "tiercel-agent join");
+    site.run_until("tiercelctl agents show forgotten", "tiercel-agent join");
     site.expect_warning("2 rejected");
     site.expect_notification("agent rejected");
     let health = site.machine("forgotten").agent_health().unwrap();
@@ -38,7 +38,7 @@ fn expired_agent_reconnects_only_within_grace_period() {
 
     // Running `tiercel-agent join`, as the messages above suggest, reconnects the agent. It then
     // delivers the alert that it raised while it was rejected.
-    site.expect(&Site::join_commands("forgotten"), "joined as");
+    site.run_until(&Site::join_commands("forgotten"), "joined as");
     site.expect_agent("forgotten", "connected");
     site.expect_markers(&markers("late", 1));
 }
@@ -53,7 +53,7 @@ fn doctor_warns_about_rejected_agent_unless_revoked() {
     site.expect_agent("web", "rejected");
     site.expect_no_warnings();
 
-    site.expect(&Site::join_commands("web"), "joined as");
+    site.run_until(&Site::join_commands("web"), "joined as");
     site.expect_agent("web", "connected");
     site.machine("web").shut_down();
 
@@ -102,7 +102,7 @@ fn agent_with_slow_clock_gets_usable_certificate() {
     site.advance_days(3);
     site.machine("web").clock.set(4 * DAY - 20 * 3_600).unwrap();
     site.machine("web").power_on();
-    site.expect("! cmp old.pem web/agent.pem", "differ");
+    site.run_until("! cmp old.pem web/agent.pem", "differ");
     site.expect_agent("web", "connected");
 }
 
@@ -117,12 +117,12 @@ fn member_without_ca_key_warns_about_certificate_expiry() {
     site.run("cp m1/aggregator-m1.pem old.pem");
 
     site.advance_days(360);
-    site.expect("! cmp old.pem m1/aggregator-m1.pem", "differ");
+    site.run_until("! cmp old.pem m1/aggregator-m1.pem", "differ");
     site.expect_warning("tiercel-certs renew");
     site.expect_notification("certificate");
 
     // `tiercelctl` also warns that the operator's own client certificate expires soon.
-    site.expect("tiercelctl cluster status", "client certificate expires");
+    site.run_until("tiercelctl cluster status", "client certificate expires");
 
     site.run("tiercel-certs renew m3/aggregator-m3.pem --dir ca");
     site.run("tiercel-certs renew client-ada.pem --dir ca");

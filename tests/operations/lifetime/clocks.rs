@@ -9,7 +9,7 @@ use super::site::{DAY, Site, markers};
 /// Long enough for the members to compare their clocks several times.
 const SKEW_DURATION: Duration = Duration::from_secs(15);
 
-const INCIDENTS: &str =
+const HAS_INCIDENT_COMMAND: &str =
     "tiercelctl incidents list -o json | jq -s 'any(tostring | contains(\"Mark\"))'";
 
 fn with_backups() -> Value {
@@ -21,7 +21,7 @@ fn site_with_alerts(members: usize) -> Option<Site> {
     let mut site = Site::start(members, with_backups())?;
     site.add_agent("web");
     for marker in markers("old", 30) {
-        site.raise("web", &marker);
+        site.raise_alert("web", &marker);
     }
     site.expect_markers(&markers("old", 30));
     site.run("tiercelctl silence add rule=Other --duration 2h --comment maintenance");
@@ -32,10 +32,10 @@ fn site_with_alerts(members: usize) -> Option<Site> {
 /// correct.
 fn expect_intact(site: &Site) {
     site.expect_no_warnings();
-    site.expect(INCIDENTS, "true");
-    site.expect("tiercelctl silence list", "maintenance");
+    site.run_until(HAS_INCIDENT_COMMAND, "true");
+    site.run_until("tiercelctl silence list", "maintenance");
 
-    site.raise("web", "new-0");
+    site.raise_alert("web", "new-0");
     site.expect_markers(&(&markers("old", 30) | &markers("new", 1)));
     let newest =
         site.run("tiercelctl cluster status -o json | jq -r 'first(.. | .newest_at? // empty)'");
@@ -88,7 +88,7 @@ fn cluster_time_can_be_set_back_after_starting_with_bad_clock() {
     // Once the member's clock is fixed, `confirm-time` refuses to confirm the incorrect cluster
     // time and suggests the option that sets it back.
     site.machine("m1").clock.set(0).unwrap();
-    site.expect("! tiercelctl cluster confirm-time", "--set-clock-back");
+    site.run_until("! tiercelctl cluster confirm-time", "--set-clock-back");
 
     site.machine("m1").shut_down();
     site.run(
@@ -107,7 +107,7 @@ fn leader_confirms_a_jump_after_a_day() {
 
     // Creating a token writes the current time to the Raft log. The cluster needs that baseline to
     // detect the jump.
-    site.expect("tiercelctl agents token create", "");
+    site.run_until("tiercelctl agents token create", "");
 
     // Restarts the member with its clock `seconds` ahead, and returns whether the jump is
     // confirmed. A freshly started member trusts its clock immediately, and creating a token writes
@@ -116,7 +116,7 @@ fn leader_confirms_a_jump_after_a_day() {
         site.machine("m1").shut_down();
         site.machine("m1").clock.set(seconds).unwrap();
         site.machine("m1").power_on();
-        site.expect("tiercelctl agents token create", "");
+        site.run_until("tiercelctl agents token create", "");
         site.run("tiercelctl cluster audit")
             .contains("confirm time")
     };
@@ -127,7 +127,7 @@ fn leader_confirms_a_jump_after_a_day() {
         assert!(!restart_at(40 * DAY + step * 7_000), "step {step}");
     }
     restart_at(41 * DAY + 600);
-    site.expect("tiercelctl cluster audit", "confirm time");
+    site.run_until("tiercelctl cluster audit", "confirm time");
 }
 
 #[test]
@@ -139,9 +139,9 @@ fn restoring_old_backup_warns_and_leaves_backups_intact() {
     // The next backup is due a minute after the first one.
     site.run("echo > alerts-are-stored");
     site.advance_clocks(120);
-    site.expect("tiercelctl cluster confirm-time", "");
+    site.run_until("tiercelctl cluster confirm-time", "");
     let newer = "find backups -name '*.backup' -newer alerts-are-stored | grep .";
-    let backup = site.expect(newer, "");
+    let backup = site.run_until(newer, "");
     let backup = backup.lines().next().unwrap();
     site.machine("web").shut_down();
     site.machine("m1").shut_down();
@@ -155,8 +155,8 @@ fn restoring_old_backup_warns_and_leaves_backups_intact() {
     site.run("echo > restored");
     site.machine("m1").power_on();
 
-    site.expect("find backups -name '*.backup' -newer restored | grep .", "");
+    site.run_until("find backups -name '*.backup' -newer restored | grep .", "");
     site.run("sha256sum --check sums");
     site.expect_markers(&markers("old", 30));
-    site.expect(INCIDENTS, "true");
+    site.run_until(HAS_INCIDENT_COMMAND, "true");
 }

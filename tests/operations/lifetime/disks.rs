@@ -8,10 +8,11 @@ use tiercel_tests::harness::{unshare_root_option, wait_for};
 
 use super::site::{Site, TIMEOUT, markers};
 
-/// Raises the `new` alerts on an agent, adds them to `all`, and waits until the cluster has `all`.
-fn raise_all(site: &Site, agent: &str, new: BTreeSet<String>, all: &mut BTreeSet<String>) {
+/// Raises an alert on `agent` for each marker in `new`, adds the markers to `all`, and waits until
+/// the cluster has stored every marker in `all`.
+fn raise_and_wait(site: &Site, agent: &str, new: BTreeSet<String>, all: &mut BTreeSet<String>) {
     for marker in new {
-        site.raise(agent, &marker);
+        site.raise_alert(agent, &marker);
         all.insert(marker);
     }
     site.expect_markers(all);
@@ -24,23 +25,23 @@ fn reverted_and_cloned_nodes_deliver_all_alerts() {
     };
     site.add_agent("web");
     let mut all = BTreeSet::new();
-    raise_all(&site, "web", markers("first", 3), &mut all);
+    raise_and_wait(&site, "web", markers("first", 3), &mut all);
     site.run("cp -a web/spool snapshot");
-    raise_all(&site, "web", markers("before", 20), &mut all);
+    raise_and_wait(&site, "web", markers("before", 20), &mut all);
 
     site.machine("web").cut_power();
     site.run("rm -r web/spool; cp -a snapshot web/spool");
     site.machine("web").power_on();
-    raise_all(&site, "web", markers("reverted", 10), &mut all);
+    raise_and_wait(&site, "web", markers("reverted", 10), &mut all);
 
     // Another node is installed from an image that contains the spool.
     site.install_agent("clone");
     site.run("cp -a web/spool clone/spool");
-    site.expect(&Site::join_commands("clone"), "joined as");
+    site.run_until(&Site::join_commands("clone"), "joined as");
     site.machine("clone").power_on();
     for agent in ["clone", "web"] {
         for marker in markers(agent, 5) {
-            site.raise(agent, &marker);
+            site.raise_alert(agent, &marker);
             all.insert(marker);
         }
     }
@@ -57,9 +58,11 @@ fn reverted_and_cloned_nodes_deliver_all_alerts() {
 /// Raises alerts on the `web` agent while the only member is down, then copies the agent's spool.
 fn copy_spool_with_unacked(site: &mut Site, unacked: &BTreeSet<String>) {
     site.machine("m1").shut_down();
-    unacked.iter().for_each(|marker| site.raise("web", marker));
+    unacked
+        .iter()
+        .for_each(|marker| site.raise_alert("web", marker));
     let last = unacked.last().unwrap();
-    site.expect(&format!("grep -l {last} web/spool/*.segment"), "");
+    site.run_until(&format!("grep -l {last} web/spool/*.segment"), "");
     site.run("cp -a web/spool snapshot");
 }
 
@@ -72,12 +75,12 @@ fn unacked_alerts_in_disk_snapshot_are_stored_once() {
     let mut all = markers("unacked", 3);
     copy_spool_with_unacked(&mut site, &all);
     site.start_members();
-    raise_all(&site, "web", markers("before", 10), &mut all);
+    raise_and_wait(&site, "web", markers("before", 10), &mut all);
 
     site.machine("web").cut_power();
     site.run("rm -r web/spool; cp -a snapshot web/spool");
     site.machine("web").power_on();
-    raise_all(&site, "web", markers("reverted", 1), &mut all);
+    raise_and_wait(&site, "web", markers("reverted", 1), &mut all);
 }
 
 #[test]
@@ -93,7 +96,7 @@ fn killed_clone_delivers_unsent_alerts() {
     site.start_members();
     site.machine("web").power_on();
     let mut all = BTreeSet::new();
-    raise_all(&site, "web", markers("original", 10), &mut all);
+    raise_and_wait(&site, "web", markers("original", 10), &mut all);
     site.machine("web").cut_power();
 
     // A clone of a running machine assigns the same alert IDs as the original. We can't clone
@@ -121,8 +124,8 @@ fn reverted_member_stops_and_is_replaced() {
     site.machine("m3").power_on();
 
     let mut all = BTreeSet::new();
-    raise_all(&site, "web", markers("before", 5), &mut all);
-    // Members poll each other's progress every five seconds.
+    raise_and_wait(&site, "web", markers("before", 5), &mut all);
+    // Give the other members time to record the progress of `m3`. They poll every five seconds.
     std::thread::sleep(std::time::Duration::from_secs(11));
 
     site.machine("m3").cut_power();
@@ -138,7 +141,7 @@ fn reverted_member_stops_and_is_replaced() {
 
     site.machine("m3").cut_power();
     site.replace_member("m3", "m4");
-    raise_all(&site, "web", markers("after", 5), &mut all);
+    raise_and_wait(&site, "web", markers("after", 5), &mut all);
     site.expect_no_warnings();
 }
 

@@ -18,7 +18,8 @@ fn unreachable_node_warns_but_offline_agent_pages() {
     if let Some(reason) = Network::missing_requirement() {
         return skip("unreachable_node_warns_but_offline_agent_pages", &reason);
     }
-    // An empty network gives this test its own firewall.
+    // The network has no hosts. It's only needed for its network namespace, which gives this test
+    // its own firewall rules.
     let scratch = Scratch::new("vanish").unwrap();
     let _network = Network::create(0, scratch.path()).unwrap();
     let Some(mut site) = Site::start(1, json!({"agents": {"offline_after": "45s"}})) else {
@@ -37,14 +38,14 @@ fn unreachable_node_warns_but_offline_agent_pages() {
          nft \"add table inet test; add chain inet test in {{ type filter hook input priority 0; }}
               add rule inet test in tcp sport $port drop; add rule inet test in tcp dport $port drop\""
     ));
-    site.discard("vanished");
-    site.discard("killed");
+    site.destroy("vanished");
+    site.destroy("killed");
     site.machine("frozen").daemon().pause().unwrap();
 
     thread::sleep(Duration::from_secs(35));
     let alerts = "tiercelctl alerts list --rule 'Tiercel internal*' -o json |
         jq -r '.. | objects | select(.rule and .hostname) | [.hostname, .priority, .rule] | join(\" \")' | sort -u";
-    site.expect(
+    site.run_until(
         alerts,
         "frozen Critical Tiercel internal: agent offline\n\
          killed Critical Tiercel internal: agent offline\n\
@@ -100,21 +101,23 @@ fn doctor_suggests_working_timeouts_for_high_latency() {
         site.machine(&member).power_on();
     }
 
-    // No member reports ready while the cluster can't commit writes.
-    let advice = site.expect(
+    // The latency keeps the cluster from committing writes. `cluster doctor` suggests longer
+    // timeouts, and no member reports ready.
+    let advice = site.run_until(
         "! tiercelctl cluster doctor",
         "`cluster.heartbeat_interval: ",
     );
     for member in &site.members {
         let input = site.address(member, "http_input");
-        site.expect(
+        site.run_until(
             &format!("curl -s -w ' %{{http_code}}' http://{input}/readyz"),
             " 503",
         );
     }
 
-    let keys = regex::Regex::new(r"heartbeat_interval: (\w+)`.*min: (\w+), max: (\w+)").unwrap();
-    let (_, [heartbeat, min, max]) = keys.captures(&advice).unwrap().extract();
+    let timeouts_pattern =
+        regex::Regex::new(r"heartbeat_interval: (\w+)`.*min: (\w+), max: (\w+)").unwrap();
+    let (_, [heartbeat, min, max]) = timeouts_pattern.captures(&advice).unwrap().extract();
     for member in site.members.clone() {
         let machine = site.machine(&member);
         machine.cut_power();

@@ -1,5 +1,5 @@
-//! An attacker can control an alert's text, and can use it to make a web application firewall
-//! reject the delivery.
+//! An attacker who controls an alert's text can make a web application firewall reject its
+//! delivery. Rejected alerts must not block the delivery of other alerts.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -108,7 +108,7 @@ fn check_rejected_alerts_do_not_block_others(reject_status: u16) {
     expect_count("/pager", "harmless", 5);
     expect_count("/logs", "harmless", 5);
     expect_count("/pager", "notification rejected", 12);
-    site.expect(
+    site.run_until(
         "tiercelctl dead-letters list --receiver logs -o json | jq -s length | grep -x 12",
         "",
     );
@@ -116,7 +116,7 @@ fn check_rejected_alerts_do_not_block_others(reject_status: u16) {
     firewall.lock().unwrap().is_disabled = true;
     site.run("tiercelctl dead-letters resend --receiver logs");
     expect_count("/logs", FORBIDDEN, 12);
-    site.expect(
+    site.run_until(
         "tiercelctl dead-letters list --receiver logs -o json | jq -s length | grep -x 0",
         "",
     );

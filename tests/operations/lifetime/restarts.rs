@@ -12,22 +12,23 @@ fn agent_outlives_the_only_member_in_its_configuration() {
     site.add_agent("web");
     site.add_voter("m2");
     site.add_voter("m3");
-    site.expect("wc -l < web/spool/members", "3");
-    site.expect("tiercelctl cluster remove m1", "removed");
-    site.discard("m1");
+    site.run_until("wc -l < web/spool/members", "3");
+    site.run_until("tiercelctl cluster remove m1", "removed");
+    site.destroy("m1");
 
     site.machine("web").shut_down();
     site.machine("web").power_on();
-    site.raise("web", "after-0");
+    site.raise_alert("web", "after-0");
     site.expect_markers(&markers("after", 1));
 
     // The remaining members also renew the agent's certificate.
     site.run("cp web/agent.pem old.pem");
     site.advance_days(2);
-    site.expect("! cmp old.pem web/agent.pem", "differ");
+    site.run_until("! cmp old.pem web/agent.pem", "differ");
 }
 
-/// A `cluster remove` request that is sent to the departing member must still get its response.
+/// A member can receive the `cluster remove` request that removes it, so it must finish its
+/// in-flight requests before it exits.
 #[test]
 fn removed_member_finishes_in_flight_api_requests() {
     let Some(mut site) = Site::start(1, Value::Null) else {
@@ -38,8 +39,8 @@ fn removed_member_finishes_in_flight_api_requests() {
     let [api, raft, ingest] =
         ["api", "raft", "ingest"].map(|listener| site.address("m3", listener).port());
 
-    // The body is held back until m3 has closed its listeners. It is invalid, so that m3 can
-    // respond without the cluster.
+    // Hold back the request body until `m3` has closed its listeners. The body is invalid, so `m3`
+    // can respond without contacting the cluster.
     let status = site.run(&format!(
         "{{
            until grep -qs '100 Continue' curl.log; do sleep 0.1; done
@@ -81,7 +82,7 @@ fn members_start_with_a_missing_secret_or_a_broken_file() {
     }
     site.start_members();
 
-    site.raise("web", "after-0");
+    site.raise_alert("web", "after-0");
     site.expect_markers(&markers("after", 1));
     site.expect_notification("after-0");
     site.expect_warning("chat-url");

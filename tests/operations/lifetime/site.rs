@@ -102,7 +102,7 @@ impl Site {
         for name in self.members.clone() {
             self.machine(&name).power_on();
         }
-        self.expect("tiercelctl cluster wait", "");
+        self.run_until("tiercelctl cluster wait", "");
     }
 
     pub(super) fn machine(&mut self, name: &str) -> &mut Machine {
@@ -174,7 +174,7 @@ impl Site {
         self.install_member(name);
         let [raft, ingest] = ["raft", "ingest"].map(|listener| self.address(name, listener));
         let add = format!("tiercelctl cluster add {name} --raft {raft} --ingest {ingest}");
-        self.expect(&format!("{add} > {name}/token"), "");
+        self.run_until(&format!("{add} > {name}/token"), "");
 
         let token_file = self.path(name).join("token");
         let machine = self.machine(name);
@@ -184,18 +184,18 @@ impl Site {
 
     pub(super) fn add_voter(&mut self, name: &str) {
         self.add_learner(name);
-        self.expect(&format!("tiercelctl cluster promote {name} --wait"), "");
+        self.run_until(&format!("tiercelctl cluster promote {name} --wait"), "");
     }
 
     pub(super) fn replace_member(&mut self, old: &str, new: &str) {
         self.add_learner(new);
         let replace = format!("tiercelctl cluster replace {old} --with {new} --wait");
-        self.expect(&replace, "");
-        self.discard(old);
+        self.run_until(&replace, "");
+        self.destroy(old);
     }
 
     /// Destroys a machine without notifying the cluster.
-    pub(super) fn discard(&mut self, name: &str) {
+    pub(super) fn destroy(&mut self, name: &str) {
         self.machines.remove(name).unwrap().cut_power();
         self.members.retain(|member| member != name);
     }
@@ -221,8 +221,8 @@ impl Site {
         self.machine(name).write_config();
     }
 
-    /// Returns the commands that enroll a node with a new token. The private `/run` prevents them
-    /// from starting a service on the test host.
+    /// Returns the commands that enroll a node with a new token. They run with a private `/run`, so
+    /// that `tiercel-agent join` can't start a service on the test host.
     pub(super) fn join_commands(name: &str) -> String {
         let as_root = unshare_root_option();
         format!(
@@ -234,13 +234,13 @@ impl Site {
 
     pub(super) fn add_agent(&mut self, name: &str) {
         self.install_agent(name);
-        self.expect(&Self::join_commands(name), "joined as");
+        self.run_until(&Self::join_commands(name), "joined as");
         self.machine(name).power_on();
         self.expect_agent(name, "connected");
     }
 
     /// Makes a running agent raise an alert whose output is `marker`.
-    pub(super) fn raise(&self, agent: &str, marker: &str) {
+    pub(super) fn raise_alert(&self, agent: &str, marker: &str) {
         let webhook =
             address(&self.machines[agent].config["kubernetes_audit"]["webhook"]["listen"]);
         let now = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(self.seconds_ahead);
@@ -273,7 +273,8 @@ impl Site {
         Ok(markers)
     }
 
-    /// Waits until every running member has exactly these alerts, with no duplicates.
+    /// Waits until every running member has exactly one alert for each marker in `expected`, and no
+    /// other `Mark` alerts.
     #[track_caller]
     pub(super) fn expect_markers(&self, expected: &BTreeSet<String>) {
         for member in self.running_members() {
@@ -291,7 +292,7 @@ impl Site {
     #[track_caller]
     pub(super) fn expect_agent(&self, name: &str, state: &str) {
         let list = format!("tiercelctl agents list --state {state}");
-        self.expect(
+        self.run_until(
             &format!("{list} | awk '{{ print $1 }}' | grep -Fx {name}"),
             "",
         );
@@ -312,7 +313,7 @@ impl Site {
 
     #[track_caller]
     pub(super) fn expect_warning(&self, text: &str) {
-        self.expect("{ ! tiercelctl cluster doctor; } | grep ^warning:", text);
+        self.run_until("{ ! tiercelctl cluster doctor; } | grep ^warning:", text);
     }
 
     /// Waits until the receiver gets a notification that contains `text`.
@@ -333,7 +334,7 @@ impl Site {
         let status = "tiercelctl cluster status -o json";
         let name =
             format!("{status} | jq -er 'first(.. | objects | select(.leader == true) | .name)'");
-        self.expect(&name, "").trim().to_owned()
+        self.run_until(&name, "").trim().to_owned()
     }
 
     /// Advances all clocks and waits for every process to pick up the change.
@@ -349,7 +350,7 @@ impl Site {
     /// Jumps ahead by `days` and confirms the jump, which the cluster wouldn't otherwise trust.
     pub(super) fn advance_days(&mut self, days: i64) {
         self.advance_clocks(days * DAY);
-        self.expect("tiercelctl cluster confirm-time", "cluster time is");
+        self.run_until("tiercelctl cluster confirm-time", "cluster time is");
     }
 
     /// Like [`Self::try_run`], but panics on failure.
@@ -360,7 +361,7 @@ impl Site {
 
     /// Retries shell commands as the operator until they succeed and print `expected`.
     #[track_caller]
-    pub(super) fn expect(&self, commands: &str, expected: &str) -> String {
+    pub(super) fn run_until(&self, commands: &str, expected: &str) -> String {
         self.wait(&format!("`{expected}` from {commands}"), || {
             let output = self.try_run(commands)?;
             ensure!(output.contains(expected), "{output}");

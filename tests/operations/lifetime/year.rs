@@ -20,13 +20,13 @@ struct Year {
     /// The running agents.
     agents: BTreeSet<String>,
     /// Maps each alert's marker to the day it was raised.
-    raised: BTreeMap<String, i64>,
+    alert_days: BTreeMap<String, i64>,
 }
 
 impl Year {
     /// Advances to `day`, checking after each step that all alerts arrived and the cluster is
     /// healthy.
-    fn run_until(&mut self, day: i64) {
+    fn advance_to_day(&mut self, day: i64) {
         while self.day < day {
             self.site.run("echo > step");
             self.site.advance_days(STEP_DAYS);
@@ -34,29 +34,29 @@ impl Year {
 
             for agent in &self.agents {
                 let renewed = format!("find {agent}/agent.pem -newer step | grep .");
-                self.site.expect(&renewed, "");
+                self.site.run_until(&renewed, "");
             }
-            self.raise_everywhere();
+            self.raise_alerts();
             self.check();
         }
     }
 
-    fn raise_everywhere(&mut self) {
+    fn raise_alerts(&mut self) {
         for agent in &self.agents {
-            let marker = format!("{agent}-{}-{}", self.day, self.raised.len());
-            self.site.raise(agent, &marker);
-            self.raised.insert(marker, self.day);
+            let marker = format!("{agent}-{}-{}", self.day, self.alert_days.len());
+            self.site.raise_alert(agent, &marker);
+            self.alert_days.insert(marker, self.day);
         }
     }
 
     /// Checks that every member has exactly one copy of each alert within the retention period, and
     /// that `doctor` reports no warnings.
     fn check(&self) {
-        let is_retained = |marker: &&String| self.day - self.raised[*marker] < RETENTION_DAYS;
+        let is_retained = |marker: &&String| self.day - self.alert_days[*marker] < RETENTION_DAYS;
         for member in &self.site.members {
             self.site.wait(&format!("the alerts on {member}"), || {
                 let found = self.site.stored_markers(member)?;
-                let expected = self.raised.keys().filter(is_retained);
+                let expected = self.alert_days.keys().filter(is_retained);
                 ensure!(found.iter().filter(is_retained).eq(expected), "{found:?}");
                 Ok(())
             });
@@ -78,11 +78,11 @@ impl Year {
     fn scale_up_and_down(&mut self) {
         let names = [1, 2, 3].map(|number| format!("worker-{}-{number}", self.day));
         names.iter().for_each(|name| self.add_agent(name));
-        self.run_until(self.day + STEP_DAYS);
+        self.advance_to_day(self.day + STEP_DAYS);
 
         for name in &names {
             self.shut_down_agent(name);
-            self.site.discard(name);
+            self.site.destroy(name);
         }
     }
 
@@ -92,7 +92,7 @@ impl Year {
         let address = self.site.address(old, "raft");
         self.site
             .expect_warning(&format!("({address}) is unreachable"));
-        self.raise_everywhere();
+        self.raise_alerts();
         self.site.replace_member(old, new);
         self.check();
     }
@@ -106,14 +106,14 @@ impl Year {
         self.site.run(&distribute);
         self.site.ca = "new-ca".to_owned();
         self.wait_for_reload();
-        self.run_until(self.day + STEP_DAYS);
+        self.advance_to_day(self.day + STEP_DAYS);
 
         self.site.run(&format!(
             "for member in {members}; do cp new-ca/agent-ca.* new-ca/ca.key $member; done
              tiercel-certs issue client ada --role admin --dir new-ca; cp new-ca/client-ada.* ."
         ));
         self.wait_for_reload();
-        self.run_until(self.day + STEP_DAYS);
+        self.advance_to_day(self.day + STEP_DAYS);
 
         self.site.run("cp new-ca/ca.pem trusted.pem");
         self.site.run(&distribute);
@@ -127,14 +127,14 @@ impl Year {
     }
 
     /// Takes all members down for ten days, long enough for the agent certificates to expire.
-    fn outage(&mut self) {
+    fn simulate_outage(&mut self) {
         for member in self.site.members.clone() {
             self.site.machine(&member).cut_power();
         }
         for _ in 0..2 {
             self.site.advance_clocks(STEP_DAYS * DAY);
             self.day += STEP_DAYS;
-            self.raise_everywhere();
+            self.raise_alerts();
         }
 
         self.site.start_members();
@@ -143,8 +143,8 @@ impl Year {
         self.check();
     }
 
-    /// Destroys all members right after a backup and restores to three new ones. The first reuses
-    /// an address that the agents already know.
+    /// Destroys all members right after a backup, and restores the cluster onto three new members.
+    /// The first reuses an address that the agents already know.
     fn restore(&mut self) {
         // The last step can finish before its backup starts. Wait for that backup, so that the next
         // one is due a day from now.
@@ -156,17 +156,17 @@ impl Year {
         const LAST_SECONDS: i64 = 240;
         self.site.advance_clocks(DAY - LAST_SECONDS);
         let confirm = "tiercelctl cluster confirm-time";
-        self.site.expect(confirm, "cluster time is");
+        self.site.run_until(confirm, "cluster time is");
         let since = self.site.run("date +@%s");
         self.site.advance_clocks(LAST_SECONDS);
-        self.site.expect(confirm, "cluster time is");
+        self.site.run_until(confirm, "cluster time is");
         self.day += 1;
         let backup = self.wait_for_backup_after(since.trim());
 
         let lost = self.site.members.clone();
         let listen = self.site.machine(&lost[0]).config["listen"].clone();
-        lost.iter().for_each(|member| self.site.discard(member));
-        self.raise_everywhere();
+        lost.iter().for_each(|member| self.site.destroy(member));
+        self.raise_alerts();
 
         self.site.install_member("m7");
         let machine = self.site.machine("m7");
@@ -194,7 +194,7 @@ impl Year {
              find backups -name '*.backup' | sort |
                awk -F/ -v since=$since '$NF > since' | tail -1 | grep ."
         );
-        self.site.expect(&find_latest, "")
+        self.site.run_until(&find_latest, "")
     }
 
     /// Returns the sizes in bytes of the replicated state, a member's data directory and a node's
@@ -221,48 +221,48 @@ fn cluster_runs_for_a_year() {
         site,
         day: 0,
         agents: BTreeSet::new(),
-        raised: BTreeMap::new(),
+        alert_days: BTreeMap::new(),
     };
     year.add_agent("web");
     year.add_agent("laptop");
-    year.run_until(15);
+    year.advance_to_day(15);
 
     year.site.add_voter("m2");
     year.site.add_voter("m3");
     year.scale_up_and_down();
-    year.run_until(40);
+    year.advance_to_day(40);
 
     year.shut_down_agent("laptop");
-    year.run_until(70);
+    year.advance_to_day(70);
     year.site.machine("laptop").power_on();
     year.agents.insert("laptop".to_owned());
-    year.raise_everywhere();
+    year.raise_alerts();
     year.check();
 
     year.site.replace_member("m1", "m4");
-    year.run_until(100);
+    year.advance_to_day(100);
     year.lose_member("m2", "m5");
     year.scale_up_and_down();
-    year.run_until(130);
+    year.advance_to_day(130);
     year.site.replace_member("m3", "m6");
-    year.run_until(160);
+    year.advance_to_day(160);
 
     year.replace_ca();
-    year.run_until(180);
+    year.advance_to_day(180);
     let midyear = year.sizes();
 
-    year.outage();
+    year.simulate_outage();
     year.scale_up_and_down();
-    year.run_until(250);
+    year.advance_to_day(250);
     year.restore();
     year.scale_up_and_down();
-    year.run_until(365);
+    year.advance_to_day(365);
 
     // Retention deletes whole files, so some alerts outlive the retention period.
     let found = year.site.stored_markers("m7").unwrap();
     let oldest = found
         .iter()
-        .map(|marker| year.raised[marker])
+        .map(|marker| year.alert_days[marker])
         .min()
         .unwrap();
     assert!(
@@ -270,18 +270,19 @@ fn cluster_runs_for_a_year() {
         "an alert from day {oldest} was never deleted"
     );
     year.site
-        .expect("ls backups/*.backup | wc -l", &BACKUPS_KEPT.to_string());
-    year.site.expect(
+        .run_until("ls backups/*.backup | wc -l", &BACKUPS_KEPT.to_string());
+    year.site.run_until(
         "tiercelctl agents list -o json | jq -s length | grep -x 2",
         "",
     );
 
-    // Unresolved incidents are kept for a year, so the state can double in the second half.
+    // Unresolved incidents are kept for a year, so the state can double in size in the second half
+    // of the year.
     let end = year.sizes();
     println!(
         "{} alerts; state, member and node sizes in bytes: {midyear:?} after six months, {end:?} \
          after a year",
-        year.raised.len()
+        year.alert_days.len()
     );
     for (midyear, end) in midyear.into_iter().zip(end) {
         assert!(end < 3 * midyear, "grew from {midyear} to {end} bytes");

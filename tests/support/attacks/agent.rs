@@ -174,7 +174,7 @@ pub fn run(agent: &Agent) -> anyhow::Result<Report> {
     let mut positions = Vec::new();
     let alerts = with_delays(agent, || {
         for attack in ATTACKS {
-            let attacker = python(agent, attack.program)?;
+            let attacker = run_python(agent, attack.program)?;
             let position = wait_for(attack.description, ALERT_TIMEOUT, || {
                 agent
                     .alerts()
@@ -201,7 +201,7 @@ pub fn run(agent: &Agent) -> anyhow::Result<Report> {
 ///
 /// # Errors
 /// Fails if the program exits with an error.
-pub fn python(agent: &Agent, program: &str) -> anyhow::Result<u64> {
+pub fn run_python(agent: &Agent, program: &str) -> anyhow::Result<u64> {
     let program = format!("{PRELUDE}\nprint(os.getpid())\n{program}");
     let mut command = Command::new("python3");
     let output = run_with_timeout(

@@ -1,4 +1,5 @@
-//! One attack for each default correlation, and for each rule that the other suites don't cover.
+//! Attacks that trigger the built-in correlations, and the built-in rules that the other suites
+//! don't cover.
 
 use crate::harness::workloads::attack_steps::{AttackStep, step};
 

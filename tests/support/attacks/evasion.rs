@@ -1,4 +1,4 @@
-//! Unusual variants of the behavior that rules detect, and attempts to hide events from the sensor.
+//! Unusual variants of the behavior that rules detect, and attempts to hide events from the agent.
 
 use super::SENSITIVE_READ;
 use crate::harness::workloads::attack_steps::{AttackStep, repeated_step, step};

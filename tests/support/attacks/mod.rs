@@ -1,4 +1,4 @@
-//! Harmless attack simulations, run against a real agent with the default rules.
+//! Harmless attack simulations, run against a real agent with the built-in rules.
 
 pub mod agent;
 mod aliases;
@@ -13,12 +13,12 @@ mod reverse_shells;
 use clap::ValueEnum;
 
 use crate::harness::workloads::attack_steps::{AttackStep, AttackTest, step, step_alerts};
-use crate::harness::{default_rules, missing_kernel_support};
+use crate::harness::{builtin_rules_dir, missing_kernel_support};
 pub use aliases::ALIASES;
 pub use report::Report;
 use report::{Attempt, with_delays};
 
-/// The name and script of the first step, which defines helper functions for the rest.
+/// The name and script of the first step, which defines helper functions for the other steps.
 pub const PRELUDE: (&str, &str) = (
     "prelude",
     concat!(
@@ -89,7 +89,12 @@ impl Suite {
     pub fn run(self) -> anyhow::Result<Report> {
         let extra_rules = "";
         let rule_matching = "first";
-        let test = AttackTest::start("attacks", vec![default_rules()], extra_rules, rule_matching)?;
+        let test = AttackTest::start(
+            "attacks",
+            vec![builtin_rules_dir()],
+            extra_rules,
+            rule_matching,
+        )?;
         if self == Self::Agent {
             return agent::run(&test.agent);
         }
@@ -129,7 +134,7 @@ impl Suite {
 /// Runs the suites and prints a results table for each.
 ///
 /// # Errors
-/// Fails if an attack goes undetected.
+/// Fails if a suite can't be run or an attack goes undetected.
 #[expect(clippy::print_stdout, reason = "the tables are the command's output")]
 pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
     if let Some(reason) = missing_kernel_support() {

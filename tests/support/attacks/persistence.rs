@@ -6,7 +6,7 @@ use crate::harness::workloads::attack_steps::{AttackStep, step};
 const KEYS: &str = "SSH authorized keys changed";
 const SHELL: &str = "Shell startup file changed";
 const UNIT: &str = "Service unit or startup script changed";
-const COMMON: &[&str] = &["rename", "link", "symlink", "unnamed"];
+const COMMON_TECHNIQUES: &[&str] = &["rename", "link", "symlink", "unnamed"];
 
 /// A file that attackers modify to gain persistence.
 struct Target {
@@ -23,13 +23,13 @@ const TARGETS: &[Target] = &[
         name: "keys",
         rule: KEYS,
         file: "/home/ann/.ssh/authorized_keys",
-        techniques: COMMON,
+        techniques: COMMON_TECHNIQUES,
     },
     Target {
         name: "bashrc",
         rule: SHELL,
         file: "/home/ann/.bashrc",
-        techniques: COMMON,
+        techniques: COMMON_TECHNIQUES,
     },
     Target {
         name: "cron",

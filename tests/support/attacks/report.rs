@@ -1,4 +1,4 @@
-//! Formats attack results as a table.
+//! Measures alert delays and formats attack results as a table.
 
 use std::fmt;
 use std::fs::File;
@@ -14,9 +14,9 @@ use crate::harness::Agent;
 /// Determines the resolution of the measured delays.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Key added to each alert for the milliseconds between the event and its line appearing in the
-/// output file.
-const DELAY: &str = "delay_ms";
+/// The key that [`with_delays`] adds to each alert. Its value is the time in milliseconds from the
+/// event until the alert appeared in the output file.
+const DELAY_KEY: &str = "delay_ms";
 
 /// The results of a suite.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Attempt {
 
         let first = self.alerts.first();
         let delay = first
-            .map(|alert| format!("{} ms", alert[DELAY]))
+            .map(|alert| format!("{} ms", alert[DELAY_KEY]))
             .unwrap_or_default();
         let process = first.map(describe_process).unwrap_or_default();
 
@@ -112,7 +112,8 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs `attacks`, which must return all of the agent's alerts, and adds [`DELAY`] to each alert.
+/// Runs `attacks`, which must return all of the agent's alerts, and records each alert's delay
+/// under [`DELAY_KEY`].
 pub(super) fn with_delays(
     agent: &Agent,
     attacks: impl FnOnce() -> anyhow::Result<Vec<Value>> + Send,
@@ -147,7 +148,7 @@ pub(super) fn with_delays(
             .as_str()
             .context("alert has no time")?
             .parse()?;
-        alert[DELAY] = (arrival.as_millisecond() - time.as_millisecond()).into();
+        alert[DELAY_KEY] = (arrival.as_millisecond() - time.as_millisecond()).into();
     }
     Ok(alerts)
 }

@@ -20,7 +20,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Environment variable with the path to a script that starts the agent in a container. See
 /// `dev/kubernetes/test-agent.sh`.
-const CONTAINER_SCRIPT: &str = "TIERCEL_TEST_AGENT";
+const CONTAINER_SCRIPT_VAR: &str = "TIERCEL_TEST_AGENT";
 
 /// Settings for a test agent.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Agent {
         setup: &AgentSetup,
         configure: impl FnOnce(&mut Value),
     ) -> anyhow::Result<Self> {
-        let program = std::env::var_os(CONTAINER_SCRIPT)
+        let program = std::env::var_os(CONTAINER_SCRIPT_VAR)
             .map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
         Self::start_binary(&program, directory, setup, configure)
     }
@@ -157,8 +157,8 @@ impl Agent {
         Ok(http::get(self.status, "/metrics")?.1)
     }
 
-    /// Returns the address of the agent's web server.
-    pub fn status(&self) -> SocketAddr {
+    /// Returns the address of the agent's web server, which serves its status and metrics.
+    pub fn status_address(&self) -> SocketAddr {
         self.status
     }
 
@@ -181,7 +181,7 @@ impl Agent {
         ready.with_context(log_tail)?;
         anyhow::ensure!(!has_exited, "agent exited during startup{}", log_tail());
 
-        if std::env::var_os(CONTAINER_SCRIPT).is_some() {
+        if std::env::var_os(CONTAINER_SCRIPT_VAR).is_some() {
             self.daemon.follow_into_container()?;
         }
         Ok(())

@@ -20,7 +20,7 @@ const PAGE_SIZE: usize = 400;
 /// Guards against a cursor that never advances.
 const PAGES_MAX: usize = 250;
 
-/// HTTPS client.
+/// A blocking HTTPS client for the REST API.
 #[derive(Debug)]
 pub struct Api {
     runtime: Runtime,
@@ -28,10 +28,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// Creates a client with this certificate.
-    ///
-    /// # Errors
-    /// Fails if the files cannot be read.
+    /// Creates a client that authenticates with the certificate in `files`.
     pub fn new(files: TlsFiles) -> anyhow::Result<Self> {
         let tls = client_tls(files, Role::Client)?;
         let client = reqwest::Client::builder()

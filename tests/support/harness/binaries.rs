@@ -28,7 +28,7 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-/// Returns the path to a tool installed by `dev/setup.sh`.
+/// Returns the path to a tool that `dev/setup.sh` installs, or `None` if it's missing.
 pub fn tool(name: &str) -> Option<PathBuf> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join("../.tools/bin")

@@ -126,8 +126,9 @@ impl Cluster {
             replacements: 0,
         };
 
-        // A member reports the leader role before it accepts proposals, and before its followers
-        // know about it. A linearizable read needs both.
+        // A member reports the leader role before it accepts proposals and before its followers
+        // know about it. Wait for a linearizable read on each member instead, which succeeds only
+        // after both have happened.
         for index in 0..cluster.len() {
             let read = || cluster.get(index, "/api/v1/counters");
             wait_for_success("every member to have a leader", ELECTION_TIMEOUT, read)
@@ -211,7 +212,7 @@ impl Cluster {
     /// Fetches a JSON document from a member's API.
     ///
     /// # Errors
-    /// Fails if the response is not JSON.
+    /// Fails if the member does not respond, rejects the request, or returns invalid JSON.
     pub fn get(&self, index: usize, path: &str) -> anyhow::Result<Value> {
         self.api.get(self.members[index].addresses.api, path)
     }
@@ -268,13 +269,13 @@ impl Cluster {
 
         // On a busy machine, the request may report a failure even though it was applied. Retrying
         // is harmless: it only registers an extra member that never joins.
-        let added = wait_for_success("a join token", timeout, || {
+        let response = wait_for_success("a join token", timeout, || {
             self.post(via, "/api/v1/cluster/members", &request)
         })?;
-        let id = added["member"]
+        let id = response["member"]
             .as_u64()
             .context("the response has no member ID")?;
-        let token = added["token"]
+        let token = response["token"]
             .as_str()
             .context("the response has no join token")?;
 

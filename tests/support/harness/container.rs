@@ -69,7 +69,7 @@ impl Rootfs {
     /// Copies a host directory tree to the same path in the container.
     ///
     /// # Errors
-    /// Fails if `cp` fails.
+    /// Fails if the parent directory cannot be created, or if `cp` cannot be started or times out.
     pub fn copy_tree(&self, directory: &Path) -> anyhow::Result<()> {
         let target = self.host_path(directory);
         let parent = target.parent().context("directory has no parent")?;
@@ -108,7 +108,7 @@ impl Rootfs {
     /// Copies the shared libraries that a program or library depends on.
     ///
     /// # Errors
-    /// Fails if `ldd` fails or a library cannot be copied.
+    /// Fails if `ldd` cannot be run or a library cannot be copied.
     pub fn copy_shared_libraries(&self, program: &Path) -> anyhow::Result<()> {
         for library in shared_libraries(program)? {
             if !self.host_path(&library).exists() {
@@ -118,7 +118,7 @@ impl Rootfs {
         Ok(())
     }
 
-    /// Writes a file.
+    /// Writes `text` to `path` inside the root filesystem.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
@@ -156,7 +156,7 @@ pub struct Container {
 }
 
 impl Container {
-    /// Prepares a container whose ID has 64 hexadecimal digits.
+    /// Prepares a container that runs in a Docker-style cgroup. `id` must be 64 hexadecimal digits.
     ///
     /// # Errors
     /// Fails if the bundle cannot be written.

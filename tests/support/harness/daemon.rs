@@ -72,7 +72,8 @@ impl Daemon {
         Self::start_in(None, name, program, arguments, directory)
     }
 
-    /// Like [`Daemon::start`], but runs in the network namespace at the /proc path `network`.
+    /// Like [`Daemon::start`], but optionally in another network namespace. `network` is the
+    /// namespace's path under /proc.
     ///
     /// # Errors
     /// Fails if the program cannot be started.
@@ -100,8 +101,8 @@ impl Daemon {
             .arg(program)
             .args(arguments)
             .stdin(Stdio::null())
-            .stdout(append(&output)?)
-            .stderr(append(&log)?)
+            .stdout(open_for_append(&output)?)
+            .stderr(open_for_append(&log)?)
             .spawn()
             .with_context(|| format!("failed to start {}", program.display()))?;
         Ok(Self {
@@ -236,7 +237,7 @@ impl Daemon {
             child.try_wait().transpose()
         });
         self.kill()?;
-        exited?.context("failed to wait")
+        exited?.context("failed to wait for the process")
     }
 
     /// Returns everything written to stderr so far.
@@ -271,7 +272,7 @@ impl Drop for Daemon {
     }
 }
 
-fn append(path: &Path) -> anyhow::Result<File> {
+fn open_for_append(path: &Path) -> anyhow::Result<File> {
     OpenOptions::new()
         .create(true)
         .append(true)

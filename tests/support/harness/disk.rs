@@ -11,8 +11,8 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 /// The file that takes up the free space.
 const FILLER: &str = "filler";
 
-/// A size-limited tmpfs, unmounted when dropped. Must be mounted in a private mount namespace, such
-/// as the one that [`Network`](super::Network) creates.
+/// A size-limited tmpfs, unmounted when dropped. Prefer to mount it in a private mount namespace,
+/// such as the one that [`Network`](super::Network) creates, so that it can't outlive the test.
 #[derive(Debug)]
 pub struct SmallDisk {
     path: PathBuf,
@@ -85,7 +85,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // If this fails, the mount still goes away with the process's namespace.
+        // Ignore errors. In a private mount namespace, the mount goes away with the process anyway.
         umount2(&self.path, MntFlags::MNT_DETACH).ok();
     }
 }

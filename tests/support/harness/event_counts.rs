@@ -51,11 +51,12 @@ impl EventCounts {
         })
     }
 
-    /// Waits until the counters are stable and consistent.
+    /// Waits until the counters stop changing and every captured event is counted as received or
+    /// dropped, then returns them.
     ///
     /// # Errors
     /// Fails on timeout; the message contains the last values read.
-    pub fn settled(agent: &Agent) -> anyhow::Result<Self> {
+    pub fn wait_until_settled(agent: &Agent) -> anyhow::Result<Self> {
         let mut last = None;
         let settled = wait_for(
             "captured = received + dropped events",

@@ -1,4 +1,5 @@
-//! A plain HTTP client for the agent's web server and audit webhook, and for aggregator metrics.
+//! A minimal client for the plain HTTP listeners of agents and aggregators, and a helper for
+//! reading their metrics.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

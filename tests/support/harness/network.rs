@@ -128,7 +128,7 @@ impl Network {
         let set = |qdisc: &str| {
             run(
                 "tc",
-                &format!("qdisc replace dev {} root {qdisc}", link(host + 1)),
+                &format!("qdisc replace dev {} root {qdisc}", link_name(host + 1)),
             )
         };
         set(NETEM_QDISC).or_else(|_| set(TBF_QDISC)).map(drop)
@@ -141,7 +141,7 @@ impl Network {
     pub fn restore(&self) -> anyhow::Result<u64> {
         let mut affected = sum_numbers_after(&run("nft", "list table ip cuts")?, "packets ");
         run("nft", "flush chain ip cuts forward")?;
-        for link in (1..=self.hosts.len()).map(link) {
+        for link in (1..=self.hosts.len()).map(link_name) {
             let queue = run("tc", &format!("-s qdisc show dev {link}"))?;
             if queue.contains("netem") || queue.contains("tbf") {
                 affected += sum_numbers_after(&queue, "bytes ");
@@ -173,7 +173,7 @@ fn spawn_keeper(number: u8, directory: &Path) -> anyhow::Result<Daemon> {
 
 /// Connects a host's namespace to the router with a veth pair.
 fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
-    let link = link(usize::from(number));
+    let link = link_name(usize::from(number));
     let network = namespace(keeper);
     let router_address = Ipv4Addr::new(10, 77, number, 1);
     let host_address = Ipv4Addr::new(10, 77, number, 2);
@@ -205,7 +205,7 @@ fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
     })
 }
 
-fn link(number: usize) -> String {
+fn link_name(number: usize) -> String {
     format!("veth{number}")
 }
 

@@ -30,11 +30,11 @@ impl Pki {
         let pki = Self {
             directory: directory.to_path_buf(),
         };
-        pki.certs(&["init"])?;
+        pki.run_certs(&["init"])?;
         Ok(pki)
     }
 
-    /// Issues a certificate and returns its files. Clients are admins.
+    /// Issues a certificate and returns its files. Client certificates get the `admin` role.
     ///
     /// # Errors
     /// Fails if `tiercel-certs issue` fails.
@@ -66,7 +66,7 @@ impl Pki {
         name: &str,
         extra_arguments: &[&str],
     ) -> anyhow::Result<TlsFiles> {
-        self.certs(&[&["issue", role.name(), name], extra_arguments].concat())?;
+        self.run_certs(&[&["issue", role.name(), name], extra_arguments].concat())?;
         let KeyPairFiles { certificate, key } = KeyPairFiles::for_peer(&self.directory, role, name);
         Ok(TlsFiles {
             ca: self.directory.join("ca.pem"),
@@ -75,7 +75,7 @@ impl Pki {
         })
     }
 
-    fn certs(&self, arguments: &[&str]) -> anyhow::Result<()> {
+    fn run_certs(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let mut command = Command::new(binary("tiercel-certs")?);
         let output = run_with_timeout(
             command.args(arguments).arg("--dir").arg(&self.directory),

@@ -1,4 +1,5 @@
-//! Checks test prerequisites and reports any that are missing.
+//! Checks test prerequisites, reports any that are missing, and locates the rule files that tests
+//! load.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -30,8 +31,8 @@ pub fn missing_kernel_support() -> Option<String> {
 
 /// Returns the `unshare` option that makes its command run as root.
 ///
-/// When already root, avoid a user namespace, which would block access to other users' home
-/// directories.
+/// If this process is already root, the option doesn't create a user namespace, because that would
+/// block access to other users' home directories.
 pub fn unshare_root_option() -> &'static str {
     if nix::unistd::geteuid().is_root() {
         "--setuid=0"
@@ -63,8 +64,8 @@ pub fn official_rules() -> Option<Vec<PathBuf>> {
     files.iter().all(|file| file.is_file()).then_some(files)
 }
 
-/// Returns the directory containing the default rules.
-pub fn default_rules() -> PathBuf {
+/// Returns the directory containing the built-in rules.
+pub fn builtin_rules_dir() -> PathBuf {
     workspace().join("detection/rules")
 }
 
@@ -80,14 +81,14 @@ fn workspace() -> PathBuf {
 /// else is forwarded.
 const FORWARDED_VARIABLES: [&str; 4] = ["CI", "PATH", "RUST_BACKTRACE", "TIERCEL_BIN_DIR"];
 
-/// If the current test was started from a login, runs it as a transient systemd service and returns
-/// `true`. The caller must then return.
+/// If the current test was started from a login session, reruns the test as a transient systemd
+/// service and returns `true`. The caller must then return immediately.
 ///
-/// The agent attributes everything that starts within a login to that login, so a test can't start
-/// another one there. Without root or systemd, the test is skipped.
+/// The agent attributes every process in a login session to that login, so a test can't simulate a
+/// new login from inside one. Without root or systemd, the test is skipped instead.
 ///
 /// # Panics
-/// If the test fails.
+/// Panics if the relaunched test fails.
 #[must_use]
 pub fn relaunch_outside_login() -> bool {
     if !is_in_login() {

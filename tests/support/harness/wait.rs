@@ -1,4 +1,5 @@
-//! Polling helpers, so that tests don't need fixed sleeps.
+//! Helpers for polling a condition instead of sleeping for a fixed time, and for running a command
+//! with a timeout.
 
 use std::process::{Child, Command, Output, Stdio};
 use std::thread::sleep;
@@ -97,19 +98,19 @@ pub fn run_with_timeout(command: &mut Command, timeout: Duration) -> anyhow::Res
         .stderr(Stdio::piped())
         .spawn()
         .with_context(|| format!("failed to start {command_line}"))?;
-    collect(child, timeout).with_context(|| format!("failed to run {command_line}"))
+    wait_with_timeout(child, timeout).with_context(|| format!("failed to run {command_line}"))
 }
 
-fn collect(mut child: Child, timeout: Duration) -> anyhow::Result<Output> {
+fn wait_with_timeout(mut child: Child, timeout: Duration) -> anyhow::Result<Output> {
     // The pipes aren't read until the process exits, so a command that fills a pipe will block.
     let exited = wait_for("exit", timeout, || child.try_wait().transpose());
     match exited {
         Ok(status) => {
-            status.context("failed to wait")?;
+            status.context("failed to wait for the process")?;
         }
         Err(error) => {
-            child.kill().context("failed to kill")?;
-            child.wait().context("failed to wait")?;
+            child.kill().context("failed to kill the process")?;
+            child.wait().context("failed to wait for the process")?;
             return Err(error);
         }
     }

@@ -1,4 +1,4 @@
-//! A webhook receiver that records every request and responds with 200.
+//! A webhook receiver that records every POST request and responds with 200.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl WebhookReceiver {
     }
 
     /// Returns the number of received requests.
-    pub fn deliveries_len(&self) -> usize {
+    pub fn delivery_count(&self) -> usize {
         self.deliveries.lock().len()
     }
 

@@ -65,11 +65,11 @@ impl FailedLogins {
 
         // Evict an expired entry if possible, otherwise the entry with the fewest failures.
         if failures.len() >= ENTRIES_MAX && !failures.contains_key(&key) {
-            let least_important = failures
+            let victim = failures
                 .iter()
                 .min_by_key(|(_, entry)| (entry.is_recent(now), entry.count, entry.last_at))
                 .map(|(key, _)| key.clone());
-            if let Some(evicted) = least_important {
+            if let Some(evicted) = victim {
                 failures.remove(&evicted);
             }
         }

@@ -87,10 +87,10 @@ pub async fn add_first_user(
 
         match view.apply_user_action(author.clone(), action).await {
             Ok(Ok(())) => {
-                log_added(&name, link, &config, &address);
+                log_login_instructions(&name, link, &config, &address);
                 return;
             }
-            // The cluster already has a user.
+            // The cluster already has a user who can log in.
             Ok(Err(_)) => return,
             // The cluster cannot commit yet.
             Err(_) => {
@@ -103,8 +103,7 @@ pub async fn add_first_user(
     }
 }
 
-/// Logs login instructions for the first user.
-fn log_added(name: &str, link: Option<Secret>, config: &CurrentConfig, address: &str) {
+fn log_login_instructions(name: &str, link: Option<Secret>, config: &CurrentConfig, address: &str) {
     let Some(Secret(link)) = link else {
         info!("added user {name} with the password in `api.admin_password_file`");
         return;

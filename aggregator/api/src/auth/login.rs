@@ -72,7 +72,8 @@ pub(crate) async fn verify_password(
     Ok(LoginMethod::Password(hash))
 }
 
-/// Users are expected to receive their link on the day it is created.
+/// How long a one-time link is valid. Users are expected to receive their link on the day it is
+/// created.
 const LINK_LIFETIME: Duration = Duration::from_hours(24);
 
 /// Creates a one-time link.

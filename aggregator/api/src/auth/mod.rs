@@ -60,7 +60,8 @@ use super::{Api, ApiError};
 /// recognize their secret.
 const LOOKUPS_MAX: usize = 8;
 
-/// Authentication methods other than client certificates and the users in the replicated state.
+/// Configuration and local state for authenticating requests. Users and their credentials are
+/// stored in the replicated state instead.
 #[derive(Debug)]
 pub struct Authenticator {
     tokens: Vec<Token>,
@@ -174,7 +175,8 @@ impl Principal {
         self.has_permission(Permission::ManageUsers) && self.access.scope.is_empty()
     }
 
-    /// Returns the condition that all alerts in the response must match.
+    /// Returns the caller's scope as a search condition, or `None` if the caller can see all
+    /// alerts.
     pub(crate) fn scope(&self) -> Result<Option<SearchCondition>, ApiError> {
         parse_scope(&self.access.scope).map_err(|error| {
             tracing::error!(

@@ -113,7 +113,7 @@ impl Oidc {
         return_to: Option<String>,
     ) -> anyhow::Result<(Url, OidcLogin)> {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-        // The library adds `openid`.
+        // The `openidconnect` crate adds the `openid` scope automatically.
         let scopes = self
             .settings
             .scopes
@@ -302,8 +302,8 @@ impl Oidc {
         Ok(role.access.clone())
     }
 
-    /// Sends a request on behalf of the library, using our trusted CAs, proxies, timeouts and size
-    /// limits.
+    /// Sends a request for the `openidconnect` crate, using our trusted CAs, proxies, timeouts and
+    /// size limits.
     async fn send(&self, request: HttpRequest) -> io::Result<HttpResponse> {
         let (head, body) = request.into_parts();
         let url = head.uri.to_string().parse().map_err(io::Error::other)?;

@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 
 use crate::ApiError;
 
-/// Shorter passwords are vulnerable to offline cracking.
+/// Minimum password length. Shorter passwords are vulnerable to offline cracking.
 const CHARACTERS_MIN: usize = 12;
 /// Maximum password length, which bounds the work per request.
 const BYTES_MAX: usize = 1024;
@@ -125,8 +125,8 @@ const HASH_ERROR: ApiError = ApiError::Internal {
     message: "failed to hash password",
 };
 
-/// Returns whether a password is below the minimum length. The first user's configured password is
-/// exempt, but must then be changed at first login.
+/// Returns whether a password is below the minimum length. The first user's configured password can
+/// be shorter, but must then be changed at first login.
 pub(crate) fn is_too_short(Secret(password): &Secret) -> bool {
     password.chars().count() < CHARACTERS_MIN
 }

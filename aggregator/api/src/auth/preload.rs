@@ -29,8 +29,9 @@ pub async fn preload_agent_token(api: Api) {
     });
 }
 
-/// Commits this member's agent token unless the cluster already knows it. Handlers that depend on
-/// the token call this too, because a request can arrive before [`preload_agent_token`] is done.
+/// Commits this member's agent token unless the cluster already has a record of it. Handlers that
+/// depend on the token also call this, because a request can arrive before [`preload_agent_token`]
+/// finishes.
 pub(crate) async fn ensure_preloaded(api: &Api) -> Result<(), ApiError> {
     let Some(hash) = api.auth.agent_token else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Bearer tokens.
+//! Bearer tokens and join tokens that are loaded from files.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,8 @@ use ring::{hmac, rand};
 use tiercel_aggregator_config::ApiToken;
 use tiercel_tls::ClientRole;
 
-/// Attempts aren't rate-limited, so shorter tokens could be brute-forced.
+/// Minimum token length. Authentication attempts aren't rate-limited, so shorter tokens could be
+/// brute-forced.
 const TOKEN_BYTES_MIN: usize = 16;
 
 /// An error loading a token file.

@@ -33,7 +33,8 @@ pub(crate) struct NewEvent {
     event: Value,
 }
 
-/// Filters common to all searches. The first five accept comma-separated lists.
+/// Filters common to all searches. `priority`, `rule`, `source`, `hostname` and `tags` accept
+/// comma-separated lists.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Filters {

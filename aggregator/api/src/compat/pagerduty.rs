@@ -89,7 +89,8 @@ pub(crate) async fn handle_webhook(
 /// Returns the incidents in the message identified by `incident_key`, at the revisions sent to the
 /// receiver. Skips resolved incidents so that PagerDuty doesn't overwrite a user's classification.
 fn unresolved_incidents(api: &Api, receiver: &str, incident_key: &str) -> Vec<SeenIncident> {
-    // The PagerDuty service may also have incidents from other sources.
+    // The PagerDuty service may also have incidents from other sources, whose keys aren't in our
+    // format.
     let Ok(key) = incident_key.parse() else {
         return Vec::new();
     };
@@ -106,7 +107,8 @@ fn unresolved_incidents(api: &Api, receiver: &str, incident_key: &str) -> Vec<Se
     });
 
     if !is_known {
-        // Just log it. An error response would cause PagerDuty to disable the subscription.
+        // Only log a warning, because an error response would cause PagerDuty to disable the
+        // subscription.
         tracing::warn!(
             receiver,
             incident_key,

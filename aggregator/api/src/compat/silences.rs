@@ -391,7 +391,7 @@ impl PostableMatcher {
                     (true, false) => "!~",
                 };
                 Matcher::from_parts(label_name(&name), operator, &value)
-                    .map_err(|error| bad_matcher(&error))
+                    .map_err(|error| invalid_matcher(&error))
             }
         }
     }
@@ -408,14 +408,14 @@ fn parse_matcher(text: &str) -> Result<Matcher, ApiError> {
             format!("use at most {TEXT_BYTES_MAX} bytes"),
         ));
     }
-    Matcher::parse(text).map_err(|error| bad_matcher(&error))
+    Matcher::parse(text).map_err(|error| invalid_matcher(&error))
 }
 
 /// Parses an `amtool silence query` filter.
 fn parse_filter(text: &str) -> Result<Matcher, ApiError> {
     let filter = parse_matcher(text)?;
     let (name, operator, value) = filter.parts();
-    Matcher::from_parts(label_name(name), operator, value).map_err(|error| bad_matcher(&error))
+    Matcher::from_parts(label_name(name), operator, value).map_err(|error| invalid_matcher(&error))
 }
 
 /// Maps Alertmanager's `alertname` label to `rule`.
@@ -423,7 +423,7 @@ fn label_name(name: &str) -> &str {
     if name == "alertname" { "rule" } else { name }
 }
 
-fn bad_matcher(error: &tiercel_detection::search::matcher::MatcherError) -> ApiError {
+fn invalid_matcher(error: &tiercel_detection::search::matcher::MatcherError) -> ApiError {
     ApiError::parameter(
         "matchers",
         error,

@@ -15,8 +15,8 @@ use tiercel_tls::{HandshakeError, Reloading, Role, verify_issued};
 
 use super::kubernetes::Kubernetes;
 
-/// Agents renew their certificate 6 days before it expires. An expired certificate can still be
-/// renewed during the grace period.
+/// Agent certificate lifetime. Agents renew their certificate 6 days before it expires. An expired
+/// certificate can still be renewed during the grace period.
 const CERTIFICATE_DAYS: u32 = 7;
 
 /// The CA configured in `agent_ca`. It is reloaded when its files change.
@@ -113,7 +113,7 @@ impl AgentCa {
         let paths = vec![files.certificate.clone(), files.key.clone()];
 
         Self {
-            ca: Reloading::new(paths, move || read(&files, &trust_domain)),
+            ca: Reloading::new(paths, move || read_ca(&files, &trust_domain)),
             files: settings.files.clone(),
             ca_file,
             renewal_grace: settings.renewal_grace,
@@ -201,7 +201,7 @@ impl AgentCa {
     }
 }
 
-fn read(files: &KeyPairFiles, trust_domain: &str) -> Result<Ca, AgentCaError> {
+fn read_ca(files: &KeyPairFiles, trust_domain: &str) -> Result<Ca, AgentCaError> {
     let ca = Ca::read(files)?;
     let found = ca.trust_domain();
     if found != trust_domain {

@@ -24,8 +24,8 @@ pub trait ClusterView: Send + Sync + 'static {
     /// Returns why this member is quarantined, or `None` if it isn't. Called on every request.
     fn quarantine_reason(&self) -> Option<String>;
 
-    /// Returns the cluster time, for use in commands and comparisons. Must not be called from
-    /// within [`Self::read`].
+    /// Returns the cluster time, for use in Raft commands and for comparisons with replicated
+    /// timestamps. Must not be called from within [`Self::read`].
     fn now(&self) -> UnixMillis;
 
     /// Returns the wall-clock time according to a majority of members, which may differ from
@@ -98,7 +98,7 @@ impl ReplicatedCounters {
             waiting: state.waiting_len(),
             dead_letters: state.dead_letter_count(),
             agents: agents.into(),
-            agent_limit_exceeded: state.agents().rejected(),
+            agent_limit_exceeded: state.agents().limit_exceeded_count(),
             last_errors: state.last_errors().clone(),
             archives: state
                 .archives()

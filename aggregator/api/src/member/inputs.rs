@@ -1,7 +1,7 @@
 //! Request and rejection statistics for this member's HTTP input.
 //!
-//! Falco ignores the HTTP response, so this is the only way for an operator to find out that an
-//! alert was lost.
+//! Falco ignores the HTTP response, so operators rely on these statistics and the log to find out
+//! that an alert was lost.
 
 use std::collections::VecDeque;
 
@@ -118,7 +118,7 @@ impl InputStats {
     }
 
     /// Counts a rejection and keeps it for the REST API.
-    pub fn reject(&self, at: UnixMillis, sender: &Text, rejection: Rejection) {
+    pub fn record_rejection(&self, at: UnixMillis, sender: &Text, rejection: Rejection) {
         self.rejected_alerts[rejection.reason as usize].increment(rejection.alerts);
 
         let mut latest = self.latest.lock();
@@ -126,7 +126,7 @@ impl InputStats {
         latest.push_front((at, sender.clone(), rejection));
     }
 
-    /// Counts an alert that contained invalid JSON values.
+    /// Counts an alert whose invalid JSON values were corrected.
     pub fn count_corrected(&self) {
         self.corrected_alerts.increment(1);
     }

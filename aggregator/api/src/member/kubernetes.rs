@@ -113,7 +113,8 @@ impl Kubernetes {
         }
     }
 
-    /// Requests are rare, so build a new client each time to pick up file changes.
+    /// Builds a new client for each request to pick up changes to the credential files. Requests
+    /// are rare, so the cost is negligible.
     fn client(&self) -> anyhow::Result<HttpClient> {
         Ok(self.settings.api_server.client(&[])?)
     }

@@ -6,9 +6,9 @@ use tiercel_state::{AgentState, UnixMillis, rfc3339};
 
 use crate::Api;
 
-/// The fields that have the same values in an origin's activity as in its alerts. A scope may use
-/// only these fields. `origin.address` is excluded because the journal doesn't record it for
-/// processes running in tmux.
+/// The fields that have the same values in an origin's activity as in its alerts. A scope can be
+/// applied to activity only if it uses no other fields. `origin.address` is excluded because the
+/// journal doesn't record it for processes running in tmux.
 const SCOPE_FIELDS: [&str; 6] = [
     "hostname",
     "k8s.ns.name",
@@ -27,10 +27,10 @@ const TIME_MAX: UnixMillis = UnixMillis(32_503_680_000_000);
 /// `not user.name = root` would match all activity, so it is rejected.
 pub(crate) fn scope_error(scope: Option<&SearchCondition>) -> Option<String> {
     let mut fields = scope?.fields().iter();
-    let unknown = fields.find(|field| !SCOPE_FIELDS.contains(&field.name()))?;
+    let unsupported = fields.find(|field| !SCOPE_FIELDS.contains(&field.name()))?;
     Some(format!(
         "your scope uses `{}`, which is not available for activity",
-        unknown.name()
+        unsupported.name()
     ))
 }
 

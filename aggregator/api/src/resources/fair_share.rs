@@ -72,7 +72,8 @@ mod tests {
         Contributor { sender, priority }
     }
 
-    /// Each letter represents an item from the sender with that name.
+    /// Truncates a list in which each letter is an item from the sender with that name, and returns
+    /// the kept items.
     fn kept(items: &str, count: usize) -> String {
         let items = Vec::from_iter(
             items

@@ -12,7 +12,7 @@ use crate::Api;
 
 /// A rule set as reported by an agent.
 #[derive(Debug, Default, Deserialize)]
-struct Description {
+struct RuleSetDescription {
     rules: Vec<RuleDescription>,
     macros: Vec<MacroDescription>,
 }
@@ -147,7 +147,7 @@ impl ActiveRuleSet {
     }
 
     fn parse(set: &RuleSet, agents: Vec<Text>) -> serde_json::Result<Self> {
-        let Description { rules, macros } = rule_sets::parse(set)?;
+        let RuleSetDescription { rules, macros } = rule_sets::parse(set)?;
         Ok(Self {
             sha256: set.sha256.clone(),
             rules: rules

@@ -1,4 +1,4 @@
-//! Incident lookup and scope filtering.
+//! Incident lookup, scope filtering, parameter parsing and conversion to REST types.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -164,7 +164,7 @@ pub(crate) async fn find(
     }
 
     // Restricting an incident can change its priority and time range, so filter again.
-    let mut found = restrict(api, principal, incidents).await?;
+    let mut found = restrict_to_scope(api, principal, incidents).await?;
     found.is_complete &= is_complete;
     found
         .incidents
@@ -174,7 +174,7 @@ pub(crate) async fn find(
 
 /// Restricts each incident to the alerts in the user's scope, and drops incidents with no visible
 /// alerts.
-pub(crate) async fn restrict(
+pub(crate) async fn restrict_to_scope(
     api: &Api,
     principal: &Principal,
     incidents: Vec<Arc<Incident>>,

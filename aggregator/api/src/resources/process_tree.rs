@@ -85,7 +85,7 @@ impl<'a> Tree<'a> {
         let existing = same_pid
             .iter()
             .copied()
-            .find(|node| self.nodes[*node].process.is_same(process));
+            .find(|node| self.nodes[*node].process.is_same_process(process));
         if let Some(node) = existing {
             return node;
         }
@@ -199,8 +199,8 @@ mod tests {
     use crate::resources::alerts::strip_shared_ancestors;
     use crate::testing;
 
-    /// Builds the process tree for the first alert in `script`, which has one alert per line, and
-    /// compares its rendering with `expected`.
+    /// Builds a process tree from `script` and compares its rendering with `expected`. The script
+    /// has one alert per line, and the first alert is the primary one.
     #[track_caller]
     fn check(script: &str, expected: Expect) {
         let alerts: Vec<_> = (1..)

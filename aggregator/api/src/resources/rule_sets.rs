@@ -18,7 +18,7 @@ const ADVICE_HEADING: &str = "What to do:";
 
 /// The subset of a rule set description needed to extract advice.
 #[derive(Default, Deserialize)]
-struct Description {
+struct RuleSetDescription {
     rules: Vec<RuleDescription>,
 }
 
@@ -36,7 +36,7 @@ struct Info {
 /// Returns each rule's advice as a single line, keyed by rule name. Returns an empty map if the set
 /// can't be parsed, since listing the rules already reports that error.
 pub fn advice_by_rule(set: &RuleSet) -> BTreeMap<String, String> {
-    let Description { rules } = parse(set).unwrap_or_default();
+    let RuleSetDescription { rules } = parse(set).unwrap_or_default();
     let advice = rules.into_iter().filter_map(|RuleDescription { info }| {
         let (_, advice) = info.description.split_once(ADVICE_HEADING)?;
         let line = Vec::from_iter(advice.split_whitespace()).join(" ");

@@ -24,7 +24,7 @@ impl Drop for CancelOnDrop {
 
 /// Attaches the status and assignee of every listed incident to `query`, if its conditions or
 /// `facet_fields` need them. The history doesn't store these two fields.
-pub(crate) fn add_incidents(api: &Api, query: &mut Query, facet_fields: &[String]) {
+pub(crate) fn attach_incident_states(api: &Api, query: &mut Query, facet_fields: &[String]) {
     let is_needed = |name: &str| {
         query.filter.uses_field(name) || facet_fields.iter().any(|field| field == name)
     };
@@ -63,7 +63,7 @@ pub(crate) async fn run_in<T: Send + 'static>(
     search: impl FnOnce(&dyn Backend, &Query) -> Result<T, HistoryError> + Send + 'static,
 ) -> Result<T, ApiError> {
     if query.filter.incidents.is_empty() {
-        add_incidents(api, &mut query, &[]);
+        attach_incident_states(api, &mut query, &[]);
     }
 
     // Use a fresh cancellation flag. A cloned query shares its flag with an earlier search, which
@@ -87,7 +87,8 @@ pub(crate) async fn run_in<T: Send + 'static>(
 
 /// Returns the end of the query's time range.
 pub(crate) fn end_time(api: &Api, query: &Query, now: UnixMillis) -> UnixMillis {
-    // The leader's clock may be ahead of ours.
+    // Alerts are timestamped by the leader, whose clock may be ahead of ours. Extend the range to
+    // include the newest alert.
     let newest = api
         .history
         .head()

@@ -64,7 +64,7 @@ pub(crate) async fn serve(request: Parts) -> Result<Response, ApiError> {
         return Err(no_route(request).await);
     }
     if !path.starts_with("/assets/") {
-        return Ok(Html(page(path)).into_response());
+        return Ok(Html(index_html(path)).into_response());
     }
 
     match FILES.get_file(&path[1..]) {
@@ -75,13 +75,13 @@ pub(crate) async fn serve(request: Parts) -> Result<Response, ApiError> {
 
 /// Returns `index.html` with asset URLs made relative to `path`, so that a proxy can serve the UI
 /// under any prefix.
-fn page(path: &str) -> String {
+fn index_html(path: &str) -> String {
     let html = FILES
         .get_file("index.html")
         .and_then(|file| file.contents_utf8())
         .expect("`index.html` is embedded in the binary");
-    let up = "../".repeat(path.matches('/').count().saturating_sub(1));
-    html.replace("\"./", &format!("\"./{up}"))
+    let path_to_root = "../".repeat(path.matches('/').count().saturating_sub(1));
+    html.replace("\"./", &format!("\"./{path_to_root}"))
 }
 
 /// Serves an asset. Asset filenames contain a content hash, so browsers can cache them

@@ -1,3 +1,5 @@
+//! Endpoint definitions and the response types that handlers return.
+//!
 //! An endpoint combines a route, its permission, and an OpenAPI description derived from the
 //! handler's signature.
 
@@ -202,7 +204,7 @@ impl<T: JsonSchema> Describe for Json<T> {
     }
 }
 
-/// A signed body in a third-party format.
+/// Raw bodies are signed JSON in a third-party format, so describe them as generic objects.
 impl Describe for RawBody {
     fn describe(operation: &mut Operation<'_>) {
         operation.body = Some(json_schema!({"type": "object"}));

@@ -20,7 +20,7 @@ const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
 /// Parameters that select alerts.
-const NAMES: [&str; 11] = [
+const SEARCH_PARAMETERS: [&str; 11] = [
     "condition",
     "rule",
     "priority",
@@ -34,8 +34,7 @@ const NAMES: [&str; 11] = [
     "after",
 ];
 
-/// Pagination parameters.
-const PAGE_NAMES: [&str; 2] = ["limit", "cursor"];
+const PAGE_PARAMETERS: [&str; 2] = ["limit", "cursor"];
 
 /// Maximum number of matchers per search.
 const MATCHERS_MAX: usize = 32;
@@ -53,14 +52,14 @@ pub(crate) fn parse(
     let pairs = pairs
         .into_iter()
         .filter(|(name, _)| name != "match" && !extra_names.contains(&name.as_str()));
-    let mut parameters = Parameters::new(pairs, &[&NAMES, extra_names].concat())?;
+    let mut parameters = Parameters::new(pairs, &[&SEARCH_PARAMETERS, extra_names].concat())?;
 
     let conditions = [
         scope,
         parameters.take_condition()?,
-        parameters.take("rule", |text| pattern("rule", text))?,
-        parameters.take("hostname", |text| pattern("hostname", text))?,
-        parameters.take("source", |text| pattern("source", text))?,
+        parameters.take("rule", |text| wildcard_condition("rule", text))?,
+        parameters.take("hostname", |text| wildcard_condition("hostname", text))?,
+        parameters.take("source", |text| wildcard_condition("source", text))?,
         parameters.take("priority", parse_priority)?,
         parameters.take("fingerprint", parse_fingerprint)?,
         parameters.take("text", |text| SearchCondition::parse(&quote(text)))?,
@@ -90,7 +89,7 @@ pub(crate) fn parse_page(
     now: UnixMillis,
     scope: Option<SearchCondition>,
 ) -> Result<Query, ApiError> {
-    let names: Vec<_> = PAGE_NAMES
+    let names: Vec<_> = PAGE_PARAMETERS
         .into_iter()
         .filter(|name| !extra_names.contains(name))
         .collect();
@@ -151,7 +150,7 @@ impl Parameters {
             return Ok(None);
         }
 
-        let condition = SearchCondition::parse_or_words(&text).map_err(|error| {
+        let condition = SearchCondition::parse_or_free_text(&text).map_err(|error| {
             let reason = format!("{} at offset {}", error.message, error.offset);
             let hint = error.hint.unwrap_or_else(|| {
                 "see GET /api/v1/fields and POST /api/v1/conditions/check".to_owned()
@@ -250,7 +249,7 @@ pub(crate) fn warnings(matchers: &[Matcher]) -> Vec<String> {
 
 /// Returns a case-insensitive condition that matches the entire value, with `*` as the only
 /// wildcard.
-fn pattern(field: &str, text: &str) -> Result<SearchCondition, SearchError> {
+fn wildcard_condition(field: &str, text: &str) -> Result<SearchCondition, SearchError> {
     let mut glob = String::new();
     for character in text.chars() {
         if matches!(character, '?' | '[' | '\\') {
@@ -277,7 +276,7 @@ fn parse_fingerprint(text: &str) -> Result<SearchCondition, String> {
         .ok_or_else(|| format!("invalid fingerprint `{text}`"))
 }
 
-/// Parses a duration of at most `max`.
+/// Parses a nonzero duration of at most `max`. Returns `default` if the parameter is missing.
 pub(crate) fn parse_duration(
     parameter: &'static str,
     text: Option<&str>,
@@ -323,7 +322,7 @@ pub(crate) fn parse_since(text: &str, now: UnixMillis) -> Result<UnixMillis, Api
 
 fn parse_time_or_age(text: &str, now: UnixMillis) -> Result<UnixMillis, String> {
     if let Ok(age) = humantime::parse_duration(text) {
-        return Ok(before(now, age));
+        return Ok(subtract_age(now, age));
     }
     let timestamp = text
         .parse::<jiff::Timestamp>()
@@ -333,7 +332,7 @@ fn parse_time_or_age(text: &str, now: UnixMillis) -> Result<UnixMillis, String> 
         .map_err(|_| format!("`{text}` is before 1970"))
 }
 
-fn before(now: UnixMillis, age: Duration) -> UnixMillis {
+fn subtract_age(now: UnixMillis, age: Duration) -> UnixMillis {
     let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
     UnixMillis(now.0.saturating_sub(age_ms))
 }
@@ -368,7 +367,10 @@ mod tests {
             .flat_map(|schema| schema["properties"].as_object().unwrap().keys());
         assert_eq!(
             documented.map(String::as_str).collect::<BTreeSet<_>>(),
-            NAMES.into_iter().chain(PAGE_NAMES).collect()
+            SEARCH_PARAMETERS
+                .into_iter()
+                .chain(PAGE_PARAMETERS)
+                .collect()
         );
     }
 

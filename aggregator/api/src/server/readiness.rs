@@ -52,8 +52,8 @@ pub(crate) fn checks(view: &dyn ClusterView) -> Vec<Check> {
 
 /// Returns why this member isn't ready, or `None` if it is.
 pub(crate) fn unready_reason(view: &dyn ClusterView) -> Option<String> {
-    // Prefer `state` as the root cause, since quarantine also fails other components such as
-    // `commits`.
+    // If the `state` component failed, report it as the root cause, because quarantine also makes
+    // other components such as `commits` fail.
     checks(view)
         .into_iter()
         .filter(|check| check.state == State::Fail)

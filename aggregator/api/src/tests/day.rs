@@ -54,7 +54,7 @@ fn generated_day(seed: u64, count: usize) -> (Scenario, Vec<DayAlert>) {
 }
 
 /// Returns the first incident from each of the top three incident groups.
-async fn first_incidents(day: &Scenario) -> Vec<Value> {
+async fn top_incidents(day: &Scenario) -> Vec<Value> {
     let queue = day.get("/queue", &[]).await;
     let groups = &items(&queue["groups"])[..3];
     groups
@@ -70,8 +70,8 @@ struct AttackOrigin {
     kind: Option<&'static str>,
     /// The expected prefix of the incident's entry point.
     entry_point: &'static str,
-    /// The first alert and each priority increase trigger an immediate message. All other alerts
-    /// are batched into one reply.
+    /// Maximum number of messages for this origin. The first alert and each priority increase
+    /// trigger an immediate message. All other alerts are batched into one reply.
     messages_max: usize,
 }
 
@@ -274,8 +274,8 @@ async fn counts_are_consistent_with_alert_search() {
             );
             day.use_scope(scope);
 
-            // Use alert timestamps as the bounds, since that is where bugs are most likely. The
-            // timestamps are in nanoseconds.
+            // Use alert timestamps as the bounds, to catch off-by-one errors. The timestamps are in
+            // nanoseconds.
             let mut bounds = [(); 2].map(|()| {
                 rfc3339(UnixMillis(
                     generated.choose(rng).unwrap().alert.time.0 / 1_000_000,
@@ -436,7 +436,7 @@ async fn check_charts(day: &Scenario, search: &[(&str, &str)], alerts: &[Value],
             let (_, base_condition) = search[0];
             let since = search[1];
             let until = search[2];
-            let condition = SearchCondition::parse_or_words(base_condition)
+            let condition = SearchCondition::parse_or_free_text(base_condition)
                 .map_or(term.clone(), |base| format!("{base} and {term}"));
             assert_eq!(
                 value["alerts"],
@@ -568,7 +568,7 @@ async fn scoped_user_cannot_access_other_incidents() {
     // to that namespace.
     let alerts_min = 0;
     let (mut day, _) = generated_day(seeds().start, alerts_min);
-    let incidents = first_incidents(&day).await;
+    let incidents = top_incidents(&day).await;
     day.use_scope("k8s.ns.name = shop");
 
     // All routes must agree on whether each incident is visible.

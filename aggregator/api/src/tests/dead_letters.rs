@@ -4,8 +4,9 @@ use tiercel_state::{ArchiveCursor, ArchivedBatch};
 
 use super::*;
 
-/// Starts a server with two dead letters: notification 1 for `audit`, from a restore, and an alert
-/// rejected by the `logs` archive, which is no longer configured.
+/// Starts a server with two dead letters. One is notification 1 for `audit`, which was
+/// dead-lettered by a backup restore. The other is an alert rejected by the `logs` archive, which
+/// is no longer configured.
 fn server() -> TestServer {
     let server = TestServer::with_alerts(1);
     server.cluster.admit(1);
@@ -52,7 +53,7 @@ async fn lists_notifications_and_archive_alerts_together() {
 }
 
 #[tokio::test]
-async fn failed_resend_is_kept_and_does_not_block_others() {
+async fn failed_resend_keeps_dead_letter_and_does_not_block_others() {
     let server = server();
 
     let (_, response) = post(&server, "resend", json!({"all": true})).await;

@@ -7,7 +7,7 @@ use tiercel_alert::Alert;
 use super::scenario::{Scenario, alert, items, pluck, text};
 use super::*;
 
-pub(super) const READ: &str = "Sensitive file read";
+pub(super) const READ_RULE: &str = "Sensitive file read";
 
 /// Returns the fields for alice running `cat FILE` after logging in from `address`.
 pub(super) fn login(address: &str, file: &str) -> Value {
@@ -24,7 +24,7 @@ pub(super) fn pod_audit_alert(hostname: &str, priority: &str, user: &str) -> Ale
     });
     Alert {
         source: "k8s_audit".into(),
-        ..alert(1, hostname, priority, READ, &fields)
+        ..alert(1, hostname, priority, READ_RULE, &fields)
     }
 }
 
@@ -39,7 +39,8 @@ pub(super) fn backup(file: &str) -> Value {
 /// Returns the alerts from a nightly backup that reads three files on each host.
 pub(super) fn backups(seconds_ago: u64, hosts: &[&str]) -> Vec<Alert> {
     let files = ["/etc/shadow", "/etc/sudoers", "/etc/gshadow"];
-    let on_host = |host| files.map(|file| alert(seconds_ago, host, "Warning", READ, &backup(file)));
+    let on_host =
+        |host| files.map(|file| alert(seconds_ago, host, "Warning", READ_RULE, &backup(file)));
     hosts.iter().copied().flat_map(on_host).collect()
 }
 
@@ -63,18 +64,18 @@ async fn login_from_new_address_opens_new_incident() {
             0,
             "db-1",
             "Warning",
-            READ,
+            READ_RULE,
             &login(address, "/etc/shadow"),
         )]
     };
 
     scenario.send(&read_from("192.0.2.1"));
-    let owner = [scenario.incident("origin.address = 192.0.2.1").await];
+    let legitimate_login = [scenario.incident("origin.address = 192.0.2.1").await];
     scenario
-        .decide(&owner, json!({"action": "acknowledge"}))
+        .decide(&legitimate_login, json!({"action": "acknowledge"}))
         .await;
     scenario.send(&read_from("192.0.2.2"));
-    scenario.resolve(&owner, "benign").await;
+    scenario.resolve(&legitimate_login, "benign").await;
     scenario.send(&read_from("2001:db8::3"));
 
     assert_eq!(scenario.page_count(), 3);
@@ -97,7 +98,7 @@ async fn origin_fields_support_autocomplete_and_matchers() {
             2,
             "db-1",
             "Warning",
-            READ,
+            READ_RULE,
             &login("192.0.2.1", "/etc/shadow"),
         ),
         web_shell(1, "web-1"),
@@ -164,7 +165,7 @@ async fn queue_sorts_by_tactics_then_time_with_acknowledged_last() {
             seconds_ago,
             "db-1",
             "Warning",
-            READ,
+            READ_RULE,
             &login(address, "/etc/shadow"),
         )
     };
@@ -176,7 +177,7 @@ async fn queue_sorts_by_tactics_then_time_with_acknowledged_last() {
         10,
         "db-1",
         "Notice",
-        READ,
+        READ_RULE,
         &login("192.0.2.4", "/etc/passwd"),
     );
     scenario.send(&[
@@ -258,9 +259,9 @@ async fn group_highlights_incident_with_additional_rules() {
     assert_eq!(pluck(items(&group["rules"]), "/incidents"), json!([3, 1]));
 }
 
-/// Agent `lab-7` floods the cluster. Half of its alerts each name a different job, which creates a
-/// separate group. The other half spoof many hostnames and join `web-1`'s group. The last few
-/// thousand alerts exceed the sender's quota.
+/// Agent `lab-7` floods the cluster. Half of its alerts have unique job names, so each one creates
+/// a separate group. The other half spoof hostnames and join `web-1`'s group. The last few thousand
+/// alerts exceed the sender's quota.
 #[tokio::test]
 async fn flooding_sender_does_not_push_others_off_first_page() {
     const FLOOD: usize = 40_000;
@@ -270,7 +271,7 @@ async fn flooding_sender_does_not_push_others_off_first_page() {
         900,
         "db-1",
         "Warning",
-        READ,
+        READ_RULE,
         &login("192.0.2.1", "/etc/shadow"),
     );
     scenario.send(&[warning, web_shell(800, "web-1")]);
@@ -431,7 +432,7 @@ async fn decision_does_not_cover_unseen_findings() {
     assert_eq!(resolved[0]["status"], "resolved");
     assert_eq!(
         pluck(items(&resolved[0]["rules"]), "/name"),
-        json!([READ, "Login key added"])
+        json!([READ_RULE, "Login key added"])
     );
 }
 
@@ -509,7 +510,7 @@ async fn incident_log_records_each_triage_step() {
 async fn scoped_user_cannot_read_or_triage_hidden_alerts() {
     let mut scenario = Scenario::new();
     let in_pod = |pod| json!({"k8s.ns.name": "shop", "k8s.pod.name": pod, "proc.cmdline": pod});
-    scenario.send(&[alert(60, "node-1", "Warning", READ, &in_pod("cart-0"))]);
+    scenario.send(&[alert(60, "node-1", "Warning", READ_RULE, &in_pod("cart-0"))]);
 
     let incident = [scenario.incident("hostname = node-1").await];
     scenario
@@ -621,7 +622,7 @@ async fn lateral_movement_links_incidents_both_ways() {
             seconds_ago,
             host,
             "Warning",
-            READ,
+            READ_RULE,
             &login(address, "/etc/shadow"),
         )
     };
@@ -694,7 +695,7 @@ async fn container_entry_point_is_nearest_non_shell_ancestor() {
     let fields = json!({
         "k8s.ns.name": "shop", "k8s.pod.name": "cart-0", "user.name": "app", "proc.pname": "sh", "proc.aname[2]": "java",
     });
-    scenario.post_from_falco(&[alert(1, "node-1", "Warning", READ, &fields)]);
+    scenario.post_from_falco(&[alert(1, "node-1", "Warning", READ_RULE, &fields)]);
 
     let details = scenario
         .details(&scenario.incident("hostname = node-1").await)
@@ -712,7 +713,7 @@ async fn incidents_show_advice_and_rules_show_classifications() {
     scenario.send(&[alert(50, "db-1", "Critical", "Miner", &backup("/tmp/x"))]);
 
     let cluster = &scenario.server.cluster;
-    let rules = UserAction::StoreRules(rule_set("one", &[(READ, 1, "a"), ("Miner", 2, "b")]));
+    let rules = UserAction::StoreRules(rule_set("one", &[(READ_RULE, 1, "a"), ("Miner", 2, "b")]));
     let stored = cluster.apply_user_action(Author::new(AuthorKind::Agent, "db-1"), rules);
     stored.await.unwrap().unwrap();
     cluster

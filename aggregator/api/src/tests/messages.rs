@@ -6,7 +6,7 @@ use tiercel_notify::{ActionLink, LinkAction};
 use tiercel_proto::AlertId;
 use tiercel_state::{NotificationId, UnixMillis};
 
-use super::incidents::{READ, backup, backups, login, pod_audit_alert};
+use super::incidents::{READ_RULE, backup, backups, login, pod_audit_alert};
 use super::scenario::{LINK_KEY, Scenario, alert, pluck, text};
 use super::*;
 
@@ -156,11 +156,11 @@ async fn link_silences_one_rule_for_incident_origin() {
     let mut scenario = Scenario::new();
     let fields = login("192.0.2.1", "/etc/shadow");
     scenario.send(&[
-        alert(60, "db-1", "Warning", READ, &fields),
+        alert(60, "db-1", "Warning", READ_RULE, &fields),
         alert(50, "db-1", "Critical", "Miner", &fields),
     ]);
     let silence = |incident| LinkAction::Silence {
-        rule: READ.into(),
+        rule: READ_RULE.into(),
         hostname: "db-1".into(),
         priority: Priority::Warning,
         incident,
@@ -211,14 +211,14 @@ async fn link_does_not_silence_unseen_program() {
             60,
             "db-1",
             "Warning",
-            READ,
+            READ_RULE,
             &json!({"proc.exepath": program}),
         )]
     };
     scenario.post_from_falco(&read_by("/usr/bin/tar"));
 
     let action = LinkAction::Silence {
-        rule: READ.into(),
+        rule: READ_RULE.into(),
         hostname: "db-1".into(),
         priority: Priority::Warning,
         incident: Some(id(&scenario.incident("hostname = db-1").await)),
@@ -245,7 +245,7 @@ async fn link_silences_only_kubernetes_users_from_matching_alerts() {
             pod_audit_alert("lab-7", "Warning", "mallory"),
         ]);
         let action = LinkAction::Silence {
-            rule: READ.into(),
+            rule: READ_RULE.into(),
             hostname: "api-1".into(),
             priority,
             incident: Some(id(&scenario.incident("hostname = api-1").await)),
@@ -269,7 +269,7 @@ async fn link_refuses_to_create_more_than_100_silences() {
     let mut scenario = Scenario::new();
     scenario.post_from_falco(&Vec::from_iter(alerts));
     let action = LinkAction::Silence {
-        rule: READ.into(),
+        rule: READ_RULE.into(),
         hostname: "api-1".into(),
         priority: Priority::Warning,
         incident: Some(id(&scenario.incident("hostname = api-1").await)),
@@ -359,7 +359,7 @@ async fn pagerduty_triage_keeps_existing_classification() {
 #[tokio::test]
 async fn pagerduty_cannot_resolve_incident_with_unsent_finding() {
     let mut scenario = Scenario::new();
-    let read = |file| alert(0, "db-1", "Warning", READ, &login("192.0.2.1", file));
+    let read = |file| alert(0, "db-1", "Warning", READ_RULE, &login("192.0.2.1", file));
     scenario.send(&[read("/etc/shadow"), read("/etc/sudoers")]);
     assert_eq!(
         scenario.page_count(),

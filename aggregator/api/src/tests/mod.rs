@@ -46,7 +46,7 @@ struct TestServer {
     _history_dir: tempfile::TempDir,
 }
 
-fn issue(authority: &Ca, dir: &Path, role: Role, name: &str) -> Credentials {
+fn issue_certificate(authority: &Ca, dir: &Path, role: Role, name: &str) -> Credentials {
     let validity = Validity::days(SystemTime::now(), 1);
     let request = Request {
         role,
@@ -68,7 +68,7 @@ fn issue(authority: &Ca, dir: &Path, role: Role, name: &str) -> Credentials {
     Credentials::load(files, role).unwrap()
 }
 
-fn issue_client(authority: &Ca, dir: &Path, client_role: ClientRole) {
+fn issue_client_certificate(authority: &Ca, dir: &Path, client_role: ClientRole) {
     let (name, validity) = (
         client_role.to_string(),
         Validity::days(SystemTime::now(), 1),
@@ -103,11 +103,12 @@ impl TestServer {
         let dir = tempfile::tempdir().unwrap();
         let authority = Ca::create("tiercel", Validity::days(SystemTime::now(), 1)).unwrap();
         authority.save(dir.path()).unwrap();
-        let credentials = issue(&authority, dir.path(), Role::Aggregator, "aggregator-1");
+        let credentials =
+            issue_certificate(&authority, dir.path(), Role::Aggregator, "aggregator-1");
         for role in ClientRole::ALL {
-            issue_client(&authority, dir.path(), role);
+            issue_client_certificate(&authority, dir.path(), role);
         }
-        issue(&authority, dir.path(), Role::Agent, "web-1");
+        issue_certificate(&authority, dir.path(), Role::Agent, "web-1");
         let agent_ca = authority
             .create_agent_ca(dir.path(), Validity::days(SystemTime::now(), 1))
             .unwrap();
@@ -168,7 +169,7 @@ impl TestServer {
         }
     }
 
-    fn files(&self, file_stem: &str) -> TlsFiles {
+    fn tls_files(&self, file_stem: &str) -> TlsFiles {
         let dir = self.dir.path();
         TlsFiles {
             ca: dir.join("ca.pem"),
@@ -190,7 +191,7 @@ impl TestServer {
 
     /// Returns a client whose certificate has the given role and is named after it.
     fn client(&self, role: ClientRole) -> Client {
-        let files = self.files(&format!("client-{role}"));
+        let files = self.tls_files(&format!("client-{role}"));
         self.client_with_tls(&ClientTls::new(
             &Credentials::load(files, Role::Client).unwrap(),
         ))
@@ -514,7 +515,8 @@ async fn export_contains_all_matching_alerts() {
             .unwrap()
     };
 
-    // Alert `n` has PID `n`, so `proc.pid > 100` matches 1,100 alerts, ending with 101.
+    // Alert `n` has PID `n`, so `proc.pid > 100` matches 1,100 alerts. They are exported newest
+    // first, so alert 101 comes last.
     let response = get("condition=proc.pid%20%3E%20100").await;
     assert_eq!(response.headers()["content-encoding"], "gzip");
     let mut text = String::new();
@@ -801,7 +803,7 @@ async fn rejected_client_is_logged_with_address_and_reason() {
 
     // An agent certificate has the wrong role for the API.
     let agent = server.client_with_tls(&ClientTls::new(
-        &Credentials::load(server.files("agent-web-1"), Role::Agent).unwrap(),
+        &Credentials::load(server.tls_files("agent-web-1"), Role::Agent).unwrap(),
     ));
     agent
         .get(format!("{}/api/v1/status", server.url))
@@ -988,7 +990,7 @@ async fn invalid_silences_are_rejected() {
         .await
     };
 
-    // The fake cluster's time falls between these two.
+    // The fake cluster's time falls between these two timestamps.
     let (future, past) = ("2026-11-23T12:00:00Z", "2026-11-23T10:00:00Z");
     for (matchers, ends_at, expected) in [
         (
@@ -1208,7 +1210,7 @@ async fn route_test_reports_route_and_silence() {
 }
 
 #[tokio::test]
-async fn receivers_are_tested_and_retried() {
+async fn tests_receiver_and_retries_its_notifications() {
     let server = TestServer::with_alerts(0);
     let post = async |path: &str| {
         fetch_json(
@@ -1429,7 +1431,7 @@ async fn lists_agents_needing_attention_first() {
         (&json!(["rules"]), &json!([]))
     );
 
-    // The total includes the agent that isn't on this page.
+    // The dropped event total includes the agent that isn't on this page.
     assert_eq!(list["dropped"], 4 * 7);
 
     // The second page has only the remaining agent.
@@ -1608,8 +1610,8 @@ async fn preview_counts_alerts_that_would_be_silenced() {
         server.get("/api/v1/silences/preview?since=24h&match=rule%20%3D~%20Read.*&match=proc.pid%20%3E%2010").await;
     assert_eq!(status, StatusCode::OK, "{preview}");
 
-    // Check these two fields separately, leaving `null` in their place. The histogram covers 24
-    // hours in 15-minute steps.
+    // Check `histogram` and `top_incidents` separately, leaving `null` in their place. The
+    // histogram covers 24 hours in 15-minute steps.
     let (histogram, incidents) = (preview["histogram"].take(), preview["top_incidents"].take());
     let counts = histogram["alerts"]["Warning"]
         .as_array()
@@ -1668,7 +1670,7 @@ async fn warns_about_unknown_matcher_labels() {
 #[tokio::test]
 async fn leaderless_member_is_live_but_not_ready() {
     let server = TestServer::with_alerts(0);
-    server.cluster.fail("commits", "no leader");
+    server.cluster.fail_component("commits", "no leader");
     assert_eq!(
         server.get("/healthz").await,
         (StatusCode::OK, json!({"status": "ok"}))
@@ -1811,13 +1813,15 @@ async fn stale_reads_are_opt_in() {
 }
 
 #[tokio::test]
-async fn quarantined_member_serves_only_status() {
+async fn quarantined_member_serves_only_health_endpoints() {
     let server = TestServer::with_alerts(1);
     server.cluster.health.lock().unwrap().quarantine = Some("state diverged".to_owned());
-    server.cluster.fail("commits", "entries are pending");
     server
         .cluster
-        .fail("state", "this member is quarantined: state diverged");
+        .fail_component("commits", "entries are pending");
+    server
+        .cluster
+        .fail_component("state", "this member is quarantined: state diverged");
     for path in [
         "/api/v1/counters?consistency=stale",
         "/api/v1/alerts",
@@ -2277,9 +2281,9 @@ async fn failed_logins_back_off_without_revealing_usernames() {
         assert_eq!(failure, log_in("nobody", "wrong horse battery").await);
     }
 
-    // Both names are now throttled, even with the correct password. On a busy machine, hashing can
-    // take longer than the initial one-second delay, so fail twice more to raise it to four
-    // seconds.
+    // Check that both names are throttled, even with the correct password. On a busy machine,
+    // hashing can take longer than the initial one-second delay, so first fail twice more to raise
+    // the delay to four seconds.
     for name in ["ada", "nobody"] {
         for _ in 0..2 {
             while log_in(name, "wrong horse battery").await.0 != StatusCode::UNAUTHORIZED {
@@ -2707,8 +2711,8 @@ async fn openapi_document_contains_every_route() {
     );
 }
 
-/// Also sends every enum value, to ensure that the document doesn't list a value that the handler
-/// rejects.
+/// Checks that the OpenAPI document is complete. Also sends every documented enum value, to make
+/// sure that the handler accepts it.
 #[tokio::test]
 async fn every_operation_and_parameter_is_described() {
     let server = TestServer::with_alerts(0);

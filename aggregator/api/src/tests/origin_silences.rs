@@ -3,7 +3,7 @@
 use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use tiercel_detection::search::matcher::Matcher;
 
-use super::incidents::{READ, backup, backups, login, pod_audit_alert};
+use super::incidents::{READ_RULE, backup, backups, login, pod_audit_alert};
 use super::scenario::{Scenario, alert, items, pluck, text};
 use super::*;
 
@@ -46,15 +46,14 @@ fn proposal_matches(proposal: &Value, alert: &Alert) -> bool {
     matchers.all(|matcher| Matcher::parse(text(matcher)).unwrap().matches(alert))
 }
 
-/// Returns a copy of `fields` with some of them added or replaced.
-fn with_overrides(fields: &Value, changes: &Value) -> Value {
+fn with_overrides(fields: &Value, overrides: &Value) -> Value {
     let mut fields = fields.as_object().unwrap().clone();
-    fields.extend(changes.as_object().unwrap().clone());
+    fields.extend(overrides.as_object().unwrap().clone());
     fields.into()
 }
 
-/// Proposes a silence for an alert, then checks that it still matches after each change in
-/// `matching` and no longer matches after each change in `non_matching`.
+/// Proposes a silence for an alert, then modifies the alert's fields. The silence must still match
+/// with each set of changes in `matching`, and must not match with any in `non_matching`.
 async fn check_proposal(source: &str, fields: &Value, matching: &[Value], non_matching: &[Value]) {
     let alert_with = |changes: &Value| Alert {
         source: source.into(),
@@ -62,7 +61,7 @@ async fn check_proposal(source: &str, fields: &Value, matching: &[Value], non_ma
             1,
             "node-1",
             "Warning",
-            READ,
+            READ_RULE,
             &with_overrides(fields, changes),
         )
     };
@@ -137,7 +136,7 @@ async fn silenced_backup_command_still_pages_from_login() {
         0,
         "db-1",
         "Warning",
-        READ,
+        READ_RULE,
         &with_overrides(&backup("/etc/shadow"), &origin),
     )]);
     assert_eq!(scenario.page_count(), pages + 1);
@@ -330,14 +329,14 @@ async fn low_priority_alert_cannot_add_rule_to_silence() {
     };
     let mut scenario = Scenario::new();
     scenario.send(&[
-        in_pod("node-1", "Warning", READ),
+        in_pod("node-1", "Warning", READ_RULE),
         in_pod("node-1", "Notice", "Upload"),
         in_pod("lab-7", "Informational", "Reverse shell"),
     ]);
 
     let proposal = propose(&scenario, &scenario.incidents(&[]).await, json!({})).await;
 
-    let are_silenced = [READ, "Upload", "Reverse shell"]
+    let are_silenced = [READ_RULE, "Upload", "Reverse shell"]
         .map(|rule| proposal_matches(&proposal, &in_pod("node-1", "Critical", rule)));
     assert_eq!(are_silenced, [true, true, false]);
 }
@@ -397,7 +396,7 @@ async fn one_silence_covers_host_specific_job_commands() {
             1,
             host,
             "Warning",
-            READ,
+            READ_RULE,
             &with_overrides(&backup("/etc/shadow"), &name),
         )
     };

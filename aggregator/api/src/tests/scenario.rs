@@ -93,7 +93,8 @@ impl Scenario {
     }
 
     /// Applies the alerts as a single log entry at the first alert's timestamp. If an earlier API
-    /// request changed the state, its clock has already advanced to [`NOW`].
+    /// request changed the state, the state's clock has already advanced to [`NOW`] and doesn't go
+    /// back.
     pub(super) fn admit(&mut self, sender: &Sender, alerts: &[Alert]) {
         let at = UnixMillis(alerts[0].time.0 / 1_000_000);
         self.run_timers(at);

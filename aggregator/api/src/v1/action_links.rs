@@ -91,12 +91,12 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
 async fn show(State(api): State<Arc<Api>>, Path(token): Path<String>) -> Response {
     let link = match verify(&api, &token) {
         Ok(link) => link,
-        Err(error) => return page(StatusCode::FORBIDDEN, &error.to_string(), ""),
+        Err(error) => return render_page(StatusCode::FORBIDDEN, &error.to_string(), ""),
     };
 
     match Target::resolve(&api, &link.action).await {
-        Ok(target) => page(StatusCode::OK, target.explanation(), &target.form()),
-        Err(error) => page(
+        Ok(target) => render_page(StatusCode::OK, target.explanation(), &target.form()),
+        Err(error) => render_page(
             error.status_code(),
             &format!("This action isn't available: {error}."),
             "",
@@ -112,10 +112,10 @@ async fn apply(
 ) -> Response {
     let link = match verify(&api, &token) {
         Ok(link) => link,
-        Err(error) => return page(StatusCode::FORBIDDEN, &error.to_string(), ""),
+        Err(error) => return render_page(StatusCode::FORBIDDEN, &error.to_string(), ""),
     };
     let Ok(confirmation) = serde_urlencoded::from_bytes(&form) else {
-        return page(
+        return render_page(
             StatusCode::BAD_REQUEST,
             "No changes were made: the form is invalid.",
             "",
@@ -123,10 +123,10 @@ async fn apply(
     };
 
     match commit(&api, &link, confirmation).await {
-        Ok(result) => page(StatusCode::OK, result, ""),
+        Ok(result) => render_page(StatusCode::OK, result, ""),
         Err(error) => {
             let status = error.status_code();
-            page(status, &format!("No changes were made: {error}."), "")
+            render_page(status, &format!("No changes were made: {error}."), "")
         }
     }
 }
@@ -168,7 +168,7 @@ async fn commit(
         }
         Target::Silences(silences) => {
             for matchers in silences {
-                silence(api, &author, matchers.clone(), note.clone()).await?;
+                create_silence(api, &author, matchers.clone(), note.clone()).await?;
             }
         }
     }
@@ -214,7 +214,7 @@ async fn acknowledge(
     Ok(api.view.apply_user_action(author.clone(), action).await??)
 }
 
-async fn silence(
+async fn create_silence(
     api: &Api,
     author: &Author,
     matchers: Matchers,
@@ -381,7 +381,7 @@ async fn origin_matchers(
         ..Filter::default()
     };
 
-    origin_silences::cover(api, &incident, filter).await
+    origin_silences::covering_matchers(api, &incident, filter).await
 }
 
 /// Returns a line with the origin and rules of each incident, up to [`LISTED_MAX`].
@@ -405,7 +405,7 @@ fn rejected(message: &str) -> ApiError {
     }
 }
 
-fn page(status: StatusCode, text: &str, form: &str) -> Response {
+fn render_page(status: StatusCode, text: &str, form: &str) -> Response {
     // Use a single replacement, because `text` and `form` include alert data that could itself
     // contain a placeholder such as `{content}`.
     let content = format!("<p>{}</p>\n{form}", escape_html(text));

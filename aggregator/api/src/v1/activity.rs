@@ -21,7 +21,8 @@ use crate::{Api, ApiError};
 /// How long to wait for the agents. Each agent spends at most half of this time searching.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The allowed length of the search string. Anything shorter would match almost every entry.
+/// The allowed length of the search string. A string below the minimum would match almost every
+/// entry.
 const TEXT_BYTES: std::ops::RangeInclusive<usize> = 3..=512;
 
 /// Maximum number of matches per host and in total. Every host with matches gets at least one
@@ -188,9 +189,9 @@ impl<'a> Search<'a> {
             .filter(|origin| self.is_visible(agent, origin))?;
         let latest = matches.latest.as_ref()?;
 
-        // Append the entry's target, script or executable, unless it is already in the command
-        // line. The command line doesn't include the program's path, which a user searching for a
-        // hash needs.
+        // Append the entry's target, script or executable path, unless it is already in the command
+        // line. A user searching for a hash needs the executable path, which the command line
+        // usually omits.
         let details = [&latest.target, &latest.script, &latest.exe_path];
         let detail = details.into_iter().find(|detail| !detail.is_empty());
         let activity = match detail.filter(|detail| !latest.command_line.contains(*detail)) {

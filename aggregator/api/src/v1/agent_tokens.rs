@@ -190,9 +190,11 @@ struct Enrollment {
     action: UserAction,
 }
 
-/// Rejects a name that belongs to a revoked or connected agent. Names that appear to refer to the
-/// same host are treated as equal, so the revoked agent `thief` can't rejoin as
-/// `thief.example.org`. Returns when this exact name was last revoked or removed.
+/// Rejects a name that belongs to a connected agent, or to a revoked agent unless `credential` is
+/// newer than the revocation. Names that appear to refer to the same host are treated as equal, so
+/// the revoked agent `thief` can't rejoin as `thief.example.org`.
+///
+/// Returns the time at which this exact name was last revoked or removed, if any.
 fn check_name(
     api: &Api,
     name: &str,

@@ -268,7 +268,8 @@ impl<'a> Majority<'a> {
         majority
     }
 
-    /// Returns how the agent differs from most of its peers: `rules`, `programs` or both.
+    /// Returns the ways in which the agent differs from most of its peers: `rules`, `programs`,
+    /// both or neither.
     fn differences(&self, name: &str, agent: &Agent) -> Vec<&'static str> {
         if !has_rules(agent) {
             return Vec::new();

@@ -202,8 +202,8 @@ pub(crate) async fn finalize_upgrade(
     run_operation(&principal, &api, Operation::FinalizeUpgrade).await
 }
 
-/// Confirms a jump in the members' clocks, which immediately applies it to cluster time and
-/// retention.
+/// Confirms that the members' clocks are correct after a clock jump, so that cluster time and
+/// retention use the new time immediately.
 pub(crate) async fn confirm_time(
     principal: Principal,
     State(api): State<Arc<Api>>,

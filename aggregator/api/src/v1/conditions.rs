@@ -1,4 +1,4 @@
-//! `/api/v1/fields` and `/api/v1/conditions/check`: help for writing conditions.
+//! `/api/v1/fields` and `/api/v1/conditions/check`: the searchable fields and condition validation.
 
 use axum::http::request::Parts;
 use tiercel_detection::field::properties::PROPERTIES;
@@ -32,7 +32,7 @@ pub(crate) async fn fields(request: Parts) -> Result<Cacheable<rest::Fields>, Ap
         FieldFlags::HIDDEN,
         FieldFlags::FILTER_ONLY,
         FieldFlags::PRINT_ONLY,
-        FieldFlags::NEVER,
+        FieldFlags::NEVER_SET,
     ];
     let fields = FieldId::all()
         .map(FieldId::field)
@@ -80,7 +80,7 @@ pub(crate) async fn check(
     Json(body): Json<rest::Condition>,
 ) -> Result<Json<rest::ConditionCheck>, ApiError> {
     let text = &body.condition;
-    let error = SearchCondition::parse_or_words(text)
+    let error = SearchCondition::parse_or_free_text(text)
         .err()
         .filter(|_| !text.trim().is_empty());
     let errors = error

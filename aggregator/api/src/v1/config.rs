@@ -126,7 +126,7 @@ pub(crate) async fn apply(
     }))
 }
 
-/// Stores a secret on this member, from which the other members copy it.
+/// Stores a secret on this member. The other members copy it from here.
 pub(crate) async fn store_secret(
     principal: Principal,
     State(api): State<Arc<Api>>,

@@ -1,4 +1,4 @@
-//! `/api/v1/dead-letters`: listing, resending and discarding undeliverable data.
+//! `/api/v1/dead-letters`: lists, resends and discards undeliverable notifications and alerts.
 //!
 //! A dead-lettered notification is stored in full, so resending puts it back in the outbox. An
 //! archive has a cursor instead of an outbox, so its dead letters are alert IDs. The member that
@@ -94,7 +94,8 @@ pub(crate) async fn list(
     }))
 }
 
-/// Resends dead letters. Any that fail again remain dead-lettered.
+/// Resends dead letters. Any that fail again remain dead-lettered. Unless the request selects by ID
+/// or reason, also retries pending notifications immediately.
 pub(crate) async fn resend(
     State(api): State<Arc<Api>>,
     principal: Principal,

@@ -38,19 +38,19 @@ pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Route
         ..Query::default()
     };
     let routes = search::run_in(&api, api.history.backend(), query, move |history, query| {
-        count(&config, history, query.clone())
+        count_route_matches(&config, history, query.clone())
     });
     Ok(Json(routes.await?))
 }
 
 /// Counts the alerts that each route matches, giving up after [`COUNT_TIMEOUT`].
-fn count(
+fn count_route_matches(
     config: &Arc<SharedConfig>,
     history: &dyn Backend,
     mut query: Query,
 ) -> Result<rest::Routes, HistoryError> {
     let started = Instant::now();
-    let routes = config.router.root.all();
+    let routes = config.router.root.flatten();
     let mut counts = vec![0; routes.len()];
     let mut result = rest::Routes::default();
 

@@ -18,7 +18,7 @@ use tiercel_history::{HistoryAlert, HistoryError, Query};
 
 use crate::auth::Principal;
 use crate::resources::alerts::{alert_map, columns_json, parse_columns};
-use crate::resources::search::{self, add_incidents};
+use crate::resources::search::{self, attach_incident_states};
 use crate::server::assets::accepts_gzip;
 use crate::server::endpoint::{Describe, Operation};
 use crate::server::extract::UrlQuery;
@@ -79,9 +79,9 @@ pub(crate) async fn export(
         ..query
     };
 
-    // The history doesn't store incident status or assignee. If the conditions use either, resolve
-    // them once for all pages.
-    add_incidents(&api, &mut query, &[]);
+    // The history doesn't store incident status or assignee. If the conditions use either field,
+    // look up the values once for all pages.
+    attach_incident_states(&api, &mut query, &[]);
 
     let format = parameters.format.unwrap_or_default();
     let is_compressed = accepts_gzip(&request);
@@ -129,7 +129,8 @@ pub(crate) async fn export(
     Ok((headers, missing, encoding, body).into_response())
 }
 
-/// An export in progress. A slow client ties up nothing but memory.
+/// An export in progress. Between pages, it holds no thread or search permit, so a slow client
+/// doesn't delay searches.
 struct Export {
     api: Arc<Api>,
     principal: Principal,
@@ -203,11 +204,11 @@ impl Writer {
                     .get_or_insert_with(|| parse_columns(DEFAULT_CSV_COLUMNS).unwrap_or_default());
                 if !self.wrote_header {
                     self.wrote_header = true;
-                    text.push_str(&row(columns.iter().cloned()));
+                    text.push_str(&csv_row(columns.iter().cloned()));
                 }
                 for alert in alerts {
                     let alert = alert_map(alert);
-                    text.push_str(&row(columns.iter().map(|name| cell(&alert, name))));
+                    text.push_str(&csv_row(columns.iter().map(|name| csv_cell(&alert, name))));
                 }
             }
         }
@@ -224,7 +225,7 @@ impl Writer {
     }
 }
 
-fn row(cells: impl Iterator<Item = String>) -> String {
+fn csv_row(cells: impl Iterator<Item = String>) -> String {
     cells
         .map(|cell| escape(&cell))
         .collect::<Vec<_>>()
@@ -232,7 +233,7 @@ fn row(cells: impl Iterator<Item = String>) -> String {
         + "\r\n"
 }
 
-fn cell(alert: &Map<String, Value>, name: &str) -> String {
+fn csv_cell(alert: &Map<String, Value>, name: &str) -> String {
     let field = || alert.get("output_fields")?.get(name);
     match alert.get(name).or_else(field) {
         None | Some(Value::Null) => String::new(),
@@ -244,7 +245,7 @@ fn cell(alert: &Map<String, Value>, name: &str) -> String {
             });
             items.collect::<Vec<_>>().join(" ")
         }
-        Some(Value::Object(outcome)) if name == "outcome" => cell(outcome, "kind"),
+        Some(Value::Object(outcome)) if name == "outcome" => csv_cell(outcome, "kind"),
         Some(value) => value.to_string(),
     }
 }

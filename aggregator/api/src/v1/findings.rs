@@ -148,7 +148,8 @@ impl Page {
             .map(|alert| (alert.fingerprint, alert))
             .collect();
 
-        // If a finding's latest alert was deleted in the meantime, all of its alerts are gone.
+        // Skip a finding whose latest alert was deleted in the meantime, since its older alerts are
+        // gone too.
         let findings = summaries.into_iter().filter_map(|(fingerprint, counts)| {
             Some(Finding {
                 fingerprint,

@@ -1,4 +1,5 @@
-//! `/api/v1/notifications`: pending notifications.
+//! Lists pending notifications (`/api/v1/notifications`), and shows how an individual alert was
+//! routed and delivered.
 
 use std::sync::Arc;
 
@@ -74,7 +75,7 @@ pub(crate) async fn for_alert(
             .iter()
             .map(|(id, notification)| {
                 // The state only tracks a notification's receiver while delivery is pending.
-                let is_pending = state.receiver_of(*id).is_some();
+                let is_pending = state.notification_receiver(*id).is_some();
                 describe(*id, notification, is_pending)
             })
             .collect();
@@ -149,7 +150,7 @@ fn describe(
         },
     };
 
-    let attempt = |attempt: &tiercel_state::Attempt| Attempt {
+    let describe_attempt = |attempt: &tiercel_state::Attempt| Attempt {
         started_at: rfc3339(attempt.started_at),
         ended_at: attempt.result.as_ref().map(|(at, _)| rfc3339(*at)),
         error: attempt
@@ -164,6 +165,6 @@ fn describe(
         summary: notification.summary.to_string(),
         state,
         created_at: rfc3339(notification.created_at),
-        attempts: notification.attempts.iter().map(attempt).collect(),
+        attempts: notification.attempts.iter().map(describe_attempt).collect(),
     }
 }

@@ -26,7 +26,7 @@ use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// Default number of groups per status. Users work through these before loading more.
+/// Default number of groups per status.
 const GROUPS_DEFAULT: usize = 50;
 /// Maximum number of incidents listed across all groups. This fits one 500-node group plus 100
 /// other groups, while keeping the response small after an alert flood.
@@ -94,8 +94,8 @@ pub(crate) async fn show(
     Ok(Json(queue.await.map_err(|_| SHUTTING_DOWN)?))
 }
 
-/// Groups the incidents and loads an example alert that matches `scope_filter` for each group. This
-/// function blocks.
+/// Groups the incidents and, for each group, loads an example alert that matches `scope_filter`.
+/// Performs blocking I/O.
 fn describe_queue(
     api: &Api,
     found: &SearchResult,
@@ -188,20 +188,20 @@ fn count_by_sender(groups: &[&Group<'_>]) -> Vec<rest::OmittedGroups> {
 
 /// Returns the per-group incident limit. Capacity that small groups don't use goes to larger ones.
 fn incidents_per_group(groups: &[&Group<'_>]) -> usize {
-    let listed = |per_group: usize| -> usize {
+    let total_listed = |per_group: usize| -> usize {
         let lengths = groups
             .iter()
             .map(|group| group.incidents.len().min(per_group));
         lengths.sum()
     };
     (GROUP_INCIDENTS_MIN..=INCIDENTS_MAX)
-        .take_while(|per_group| listed(*per_group) <= INCIDENTS_MAX)
+        .take_while(|per_group| total_listed(*per_group) <= INCIDENTS_MAX)
         .last()
         .unwrap_or(GROUP_INCIDENTS_MIN)
 }
 
-/// Returns an activity summary for each group's example alert, keyed by alert ID. Errors are only
-/// logged because the queue must work without the history. This function blocks.
+/// Returns an activity summary for each group's example alert, keyed by alert ID. Errors are logged
+/// and ignored because the queue must work without the history. Performs blocking I/O.
 fn read_activities(
     api: &Api,
     groups: &[&Group<'_>],

@@ -109,7 +109,7 @@ fn test_notification(
     principal: &Principal,
     name: &str,
 ) -> Result<Notification, ApiError> {
-    let failed = || ApiError::Internal {
+    let internal_error = || ApiError::Internal {
         message: "failed to create the test notification",
     };
 
@@ -122,12 +122,12 @@ fn test_notification(
         .get()
         .router
         .route((&alert).into(), sender, api.view.now())
-        .map_err(|_| failed())?;
+        .map_err(|_| internal_error())?;
 
     // The alert is not stored, so it has no sequence number.
     let id = direct_id(&alert, Sequence(0));
-    let notification =
-        Notification::for_alert(id, &alert, name.into(), api.view.now()).map_err(|_| failed())?;
+    let notification = Notification::for_alert(id, &alert, name.into(), api.view.now())
+        .map_err(|_| internal_error())?;
 
     // Use a fresh key so that receivers don't deduplicate repeated tests.
     Ok(Notification {

@@ -39,7 +39,7 @@ pub(crate) async fn list(
 /// Fails if `name` belongs to a current member, because revoking it would leave an unreachable
 /// voter. With the Helm chart, all members share one certificate name, so revoking it would cut
 /// them all off.
-async fn require_former_member(api: &Api, name: &str) -> Result<(), ApiError> {
+async fn check_not_current_member(api: &Api, name: &str) -> Result<(), ApiError> {
     api.operations.catch_up().await?;
     let members = api.view.status().members;
     if let Some(member) = members.iter().find(|status| status.member.name == *name) {
@@ -72,7 +72,7 @@ pub(crate) async fn revoke(
         }
     };
     if role == Role::Aggregator {
-        require_former_member(&api, name).await?;
+        check_not_current_member(&api, name).await?;
     }
 
     // The identity is only constructed to validate the name.

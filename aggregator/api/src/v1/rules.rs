@@ -1,4 +1,4 @@
-//! `/api/v1/rules`: the rules loaded by agents, and how they vary across the fleet.
+//! `/api/v1/rules`: the rules loaded by agents, and how their definitions vary across the fleet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

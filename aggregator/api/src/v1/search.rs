@@ -9,7 +9,7 @@ use tiercel_history::FacetQuery;
 use tiercel_rest as rest;
 
 use crate::auth::Principal;
-use crate::resources::search::{add_incidents, end_time, run};
+use crate::resources::search::{attach_incident_states, end_time, run};
 use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
@@ -114,7 +114,7 @@ pub(crate) async fn facets(
         .chain(&facet_query.by)
         .cloned()
         .collect();
-    add_incidents(&api, &mut query, &facet_fields);
+    attach_incident_states(&api, &mut query, &facet_fields);
     let facets = run(&api, query, move |history, query| {
         history.facets(query, &facet_query)
     })

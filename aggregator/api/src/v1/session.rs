@@ -1,4 +1,4 @@
-//! `/api/v1/session`: login and logout.
+//! `/api/v1/session`: login, logout and password changes.
 
 use std::sync::Arc;
 

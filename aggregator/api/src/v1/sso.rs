@@ -145,7 +145,8 @@ async fn log_in(
     })
 }
 
-/// Redirects to the login page with an error code. The details are only logged.
+/// Redirects to the login page with an error code. The details are logged but not sent to the
+/// browser.
 fn error_redirect(base: &Url, error: &anyhow::Error) -> Redirect {
     tracing::warn!(error = %Chain(&**error), "OpenID Connect login failed");
     Redirect {

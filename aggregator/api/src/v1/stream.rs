@@ -31,13 +31,14 @@ use crate::server::query;
 use crate::server::stream_permits::StreamPermit;
 use crate::{Api, ApiError};
 
-/// How often a stream checks for new events. The history is written at the same interval.
+/// How often a stream checks for new events. The history is updated at the same interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often the status is computed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Proxies close idle connections, often after 30 seconds.
+/// How long a stream can be idle before it sends a keep-alive comment. Proxies close idle
+/// connections, often after 30 seconds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Maximum stream lifetime. The browser then reconnects, which rechecks its permissions.
@@ -67,8 +68,8 @@ impl Describe for Result<Events, ApiError> {
     }
 }
 
-/// Streams events starting at `after`, or from now if it is omitted. Search parameters only filter
-/// alerts. Incidents are always sent, except to scoped users.
+/// Streams events starting at `after`, or from now if it is omitted. Search parameters filter
+/// alerts but not incident updates. Scoped users don't receive incident updates.
 pub(crate) async fn stream(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -137,7 +138,7 @@ impl Batch {
     fn add(&mut self, event: &'static str, data: &impl Serialize) {
         self.0.push((
             event,
-            serde_json::to_string(data).expect("document keys should be strings"),
+            serde_json::to_string(data).expect("event data should serialize to JSON"),
         ));
     }
 
@@ -286,7 +287,7 @@ impl Reader {
     }
 }
 
-/// Adds alerts, oldest first. Repeats of a finding are only counted so that a noisy rule can't
+/// Adds alerts, oldest first. Repeats of a finding are sent as a count, so that a noisy rule can't
 /// overwhelm the UI.
 fn add_alerts(alerts: Vec<HistoryAlert>, batch: &mut Batch) {
     let mut duplicates: BTreeMap<Fingerprint, u64> = BTreeMap::new();

@@ -37,7 +37,7 @@ pub(crate) async fn suspend(
     principal: Principal,
 ) -> Result<Json<rest::Suspension>, ApiError> {
     let is_suspended = true;
-    set(&api, &principal, is_suspended).await
+    set_suspended(&api, &principal, is_suspended).await
 }
 
 /// Resumes response actions according to each node's own configuration.
@@ -46,10 +46,10 @@ pub(crate) async fn resume(
     principal: Principal,
 ) -> Result<Json<rest::Suspension>, ApiError> {
     let is_suspended = false;
-    set(&api, &principal, is_suspended).await
+    set_suspended(&api, &principal, is_suspended).await
 }
 
-async fn set(
+async fn set_suspended(
     api: &Api,
     principal: &Principal,
     is_suspended: bool,

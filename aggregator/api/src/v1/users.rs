@@ -1,4 +1,4 @@
-//! `/api/v1/users` and `/api/v1/tokens`.
+//! `/api/v1/users` and `/api/v1/tokens`: manages user accounts and their API tokens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,7 +148,7 @@ pub(crate) async fn tokens(
             .users()
             .filter(|(name, _)| is_admin || principal.user().is_ok_and(|caller| caller == *name));
         tokens.extend(users.flat_map(|(user, account)| {
-            // A token's effective access is the intersection of its own and its user's.
+            // A token's effective access is limited to what both the token and its user allow.
             account.tokens.iter().map(move |(name, token)| rest::Token {
                 user: user.to_string(),
                 name: name.to_string(),

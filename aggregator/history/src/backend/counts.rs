@@ -19,7 +19,7 @@ const SECOND_MS: u64 = 1_000;
 pub(crate) const HOUR_MS: u64 = 3_600 * SECOND_MS;
 pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Histogram bucket widths. Wider buckets are a whole number of days.
+/// Candidate bucket widths for histograms. If none is wide enough, a whole number of days is used.
 const STEPS_MS: [u64; 17] = [
     SECOND_MS,
     2 * SECOND_MS,
@@ -226,7 +226,7 @@ struct FacetCounter<'a> {
     prefix: String,
     alerts: u64,
     /// Value counts for each requested field.
-    by_field: Vec<FxHashMap<String, Count>>,
+    by_field: Vec<FxHashMap<String, ValueCounts>>,
     /// How many more distinct values can be added across all fields.
     values_left: usize,
 }
@@ -280,7 +280,7 @@ fn step_ms(range_ms: u64, steps_max: u64) -> u64 {
 
 /// Totals for one field value.
 #[derive(Debug, Clone, Default)]
-struct Count {
+struct ValueCounts {
     alerts: u64,
     /// The most severe priority, as a number.
     priority: Option<u8>,
@@ -288,7 +288,7 @@ struct Count {
     by: FxHashMap<String, u64>,
 }
 
-impl Count {
+impl ValueCounts {
     fn add(&mut self, alerts: u64, priority: u8, by_values: &[String], values_left: &mut usize) {
         self.alerts += alerts;
         self.priority = Some(
@@ -373,7 +373,7 @@ pub(super) fn to_strings(field: &str, value: &Option<Value<'_>>) -> Vec<String> 
 }
 
 /// Returns the `top` most frequent values of a field.
-fn facet(field: &str, values: FxHashMap<String, Count>, top: usize) -> rest::Facet {
+fn facet(field: &str, values: FxHashMap<String, ValueCounts>, top: usize) -> rest::Facet {
     let distinct = values.len() as u64;
     let mut values: Vec<_> = values.into_iter().collect();
     values.sort_unstable_by(|(left_value, left), (right_value, right)| {

@@ -33,8 +33,8 @@ pub trait Backend: Debug + Send + Sync {
     /// Returns the semaphore that limits concurrent searches.
     fn permits(&self) -> &'static Semaphore;
 
-    /// Whether matching values are sent over the network, in which case aggregations should use a
-    /// narrow filter.
+    /// Returns whether matching values are sent over the network, in which case aggregations should
+    /// use a narrow filter.
     fn is_remote(&self) -> bool {
         false
     }

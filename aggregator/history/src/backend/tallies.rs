@@ -147,7 +147,7 @@ impl Variant {
     }
 }
 
-/// How often, when and where something occurred.
+/// How often, when and where an incident's alerts or an artifact occurred.
 #[derive(Debug, Clone, Default)]
 pub struct Occurrences {
     pub alerts: u64,
@@ -210,12 +210,12 @@ pub(super) fn findings(
     let names = [FINGERPRINT, "hostname", "priority"];
     let stop_reason = backend.count(query, &names, resolution, &mut |part, rows| {
         let [fingerprints, hosts] = [FINGERPRINT, "hostname"].map(|name| part.column(name));
-        let fingerprint_of = row_lookup(&fingerprints, &rows, fingerprint);
-        let host_of = row_lookup(&hosts, &rows, text);
+        let fingerprint_at = row_lookup(&fingerprints, &rows, fingerprint);
+        let host_at = row_lookup(&hosts, &rows, text);
         let priorities = priorities(&part.column("priority"));
 
         for row in rows {
-            let Some(fingerprint) = fingerprint_of(row) else {
+            let Some(fingerprint) = fingerprint_at(row) else {
                 continue;
             };
             if found.len() >= GROUPS_MAX && !found.contains_key(&fingerprint) {
@@ -238,7 +238,7 @@ pub(super) fn findings(
 
             finding.alerts += alerts;
             finding.add_to_trend(alerts, newest.received_at, now);
-            finding.add_hostname(host_of(row));
+            finding.add_hostname(host_at(row));
             finding.priority = finding.priority.most_severe(priority);
             finding.oldest = finding.oldest.min(oldest);
             finding.newest = finding.newest.max(newest);
@@ -274,16 +274,16 @@ pub(super) fn incidents(
             rules,
         ] = names.map(|name| part.column(name));
         let priorities = priorities(&priority_column);
-        let id_of = row_lookup(&incidents, &rows, |id| text(id).parse::<AlertId>().ok());
-        let host_of = row_lookup(&hosts, &rows, text);
-        let rule_of = row_lookup(&rules, &rows, text);
-        let tactics_of = row_lookup(&tactics, &rows, |names| {
+        let incident_at = row_lookup(&incidents, &rows, |id| text(id).parse::<AlertId>().ok());
+        let host_at = row_lookup(&hosts, &rows, text);
+        let rule_at = row_lookup(&rules, &rows, text);
+        let tactics_at = row_lookup(&tactics, &rows, |names| {
             Tactics::from_names(to_strings(TACTIC, names).iter().map(String::as_str))
         });
-        let fingerprint_of = row_lookup(&fingerprints, &rows, fingerprint);
+        let fingerprint_at = row_lookup(&fingerprints, &rows, fingerprint);
 
         for row in rows {
-            let Some(id) = id_of(row) else {
+            let Some(id) = incident_at(row) else {
                 continue;
             };
             if found.len() >= GROUPS_MAX && !found.contains_key(&id) {
@@ -293,30 +293,30 @@ pub(super) fn incidents(
             let counts = found.entry(id).or_default();
             counts
                 .occurrences
-                .add(part.alerts(row), part.bounds(row), host_of(row));
-            counts.tactics = counts.tactics.union(tactics_of(row));
+                .add(part.alerts(row), part.bounds(row), host_at(row));
+            counts.tactics = counts.tactics.union(tactics_at(row));
 
             let [oldest, _] = part.bounds(row);
             let priority =
                 Priority::from_number(priorities[row as usize]).unwrap_or(Priority::Debug);
-            if !counts.rules.contains_key(rule_of(row)) {
+            if !counts.rules.contains_key(rule_at(row)) {
                 let rule = RuleCounts {
                     alerts: 0,
                     priority,
                     oldest,
                     findings: BTreeSet::new(),
                 };
-                counts.rules.insert(rule_of(row).to_owned(), rule);
+                counts.rules.insert(rule_at(row).to_owned(), rule);
             }
 
             let rule = counts
                 .rules
-                .get_mut(rule_of(row))
+                .get_mut(rule_at(row))
                 .expect("rule was just inserted");
             rule.alerts += part.alerts(row);
             rule.priority = rule.priority.most_severe(priority);
             rule.oldest = rule.oldest.min(oldest);
-            rule.findings.extend(fingerprint_of(row));
+            rule.findings.extend(fingerprint_at(row));
         }
     })?;
 

@@ -83,7 +83,8 @@ impl BlockWriter {
         Arc::clone(self.open.encoded.insert(block))
     }
 
-    /// Appends an alert and returns its decoded form. An alert that can't be decoded becomes a gap.
+    /// Appends an alert and returns its decoded form. An alert that can't be decoded is skipped,
+    /// leaving a gap.
     pub(crate) fn push<'a>(&mut self, row: &'a Row) -> Option<AlertView<'a>> {
         let Some(alert) = AlertView::decode(&row.body) else {
             // The alert was parsed before it was proposed, so this is a bug. It must not block

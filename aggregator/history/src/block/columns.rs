@@ -22,7 +22,7 @@ use crate::record::{Cursor, Key};
 /// The agent name, followed by the PID and start time of the process and each of its ancestors.
 pub(crate) const PROCESSES: &str = "\0processes";
 
-// Built-in column names start with a NUL byte so that they can't collide with output fields sent by
+// These column names start with a NUL byte so that they can't collide with output fields sent by
 // third-party programs.
 pub(crate) const OUTPUT: &str = "\0output";
 pub(crate) const TACTIC: &str = "\0tactic";
@@ -38,7 +38,7 @@ pub(crate) const INCIDENT: &str = "\0incident";
 /// output fields and processes.
 pub(crate) const ANCESTORS: &str = "\0ancestors";
 
-/// Whether this is a built-in column that sits among the output fields.
+/// Returns whether `name` is an internal column that is listed among the output fields.
 pub(super) fn is_hidden(name: &str) -> bool {
     name == INCIDENT || name == ANCESTORS
 }
@@ -529,10 +529,10 @@ impl Part {
     ) -> Column<'a> {
         // Treat a full-text search as a field that exists only in matching rows.
         if let Some(text) = field.text() {
-            let is_found = self.find_text(text, field.words());
+            let row_matches = self.find_text(text, field.words());
             return Column {
                 values: vec![None, Some(Value::Bool(true))],
-                value_ids: is_found.into_iter().map(u32::from).collect(),
+                value_ids: row_matches.into_iter().map(u32::from).collect(),
             };
         }
 
@@ -562,13 +562,13 @@ impl Part {
         }
 
         // A single word can't span a field reference, so searching the stored values is enough.
-        let mut is_found = self.find_in_values(text);
+        let mut row_matches = self.find_in_values(text);
         if words.is_empty() {
-            return is_found;
+            return row_matches;
         }
-        candidates.retain(|row| !is_found[*row]);
+        candidates.retain(|row| !row_matches[*row]);
         if candidates.is_empty() {
-            return is_found;
+            return row_matches;
         }
 
         // A phrase can span a field reference (see `set_message`), so expand and search the
@@ -578,9 +578,9 @@ impl Part {
         for row in candidates {
             message.clear();
             put_message(&mut message, &columns, row);
-            is_found[row] = text.is_match(&message);
+            row_matches[row] = text.is_match(&message);
         }
-        is_found
+        row_matches
     }
 
     /// Returns whether each row has a searchable value that contains `text`.

@@ -1,5 +1,5 @@
-//! A block stores a few thousand alerts as compressed columns. It is the unit of search,
-//! verification, data loss and replication between members.
+//! A block stores a few thousand alerts as compressed columns. Blocks are searched, verified and
+//! copied between members individually, so corruption loses only the affected block.
 //!
 //! The layout is [`MAGIC`], the header's length and CRC-32 as little-endian `u32`s, the
 //! postcard-encoded [`Header`], and then the sections listed in the header.
@@ -77,7 +77,7 @@ struct Header {
 struct Section {
     /// The offset from the end of the header.
     offset: usize,
-    /// The section is compressed if this is less than `raw_length`.
+    /// The stored size in bytes. If it is less than `raw_length`, the section is compressed.
     length: usize,
     raw_length: usize,
     checksum: u32,
@@ -204,7 +204,7 @@ impl Block {
         Ok(Self::new(summary, length, location))
     }
 
-    /// Verifies a block from another member.
+    /// Decodes and verifies a block received from another member.
     pub(crate) fn decode(bytes: Bytes) -> io::Result<Self> {
         let reader = Reader::open(&Location::Memory(bytes.clone()), bytes.len() as u64)?;
         Ok(Self::new(
@@ -589,8 +589,7 @@ impl Reader {
             return Err(invalid("missing column"));
         }
 
-        // Messages reference output field values, so the output also requires all subsequent
-        // columns.
+        // The output column refers to values in the columns that follow it, so load those as well.
         let read_all_from = if names.contains(&OUTPUT) {
             Property::Output as usize
         } else {

@@ -125,8 +125,8 @@ impl ClickHouse {
                 format!("{order} LIMIT {limit}"),
             ),
             Granularity::Groups(resolution) => {
-                // Bucket times before `from` by the hour, and later times by the step, capped at
-                // one hour.
+                // Alerts before `from` go in hourly buckets. Later alerts go in buckets of
+                // `step_ms`, capped at one hour.
                 let time = resolution.map_or(String::new(), |Resolution { from, step_ms }| {
                     format!(
                         ", {RECEIVED_AT_MS} - {RECEIVED_AT_MS} % if({RECEIVED_AT_MS} < {from}, {HOUR_MS}, {})",

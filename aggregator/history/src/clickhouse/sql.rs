@@ -54,7 +54,7 @@ struct Predicate {
 }
 
 impl Column {
-    /// Returns the values as a list.
+    /// Returns SQL that evaluates to an array, wrapping a scalar if necessary.
     pub(super) fn into_list(self) -> String {
         if self.is_list {
             self.sql
@@ -305,7 +305,8 @@ impl Sql {
                     is_exact,
                 })
             }
-            // A single untranslatable operand could match any alert.
+            // Every operand must be translatable, because an untranslatable one could match any
+            // alert.
             Expression::Or(parts) => {
                 let parts: Option<Vec<_>> = parts
                     .iter()

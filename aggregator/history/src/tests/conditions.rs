@@ -32,7 +32,7 @@ use crate::{
 const ALERTS: u64 = 80;
 
 /// Fields that take an argument. The rest come from the field catalog.
-const WITH_ARGUMENT: [&str; 5] = [
+const FIELDS_WITH_ARGUMENT: [&str; 5] = [
     "proc.aname[2]",
     "evt.arg.flags",
     "k8s.pod.label.app",
@@ -110,7 +110,7 @@ fn fields() -> Vec<FieldRef> {
         .step_by(3)
         .map(FieldRef::plain);
     plain
-        .chain(WITH_ARGUMENT.map(|name| FieldRef::parse(name).unwrap()))
+        .chain(FIELDS_WITH_ARGUMENT.map(|name| FieldRef::parse(name).unwrap()))
         .collect()
 }
 
@@ -183,7 +183,7 @@ fn random_condition(field: &FieldRef, rng: &mut StdRng) -> String {
     }
 }
 
-/// A test server running the latest version of ClickHouse.
+/// A ClickHouse test server, backed by chDB.
 struct Server {
     process: Child,
     runtime: Runtime,
@@ -325,7 +325,8 @@ fn row(alert: &Value) -> Value {
     row
 }
 
-/// This crate can't call the receiver, so compare against the snapshot from its tests.
+/// Checks that [`row`] produces the same JSON as the `clickhouse` receiver. This crate can't call
+/// the receiver, so this test uses the receiver's test snapshot.
 #[test]
 fn row_matches_receiver_output() {
     let (_, requests) = include_str!("../../../notify/tests/presets.txt")
@@ -383,8 +384,8 @@ fn read_pages(backend: &dyn Backend, query: &Query) -> Vec<HistoryAlert> {
 }
 
 /// Checks searches by incident and by ancestor. Alert `n` belongs to incident `n % 3`, where 0
-/// means no incident. Every other alert has nginx as an ancestor, and every fifth has cron in an
-/// output field.
+/// means no incident. Even-numbered alerts have nginx as an ancestor, and every fifth alert has
+/// cron in an output field.
 fn check_incidents_and_ancestors(backend: &dyn Backend) {
     let numbers =
         |predicate: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| predicate(*n)));

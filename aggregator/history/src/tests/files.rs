@@ -13,7 +13,8 @@ fn numbers(store: &Store) -> Vec<u64> {
 
 /// Creates a single segment file with three blocks of 1,100 alerts each.
 fn three_blocks() -> (tempfile::TempDir, PathBuf) {
-    let (directory, mut store) = store_with(&(1..=3_300).map(shell).collect::<Vec<_>>(), 1_100);
+    let (directory, mut store) =
+        store_with(&(1..=3_300).map(shell_alert).collect::<Vec<_>>(), 1_100);
     flush(&store);
     trim(&mut store, KEEP_ALL, 0);
     let [path] = &*segment_files(directory.path()) else {
@@ -45,7 +46,7 @@ fn corrupt_byte_loses_one_block_and_is_reported() {
         // Advance to alert 3,300 so that the store can detect a missing final block. The search
         // either never reads the corrupt byte or reports one block as missing.
         let store = Store::open(directory.path(), KEEP_ALL).unwrap();
-        store.skip_to(shell(3_300).cursor);
+        store.skip_to(shell_alert(3_300).cursor);
         let query = Query {
             limit: 9_999,
             ..search("rule exists")
@@ -83,7 +84,8 @@ fn corrupt_byte_loses_one_block_and_is_reported() {
 fn truncated_and_deleted_files_become_gaps() {
     type Corruption = fn(&Path);
 
-    // (corruption, surviving alerts). Truncating the file by half preserves its first block.
+    // Each case is a way to corrupt the file and the number of alerts that survive. Truncating the
+    // file by half preserves its first block.
     let cases: [(Corruption, usize); 4] = [
         (|path| fs::remove_file(path).unwrap(), 0),
         (|path| fs::write(path, []).unwrap(), 0),
@@ -116,7 +118,7 @@ fn truncated_and_deleted_files_become_gaps() {
             opened_before.unwrap_or_else(|| Store::open(directory.path(), KEEP_ALL).unwrap());
 
         // Advance to alert 3,300 so that the search can report how many are missing.
-        store.skip_to(shell(3_300).cursor);
+        store.skip_to(shell_alert(3_300).cursor);
         let page = store
             .query(&Query {
                 limit: 9_999,
@@ -175,7 +177,7 @@ fn unsupported_format_is_not_treated_as_corruption() {
 #[test]
 fn deduplicates_overlapping_segments() {
     let (directory, _) = three_blocks();
-    let (other, store) = store_with(&(1..=4_000).map(shell).collect::<Vec<_>>(), 700);
+    let (other, store) = store_with(&(1..=4_000).map(shell_alert).collect::<Vec<_>>(), 700);
     flush(&store);
     for path in segment_files(other.path()) {
         fs::copy(
@@ -231,7 +233,7 @@ fn backup_is_incremental_across_members() {
     // Appends alerts to a member's history, backs it up, and returns the backup's alert count.
     let back_up = |directory: &Path, numbers: std::ops::RangeInclusive<u64>| {
         let history = History::open(directory, retention).unwrap();
-        append(&history, numbers.map(shell));
+        append(&history, numbers.map(shell_alert));
         let summary = history.back_up(backups.path(), || {}).unwrap();
         assert_eq!(summary.missing, None);
         summary.alerts
@@ -260,7 +262,7 @@ fn backup_is_incremental_across_members() {
     // The restored Raft state ends at alert 9,400. The history still gets all 9,500 alerts.
     let summary = History::restore(
         backups.path(),
-        shell(9_400).cursor,
+        shell_alert(9_400).cursor,
         restored.path(),
         retention,
     )
@@ -324,13 +326,13 @@ fn backup_and_restore_report_missing_alerts() {
 
         // Restoring a corrupt backup reports it too.
         corrupt(full_backup.path());
-        let last_alert = shell(3_300).cursor;
+        let last_alert = shell_alert(3_300).cursor;
         let result = History::restore(full_backup.path(), last_alert, restored.path(), KEEP_ALL);
         assert_one_block_missing(result.unwrap());
     }
 }
 
-fn unpack(format: u32) -> tempfile::TempDir {
+fn unpack_fixture(format: u32) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let archive = format!(
         "{}/tests/data/format-{format}.tar.gz",
@@ -353,7 +355,7 @@ fn unpack(format: u32) -> tempfile::TempDir {
 fn reads_every_released_format() {
     let first_released_format = 6;
     for format in first_released_format..=crate::block::FORMAT {
-        let directory = unpack(format);
+        let directory = unpack_fixture(format);
         let exported = fs::read_to_string(directory.path().join("export.ndjson")).unwrap();
 
         // The second iteration reads whatever the first left on disk.
@@ -418,7 +420,7 @@ fn rejects_legacy_database_without_modifying_it() {
     }
 
     // The position is arbitrary, and `new` serves as an empty backup.
-    let latest = shell(1).cursor;
+    let latest = shell_alert(1).cursor;
     let errors = [
         History::open(old.path(), KEEP_ALL).unwrap_err(),
         History::prepare_for_new_log(old.path(), KEEP_ALL, latest.received_at).unwrap_err(),

@@ -92,7 +92,7 @@ fn new_row(
     }
 }
 
-fn shell(number: u64) -> Row {
+fn shell_alert(number: u64) -> Row {
     new_row(number, 0, number, "Shell", Priority::Notice, "web-1")
 }
 
@@ -106,7 +106,8 @@ fn alert_id(log_index: u64, offset: u32) -> AlertId {
     }
 }
 
-/// Ten alerts, one per millisecond: even ones are shells on web-1, odd ones are reads on db-1.
+/// Returns ten alerts, one per millisecond. Even-numbered alerts are about a shell on web-1, and
+/// odd-numbered alerts are about a file read on db-1.
 fn ten_alerts() -> Vec<Row> {
     (1..=10)
         .map(|n| match n % 2 {
@@ -362,7 +363,7 @@ fn random_alerts_round_trip_and_are_searchable() {
             fields,
             output: output.into(),
             tags,
-            ..decoded(&shell(1))
+            ..decoded(&shell_alert(1))
         });
         alerts.push(message.encode_to_vec());
     }
@@ -371,7 +372,7 @@ fn random_alerts_round_trip_and_are_searchable() {
         .zip(alerts)
         .map(|(n, body)| Row {
             body: body.into(),
-            ..shell(n)
+            ..shell_alert(n)
         })
         .collect();
     let per_segment = 200;
@@ -431,17 +432,20 @@ fn alerts_with_thousands_of_fields_get_small_blocks() {
         Row {
             body: v1::Alert::from(Alert {
                 fields,
-                ..decoded(&shell(n))
+                ..decoded(&shell_alert(n))
             })
             .encode_to_vec()
             .into(),
-            ..shell(n)
+            ..shell_alert(n)
         }
     };
 
     // All 102 alerts fit in one segment, but a block limits its cell count (rows times columns), so
     // the two wide alerts get their own block.
-    let rows: Vec<_> = (1..=100).map(shell).chain((101..=102).map(wide)).collect();
+    let rows: Vec<_> = (1..=100)
+        .map(shell_alert)
+        .chain((101..=102).map(wide))
+        .collect();
     let per_segment = 1_000;
     let (_directory, store) = store_with(&rows, per_segment);
     assert_eq!(
@@ -588,7 +592,7 @@ fn expired_alerts_are_removed() {
         assert_eq!(store.stats.lock().totals.records, 4);
 
         // Zero retention removes the remaining four alerts, plus a new one.
-        store.append(&[shell(11)]);
+        store.append(&[shell_alert(11)]);
         assert_eq!(
             trim(&mut store, KEEP_NONE, 99).expired,
             5,
@@ -690,7 +694,7 @@ fn all_alerts(store: &Store) -> Vec<HistoryAlert> {
 }
 
 /// Floods a history with weighted traffic from `senders`. Asserts that each sender keeps either all
-/// of its alerts or at least half of an even split.
+/// of its alerts, or at least half as many as it would if the history were divided evenly.
 #[track_caller]
 fn check_quotas(bytes_max: u64, senders: &[(u64, Sender)]) {
     let total: u64 = senders.iter().map(|(weight, _)| weight).sum();
@@ -869,7 +873,7 @@ fn duplicate_id_resolves_to_newest_alert() {
         .zip([1, 2, 3, 2, 3, 3])
         .map(|(n, id)| Row {
             alert_id: alert_id(0, id),
-            ..shell(n)
+            ..shell_alert(n)
         })
         .collect();
     let (_directory, store) = store_with(&rows, 4);
@@ -1019,13 +1023,15 @@ fn deduplicates_replayed_alerts_and_reports_gaps() {
     );
 
     // Alerts 1-11 are replayed after a restart but aren't stored again. Alerts 12-19 never arrive,
-    // so alert 20 brings the total to 12.
-    append(&history, [shell(11)]);
+    // so the history holds 12 alerts once alert 20 is added.
+    append(&history, [shell_alert(11)]);
     drop(history);
     let history = History::open(directory.path(), KEEP_ALL).unwrap();
     append(
         &history,
-        ten_alerts().into_iter().chain([shell(11), shell(20)]),
+        ten_alerts()
+            .into_iter()
+            .chain([shell_alert(11), shell_alert(20)]),
     );
     history.flush();
     let stats = history.stats();
@@ -1078,7 +1084,7 @@ fn deduplicates_replayed_alerts_and_reports_gaps() {
 fn snapshot_gap_is_reported_immediately() {
     let directory = tempfile::tempdir().unwrap();
     let (history, mut writer) = History::open_idle(directory.path(), KEEP_ALL).unwrap();
-    history.skip_to(shell(300).cursor);
+    history.skip_to(shell_alert(300).cursor);
     for _ in 0..2 {
         let missing = history
             .backend()
@@ -1136,7 +1142,7 @@ fn history_is_complete_after_a_full_disk() {
     for round in 0..3 {
         set_file_size_limit("100");
         let errors_before = history.stats().write_errors;
-        append(&history, (1..=10).map(|n| shell(round * 10 + n)));
+        append(&history, (1..=10).map(|n| shell_alert(round * 10 + n)));
 
         assert!(
             !history.flush(),
@@ -1192,21 +1198,21 @@ fn full_queue_drops_alerts_only_when_writer_stalls() {
     let queue = Queue::new(ArchiveCursor::default(), Arc::clone(&progress_at));
     let large = |n| Row {
         body: vec![0; QUEUED_BYTES_MAX].into(),
-        ..shell(n)
+        ..shell_alert(n)
     };
     queue.push([large(1)].into_iter());
     assert!(queue.exceeds(QUEUED_BYTES_MAX));
-    queue.push([shell(2)].into_iter());
+    queue.push([shell_alert(2)].into_iter());
     assert_eq!((queue.status().0, queue.unavailable_through()), (2, None));
     *progress_at.lock() -= 2 * STALL_TIMEOUT;
     assert!(!queue.exceeds(QUEUED_BYTES_MAX) && !queue.flush() && queue.is_overflowing());
-    queue.push([shell(3)].into_iter());
+    queue.push([shell_alert(3)].into_iter());
     let work = queue.take(Duration::from_secs(3_600), Duration::from_secs(3_600));
     assert_eq!(
         (work.rows.len(), work.latest, work.must_flush),
-        (2, shell(3).cursor, true)
+        (2, shell_alert(3).cursor, true)
     );
-    assert_eq!(queue.unavailable_through(), Some(shell(3).cursor));
+    assert_eq!(queue.unavailable_through(), Some(shell_alert(3).cursor));
     queue.finish(&work);
     assert_eq!(queue.unavailable_through(), None);
 }
@@ -1218,7 +1224,7 @@ fn search_finds_an_alert_that_was_just_queued() {
     let backend = history.backend();
 
     for number in 1..=20 {
-        history.store.queue.push([shell(number)].into_iter());
+        history.store.queue.push([shell_alert(number)].into_iter());
         backend.catch_up();
 
         let found = backend.find(&[alert_id(number, 0)], &Filter::default());
@@ -1235,7 +1241,7 @@ fn congestion_interrupts_batch_delay() {
         queue.push(
             [Row {
                 body: vec![0; QUEUED_BYTES_MAX / 3].into(),
-                ..shell(n)
+                ..shell_alert(n)
             }]
             .into_iter(),
         )
@@ -1324,7 +1330,7 @@ fn accepts_new_log_even_if_old_clock_was_ahead() {
 const HOUR_MS: u64 = 3_600_000;
 
 #[test]
-fn alerts_are_counted_over_time() {
+fn histogram_counts_alerts_over_time() {
     let notice = |n, at| new_row(n, 0, at, "Shell", Priority::Notice, "web-1");
 
     // Four consecutive days (counted from the Unix epoch) have 2, 6, 4 and 3 notices at 10:30.
@@ -1394,7 +1400,7 @@ fn alerts_are_counted_over_time() {
 }
 
 #[test]
-fn alerts_are_counted_by_value() {
+fn facets_count_alerts_by_value() {
     // Five notices on web-1, five warnings on db-1, and one critical alert on web-1.
     let (_directory, store) = store_with(&ten_alerts(), 4);
     store.append(&[new_row(

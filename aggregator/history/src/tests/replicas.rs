@@ -1,11 +1,11 @@
-//! Tests for backfill and consistency checks between members.
+//! Tests for backfill, archive reads and consistency checks across members.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::*;
-use crate::{Check, Members, Repair, Replica};
+use crate::{ConsistencyCheck, Members, RepairOutcome, Replica};
 
 /// Mock cluster members. A member without a store is unreachable.
 #[derive(Clone, Default)]
@@ -44,7 +44,7 @@ fn member(numbers: impl IntoIterator<Item = u64>, per_block: usize) -> Member {
     let (directory, store) = store_with(&[], 1);
     for rows in numbers
         .into_iter()
-        .map(shell)
+        .map(shell_alert)
         .collect::<Vec<_>>()
         .chunks(per_block)
     {
@@ -53,7 +53,7 @@ fn member(numbers: impl IntoIterator<Item = u64>, per_block: usize) -> Member {
     }
     store.skip_to(ArchiveCursor {
         offset: u32::MAX,
-        ..shell(3_000).cursor
+        ..shell_alert(3_000).cursor
     });
     (directory, Arc::new(store))
 }
@@ -89,17 +89,17 @@ fn replica((_, store): &Member, others: &[Option<&Member>]) -> Replica<MockMembe
     }
 }
 
-fn run<T>(work: impl Future<Output = T>) -> T {
+fn block_on<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread()
         .build()
         .unwrap()
         .block_on(work)
 }
 
-fn repair(replica: &Replica<MockMembers>) -> Repair {
-    let mut results = (0..100).map(|_| run(replica.repair()).unwrap());
+fn repair(replica: &Replica<MockMembers>) -> RepairOutcome {
+    let mut results = (0..100).map(|_| block_on(replica.repair()).unwrap());
     results
-        .find(|result| !matches!(result, Repair::Copied { .. }))
+        .find(|result| !matches!(result, RepairOutcome::Copied { .. }))
         .expect("every copy should make progress")
 }
 
@@ -107,7 +107,7 @@ fn repair(replica: &Replica<MockMembers>) -> Repair {
 fn archive(replica: &Replica<MockMembers>, alerts_max: usize) -> (Vec<u64>, Option<String>) {
     let (mut after, mut numbers) = (ArchiveCursor::default(), Vec::new());
     loop {
-        let page = match run(replica.read_after(after, alerts_max)) {
+        let page = match block_on(replica.read_after(after, alerts_max)) {
             Ok(page) => page,
             Err(error) => return (numbers, Some(error.to_string())),
         };
@@ -120,9 +120,9 @@ fn archive(replica: &Replica<MockMembers>, alerts_max: usize) -> (Vec<u64>, Opti
     }
 }
 
-fn check(replica: &Replica<MockMembers>) -> Check {
-    let mut check = Check::default();
-    while run(replica.check_next(&mut check)).unwrap() {}
+fn check(replica: &Replica<MockMembers>) -> ConsistencyCheck {
+    let mut check = ConsistencyCheck::default();
+    while block_on(replica.check_next(&mut check)).unwrap() {}
     check
 }
 
@@ -145,7 +145,7 @@ fn backfills_from_incomplete_members() {
             ((1..=3_000).collect(), None),
             "{owners:?}"
         );
-        assert_eq!(repair(&replica), Repair::Complete, "{owners:?}");
+        assert_eq!(repair(&replica), RepairOutcome::Complete, "{owners:?}");
         assert_eq!(
             (all_alerts(&replica.store) == expected, difference(&replica)),
             (true, None),
@@ -178,7 +178,7 @@ fn gap_is_lost_only_after_all_members_respond() {
     );
     assert_eq!(
         repair(&waiting),
-        Repair::Waiting {
+        RepairOutcome::Waiting {
             missing: missing.clone(),
             reason
         }
@@ -201,7 +201,7 @@ fn gap_is_lost_only_after_all_members_respond() {
         archive(&lost, page_size),
         ((1..=10).chain(21..=3_000).collect(), None)
     );
-    assert_eq!(repair(&lost), Repair::Lost { missing });
+    assert_eq!(repair(&lost), RepairOutcome::Lost { missing });
 
     // An unreachable member doesn't matter if another member has the alerts.
     let complete = member(1..=3_000, per_block);
@@ -224,7 +224,7 @@ fn archive_fetches_evicted_alerts_from_other_members() {
     assert_eq!(archive(&replica, 400), (expected, None));
     assert_eq!(
         (repair(&replica), difference(&replica)),
-        (Repair::Complete, None),
+        (RepairOutcome::Complete, None),
         "evictions should not count as inconsistencies"
     );
 }
@@ -235,7 +235,7 @@ fn backfill_prefers_member_without_evictions() {
     evict(&evicted, |n| n % 2 == 0);
     assert_eq!(
         repair(&replica(&new, &[Some(&evicted), Some(&complete)])),
-        Repair::Complete
+        RepairOutcome::Complete
     );
     assert_eq!(all_alerts(&new.1).len(), 3_000);
 }
@@ -245,7 +245,7 @@ fn rejects_corrupt_response() {
     let [new, complete] = [0, 3_000].map(|last| member(1..=last, 3_000));
     let mut replica = replica(&new, &[Some(&complete)]);
     replica.members.corrupts_responses = true;
-    let Repair::Waiting { reason, .. } = repair(&replica) else {
+    let RepairOutcome::Waiting { reason, .. } = repair(&replica) else {
         panic!("corrupt response was accepted")
     };
     assert_eq!(
@@ -263,7 +263,7 @@ fn latent_corruption_is_detected_and_repaired() {
     fs::write(path, bytes).unwrap();
     let replica = replica(&local, &[Some(&other)]);
     assert_eq!((difference(&replica), local.1.gaps().len()), (None, 1));
-    assert_eq!(repair(&replica), Repair::Complete);
+    assert_eq!(repair(&replica), RepairOutcome::Complete);
     assert_eq!(
         (all_alerts(&local.1), path.exists()),
         (all_alerts(&other.1), false)
@@ -288,10 +288,13 @@ fn backfill_respects_size_limit_and_counts_evictions() {
     new.segments.retention.bytes_max = (256 << 10) + 20_000;
     new.skip_to(ArchiveCursor {
         offset: u32::MAX,
-        ..shell(3_000).cursor
+        ..shell_alert(3_000).cursor
     });
     let new = (directory, Arc::new(new));
-    assert_eq!(repair(&replica(&new, &[Some(&complete)])), Repair::Complete);
+    assert_eq!(
+        repair(&replica(&new, &[Some(&complete)])),
+        RepairOutcome::Complete
+    );
     let stats = new.1.stats.lock().clone();
     assert!(
         stats.evicted_records > 0 && stats.totals.bytes <= 20_000,
@@ -303,7 +306,7 @@ fn backfill_respects_size_limit_and_counts_evictions() {
 #[test]
 fn check_detects_single_mismatched_alert() {
     let local = member(1..=3_000, 1_100);
-    let mut rows: Vec<_> = (1..=3_000).map(shell).collect();
+    let mut rows: Vec<_> = (1..=3_000).map(shell_alert).collect();
     rows[1_500].alert_id = alert_id(0, 0);
     let (directory, other) = store_with(&rows, 700);
     let other = (directory, Arc::new(other));
@@ -329,11 +332,11 @@ fn backfills_alerts_from_before_and_after_restore() {
     let post_restore = |number| Row {
         cursor: ArchiveCursor {
             received_at: UnixMillis(5_000),
-            ..shell(number).cursor
+            ..shell_alert(number).cursor
         },
-        ..shell(number)
+        ..shell_alert(number)
     };
-    let (directory, restored) = store_with(&(1..=1_000).map(shell).collect::<Vec<_>>(), 300);
+    let (directory, restored) = store_with(&(1..=1_000).map(shell_alert).collect::<Vec<_>>(), 300);
     restored.skip_to(post_restore(800).cursor);
     let missing_alerts = restored.append(&(801..=900).map(post_restore).collect::<Vec<_>>());
     assert_eq!(missing_alerts, 0);
@@ -347,7 +350,7 @@ fn backfills_alerts_from_before_and_after_restore() {
     let replica = replica(&new, &[Some(&restored)]);
     assert_eq!(
         (repair(&replica), difference(&replica)),
-        (Repair::Complete, None)
+        (RepairOutcome::Complete, None)
     );
     assert_eq!(
         (all_alerts(&new.1).len(), restored.1.gaps()),

@@ -64,7 +64,7 @@ enum EnvelopeContent<'a> {
     Group {
         /// Labels that the findings have in common.
         group: BTreeMap<String, String>,
-        findings: Vec<GroupMember<'a>>,
+        findings: Vec<GroupEntry<'a>>,
         /// The number of additional findings that aren't listed.
         omitted: u64,
     },
@@ -72,7 +72,7 @@ enum EnvelopeContent<'a> {
 
 /// A set of findings within a group that differ only by resource.
 #[derive(Debug, Serialize)]
-struct GroupMember<'a> {
+struct GroupEntry<'a> {
     rule: &'a str,
     priority: &'static str,
     resources: Vec<&'a str>,
@@ -104,7 +104,7 @@ struct ContentParts<'a> {
 }
 
 /// Per-rule totals within a group.
-struct RuleFindings<'a> {
+struct RuleTotals<'a> {
     priority: Priority,
     findings: u64,
     resources: BTreeSet<&'a str>,
@@ -200,7 +200,6 @@ fn summary_content(summary: &RateLimitSummary) -> ContentParts<'_> {
     }
 }
 
-/// Returns the parts of the document that are specific to a group of findings.
 fn group_content(group: &FindingGroup) -> ContentParts<'_> {
     // Count one alert per finding, plus duplicates. Duplicate counts are only known for the example
     // findings.
@@ -217,7 +216,7 @@ fn group_content(group: &FindingGroup) -> ContentParts<'_> {
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()))
             .collect(),
-        findings: group.spreads.iter().map(group_member).collect(),
+        findings: group.spreads.iter().map(group_entry).collect(),
         omitted: group.omitted,
     };
 
@@ -230,8 +229,8 @@ fn group_content(group: &FindingGroup) -> ContentParts<'_> {
     }
 }
 
-fn group_member(spread: &FindingSpread) -> GroupMember<'_> {
-    GroupMember {
+fn group_entry(spread: &FindingSpread) -> GroupEntry<'_> {
+    GroupEntry {
         rule: &spread.rule,
         priority: spread.priority.name(),
         resources: spread
@@ -313,9 +312,9 @@ fn group_alert(group: &FindingGroup) -> Alert {
 /// Lists a group's rules, most severe first, in the form `RULE: 3 on web-1, web-2`.
 fn list_rules(group: &FindingGroup) -> String {
     // A rule can appear in more than one `FindingSpread`.
-    let mut by_rule: BTreeMap<&str, RuleFindings<'_>> = BTreeMap::new();
+    let mut by_rule: BTreeMap<&str, RuleTotals<'_>> = BTreeMap::new();
     for spread in &group.spreads {
-        let total = by_rule.entry(&spread.rule).or_insert_with(|| RuleFindings {
+        let total = by_rule.entry(&spread.rule).or_insert_with(|| RuleTotals {
             priority: spread.priority,
             findings: 0,
             resources: BTreeSet::new(),

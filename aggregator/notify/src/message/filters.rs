@@ -54,8 +54,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     environment.add_filter("severity", |priority: String| severity(&priority));
 
     // Filters that operate on multiple alerts.
-    environment.add_filter("common", |Serde(all): Serde<Vec<Fields>>| {
-        Value::from(Serde(common(all)))
+    environment.add_filter("common", |Serde(maps): Serde<Vec<Fields>>| {
+        Value::from(Serde(common(maps)))
     });
     environment.add_filter(
         "label",
@@ -74,9 +74,9 @@ fn severity(priority: &str) -> &'static str {
     }
 }
 
-/// `mappings | common`: keeps the entries that have the same value in all mappings.
-fn common(all: Vec<Fields>) -> Fields {
-    all.into_iter().reduce(intersection).unwrap_or_default()
+/// `maps | common`: keeps the entries that have the same value in every map.
+fn common(maps: Vec<Fields>) -> Fields {
+    maps.into_iter().reduce(intersection).unwrap_or_default()
 }
 
 fn intersection(left: Fields, right: Fields) -> Fields {
@@ -199,7 +199,7 @@ fn unix(time: &str, unit: &str) -> Result<i64, Error> {
         "s" => Ok(time.as_second()),
         "ms" => Ok(time.as_millisecond()),
         "ns" => Ok(i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX)),
-        _ => Err(invalid(format!(
+        _ => Err(invalid_operation(format!(
             "expected `s`, `ms` or `ns`, found `{unit}`"
         ))),
     }
@@ -219,7 +219,7 @@ fn to_string_lists(fields: &Fields) -> Value {
 fn after(time: &str, duration: &str) -> Result<String, Error> {
     let tiercel_config::TimeSpan(duration) =
         tiercel_config::TimeSpan::try_from(duration.to_owned())
-            .map_err(|error| invalid(error.to_string()))?;
+            .map_err(|error| invalid_operation(error.to_string()))?;
     let milliseconds = u64::try_from(parse_timestamp(time)?.as_millisecond()).unwrap_or_default();
     Ok(rfc3339(
         UnixMillis(0)
@@ -230,10 +230,10 @@ fn after(time: &str, duration: &str) -> Result<String, Error> {
 
 fn parse_timestamp(time: &str) -> Result<jiff::Timestamp, Error> {
     time.parse()
-        .map_err(|error| invalid(format!("invalid timestamp `{time}`: {error}")))
+        .map_err(|error| invalid_operation(format!("invalid timestamp `{time}`: {error}")))
 }
 
-fn invalid(reason: String) -> Error {
+fn invalid_operation(reason: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, reason)
 }
 

@@ -12,7 +12,7 @@ use tiercel_state::{Content, IncidentStatus, LinkKey, Notification, Notification
 
 use super::percent_encode;
 
-/// Long enough to outlast any weekend.
+/// How long a signed link is valid. A week ensures that it still works after a long weekend.
 const LINK_TTL_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Longer links are omitted because services would reject the entire message. An attacker could
@@ -22,8 +22,9 @@ const URL_CHARS_MAX: usize = 600;
 /// The output field that holds the runbook URL, named after the Prometheus annotation.
 const RUNBOOK_FIELD: &str = "runbook_url";
 
-/// A thread's link also acknowledges incidents in the same group that start within this long after
-/// the message. Those incidents appear in the thread's replies and on the link's landing page.
+/// A thread's Acknowledge link also covers incidents that join the group during this window after
+/// the message is created. Those incidents appear in the thread's replies and on the link's landing
+/// page.
 const INCIDENT_GROUP_WINDOW_MS: u64 = 3_600_000;
 
 /// The length of an HMAC-SHA256 signature.
@@ -112,11 +113,11 @@ impl ActionLink {
 }
 
 /// Returns the web UI URL for the notification's incident or alert, falling back to a search.
-pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
+pub(super) fn web_ui_url(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
 
-    // The incident page links to the rest of its group. Notice-only incidents disappear an hour or
-    // two after their last alert, though, so link to the alert in that case.
+    // Prefer the incident page, which also links to the rest of the incident group. Don't use it
+    // for notice-only incidents, because they disappear an hour or two after their last alert.
     if let Some(thread) = &notification.incident
         && thread.incident.needs_decision()
     {
@@ -152,7 +153,7 @@ pub(super) fn all(
     if let Some(external_url) = external_url {
         links.push(Link {
             text: "Open",
-            url: web_ui(external_url, notification, alert),
+            url: web_ui_url(external_url, notification, alert),
         });
         if let Some(key) = &notification.link_key {
             for (text, action) in actions(notification, alert) {

@@ -22,7 +22,9 @@ pub use markup::{escape_html, escape_markdown};
 #[cfg(feature = "smtp")]
 pub(crate) use template::Warning;
 pub use template::{AlertTemplate, TemplateError};
-pub(crate) use template::{Globals, MessageTemplates, Template, UNUSED, output_fields};
+pub(crate) use template::{
+    Globals, MessageTemplates, Template, UNUSED_OPTION_ERROR, referenced_output_fields,
+};
 
 /// Values longer than this get their own row.
 const SHORT_CHARS_MAX: usize = 40;
@@ -56,9 +58,10 @@ pub(crate) struct Message {
     pub(crate) link: Option<String>,
     /// The web UI, acknowledge, silence and runbook links, each with a `text` and `url`.
     links: Vec<Link>,
-    /// Either `alert` or a status change: `open`, `acknowledged`, `resolved` or `expired`.
+    /// Either `"alert"` or a status change: `"open"`, `"acknowledged"`, `"resolved"` or
+    /// `"expired"`.
     event: &'static str,
-    /// Who acknowledged or resolved the incident.
+    /// A status line that says who acknowledged or resolved the incident, or that it expired.
     status: Option<String>,
     /// For an update, values from the service's response to the original message.
     reference: serde_json::Value,
@@ -67,7 +70,7 @@ pub(crate) struct Message {
     external_url: Option<String>,
     /// The whole JSON document as one variable.
     alert: serde_json::Value,
-    /// For a group, one document per finding and resource. Otherwise, just `alert`.
+    /// For a group, one document per rule and resource. Otherwise, just `alert`.
     alerts: Vec<serde_json::Value>,
     #[serde(flatten)]
     document: serde_json::Value,
@@ -113,7 +116,7 @@ impl Message {
             fields: fields(details, &document),
             key: document::key(notification),
             color: color(alert.priority),
-            link: external_url.map(|url| links::web_ui(url, notification, &alert)),
+            link: external_url.map(|url| links::web_ui_url(url, notification, &alert)),
             links: links::all(notification, &alert, external_url),
             event: event_name(&notification.event),
             status: status(&notification.event),
@@ -248,7 +251,7 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
     let [kind, name] = ["kind", "name"].map(|key| sender[key].as_str().unwrap_or_default());
 
     // Omit the sender in the common case where it's the host's own agent. Always show it for
-    // internal alerts, which could be impersonating the cluster.
+    // internal alerts, so that an agent can't impersonate the cluster.
     let is_sender_obvious =
         kind == "agent" && name == &*alert.hostname && &*alert.source != "internal";
     let sender = if is_sender_obvious {
@@ -338,11 +341,11 @@ pub(crate) fn percent_encode(text: &str) -> String {
 
 /// The template context for an archive batch.
 #[derive(Debug, Serialize)]
-pub(crate) struct Alerts {
+pub(crate) struct BatchContext {
     alerts: Vec<serde_json::Value>,
 }
 
-impl Alerts {
+impl BatchContext {
     pub(crate) fn new(alerts: &[ArchiveAlert]) -> Self {
         Self {
             alerts: alerts.iter().map(|alert| parse(&alert.to_json())).collect(),

@@ -1,7 +1,8 @@
 //! Jinja templates for text and JSON bodies.
 //!
-//! [`Message`] defines the variables. In a JSON body, `{{ text }}` is automatically quoted and
-//! escaped so that the output is valid JSON. See `filters` for the custom filters.
+//! [`Message`] defines the variables for notification templates; archive templates use the alerts'
+//! JSON instead. In a JSON body, `{{ text }}` is automatically quoted and escaped so that the
+//! output is valid JSON. See `filters` for the custom filters.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use tiercel_http_client::OptionError;
 use tiercel_state::Notification;
 use tracing::warn;
 
-use super::{Alerts, Markup, Message, filters};
+use super::{BatchContext, Markup, Message, filters};
 use crate::examples;
 
 /// The instruction budget for a single render. A body with 1,000 fields uses about 10,000.
@@ -34,7 +35,7 @@ const MARKDOWN_TEXT: &str = "markdown";
 const HTML_TEXT: &str = "markup";
 
 /// The error for an option, such as `title`, that the `body` template never references.
-pub(crate) const UNUSED: &str = "has no effect because `body` does not use it";
+pub(crate) const UNUSED_OPTION_ERROR: &str = "has no effect because `body` does not use it";
 
 /// An error compiling or rendering a template, or validating its output.
 #[derive(Debug, thiserror::Error)]
@@ -137,7 +138,7 @@ impl Template {
         globals: &Globals,
         is_text: bool,
     ) -> Result<Self, TemplateError> {
-        let alerts = Alerts::new(&[examples::archived(1), examples::archived(2)]);
+        let alerts = BatchContext::new(&[examples::archived(1), examples::archived(2)]);
         let name = if is_text { TEXT } else { JSON };
         Self::compile(name, source, globals, &[alerts])
     }
@@ -148,7 +149,7 @@ impl Template {
             JSON,
             source,
             globals,
-            &Alerts::new(&[examples::archived(1)]).alerts,
+            &BatchContext::new(&[examples::archived(1)]).alerts,
         )
     }
 
@@ -169,7 +170,7 @@ impl Template {
             TEXT,
             source,
             &Globals::default(),
-            &Alerts::new(&[examples::archived(1)]).alerts,
+            &BatchContext::new(&[examples::archived(1)]).alerts,
         )
     }
 
@@ -178,7 +179,7 @@ impl Template {
     /// `terminal_shell_in_container`.
     #[cfg(feature = "brokers")]
     pub(crate) fn subject(source: &str) -> Result<Self, TemplateError> {
-        let alerts = Alerts::new(&[examples::archived(1)]).alerts;
+        let alerts = BatchContext::new(&[examples::archived(1)]).alerts;
         let template = Self::compile(SUBJECT, source, &Globals::default(), &alerts)?;
 
         let subject = template.render(&alerts[0])?;
@@ -353,8 +354,8 @@ impl AlertTemplate {
         .map(Self)
     }
 
-    /// Renders the `name` field and trims surrounding whitespace. Returns `None` if the template
-    /// fails.
+    /// Renders the template and trims surrounding whitespace. On failure, returns `None` and
+    /// records a warning that refers to the template as `name`.
     pub fn render(&self, name: &str, alert: &Alert) -> Option<String> {
         self.0
             .render_or_warn(name, &to_document(alert))
@@ -373,7 +374,7 @@ fn to_document(alert: &Alert) -> serde_json::Value {
 
 /// Returns the field names that a template references as `output_fields['name']` or
 /// `output_fields.name`.
-pub(crate) fn output_fields(source: &str) -> Vec<&str> {
+pub(crate) fn referenced_output_fields(source: &str) -> Vec<&str> {
     source
         .split("output_fields")
         .skip(1)
@@ -405,8 +406,8 @@ fn example_messages() -> Vec<Message> {
         .collect()
 }
 
-/// A notification's `body` template, plus optional `title` and `text` templates. A failed template
-/// falls back to the default, so it never causes a lost notification.
+/// A notification's `body` template, plus optional `title` and `text` templates. If `title` or
+/// `text` fails to render, its default is used so that the notification isn't lost.
 #[derive(Debug)]
 pub(crate) struct MessageTemplates {
     body: Template,
@@ -453,7 +454,7 @@ impl MessageTemplates {
             return Ok(None);
         };
         if !used_by_body.contains(key) {
-            let reason = UNUSED.to_owned();
+            let reason = UNUSED_OPTION_ERROR.to_owned();
             return Err(OptionError { key, reason });
         }
 
@@ -518,7 +519,7 @@ mod tests {
         );
         let subject =
             Template::subject("falco.{{ priority }}.{{ rule }}.{{ output_fields['k8s.ns.name'] }}");
-        let alert = &Alerts::new(&[examples::archived(1)]).alerts[0];
+        let alert = &BatchContext::new(&[examples::archived(1)]).alerts[0];
         assert_eq!(
             subject.unwrap().render(alert).unwrap(),
             "falco.warning.read_sensitive_file._"

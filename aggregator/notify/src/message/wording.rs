@@ -108,7 +108,8 @@ pub(super) fn headline(group: &FindingGroup) -> Option<&FindingSpread> {
         .max_by_key(|spread| Reverse(spread.priority))
 }
 
-/// Summarizes who did what, in two sentences for a finding or one line per finding for a group.
+/// Summarizes who did what, in a few sentences for a finding or rate-limit summary, or one line per
+/// finding for a group.
 pub(super) fn summary(notification: &Notification) -> String {
     let thread = notification.incident.as_ref();
     match &notification.content {
@@ -388,7 +389,7 @@ mod tests {
 
     /// Turns `notification` into a reply to [`examples::finding`], in an incident that spans the
     /// given number of pods. `origin` is `[kind, user, address]`.
-    fn reply(notification: Notification, origin: [&str; 3], pods: usize) -> Notification {
+    fn into_reply(notification: Notification, origin: [&str; 3], pods: usize) -> Notification {
         let Content::Finding(finding) = examples::finding().content else {
             unreachable!("the example is a finding")
         };
@@ -445,7 +446,7 @@ mod tests {
         group.spreads = [("Later", 2), ("Earlier", 1)].map(spread).into();
 
         let pods = 1;
-        let reply = reply(
+        let reply = into_reply(
             Notification {
                 content: Content::Group(group),
                 ..examples::group()
@@ -467,7 +468,7 @@ mod tests {
 
     #[test]
     fn summary_includes_login_origin() {
-        let text = summary(&reply(
+        let text = summary(&into_reply(
             examples::finding(),
             ["Login", "carol", "192.0.2.7"],
             1,
@@ -480,7 +481,7 @@ mod tests {
 
     #[test]
     fn multi_host_reply_lists_hosts() {
-        let mut reply = reply(examples::group(), ["Host", "", ""], 1);
+        let mut reply = into_reply(examples::group(), ["Host", "", ""], 1);
         reply.incident.as_mut().unwrap().incidents = 3;
 
         let title = title(&reply, &super::super::document::as_alert(&reply));
@@ -498,7 +499,7 @@ mod tests {
     #[test]
     fn summary_counts_affected_pods() {
         let summarize =
-            |notification, pods| summary(&reply(notification, ["Workload", "", ""], pods));
+            |notification, pods| summary(&into_reply(notification, ["Workload", "", ""], pods));
         assert!(summarize(examples::finding(), 1).ends_with(" UTC."));
         assert!(
             summarize(examples::finding(), 2)

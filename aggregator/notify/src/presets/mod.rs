@@ -32,7 +32,9 @@ use serde_json::json;
 use tiercel_config::{Document, Located, Section};
 use tiercel_http_client::{HttpClient, HttpOptions, OptionError, Url, read_secret};
 
-use crate::message::{Globals, Markup, MessageTemplates, Template, UNUSED, percent_encode};
+use crate::message::{
+    Globals, Markup, MessageTemplates, Template, UNUSED_OPTION_ERROR, percent_encode,
+};
 use crate::options::{BuiltReceiver, Context, Kind, Mode, properties};
 use crate::receivers::batches::BatchReceiver;
 use crate::receivers::webhook::{
@@ -274,7 +276,11 @@ impl Preset {
 
     /// Builds the HTTP client, using the preset's defaults for the URL, path, headers and query
     /// string.
-    fn client(&self, mut http: HttpOptions, globals: &Globals) -> Result<HttpClient, OptionError> {
+    fn build_client(
+        &self,
+        mut http: HttpOptions,
+        globals: &Globals,
+    ) -> Result<HttpClient, OptionError> {
         if http.url.is_none() && http.url_file.is_none() {
             http.url = self.default_url(globals)?;
         }
@@ -319,7 +325,7 @@ impl Preset {
     }
 
     /// Builds the receiver in the requested mode.
-    fn receiver(
+    fn build_receiver(
         &self,
         http: HttpOptions,
         globals: &Globals,
@@ -327,7 +333,7 @@ impl Preset {
         context: &Context<'_>,
     ) -> Result<BuiltReceiver, OptionError> {
         let destination = Destination {
-            client: self.client(http, globals)?,
+            client: self.build_client(http, globals)?,
             content_type: self.file.content_type.clone(),
             id_tokens: None,
             error: Some(
@@ -342,7 +348,7 @@ impl Preset {
             // An archive-only preset's body renders an entire batch.
             (PresetMode::Archive, _) => {
                 let body =
-                    Template::archive(source, globals, self.is_text()).map_err(body_error)?;
+                    Template::archive(source, globals, self.has_text_body()).map_err(body_error)?;
                 Ok(BuiltReceiver::Archive(Arc::new(Webhook {
                     destination,
                     body,
@@ -380,7 +386,7 @@ impl Preset {
         }
     }
 
-    fn is_text(&self) -> bool {
+    fn has_text_body(&self) -> bool {
         self.file.content_type.starts_with("text/")
     }
 
@@ -389,7 +395,7 @@ impl Preset {
         let mut globals = globals.clone();
         globals.mappings.remove(name);
         Template::json(body, &globals).is_ok()
-            || Template::archive(body, &globals, self.is_text()).is_ok()
+            || Template::archive(body, &globals, self.has_text_body()).is_ok()
     }
 
     /// Combines the templates with two optional features: updates to earlier messages
@@ -548,12 +554,12 @@ impl Kind for Preset {
                 document.error_in(
                     section,
                     name,
-                    format!("{UNUSED}; include it with `alert | {name}`"),
+                    format!("{UNUSED_OPTION_ERROR}; include it with `alert | {name}`"),
                 );
             }
         }
 
-        let built = self.receiver(http, &globals, &configured, context);
+        let built = self.build_receiver(http, &globals, &configured, context);
         built
             .map_err(|OptionError { key, reason }| document.error_in(section, key, reason))
             .ok()

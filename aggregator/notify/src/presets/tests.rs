@@ -1,4 +1,4 @@
-//! Compares each preset's requests against known-good output.
+//! Tests the presets against snapshots, mock services and real servers.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -21,7 +21,7 @@ use crate::{examples, testing};
 /// Each request's head (method, URI and relevant headers) and body.
 type RecordedRequests = Arc<Mutex<Vec<(String, String)>>>;
 
-fn serve() -> (String, RecordedRequests) {
+fn start_recording_server() -> (String, RecordedRequests) {
     let requests = RecordedRequests::default();
     let recorder = requests.clone();
     let url = testing::serve(0, move |request, body| {
@@ -48,7 +48,7 @@ fn serve() -> (String, RecordedRequests) {
 }
 
 async fn send(preset: &Preset, notification: &Notification) -> (String, String) {
-    let (url, requests) = serve();
+    let (url, requests) = start_recording_server();
     let (_secrets, receivers) = from_example(preset, &url, &[]);
     match receivers.get("test") {
         Some(notifier) => drop(
@@ -65,8 +65,7 @@ async fn send(preset: &Preset, notification: &Notification) -> (String, String) 
     requests.lock().unwrap().pop().unwrap()
 }
 
-/// Returns the events in a finding's lifecycle.
-fn events() -> [NotificationEvent; 4] {
+fn lifecycle_events() -> [NotificationEvent; 4] {
     let (by, note) = ("ada".into(), "restore <test>".into());
     let resolved = NotificationEvent::Resolved {
         by: "ada".into(),
@@ -180,7 +179,7 @@ fn parse_markdown(text: &str) -> (String, Vec<String>) {
 /// where it appears unescaped (`*` is an array item), so a reviewer must confirm that the service
 /// treats those keys as plain text.
 #[tokio::test]
-async fn alert_values_never_become_markup() {
+async fn alert_values_are_escaped_except_in_plain_text_keys() {
     let Content::Finding(finding) = examples::finding().content else {
         unreachable!("the example is a finding")
     };
@@ -222,7 +221,7 @@ async fn alert_values_never_become_markup() {
         // Each preset runs with its default text, and with a custom `text` if it has that option.
         let runs = if has_text { 2 } else { 1 };
         for options in [&[][..], &["text: '{{ output }}'"]].into_iter().take(runs) {
-            let (url, requests) = serve();
+            let (url, requests) = start_recording_server();
             let (_secrets, receivers) = from_example(preset, &url, options);
             crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
                 .await
@@ -483,7 +482,10 @@ async fn finding_lifecycle_updates_a_single_message() {
         // Send two alerts, followed by the open, acknowledged and resolved events.
         let mut reference = None;
         writeln!(text, "{name}").unwrap();
-        for event in [NotificationEvent::Alert].into_iter().chain(events()) {
+        for event in [NotificationEvent::Alert]
+            .into_iter()
+            .chain(lifecycle_events())
+        {
             // Acknowledgments and resolutions are also posted as thread replies.
             let is_reply = !matches!(event, NotificationEvent::Alert | NotificationEvent::Open);
             let thread = reference.clone().filter(|_| is_reply);
@@ -586,7 +588,7 @@ async fn finding_lifecycle_updates_a_single_message() {
 
 /// Tests `alertmanager` against the real server.
 #[tokio::test]
-async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
+async fn alertmanager_has_one_alert_per_open_finding_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (path, port) = (directory.path().display(), free_port());
     fs::write(
@@ -605,12 +607,13 @@ async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
     let Content::Finding(finding) = examples::finding().content else {
         unreachable!("the example is a finding")
     };
-    let [alert, .., resolved] = events();
+    let [alert, .., resolved] = lifecycle_events();
 
     // Each delivery's reference is passed to the finding's next notification.
     let mut references = BTreeMap::new();
 
-    // (finding, event, expected active alerts). Both findings have the same rule and host.
+    // Each case is (finding, event, expected number of active alerts). Both findings have the same
+    // rule and host.
     for (number, event, active) in [
         (1, &alert, 1),
         (1, &alert, 1),
@@ -674,7 +677,7 @@ async fn ntfy_publishes_the_message_with_server() {
     );
 }
 
-/// Tests `otlp_logs`, `otlp_traces` against a real server (the Rotel collector).
+/// Tests `otlp_logs` and `otlp_traces` against a real server (the Rotel collector).
 #[tokio::test]
 async fn collector_accepts_logs_and_traces_with_server() {
     let (port, grpc_port) = (free_port(), free_port());
@@ -939,7 +942,7 @@ async fn payloads_match_falcosidekick() {
         let kind = crate::registry::kinds()
             .find(|kind| kind.name() == name)
             .unwrap();
-        let (url, requests) = serve();
+        let (url, requests) = start_recording_server();
         let (_secrets, receivers) = from_example(kind, &url, &[]);
         if let Some(notifier) = receivers.get("test") {
             crate::Notifier::deliver(notifier, &notification(Content::Finding(finding.clone())))
@@ -1138,7 +1141,7 @@ async fn group_uses_only_shared_labels() {
     *fields = ["cluster", "k8s.pod.name"]
         .map(|name| (name.into(), tiercel_alert::FieldValue::Text("a".into())))
         .into();
-    let (url, requests) = serve();
+    let (url, requests) = start_recording_server();
     let (_secrets, receivers) = from_example(
         preset("alertmanager"),
         &url,
@@ -1161,7 +1164,7 @@ async fn group_uses_only_shared_labels() {
 
 #[tokio::test]
 async fn failed_label_is_omitted_and_reported() {
-    let (url, requests) = serve();
+    let (url, requests) = start_recording_server();
     let labels = "labels: {team: '{{ rule.unknown() if tiercel.alert_id is endingwith(\"-7\") }}'}";
     let loki = archive("loki", &format!("url: '{url}', {labels}"));
     testing::store_examples(&*loki, [6]).await.unwrap();
@@ -1203,7 +1206,7 @@ fn rejects_template_unused_by_custom_body() {
 
 #[tokio::test]
 async fn custom_body_escapes_values() {
-    let (url, requests) = serve();
+    let (url, requests) = start_recording_server();
     let body = "body: '[{{ output }}, {{ output_fields.a }}, {{ hostname }}, {{ alert.output }}]'";
     let (_secrets, receivers) = from_example(preset("teams"), &url, &[body]);
     let mut notification = examples::finding();
@@ -1222,7 +1225,7 @@ async fn custom_body_escapes_values() {
 
 #[tokio::test]
 async fn labels_and_bodies_can_be_overridden() {
-    let (url, requests) = serve();
+    let (url, requests) = start_recording_server();
     let pop_body =
         || serde_json::from_str::<Value>(&requests.lock().unwrap().pop().unwrap().1).unwrap();
 
@@ -1297,7 +1300,7 @@ fn shape(value: &Value) -> Value {
 /// Tests `alertmanager_webhook` against what the real Alertmanager sends for the same alert.
 #[tokio::test]
 async fn webhook_body_matches_alertmanager_with_server() {
-    let (url, requests) = serve();
+    let (url, requests) = start_recording_server();
     let directory = tempfile::tempdir().unwrap();
     let (path, port) = (directory.path().display(), free_port());
     let config = json!({

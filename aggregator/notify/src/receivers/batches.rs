@@ -32,8 +32,8 @@ const BATCH_REQUESTS_MAX: usize = 100;
 const OBJECT_ALERTS_DEFAULT: usize = 10_000;
 const OBJECT_ALERTS_MAX: usize = 50_000;
 
-/// Default flush interval. Object store failures surface only on writes, and operators should see
-/// them within a minute.
+/// Default flush interval. It's short because an object store failure only surfaces on a write, and
+/// operators should find out within a minute.
 pub(crate) const OBJECT_INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 const OBJECT_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
@@ -75,8 +75,11 @@ impl Item {
 
     /// Returns the JSON document with an added `uuid` key, which falcosidekick consumers expect.
     pub(crate) fn json_with_uuid(&self) -> String {
-        self.json
-            .replacen('{', &format!("{{\"uuid\":\"{}\",", uuid(&self.id)), 1)
+        self.json.replacen(
+            '{',
+            &format!("{{\"uuid\":\"{}\",", stable_uuid(&self.id)),
+            1,
+        )
     }
 
     /// Returns the name of the object that starts with this item. A retried batch starts with the
@@ -88,7 +91,7 @@ impl Item {
 }
 
 /// Derives a UUID from item IDs, so it is stable across attempts and members.
-pub(crate) fn uuid(ids: &str) -> Uuid {
+pub(crate) fn stable_uuid(ids: &str) -> Uuid {
     Uuid::new_v5(&Uuid::nil(), ids.as_bytes())
 }
 
@@ -150,8 +153,9 @@ pub(crate) trait Service: fmt::Debug + Send + Sync + 'static {
 #[derive(Debug)]
 pub(crate) struct BatchReceiver<S> {
     service: S,
-    /// The timestamp and ID of each alert accepted since the start of the last batch. Retries skip
-    /// these alerts because most services don't deduplicate.
+    /// The timestamp and ID of each alert that the service has accepted, going back to the oldest
+    /// alert in the latest batch. Retries skip these alerts because most services don't
+    /// deduplicate.
     accepted: Mutex<BTreeSet<(UnixMillis, String)>>,
 }
 
@@ -316,7 +320,7 @@ impl<S: Service> Notifier for BatchReceiver<S> {
 
 /// Treats any request error as retryable. Cloud services return 400 even for bad credentials and
 /// throttling.
-pub(crate) fn retryable(error: RequestError) -> DeliveryError {
+pub(crate) fn into_retryable(error: RequestError) -> DeliveryError {
     let RequestError {
         retry_after,
         may_have_arrived,

@@ -179,7 +179,7 @@ impl Message {
         })
     }
 
-    pub(super) fn rejected(&self, reason: impl fmt::Display) -> RejectedAlert {
+    pub(super) fn rejection(&self, reason: impl fmt::Display) -> RejectedAlert {
         RejectedAlert {
             alert_id: self.alert_id.clone(),
             reason: reason.to_string(),

@@ -56,8 +56,8 @@ impl Environment {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// Returns a copy without the configured proxy. Metadata services are reachable only from this
-    /// host.
+    /// Returns a copy without the configured proxy, for metadata services that are reachable only
+    /// from this host.
     pub(super) fn without_proxy_url(&self) -> Self {
         Self {
             http: HttpOptions {
@@ -77,7 +77,7 @@ impl Environment {
         };
         Context::new()
             .with_env(variables)
-            .with_file_read(Files)
+            .with_file_read(FileReader)
             .with_crypto(Ring::default())
     }
 
@@ -102,7 +102,7 @@ impl Environment {
         &self,
         provider: P,
     ) -> anyhow::Result<P::Credential> {
-        let http = Arc::new(Http {
+        let http = Arc::new(ProviderHttpClient {
             environment: self.clone(),
             last_error: Mutex::default(),
         });
@@ -150,9 +150,9 @@ impl TokenCache {
 }
 
 #[derive(Debug)]
-struct Files;
+struct FileReader;
 
-impl FileRead for Files {
+impl FileRead for FileReader {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
         let text = fs::read_to_string(path);
         let text =
@@ -172,15 +172,14 @@ impl FileRead for Files {
     }
 }
 
-/// A credential provider's HTTP client.
 #[derive(Debug)]
-struct Http {
+struct ProviderHttpClient {
     environment: Environment,
     /// Saved because some providers omit the cause from their own errors.
     last_error: Mutex<Option<anyhow::Error>>,
 }
 
-impl HttpSend for Http {
+impl HttpSend for ProviderHttpClient {
     async fn http_send(
         &self,
         request: http::Request<Bytes>,
@@ -199,8 +198,9 @@ impl HttpSend for Http {
 /// A `reqsign` crypto provider backed by `ring`.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    /// `reqsign` presigns every URL the way S3 expects. Other services expect the canonical request
-    /// to end with the hash of an empty payload.
+    /// Whether to sign the hash of an empty payload instead of `UNSIGNED-PAYLOAD`. `reqsign`
+    /// presigns every URL with `UNSIGNED-PAYLOAD`, as S3 expects, but other services expect the
+    /// hash.
     pub(super) signs_empty_payload: bool,
 }
 

@@ -104,7 +104,10 @@ impl Endpoint {
     }
 
     /// Performs the TLS handshake if TLS is enabled.
-    pub(super) async fn encrypt(&self, stream: TcpStream) -> anyhow::Result<Box<dyn Connection>> {
+    pub(super) async fn maybe_start_tls(
+        &self,
+        stream: TcpStream,
+    ) -> anyhow::Result<Box<dyn Connection>> {
         let Some(tls) = &self.tls else {
             return Ok(Box::new(stream));
         };

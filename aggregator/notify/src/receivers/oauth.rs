@@ -162,7 +162,8 @@ impl OAuthTokenSource {
     }
 }
 
-/// Merges the errors from sending the secret in the header and in the body.
+/// Merges the errors from the two token requests: one with the client secret in a header, and one
+/// with it in the body.
 fn combine_errors(header_error: &anyhow::Error, body_error: &anyhow::Error) -> anyhow::Error {
     let header_message = format!("{header_error:#}");
     let body_message = format!("{body_error:#}");

@@ -16,8 +16,8 @@ use crate::protocol::types::{MemberId, RaftMetrics, Vote};
 use crate::quorum::majority;
 use crate::transport::probe::probe_peers_with;
 
-/// The leader's last message reaches each follower at a slightly different time. Dividing the lease
-/// by this gives a margin for the difference, 50ms by default.
+/// The leader's last message reaches each follower at a slightly different time. The margin that
+/// allows for this difference is the lease divided by this value (50ms by default).
 const LEASE_MARGIN_DIVISOR: u32 = 30;
 
 /// When to start an election after losing contact with the leader.
@@ -84,8 +84,8 @@ impl Cluster {
     /// expires, or leaves it to openraft's timer.
     ///
     /// The lease is the period after a leader's message during which a follower rejects candidates.
-    /// `before` is a metrics snapshot taken at least halfway through it.
-    async fn schedule_election(&self, before: &RaftMetrics) {
+    /// `initial_metrics` is a snapshot taken at least halfway through the lease.
+    async fn schedule_election(&self, initial_metrics: &RaftMetrics) {
         let raft = &self.inner.raft;
         let lease = self.inner.quorum_contact_max;
 
@@ -94,10 +94,11 @@ impl Cluster {
         let lease_end = tokio::time::sleep(lease / 2 + margin);
 
         let probe_timeout = lease / 2;
-        let survey = self.survey(before, probe_timeout).await;
+        let survey = self.survey(initial_metrics, probe_timeout).await;
 
-        // A voter still follows a leader if its last contact is more recent than ours. If a quorum
-        // does, postpone the election by disabling openraft's election timer.
+        // A voter counts as still following a leader if its last leader contact is more recent than
+        // ours. If a quorum is still following, postpone the election by disabling openraft's
+        // election timer.
         let timing = survey.election_timing(lease / 2 - margin);
         let is_timer_enabled = timing != ElectionTiming::Postponed;
         raft.runtime_config().elect(is_timer_enabled);
@@ -109,10 +110,10 @@ impl Cluster {
             .is_some_and(|elapsed| elapsed >= lease);
         if timing == ElectionTiming::Early
             && has_lease_expired
-            && raft.metrics().borrow().vote == before.vote
+            && raft.metrics().borrow().vote == initial_metrics.vote
         {
             info!(
-                leader = before.current_leader,
+                leader = initial_metrics.current_leader,
                 "leader is not responding; starting an election"
             );
             if let Err(error) = raft.trigger().elect().await {

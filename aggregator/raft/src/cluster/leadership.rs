@@ -70,7 +70,7 @@ impl LeadershipWatcher {
                 last_leader = latest.current_leader;
                 self.leader_changes.increment(1);
             }
-            self.poll(&latest, &leadership);
+            self.publish(&latest, &leadership);
 
             let changed = tokio::select! {
                 changed = metrics.changed() => changed.is_ok(),
@@ -84,7 +84,7 @@ impl LeadershipWatcher {
     }
 
     /// Publishes any fatal error, the latest membership change and the current leader.
-    fn poll(&self, metrics: &RaftMetrics, leadership: &watch::Sender<Leadership>) {
+    fn publish(&self, metrics: &RaftMetrics, leadership: &watch::Sender<Leadership>) {
         if let Err(fatal) = &metrics.running_state
             && !self.stop.is_cancelled()
         {

@@ -64,7 +64,7 @@ pub(crate) struct Inner {
     clock: Mutex<Clock>,
     pub(crate) peers: Peers,
     pub(crate) credentials: Credentials,
-    pub(crate) data: PathBuf,
+    pub(crate) data_dir: PathBuf,
     pub(crate) disk_trend: Arc<DiskTrend>,
     proposals_failed: Counter,
     connected_agents: AtomicU64,
@@ -83,7 +83,8 @@ pub(crate) struct Inner {
     pub(crate) quorum_contact_max: Duration,
     /// The heartbeat interval, which is also the append timeout.
     pub(crate) heartbeat: Duration,
-    /// While entries are waiting to be applied, the applied index and when it last changed.
+    /// The applied index and the time when it last changed. `None` if no entries are waiting to be
+    /// applied.
     pub(crate) waiting_since: Mutex<Option<(Option<u64>, Instant)>>,
     /// The highest applied index that this process has observed for each peer.
     pub(crate) applied_by_peers: Mutex<BTreeMap<MemberId, u64>>,
@@ -139,7 +140,7 @@ impl Cluster {
             clock: Mutex::new(Clock::new(Instant::now())),
             peers,
             credentials: credentials.clone(),
-            data: config.data.clone(),
+            data_dir: config.data.clone(),
             disk_trend: Arc::default(),
             proposals_failed: counter!(
                 description: "Proposals that failed while this member was the leader.",
@@ -273,8 +274,9 @@ impl Cluster {
     ) -> (Option<Uuid>, MembershipStatus) {
         self.read(|state| {
             let cluster = state.cluster_id();
-            // A quarantined member's state may be wrong, so it must not exclude others. `Unknown`
-            // doesn't cause the requester to shut down.
+            // A quarantined member's state may be wrong, so it must not report that the requester
+            // is no longer a member. `Unknown` is safe because it doesn't cause the requester to
+            // shut down.
             if self.quarantine_reason().is_some() {
                 return (cluster, MembershipStatus::Unknown);
             }
@@ -472,8 +474,8 @@ impl Cluster {
             Err(ProposeError::NotLeader {
                 leader: Some(leader),
             }) => leader,
-            // There is no other known leader. If this member can't lead either, the call returns
-            // the reason.
+            // No other member is known to be the leader, so try locally. If this member can't
+            // accept proposals, the call fails with the reason.
             Ok(_) | Err(_) => {
                 return self
                     .apply_user_action_as_leader(author, action)
@@ -485,7 +487,7 @@ impl Cluster {
         let (log_index, result) = self
             .inner
             .peers
-            .user_action(leader, &(author, action), PROPOSE_TIMEOUT)
+            .forward_user_action(leader, &(author, action), PROPOSE_TIMEOUT)
             .await?;
 
         let wait = self.inner.raft.wait(Some(CATCH_UP_TIMEOUT));

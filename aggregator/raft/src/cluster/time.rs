@@ -66,7 +66,8 @@ impl Cluster {
         self.observe_clocks(&readings);
     }
 
-    /// Corrects cluster time using these members' current wall clock readings.
+    /// Corrects cluster time using the members' current wall clock readings. Readings from
+    /// non-voters are ignored.
     pub fn observe_clocks(&self, readings: &BTreeMap<MemberId, UnixMillis>) {
         let mut voters = self.status().members;
         voters.retain(|member| member.is_voter);

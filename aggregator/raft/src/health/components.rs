@@ -1,5 +1,5 @@
 //! Health checks for this member's Raft, host and clock components. Readiness, `doctor`, the web UI
-//! and alerts only report the results.
+//! and alerts all report the results of these checks.
 
 use std::time::{Duration, Instant};
 
@@ -28,8 +28,8 @@ const DISK_LOW_BYTES: u64 = 10 << 30;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// Warn when the certificate expires within this window. The member stays ready, because load
-/// balancers would otherwise remove every member before the certificates expire.
+/// Warn when the certificate expires within this window. The warning doesn't affect readiness,
+/// because load balancers would otherwise remove every member before the certificates expire.
 const CERTIFICATE_WARNING_MS: u64 = 30 * DAY_MS;
 
 /// Maximum skew from the majority's clocks before a warning. The slowest round trip is added,
@@ -282,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commits_fail_when_stalled_leaderless_lagging_or_stopping() {
+    fn commit_check_fails_when_stalled_leaderless_lagging_or_stopping() {
         let healthy = ClusterStatus {
             member_id: 2,
             cluster_id: None,

@@ -57,7 +57,7 @@ impl Cluster {
             .then(|| self.why_not_formed(&members));
 
         self.compare_clocks(&members);
-        self.update_components(disk_space(&self.inner.data));
+        self.update_components(disk_space(&self.inner.data_dir));
         members.insert(reported_by, self.probe_self());
 
         if let Some(warning) = why_not_formed {
@@ -189,7 +189,7 @@ fn member_warnings(
             peer_info.member_id
         )],
         Ok(peer_info) => latency_warnings(member_id, peer_status, peer_info, timeouts),
-        Err(_) => Vec::from_iter(peer_status.failure(member_id, address)),
+        Err(_) => Vec::from_iter(peer_status.describe_failure(member_id, address)),
     };
 
     if !member.is_voter && peer_status.is_available() {
@@ -253,8 +253,8 @@ fn version_warning(probes: &BTreeMap<MemberId, PeerStatus>) -> Option<String> {
     ))
 }
 
-/// Returns a warning for each unhealthy component. Skips [`MEMBERS`], whose reason comes from an
-/// earlier probe round.
+/// Returns a warning for each unhealthy component. Skips [`MEMBERS`], which only repeats the
+/// warnings from an earlier probe round.
 fn component_warnings(
     probes: &BTreeMap<MemberId, PeerStatus>,
     status: &ClusterStatus,
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn warning_names_the_member_that_needs_attention() {
+    fn warns_about_latency_membership_and_quorum_problems() {
         let probes: BTreeMap<_, _> = [1, 2, 3].map(healthy).into();
 
         let mut distant = probes.clone();

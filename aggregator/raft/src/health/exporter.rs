@@ -43,8 +43,8 @@ impl Cluster {
             renewed_at: now,
         });
 
-        // The last probe can be several seconds old. That is fresh enough to keep a claim, but
-        // probe again before acquiring or releasing one.
+        // The last probe can be several seconds old. That is recent enough to keep an existing
+        // claim, but acquiring or releasing a claim requires a fresh probe.
         let keeps_claim = previous_claim.is_some()
             && !has_older_claim(&self.health().peers, local_id, target, since);
         let has_oldest_claim = keeps_claim || {

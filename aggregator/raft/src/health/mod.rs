@@ -90,12 +90,12 @@ pub fn describe_component(member_id: Option<MemberId>, component: &Component) ->
 impl Cluster {
     /// Refreshes this member's components and returns its health.
     pub fn health(&self) -> Health {
-        let disk = disk_space(&self.inner.data);
+        let disk = disk_space(&self.inner.data_dir);
         self.update_components(disk);
 
         Health {
             disk,
-            log_bytes: std::fs::metadata(self.inner.data.join(LOG_FILE))
+            log_bytes: std::fs::metadata(self.inner.data_dir.join(LOG_FILE))
                 .map_or(0, |file| file.len()),
             quarantine: self.quarantine_reason().map(str::to_owned),
             backups: self.local_backup_record(),

@@ -30,7 +30,8 @@ pub(crate) struct PeerMonitor {
 }
 
 impl PeerMonitor {
-    /// Probes peers until shutdown, or until a peer rejects this member.
+    /// Probes peers until shutdown, or until a peer rejects this member or reveals that this member
+    /// has lost log entries.
     pub(crate) async fn run(self) {
         let inner = &self.cluster.inner;
         loop {
@@ -140,7 +141,7 @@ impl PeerMonitor {
         let metrics = self.cluster.inner.raft.metrics().borrow().clone();
         let voters = metrics.membership_config.membership().voter_ids().collect();
 
-        // Only warn if this member is in the majority or there is no majority.
+        // If this member is in the majority, or there is no majority, just log a warning.
         match difference.quarantine_reason(local_member.member_id, &voters) {
             Some(reason) => local_member.state.divergence.quarantine(&reason),
             None => warn!(%difference, "state checksums differ"),

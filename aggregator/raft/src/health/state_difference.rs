@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_member_that_differs_from_a_quorum_is_quarantined() {
+    fn quarantines_member_only_if_it_differs_from_quorum() {
         let same = [1, 2, 3].map(|id| peer_info(id, &[(10, "a"), (20, "b")]));
         assert_eq!(detect(same.clone()), None);
         let [_, two, three] = same.clone();

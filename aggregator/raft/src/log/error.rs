@@ -137,8 +137,8 @@ impl LogError {
         }
     }
 
-    /// Returns a function that adds the path to errors from opening the log. At that stage, any
-    /// read failure means the log is corrupt.
+    /// Returns a function that adds the path to errors from opening the log. While the log is being
+    /// opened, any read failure means that it is corrupt.
     pub(super) fn while_opening(path: &Path) -> impl Fn(Self) -> Self {
         let path = path.to_owned();
         move |error| {

@@ -13,8 +13,9 @@ use super::tail::Tail;
 use crate::blocking::blocking;
 use crate::protocol::types::{Entry, LogId, StorageError, TypeConfig};
 
-/// Maximum size of one append to a peer. The peer must receive, write and acknowledge it within one
-/// heartbeat interval, or it is resent. This is also well below the maximum message size.
+/// Maximum size of one append to a peer. An append is resent unless the peer receives, writes and
+/// acknowledges it within one heartbeat interval. The limit is also well below the maximum message
+/// size.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
 /// Reads the log while the writer appends to it. Clones share the same log.
@@ -25,8 +26,8 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Returns the log ID of the entry at `index`. Purged entries have no log ID, except for the
-    /// last one.
+    /// Returns the log ID of the entry at `index`. Returns `None` if the entry isn't in the log,
+    /// unless it is the most recently purged entry.
     pub(super) async fn log_id_at(&self, index: u64) -> Result<Option<LogId>, StorageError> {
         let purged = self.tail.lock().purged();
         if purged.is_some_and(|purged| purged.index == index) {

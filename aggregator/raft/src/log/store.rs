@@ -18,7 +18,7 @@ use super::tables::{LogOwner, Tables, encode_entry, entry_format};
 use super::tail::Tail;
 use super::write_marker::marker_path;
 use super::write_stats::{WriteRecorder, WriteStats};
-use super::writer::{Done, Job, Writer};
+use super::writer::{Job, ResultSender, Writer};
 use crate::protocol::types::{Entry, LogId, MemberId, StorageError, TypeConfig, Vote};
 
 /// Capacity of the writer's queue. openraft waits for each append, so only a few jobs are ever
@@ -192,7 +192,7 @@ impl LogStore {
         self.reader.tail.lock()
     }
 
-    async fn write(&self, job: impl FnOnce(Done) -> Job) -> Result<(), LogError> {
+    async fn write(&self, job: impl FnOnce(ResultSender) -> Job) -> Result<(), LogError> {
         let (done, result) = oneshot::channel();
         self.send(job(done))?;
         result.await.unwrap_or(Err(LogError::Stopped))

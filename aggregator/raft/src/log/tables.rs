@@ -32,7 +32,7 @@ const DISK: &str = "disk";
 const HAS_JOINED: &str = "invited";
 /// Newest entry [format](tiercel_state::codec) ever written to the file.
 const FORMAT: &str = "format";
-/// The release that first wrote an entry in [`FORMAT`].
+/// The release that first wrote an entry in the format stored under [`FORMAT`].
 const RELEASE: &str = "release";
 /// Number of transactions committed to the file.
 const WRITES: &str = "writes";
@@ -87,7 +87,7 @@ impl Tables {
 
     fn try_open(path: &Path, member_id: Option<MemberId>) -> Result<(Self, LogOwner), LogError> {
         let mut tables = Self::create(path, |builder| builder.create(path))?;
-        if let Some((disk, writes)) = tables.writes()? {
+        if let Some((disk, writes)) = tables.disk_and_write_count()? {
             let (_, is_latest) = open_marker(path, disk, writes)?;
             if !is_latest {
                 return Err(LogError::Reverted {
@@ -134,7 +134,7 @@ impl Tables {
     }
 
     /// Returns the disk ID and the number of writes; `None` if the log is new.
-    fn writes(&self) -> Result<Option<(Uuid, u64)>, LogError> {
+    fn disk_and_write_count(&self) -> Result<Option<(Uuid, u64)>, LogError> {
         let transaction = self.database.begin_read().map_err(LogError::read)?;
         let values = match transaction.open_table(VALUES) {
             Err(TableError::TableDoesNotExist(_)) => return Ok(None),
@@ -182,9 +182,9 @@ impl Tables {
         Ok(entries)
     }
 
-    /// Creates an empty log with a new disk ID, for starting a new cluster from a snapshot. `vote`
-    /// must have a higher term than any before it. The write marker is created when the log is
-    /// opened.
+    /// Creates an empty log with a new disk ID, for starting a new cluster from a snapshot. The
+    /// term in `vote` must be higher than any previous term. The write marker is created when the
+    /// log is opened.
     pub(super) fn create_new(
         path: &Path,
         member_id: MemberId,
@@ -383,7 +383,8 @@ impl Transaction {
     }
 }
 
-/// Returns the format of the entry's command, if this release can decode it.
+/// Returns the format of the entry's command, or 0 if the entry has no command. Fails if this
+/// release can't decode that format.
 pub(super) fn entry_format(entry: &Entry) -> Result<u32, UnknownFormat> {
     let EntryPayload::Normal(encoded) = &entry.payload else {
         return Ok(0);
@@ -488,7 +489,7 @@ mod tests {
         let transaction = tables.begin().unwrap();
         transaction.append(&[(1, b"old".to_vec())], 4).unwrap();
         transaction.commit().unwrap();
-        let writes = tables.writes().unwrap();
+        let writes = tables.disk_and_write_count().unwrap();
         drop(tables);
 
         let error = Tables::open(&path, Some(1)).unwrap_err().to_string();
@@ -499,7 +500,7 @@ mod tests {
         );
 
         let tables = Tables::create(&path, |builder| builder.open(&path)).unwrap();
-        assert_eq!(tables.writes().unwrap(), writes);
+        assert_eq!(tables.disk_and_write_count().unwrap(), writes);
         let transaction = tables.database.begin_read().unwrap();
         let entries = transaction.open_table(ENTRIES).unwrap();
         assert_eq!(entries.get(1).unwrap().unwrap().value(), b"old");

@@ -1,5 +1,5 @@
-//! The write marker is a file next to the log that counts its durable writes. It detects when a
-//! disk loses the latest writes and leaves behind an older but intact log. That log could be
+//! The write marker is a file next to the log that counts the log's durable writes. It detects when
+//! a disk loses the latest writes and leaves behind an older but intact log. Such a log could be
 //! missing the last vote, or entries that counted toward a quorum.
 
 use std::fs::{File, OpenOptions};
@@ -35,7 +35,7 @@ impl WriteMarker {
         let mut bytes = [0; MARKER_BYTES];
 
         // A new marker is empty, so this read can fail.
-        let is_read = file.read_exact_at(&mut bytes, 0).is_ok();
+        let read_succeeded = file.read_exact_at(&mut bytes, 0).is_ok();
         let marked_writes = u64::from_be_bytes(
             *bytes[16..]
                 .first_chunk()
@@ -47,7 +47,7 @@ impl WriteMarker {
                 .expect("marker has room for the disk ID"),
         );
 
-        let is_valid = is_read && bytes == encode(marked_disk, marked_writes);
+        let is_valid = read_succeeded && bytes == encode(marked_disk, marked_writes);
         let is_latest = !is_valid || (marked_disk == disk && marked_writes <= writes);
         Ok((Self { file, disk }, is_latest))
     }

@@ -31,19 +31,19 @@ pub(super) enum Job {
         flushed: LogFlushed<TypeConfig>,
     },
     /// Remove the entries from `first` onward.
-    Truncate { first: u64, done: Done },
+    Truncate { first: u64, done: ResultSender },
     /// Remove the entries up to and including `through`.
-    Purge { through: LogId, done: Done },
+    Purge { through: LogId, done: ResultSender },
     /// Store this member's vote.
-    Vote { vote: Vote, done: Done },
+    Vote { vote: Vote, done: ResultSender },
     /// Store the log ID of the last committed entry. Losing it is harmless, so it is deferred to
     /// the next transaction.
     Committed(LogId),
     /// Stop the writer after all earlier jobs.
-    Close { done: Done },
+    Close { done: ResultSender },
 }
 
-pub(super) type Done = oneshot::Sender<Result<(), LogError>>;
+pub(super) type ResultSender = oneshot::Sender<Result<(), LogError>>;
 
 /// State of the writer thread.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ pub struct Writer {
 struct PendingReplies {
     /// Each append's callback and the index of its last entry.
     appends: Vec<(LogFlushed<TypeConfig>, Option<u64>)>,
-    done: Vec<Done>,
+    done: Vec<ResultSender>,
     /// Whether the jobs include [`Job::Close`].
     should_close: bool,
 }
@@ -122,8 +122,8 @@ impl Writer {
         let mut transaction = None;
         let mut pending = PendingReplies::default();
 
-        // After a failed fsync the kernel may have dropped the dirty pages, so a second fsync that
-        // succeeds proves nothing.
+        // Reject all writes after a failure. The kernel may drop dirty pages when an fsync fails,
+        // so a later successful fsync proves nothing.
         let mut result = if self.is_healthy {
             Ok(())
         } else {
@@ -132,12 +132,12 @@ impl Writer {
 
         for job in jobs {
             if result.is_ok() {
-                result = self.put(&job, &mut transaction);
+                result = self.add_to_transaction(&job, &mut transaction);
             }
             pending.add(job);
         }
         if result.is_ok() {
-            result = finish(transaction, &mut self.committed, &self.writes);
+            result = commit_transaction(transaction, &mut self.committed, &self.writes);
         }
         (pending, result.map_err(|error| self.report_failure(&error)))
     }
@@ -149,7 +149,11 @@ impl Writer {
     }
 
     /// Adds a job to the transaction, which is started lazily.
-    fn put(&mut self, job: &Job, transaction: &mut Option<Transaction>) -> Result<(), LogError> {
+    fn add_to_transaction(
+        &mut self,
+        job: &Job,
+        transaction: &mut Option<Transaction>,
+    ) -> Result<(), LogError> {
         if let Job::Committed(log_id) = job {
             self.committed = Some(*log_id);
             return Ok(());
@@ -216,7 +220,7 @@ impl PendingReplies {
 }
 
 /// Commits the transaction along with any deferred commit index, and records the latency.
-fn finish(
+fn commit_transaction(
     transaction: Option<Transaction>,
     committed: &mut Option<LogId>,
     writes: &WriteRecorder,

@@ -56,7 +56,7 @@ impl Cluster {
                     };
                     self.inner
                         .peers
-                        .operate(leader, &request, OPERATION_TIMEOUT)
+                        .forward_operation(leader, &request, OPERATION_TIMEOUT)
                         .await
                 }
                 Err(error) => Err(error.into()),
@@ -219,7 +219,7 @@ impl Cluster {
         force: bool,
     ) -> Result<Outcome, OperationError> {
         let before = self.voters();
-        self.check_candidate(member_id, &before)?;
+        self.check_promotable(member_id, &before)?;
 
         let mut after = before.clone();
         after.insert(member_id);
@@ -248,7 +248,7 @@ impl Cluster {
                 "`tiercelctl cluster status` lists the voters",
             ));
         }
-        self.check_candidate(new, &before)?;
+        self.check_promotable(new, &before)?;
 
         // The only voter is also the leader, and there is no other voter to take over.
         if before.len() == 1 {
@@ -347,7 +347,7 @@ impl Cluster {
     ) -> Result<(), OperationError> {
         info!(
             ?leaving,
-            "transferring leadership before this member is removed"
+            "transferring leadership before this member is removed or changes its address"
         );
         self.transfer(author, None).await?;
         Err(OperationError::Unavailable {
@@ -356,7 +356,7 @@ impl Cluster {
     }
 
     /// Checks that `member_id` is a learner that has caught up with the log.
-    fn check_candidate(
+    fn check_promotable(
         &self,
         member_id: MemberId,
         voters: &BTreeSet<MemberId>,
@@ -376,7 +376,7 @@ impl Cluster {
         }
 
         let status = self.status();
-        let Some(candidate) = status
+        let Some(learner) = status
             .members
             .iter()
             .find(|peer| peer.member_id == member_id)
@@ -384,8 +384,8 @@ impl Cluster {
             return Err(unknown_member(member_id));
         };
         let last = status.last_log_index.unwrap_or_default();
-        let behind = last.saturating_sub(candidate.match_index.unwrap_or_default());
-        if candidate.match_index.is_none() || behind > LAG_ENTRIES_MAX {
+        let behind = last.saturating_sub(learner.match_index.unwrap_or_default());
+        if learner.match_index.is_none() || behind > LAG_ENTRIES_MAX {
             let reason = format!("member {member_id} is {behind} log entries behind");
             return Err(OperationError::rejected(
                 reason,
@@ -594,7 +594,7 @@ mod tests {
     use super::*;
 
     /// Whether removing member 3 would lose alerts. Each string describes one member: its range of
-    /// missing alerts, `old` if it doesn't report gaps, or `down`.
+    /// missing alerts (empty if none are missing), `old` if it doesn't report gaps, or `down`.
     fn loses_alerts(members: [&str; 3]) -> bool {
         let gap = |text: &str| {
             text.split_once("..")
@@ -614,7 +614,7 @@ mod tests {
         assert!(!loses_alerts(["1..41", "41..60", ""]));
         assert!(
             !loses_alerts(["5..9", "5..9", "1..41"]),
-            "no member has them"
+            "no member has the missing alerts"
         );
     }
 

@@ -1,8 +1,8 @@
 //! Bootstraps a new cluster. Once every initial member has responded, the one with the lowest ID
 //! initializes the log.
 //!
-//! Bootstrap waits for all of them because a member that lost its disk looks brand new. Only its
-//! peers know that the cluster already exists.
+//! Bootstrapping waits for every initial member because a member that lost its disk looks brand
+//! new. Only its peers know that the cluster already exists.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(crate) struct Bootstrap {
 /// What to do next, given the peers' responses.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// Initialize the log with these members.
+    /// Initialize the log with this member and these peers.
     Bootstrap(BTreeMap<MemberId, Member>),
     /// Wait until a leader makes contact or this member can bootstrap. Holds the reasons for
     /// waiting.
@@ -127,7 +127,7 @@ pub(crate) fn decide(
             let address = initial_members
                 .get(peer_id)
                 .map_or("", |member| &member.raft);
-            blockers.extend(peer_status.failure(*peer_id, address));
+            blockers.extend(peer_status.describe_failure(*peer_id, address));
             continue;
         };
         if let Some(reason) = find_conflict(local_id, *peer_id, initial_members, peer_info) {

@@ -15,9 +15,9 @@ use tiercel_state::{Author, Change};
 /// Timeout for probing the new address.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Who responded at the new address.
+/// The result of probing the new address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Responder {
+enum AddressProbe {
     /// The member whose address is being changed.
     SameMember,
     /// A different member, or the same ID with a different disk.
@@ -46,8 +46,10 @@ impl Cluster {
         }
 
         check_addresses_are_free(&members, member_id, &raft, &ingest)?;
-        let responder = self.find_responder(member_id, &current.member, &raft).await;
-        if let Responder::OtherMember(other) = responder {
+        let probe = self
+            .probe_new_address(member_id, &current.member, &raft)
+            .await;
+        if let AddressProbe::OtherMember(other) = probe {
             let reason =
                 format!("expected member {member_id} at {raft}, but member {other} responded");
             return Err(OperationError::rejected(
@@ -63,14 +65,14 @@ impl Cluster {
             .collect();
         // If the leader isn't responding at its new address yet, the change would cut it off from
         // its peers, so hand over leadership first. A lone voter remains the leader.
-        if member_id == self.member_id() && voters.len() > 1 && responder == Responder::NoResponse {
+        if member_id == self.member_id() && voters.len() > 1 && probe == AddressProbe::NoResponse {
             self.step_down_and_retry(author, Some(member_id)).await?;
         }
 
         // After the change, a member that does not respond at its new address is unreachable.
         let mut alive = self.available_peers().await;
         alive.insert(self.member_id());
-        if responder == Responder::NoResponse && member_id != self.member_id() {
+        if probe == AddressProbe::NoResponse && member_id != self.member_id() {
             alive.remove(&member_id);
         }
         if let Some(reason) = quorum::shortfall(&voters, &alive).filter(|_| !force) {
@@ -99,9 +101,9 @@ impl Cluster {
         )
         .await;
 
-        let note = match responder {
-            Responder::SameMember => "it is responding there",
-            Responder::NoResponse | Responder::OtherMember(_) => {
+        let note = match probe {
+            AddressProbe::SameMember => "it is responding there",
+            AddressProbe::NoResponse | AddressProbe::OtherMember(_) => {
                 "it is not responding there yet: start it with the new address"
             }
         };
@@ -110,12 +112,12 @@ impl Cluster {
         Ok(Outcome::for_member(member_id, message))
     }
 
-    async fn find_responder(
+    async fn probe_new_address(
         &self,
         member_id: MemberId,
         member: &Member,
         address: &str,
-    ) -> Responder {
+    ) -> AddressProbe {
         let request = self.inner.peers.peer_info_request();
         match self
             .inner
@@ -124,10 +126,10 @@ impl Cluster {
             .await
         {
             Ok((peer, _)) if peer.member_id == member_id && peer.disk == member.disk => {
-                Responder::SameMember
+                AddressProbe::SameMember
             }
-            Ok((peer, _)) => Responder::OtherMember(peer.member_id),
-            Err(_) => Responder::NoResponse,
+            Ok((peer, _)) => AddressProbe::OtherMember(peer.member_id),
+            Err(_) => AddressProbe::NoResponse,
         }
     }
 }

@@ -38,16 +38,16 @@ pub enum JoinError {
 }
 
 /// Returns whether this data directory has a log, without opening the log.
-pub fn has_log(data: &Path) -> bool {
-    data.join(LOG_FILE).exists()
+pub fn has_log(data_dir: &Path) -> bool {
+    data_dir.join(LOG_FILE).exists()
 }
 
 /// Returns the owner of the log in this data directory, or `None` if there is no log yet. Fails if
 /// the log was lost.
-pub fn data_dir_owner(data: &Path) -> Result<Option<LogOwner>, LogError> {
-    check_log_exists(data)?;
-    if has_log(data) {
-        log_owner(&data.join(LOG_FILE)).map(Some)
+pub fn data_dir_owner(data_dir: &Path) -> Result<Option<LogOwner>, LogError> {
+    check_log_exists(data_dir)?;
+    if has_log(data_dir) {
+        log_owner(&data_dir.join(LOG_FILE)).map(Some)
     } else {
         Ok(None)
     }
@@ -56,12 +56,12 @@ pub fn data_dir_owner(data: &Path) -> Result<Option<LogOwner>, LogError> {
 /// Joins the cluster and returns the member ID. Ignores the token if the data directory already
 /// belongs to a member.
 pub async fn join(
-    data: &Path,
+    data_dir: &Path,
     token: &JoinToken,
     credentials: &Credentials,
 ) -> Result<MemberId, JoinError> {
-    std::fs::create_dir_all(data).map_err(JoinError::DataDir)?;
-    let path = data.join(LOG_FILE);
+    std::fs::create_dir_all(data_dir).map_err(JoinError::DataDir)?;
+    let path = data_dir.join(LOG_FILE);
 
     // Creating the log generates its disk ID. The member ID is stored only after the join succeeds.
     let LogOwner {

@@ -40,7 +40,7 @@ pub enum Operation {
     Remove {
         /// The current or joining member.
         member_id: MemberId,
-        /// Skip the check that enough voters respond.
+        /// Skip the checks that enough voters respond and that no alert history would be lost.
         force: bool,
     },
     /// Atomically replace a voter with a learner that has caught up.
@@ -49,7 +49,7 @@ pub enum Operation {
         old: MemberId,
         /// The learner to promote.
         new: MemberId,
-        /// Skip the check that enough voters respond.
+        /// Skip the checks that enough voters respond and that no alert history would be lost.
         force: bool,
     },
     /// Transfer leadership to another voter.

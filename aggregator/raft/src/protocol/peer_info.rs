@@ -19,8 +19,8 @@ pub(crate) struct PeerInfoRequest {
     pub(crate) member_id: MemberId,
     pub(crate) disk: Uuid,
     pub(crate) cluster: Option<Uuid>,
-    /// Requests [`PeerInfo::missing_alerts`]. Opt-in, because the responder has to wait for a
-    /// history query.
+    /// Requests [`PeerInfo::missing_alerts`]. Opt-in, because the responding member has to wait for
+    /// a history query.
     #[serde(default)]
     pub(crate) with_history: bool,
 }
@@ -41,7 +41,7 @@ pub struct PeerInfo {
     /// The newest storage and wire format that the member supports.
     #[serde(default)]
     pub format: u32,
-    /// The requester's status in the responder's cluster.
+    /// The requester's status in the responding member's cluster.
     #[serde(default)]
     pub membership_status: MembershipStatus,
     /// Whether the log lists any members.

@@ -38,7 +38,7 @@ pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, 
     } else {
         format
     };
-    let encoded = Encoded::new(format, command).map_err(invalid)?;
+    let encoded = Encoded::new(format, command).map_err(invalid_request)?;
     if encoded.raw_length() > COMMAND_BYTES_MAX {
         let message = format!(
             "command is {} bytes, which exceeds the limit of {COMMAND_BYTES_MAX}",
@@ -49,7 +49,7 @@ pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, 
     Ok(encoded)
 }
 
-pub(crate) fn invalid(error: CodecError) -> WireError {
+pub(crate) fn invalid_request(error: CodecError) -> WireError {
     WireError::new(ErrorCode::InvalidRequest, error.to_string())
 }
 

@@ -44,7 +44,7 @@ pub struct RestoreOptions {
     pub author: Author,
     /// Whether to start the new cluster at this machine's time, even if the old cluster's time was
     /// later.
-    pub sets_clock_back: bool,
+    pub set_clock_back: bool,
 }
 
 /// Summary of the new cluster.
@@ -179,7 +179,8 @@ fn describe_members(members: &BTreeMap<MemberId, Member>) -> String {
 /// Losses that the operator has confirmed before a recovery.
 #[derive(Debug, Clone, Default)]
 pub struct Losses {
-    /// Must include every other voter. Entries stored only on those voters are lost.
+    /// The lost members, which must include every other voter. Entries stored only on those voters
+    /// are lost.
     pub members: BTreeSet<MemberId>,
     /// Whether this member's log is missing or corrupt. If so, only the latest snapshot is used.
     pub log: bool,
@@ -262,7 +263,7 @@ pub async fn recover(
     create_cluster(options, &snapshots, contents, "recover")
 }
 
-/// Finds this member in the snapshot by name, since its ID was stored in the lost log.
+/// Finds this member in the snapshot by name, because its ID was lost along with the log.
 fn find_in_snapshot(
     options: &RestoreOptions,
     members: &openraft::Membership<MemberId, Member>,
@@ -363,7 +364,7 @@ fn create_cluster(
         member_id,
         member,
         author,
-        sets_clock_back,
+        set_clock_back,
     } = options;
 
     let new_cluster = NewCluster {
@@ -372,7 +373,7 @@ fn create_cluster(
         at: wall_clock(),
         author: author.clone(),
         action,
-        sets_clock_back: *sets_clock_back,
+        set_clock_back: *set_clock_back,
     };
     contents.state.start_new_cluster(&new_cluster);
 

@@ -163,7 +163,7 @@ impl StateMachine {
             notifications_pending: Arc::new(watch::channel(0).0),
             config_version: Arc::new(watch::channel(0).0),
             revocations_version: Arc::new(watch::channel(0).0),
-            divergence: snapshots.divergence()?,
+            divergence: snapshots.open_divergence_monitor()?,
         };
         let current = Arc::new(RwLock::new(current));
         Ok(Self {
@@ -251,8 +251,8 @@ impl AppliedState {
         }
     }
 
-    /// Advances `sink` past the alerts and activity that this state already covers, which the sink
-    /// will never receive.
+    /// Advances `sink` past the alerts and activity that this state already covers. Their log
+    /// entries won't be applied, so the sink will never receive them.
     fn fast_forward_sink(&self, sink: &dyn AlertSink) {
         let latest = cursor_after(&self.state, self.last);
         sink.skip_to(latest);

@@ -65,8 +65,8 @@ pub enum SnapshotError {
         /// Identifies the release that can read the file.
         reason: UnknownFormat,
     },
-    /// Entries are missing between the snapshot and the log, which was purged up to a later
-    /// snapshot.
+    /// Entries are missing between the snapshot and the log, because the log was purged after a
+    /// later snapshot that no longer exists.
     #[error(
         "the latest snapshot in {} is missing: the log starts after entry {purged}; {NEXT_STEP}",
         path.display()
@@ -176,7 +176,7 @@ impl SnapshotDir {
     }
 
     /// Opens the divergence monitor, which keeps its quarantine file in this directory.
-    pub(crate) fn divergence(&self) -> Result<DivergenceMonitor, SnapshotError> {
+    pub(crate) fn open_divergence_monitor(&self) -> Result<DivergenceMonitor, SnapshotError> {
         DivergenceMonitor::open(&self.path)
             .map_err(io_error("read the quarantine file in", &self.path))
     }

@@ -1,6 +1,6 @@
-//! State checksums, used to detect and quarantine a replica that has diverged.
+//! State checksums, used to detect and quarantine a member that has diverged.
 //!
-//! Every replica checksums its entire state at the same log entries: the first entry in each
+//! Every member checksums its entire state at the same log entries: the first entry in each
 //! interval of cluster time. Members exchange their latest checksums when they probe each other. If
 //! a quorum agrees on a different state, the outlier is quarantined, whether the cause is a bit
 //! flip in memory, a bug or anything else.
@@ -31,7 +31,7 @@ const CHECKSUMS_KEPT: usize = 16;
 /// to the snapshots.
 const QUARANTINE_FILE: &str = "quarantine";
 
-/// This replica's latest checksums and quarantine status. Clones share the same state.
+/// This member's latest checksums and quarantine status. Clones share the same state.
 #[derive(Debug, Clone)]
 pub(crate) struct DivergenceMonitor {
     quarantine_file: PathBuf,

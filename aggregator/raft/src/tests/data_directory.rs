@@ -19,21 +19,21 @@ use crate::log::LogStore;
 use crate::protocol::types::{Member, Membership, SnapshotMeta};
 use crate::state_machine::snapshot::{Contents, SNAPSHOTS, SnapshotDir};
 
-/// A stopped member whose log holds entries 11 to 20 and whose snapshot ends at entry 12. `early`
-/// is an old backup of its files, with entries 1 to 5 and a snapshot at entry 3.
+/// A stopped member whose log holds entries 11 to 20 and whose snapshot ends at entry 12. `backup`
+/// is an old copy of its files, with entries 1 to 5 and a snapshot at entry 3.
 struct StoppedMember {
     data: TempDir,
-    early: TempDir,
+    backup: TempDir,
 }
 
 async fn stopped_member(term: u64) -> StoppedMember {
     let member = StoppedMember {
         data: tempfile::tempdir().unwrap(),
-        early: tempfile::tempdir().unwrap(),
+        backup: tempfile::tempdir().unwrap(),
     };
     let data = member.data.path();
     for entries in [1..=5, 6..=20] {
-        copy(data, member.early.path(), "");
+        copy(data, member.backup.path(), "");
         let mut log = LogStore::open(&data.join("log.redb"), 1).unwrap();
         let is_complete = *entries.end() == 20;
         log.blocking_append(
@@ -152,7 +152,7 @@ async fn member_starts_only_with_complete_and_consistent_files() {
     let no_snapshot = "is missing: the log starts after entry 10; ";
     let mixed = "belong to different members or clusters; ";
     let table: [(&str, Corruption, &str); 18] = [
-        ("nothing", |_, _, _| {}, no_error),
+        ("nothing is changed", |_, _, _| {}, no_error),
         (
             "all files are missing",
             |data, _, _| remove(data, ""),
@@ -195,12 +195,12 @@ async fn member_starts_only_with_complete_and_consistent_files() {
         ),
         (
             "log is from a backup",
-            |data, early, _| copy(early, data, "log.redb"),
+            |data, backup, _| copy(backup, data, "log.redb"),
             older,
         ),
         (
             "log and marker are from a backup",
-            |data, early, _| copy(early, data, "log"),
+            |data, backup, _| copy(backup, data, "log"),
             older,
         ),
         (
@@ -220,7 +220,7 @@ async fn member_starts_only_with_complete_and_consistent_files() {
         ),
         (
             "snapshot is from a backup",
-            |data, early, _| copy(early, data, "snapshots"),
+            |data, backup, _| copy(backup, data, "snapshots"),
             no_snapshot,
         ),
         (
@@ -245,7 +245,7 @@ async fn member_starts_only_with_complete_and_consistent_files() {
     for (case, corrupt_files, expected) in table {
         let data = tempfile::tempdir().unwrap();
         copy(member.data.path(), data.path(), "");
-        corrupt_files(data.path(), member.early.path(), other.data.path());
+        corrupt_files(data.path(), member.backup.path(), other.data.path());
         // Start twice, to check that a failed start doesn't leave the files in a state that the
         // next one accepts.
         for _ in 0..2 {

@@ -80,19 +80,19 @@ impl History {
             }
             _ => {
                 let entries: Vec<_> = (0..random.random_range(1..6))
-                    .map(|_| self.entry(random))
+                    .map(|_| self.next_entry(random))
                     .collect();
                 self.entries.extend(entries.iter().cloned());
                 LogOp::Append(entries)
             }
         };
-        self.contents.entries = self.entries.iter().map(encoded).collect();
+        self.contents.entries = self.entries.iter().map(encode).collect();
         self.versions.push(self.contents.clone());
         op
     }
 
     /// Returns the next log entry, with a random size and an arbitrary command.
-    fn entry(&mut self, random: &mut StdRng) -> Entry {
+    fn next_entry(&mut self, random: &mut StdRng) -> Entry {
         let reason = "x".repeat(random.random_range(0..9_000)).into();
         let batches = vec![Batch {
             numbering: Numbering::Direct,
@@ -120,7 +120,7 @@ impl History {
     }
 }
 
-fn encoded(entry: &Entry) -> Vec<u8> {
+fn encode(entry: &Entry) -> Vec<u8> {
     postcard::to_stdvec(entry).unwrap()
 }
 
@@ -139,7 +139,7 @@ async fn contents(log: &mut LogStore) -> Contents {
     Contents {
         vote: log.read_vote().await.unwrap(),
         purged: log.get_log_state().await.unwrap().last_purged_log_id,
-        entries: entries.iter().map(encoded).collect(),
+        entries: entries.iter().map(encode).collect(),
     }
 }
 

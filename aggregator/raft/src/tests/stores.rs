@@ -106,7 +106,7 @@ async fn log_survives_restart() {
     assert_eq!(state.last_purged_log_id, Some(log_id(2, 1, 5)));
     assert_eq!(state.last_log_id, Some(log_id(2, 1, 15)));
     log.blocking_append(blanks(16..=18)).await.unwrap();
-    // The older entries come from the file, the others from memory.
+    // Entries from before the restart are read from the file, and the new entries from memory.
     let entries = log.try_get_log_entries(..).await.unwrap();
     assert_eq!(indexes(&entries), (6..=18).collect::<Vec<_>>());
     assert_eq!(
@@ -143,9 +143,9 @@ async fn append_to_a_peer_is_bounded_by_bytes_and_never_empty() {
         .unwrap();
 
     // A limited read from memory returns at least one entry, but not all six.
-    let read = log.limited_get_log_entries(1, 7).await.unwrap();
-    assert!((1..6).contains(&read.len()), "{} entries", read.len());
-    assert_eq!(read[0].log_id.index, 1);
+    let entries = log.limited_get_log_entries(1, 7).await.unwrap();
+    assert!((1..6).contains(&entries.len()), "{} entries", entries.len());
+    assert_eq!(entries[0].log_id.index, 1);
 
     // After a restart, reads from the file have the same limit.
     log.close().await.unwrap();
@@ -153,7 +153,7 @@ async fn append_to_a_peer_is_bounded_by_bytes_and_never_empty() {
     let mut log = LogStore::open(&path, 1).unwrap();
     assert_eq!(
         indexes(&log.limited_get_log_entries(1, 7).await.unwrap()),
-        indexes(&read),
+        indexes(&entries),
         "from the file"
     );
     assert_eq!(
@@ -239,7 +239,7 @@ async fn corrupt_log_never_returns_wrong_data() {
     drop(log);
     let original = read_log(&path).await.unwrap();
     let bytes = std::fs::read(&path).unwrap();
-    // Most of the file is empty pages, so only corrupt nonzero bytes.
+    // Most of the file is empty pages, so flip bits only in nonzero bytes.
     let offsets: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
 
     // Flip a bit at about 200 offsets. Each flip must either cause an error or leave the contents

@@ -3,7 +3,7 @@
 
 use crate::protocol::types::{Member, MemberId};
 use crate::protocol::wire::{decode, encode};
-use crate::protocol::wire::{encode_command, invalid};
+use crate::protocol::wire::{encode_command, invalid_request};
 use crate::state_machine::SharedState;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -99,12 +99,18 @@ impl LocalMember {
         value: &impl Stored,
     ) -> Result<Bytes, WireError> {
         let format = self.state.read().state.format();
-        self.seal(to, member, &Encoded::new(format, value).map_err(invalid)?)
+        self.seal(
+            to,
+            member,
+            &Encoded::new(format, value).map_err(invalid_request)?,
+        )
     }
 
     /// Decodes a message from [`seal_stored`](Self::seal_stored).
     pub(crate) fn open_stored<T: Stored>(&self, bytes: &[u8]) -> Result<T, WireError> {
-        self.open::<Encoded>(bytes)?.decode().map_err(invalid)
+        self.open::<Encoded>(bytes)?
+            .decode()
+            .map_err(invalid_request)
     }
 
     /// Fails if this member is quarantined. Blocking all messages keeps it from voting, leading or

@@ -185,8 +185,9 @@ impl RaftNetwork<TypeConfig> for Connection {
                 self.confirmed_index = self.confirmed_index.max(last_index.or(previous_index));
                 Ok(AppendEntriesResponse::Success)
             }
-            // The peer was reverted to a VM snapshot that included its memory, which openraft can't
-            // handle. The peer detects this on its next probe and stops.
+            // A conflict at an acknowledged index means that the peer was reverted to a VM snapshot
+            // that included its memory. openraft can't handle that, so treat the peer as
+            // unreachable. The peer detects the lost entries on its next probe and stops.
             AppendEntriesResponse::Conflict if previous_index <= self.confirmed_index => {
                 let message = "peer lost entries that it had acknowledged";
                 Err(self.record_failed_call(WireError::new(ErrorCode::Unavailable, message)))
@@ -212,7 +213,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<MemberId>, StreamingError<TypeConfig, Fatal<MemberId>>> {
-        let transfer = self.transfer(vote, snapshot);
+        let transfer = self.send_snapshot(vote, snapshot);
         tokio::select! {
             closed = cancel => Err(closed.into()),
             result = tokio::time::timeout(option.hard_ttl(), transfer) => match result {
@@ -232,7 +233,7 @@ impl RaftNetwork<TypeConfig> for Connection {
 
 impl Connection {
     /// Streams a snapshot to the peer, and returns its response.
-    async fn transfer(
+    async fn send_snapshot(
         &self,
         vote: Vote,
         snapshot: Snapshot,

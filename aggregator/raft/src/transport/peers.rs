@@ -114,7 +114,7 @@ impl Peers {
 
     /// Forwards a user action to the leader, which responds with the log index after the action is
     /// committed and applied.
-    pub(crate) async fn user_action(
+    pub(crate) async fn forward_user_action(
         &self,
         leader: (MemberId, Member),
         action: &(Author, UserAction),
@@ -138,7 +138,7 @@ impl Peers {
     }
 
     /// Forwards an admin operation to the leader.
-    pub(crate) async fn operate(
+    pub(crate) async fn forward_operation(
         &self,
         leader: (MemberId, Member),
         request: &OperateRequest,

@@ -30,7 +30,7 @@ pub struct PeerStatus {
 
 impl PeerStatus {
     /// Describes why the member is unreachable, or returns `None` if it responded.
-    pub(crate) fn failure(&self, member_id: MemberId, address: &str) -> Option<String> {
+    pub(crate) fn describe_failure(&self, member_id: MemberId, address: &str) -> Option<String> {
         let message = &self.response.as_ref().err()?.message;
         // Transport errors look like `... ADDRESS: CAUSE`. Keep only the cause.
         let cause = message

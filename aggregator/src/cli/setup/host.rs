@@ -40,11 +40,11 @@ pub(super) struct Member {
     pub(super) host: String,
 }
 
-/// A host that is being set up. Dropping it without calling [`keep`](Self::keep) rolls back the
+/// A host that is being set up. Dropping it without calling [`commit`](Self::commit) rolls back the
 /// setup, so that the command can be rerun after an error.
 pub(super) struct NewHost {
     pub(super) user: User,
-    is_kept: bool,
+    is_committed: bool,
 }
 
 impl NewHost {
@@ -71,7 +71,7 @@ impl NewHost {
 
         let host = Self {
             user,
-            is_kept: false,
+            is_committed: false,
         };
         for (directory, mode) in [
             ("/etc/tiercel", 0o755),
@@ -141,16 +141,16 @@ impl NewHost {
     }
 
     /// Commits the setup by writing `aggregator.yaml`, which the service needs in order to start.
-    pub(super) fn keep(mut self, member: &Member) -> anyhow::Result<()> {
+    pub(super) fn commit(mut self, member: &Member) -> anyhow::Result<()> {
         write(Path::new(DEFAULT_PATH), &member.config(), PUBLIC_MODE)?;
-        self.is_kept = true;
+        self.is_committed = true;
         Ok(())
     }
 }
 
 impl Drop for NewHost {
     fn drop(&mut self) {
-        if self.is_kept {
+        if self.is_committed {
             return;
         }
         // Remove only the contents, because the directories may be mount points or symlinks. They

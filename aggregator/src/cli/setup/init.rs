@@ -60,11 +60,13 @@ pub(in crate::cli) fn init(arguments: &InitArguments) -> anyhow::Result<()> {
 
     let api = local_api(&waiter)?;
     let invitations = bootstrap_cluster(&member, &new_host, &api, &waiter)?;
-    new_host.keep(&member)?;
+    new_host.commit(&member)?;
 
     if service::start()? {
         waiter
-            .until("the service is ready", START_TIMEOUT, || Ok(is_ready(&api)))
+            .until("the service is ready", START_TIMEOUT, || {
+                Ok(check_ready(&api))
+            })
             .context(
                 "this host is set up, but the service is not ready; see `journalctl --unit \
                  tiercel-aggregator`",
@@ -133,7 +135,7 @@ receivers: [{{name: log, stdout: {{}}}}]
     let mut process = BootstrapProcess::start(&file, &host.user)?;
     let invitations = waiter.until("the cluster has formed", START_TIMEOUT, || {
         process.check_running()?;
-        Ok(invite(api))
+        Ok(create_invitations(api))
     })?;
 
     drop(process);
@@ -143,7 +145,7 @@ receivers: [{{name: log, stdout: {{}}}}]
 
 /// Creates the admin's password link and an agent join token. Fails until the cluster has its first
 /// configuration and its first user.
-fn invite(api: &Api<'_>) -> anyhow::Result<Invitations> {
+fn create_invitations(api: &Api<'_>) -> anyhow::Result<Invitations> {
     api.get::<rest::Config>("config")?;
 
     let reset = rest::PasswordReset { password: None };
@@ -162,7 +164,7 @@ fn invite(api: &Api<'_>) -> anyhow::Result<Invitations> {
 }
 
 /// Succeeds when `tiercelctl` can change the shared configuration.
-fn is_ready(api: &Api<'_>) -> anyhow::Result<()> {
+fn check_ready(api: &Api<'_>) -> anyhow::Result<()> {
     let config: rest::Config = api.get("config")?;
     ensure!(
         !config.from_files,

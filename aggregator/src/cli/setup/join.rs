@@ -42,7 +42,7 @@ pub(in crate::cli) fn join(server: &str, token_file: &Path) -> anyhow::Result<()
 
     become_learner(&waiter, &token)?;
     new_host.chown_to_service_user()?;
-    new_host.keep(&member)?;
+    new_host.commit(&member)?;
 
     let promote_command = format!("tiercelctl cluster promote {} --wait", member.id);
     if !service::start()? {
@@ -77,7 +77,7 @@ fn check_ports() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes both CAs' certificates and keys, and returns the cluster's record of this host.
+/// Fetches and saves both CAs' certificates and keys. Returns the cluster's record of this host.
 fn fetch_keys(waiter: &Waiter, server: &str, token: &JoinToken) -> anyhow::Result<Member> {
     let request = rest::MemberKeysRequest {
         token: rest::Secret(token.to_string()),
@@ -121,7 +121,8 @@ fn become_learner(waiter: &Waiter, token: &JoinToken) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Promotes the member and returns the cluster's response, which describes its new fault tolerance.
+/// Promotes the member and returns the response message, which describes the cluster's new fault
+/// tolerance.
 fn become_voter(waiter: &Waiter, member: &Member) -> anyhow::Result<String> {
     let api = local_api(waiter)?;
     let path = format!("cluster/members/{}/promote", member.id);

@@ -9,14 +9,15 @@ use tiercel_tls::ClientRole;
 
 use super::{Change, UnixMillis, UserActionError};
 
-/// Every member keeps all users and their sessions in memory.
+/// The number of users is limited because every member keeps all users and their sessions in
+/// memory.
 const USERS_MAX: usize = 10_000;
 /// Each browser and CLI login uses one session. At the limit, the least recently used session is
 /// evicted.
 const SESSIONS_PER_USER_MAX: usize = 20;
 const TOKENS_PER_USER_MAX: usize = 50;
-/// A token's scope grows every time its user's scope changes. The token is revoked if the scope
-/// exceeds this size.
+/// A token's scope condition gets longer every time its user's scope changes. The token is revoked
+/// if the condition exceeds this size.
 const TOKEN_SCOPE_BYTES_MAX: usize = 4096;
 
 /// The session idle timeout. In practice, users log in once a day.
@@ -92,7 +93,7 @@ pub enum LoginMethod {
     Oidc(OidcIdentity),
 }
 
-/// An OpenID Connect identity, uniquely identified by its issuer and subject.
+/// A user at an OpenID Connect provider, uniquely identified by issuer and subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OidcIdentity {
     pub issuer: Text,
@@ -210,7 +211,8 @@ impl User {
             .count()
     }
 
-    /// Returns the permissions of the session or token with this secret.
+    /// Looks up the session or token with this secret hash. Returns `None` if it's unknown or
+    /// expired, or if the user is disabled.
     pub fn authenticate(&self, secret: &SecretHash, now: UnixMillis) -> Option<Authenticated> {
         if self.is_disabled {
             return None;
@@ -364,7 +366,7 @@ pub enum AccountChange {
     },
     /// Removes a user along with their sessions and tokens.
     RemoveUser { user: Text },
-    /// Changes a user's login method and ends their sessions.
+    /// Changes a user's login method and ends their sessions. Rejected for OIDC users.
     SetLogin {
         user: Text,
         /// The password or link that the user presented, or `None` for an admin reset. The change
@@ -456,7 +458,7 @@ impl Accounts {
                 access,
                 is_disabled,
             } => {
-                let account = self.find(&user)?;
+                let account = self.user_mut(&user)?;
                 let before = account.to_string();
                 account.set_access(access);
                 account.is_disabled = is_disabled;
@@ -471,7 +473,7 @@ impl Accounts {
                 credential,
                 login,
             } => {
-                let account = self.find(&user)?;
+                let account = self.user_mut(&user)?;
                 if account.oidc().is_some() {
                     return Err(UserActionError::UsesOidc);
                 }
@@ -489,7 +491,7 @@ impl Accounts {
                 credential,
                 session,
             } => {
-                let account = self.find(&user)?;
+                let account = self.user_mut(&user)?;
                 if credential != account.login || account.is_disabled {
                     return Err(UserActionError::Outdated);
                 }
@@ -511,7 +513,7 @@ impl Accounts {
                 )
             }
             AccountChange::LogOut { user, session } => {
-                let account = self.find(&user)?;
+                let account = self.user_mut(&user)?;
                 match session {
                     Some(session) => drop(account.sessions.remove(&session)),
                     None => account.sessions.clear(),
@@ -525,12 +527,12 @@ impl Accounts {
                     "",
                     &token.access,
                 );
-                self.find(&user)?.add_token(name, token, now)?;
+                self.user_mut(&user)?.add_token(name, token, now)?;
                 change
             }
             AccountChange::RemoveToken { user, name } => {
                 let removed = self
-                    .find(&user)?
+                    .user_mut(&user)?
                     .tokens
                     .remove(&name)
                     .ok_or(UserActionError::NotFound)?;
@@ -542,14 +544,15 @@ impl Accounts {
                 )
             }
             AccountChange::Use { user, secret } => {
-                self.find(&user)?.record_use(&secret, now);
+                self.user_mut(&user)?.record_use(&secret, now);
                 return Ok(None);
             }
         };
         Ok(Some(change))
     }
 
-    /// Ends all sessions, since a restored backup may include users who were later disabled.
+    /// Ends all sessions. This is needed after a restore, because the backup may include users who
+    /// were later disabled.
     pub(super) fn end_sessions(&mut self) {
         self.0.values_mut().for_each(|user| user.sessions.clear());
     }
@@ -591,7 +594,7 @@ impl Accounts {
             self.add(user.clone(), User::new(access.clone(), login.clone(), now))?;
         }
 
-        let account = self.find(user)?;
+        let account = self.user_mut(user)?;
 
         // Don't let the provider take over someone else's account with the same name.
         if !account.has_identity(identity) || account.is_disabled {
@@ -606,7 +609,7 @@ impl Accounts {
         Ok(account)
     }
 
-    fn find(&mut self, name: &str) -> Result<&mut User, UserActionError> {
+    fn user_mut(&mut self, name: &str) -> Result<&mut User, UserActionError> {
         self.0.get_mut(name).ok_or(UserActionError::NotFound)
     }
 }
@@ -665,7 +668,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_end_when_user_or_password_changes() {
+    fn sessions_end_on_logout_or_account_change() {
         let user = Text::from("ada");
         let access = Access::default();
 

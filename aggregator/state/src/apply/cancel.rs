@@ -60,8 +60,8 @@ impl State {
         self.clear_notification_log(&receiver, &removed);
 
         if remaining.len() > 0 {
-            // Also update the message that this notification posts. Its priority may have dropped,
-            // in which case a later finding could need a new message instead of a reply.
+            // Also update the message that this notification posts. The message's priority may have
+            // dropped, in which case a later finding could need a new message instead of a reply.
             let remaining = Arc::new(remaining);
             let message = self.conversations.message_mut(&receiver, message);
             if let Some(message) = message.filter(|message| message.post == id) {
@@ -127,8 +127,8 @@ fn remove_silenced(
     incidents: &Incidents,
     now: UnixMillis,
 ) -> RemovedFindings {
-    // A single alert represents each finding. If the finding has later alerts that may be from
-    // other hosts, a silence on the first alert's host must not cancel it.
+    // Each finding is represented by its first alert. If later alerts may have come from other
+    // hosts, a silence that covers only the first alert's host must not cancel the finding.
     let has_other_hosts = |entry: &DigestEntry| {
         let incident = entry.incident.and_then(|id| incidents.get(id));
         entry.can_span_hosts

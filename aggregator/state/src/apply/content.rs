@@ -126,7 +126,7 @@ impl State {
     fn content(&self, outbox_entry: &OutboxEntry) -> Result<Content, DecodeAlertError> {
         let digest = &*outbox_entry.digest;
         if let SubjectKey::Limit(rule) = &outbox_entry.subject.key {
-            return Ok(Content::RateLimitSummary(summary(rule, digest)?));
+            return Ok(Content::RateLimitSummary(rate_limit_summary(rule, digest)?));
         }
 
         // A group with a single finding is sent as an ungrouped finding.
@@ -178,8 +178,8 @@ impl State {
             .incident
             .and_then(|incident| self.incidents.finding(incident, entry.fingerprint));
 
-        // Once a later alert is queued for the receiver, its notification reports the duplicates
-        // instead.
+        // Once a later alert for this finding is queued, the duplicates are reported in that
+        // alert's notification instead of this one.
         let duplicates = finding
             .filter(|finding| {
                 finding
@@ -203,7 +203,7 @@ impl State {
     }
 }
 
-fn summary(rule: &Text, digest: &Digest) -> Result<RateLimitSummary, DecodeAlertError> {
+fn rate_limit_summary(rule: &Text, digest: &Digest) -> Result<RateLimitSummary, DecodeAlertError> {
     let mut hosts: BTreeMap<_, HostAlerts> = BTreeMap::new();
     for (kind, count) in &digest.counted {
         let host = hosts

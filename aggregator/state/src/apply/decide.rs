@@ -63,7 +63,7 @@ impl State {
 
         self.counters.overflowed += u64::from(triaged.is_overflow());
         self.counters.incidents += u64::from(triaged.is_first_warning);
-        if triaged.has_reopened {
+        if triaged.reopened_incident {
             self.update_messages_about(&[triaged.incident].into(), effects);
         }
 
@@ -81,7 +81,7 @@ impl State {
         }
         if matches!(record.outcome, AlertOutcome::Duplicate { .. }) {
             let finding = self.incidents.finding(triaged.incident, alert.fingerprint);
-            record.seen = finding.map_or(1, |finding| finding.seen());
+            record.seen = finding.map_or(1, |finding| finding.alerts_since_report());
         }
     }
 

@@ -205,7 +205,7 @@ impl State {
     }
 
     /// Returns the receiver of an undelivered notification.
-    pub fn receiver_of(&self, id: NotificationId) -> Option<&Text> {
+    pub fn notification_receiver(&self, id: NotificationId) -> Option<&Text> {
         self.outbox.get(id).map(|entry| &entry.receiver)
     }
 
@@ -228,7 +228,7 @@ impl State {
         })
     }
 
-    /// Iterates over findings that haven't reached their receiver, including any still waiting in a
+    /// Iterates over digests that haven't reached their receiver, including any still waiting in a
     /// conversation.
     pub(super) fn undelivered_digests(&self) -> impl Iterator<Item = (&Digest, &Text)> {
         let waiting = self
@@ -340,7 +340,7 @@ impl State {
             if let Some(error) = error {
                 self.record_error(receiver, error);
             }
-            self.finish(completion, effects);
+            self.finish_attempt(completion, effects);
         }
     }
 
@@ -370,7 +370,11 @@ impl State {
     }
 
     /// Removes a delivered or failed notification from the outbox, or schedules its next attempt.
-    fn finish(&mut self, Completion { id, result, .. }: Completion, effects: &mut Vec<Effect>) {
+    fn finish_attempt(
+        &mut self,
+        Completion { id, result, .. }: Completion,
+        effects: &mut Vec<Effect>,
+    ) {
         match result {
             AttemptResult::Delivered { reference } => {
                 self.counters.delivered += 1;
@@ -380,7 +384,8 @@ impl State {
                 }
             }
             AttemptResult::DeliveredMinimal { reference, error } => {
-                // The message exists, so replies and updates can follow it.
+                // The minimal notification created a message, so replies and updates can refer to
+                // it.
                 if let Some(entry) = self.outbox.get(id).cloned() {
                     self.record_delivery(id, &entry, reference);
                 }
@@ -478,7 +483,7 @@ impl State {
                 continue;
             };
 
-            // A dead letter can outlive its parent message. If so, post it as a new message.
+            // If the dead letter has outlived its parent message, post it as a new message.
             let message = self.conversations.message(&entry.receiver, entry.message);
             if message.is_none() && !entry.is_update() {
                 entry.purpose = Purpose::Post;

@@ -12,8 +12,9 @@ use crate::delivery::outbox::OutboxEntry;
 use crate::policy::summary_covers;
 use crate::{NotificationId, State, UnixMillis};
 
-/// The log's capacity, at about 400 bytes per notification. The oldest is evicted first. This
-/// covers weeks in a typical cluster, where people read every notification.
+/// The log's capacity. Each notification takes about 400 bytes, and the oldest is evicted first.
+/// This covers weeks in a typical cluster, where the volume is low enough for people to read every
+/// notification.
 const NOTIFICATIONS_MAX: usize = 10_000;
 
 /// The maximum number of fingerprints logged per notification. The notification won't appear on the
@@ -159,7 +160,7 @@ impl DeliveryLog {
 }
 
 impl State {
-    /// Returns the logged deliveries to each receiver.
+    /// Returns each receiver's delivery statistics for the last 24 hours.
     pub fn deliveries(&self, now: UnixMillis) -> BTreeMap<Text, Deliveries> {
         let mut delivered: BTreeMap<Text, (Deliveries, Vec<u64>)> = BTreeMap::new();
         for (_, notification) in self.delivery_log.by_id.iter() {

@@ -30,7 +30,8 @@ pub struct Explanation {
 }
 
 impl State {
-    /// Predicts the outcome if the alert arrived at `now`, and collects everything that matches it.
+    /// Predicts the outcome if the alert arrived at `now`, and collects the silences,
+    /// acknowledgment and inhibition that would apply to it.
     pub fn explain(&self, alert: &StoredAlert, policy: &Policy, now: UnixMillis) -> Explanation {
         let mut copy = self.clone();
         let mut effects = Vec::new();

@@ -70,7 +70,7 @@ impl State {
             self.log_notified(*incident, &outbox_entry.receiver);
         }
 
-        // The message is no longer tracked if the notification was a dead letter.
+        // If the notification is a resent dead letter, its message may no longer be tracked.
         if self
             .conversations
             .message(&outbox_entry.receiver, outbox_entry.message)

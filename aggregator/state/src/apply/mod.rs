@@ -1,5 +1,5 @@
-//! The replicated state (accepted alerts, incidents and pending notifications) and the logic that
-//! updates it.
+//! The replicated state, including incidents, pending notifications, agents and users, and the
+//! logic that updates it.
 
 mod activity;
 mod cancel;
@@ -297,7 +297,7 @@ impl State {
     }
 
     /// Returns when an incident last expired without being triaged.
-    pub fn last_expiry_at(&self) -> Option<UnixMillis> {
+    pub fn last_incident_expired_at(&self) -> Option<UnixMillis> {
         self.incidents.expired_at()
     }
 
@@ -327,7 +327,8 @@ impl State {
         self.agent_tokens.iter()
     }
 
-    /// Returns whether an agent token is active, or was preloaded and then revoked or replaced.
+    /// Returns whether the hash belongs to an active agent token, or to a preloaded token that has
+    /// since been revoked or replaced.
     pub fn is_known_agent_token(&self, hash: &SecretHash) -> bool {
         self.agent_tokens.contains(hash)
     }
@@ -538,7 +539,7 @@ impl State {
     ) -> Result<BatchReply, BatchError> {
         let key = (lane.generation, lane.lane);
         let before = self.producers.lane(node, lane.spool, key)?;
-        let after = before.after(start, items.iter().map(Item::span), self.now)?;
+        let after = before.after_batch(start, items.iter().map(Item::span), self.now)?;
         self.counters.producers_expired += self.producers.advance(node, lane.spool, key, after);
 
         let mut next = start.first;

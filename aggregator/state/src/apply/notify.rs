@@ -116,7 +116,7 @@ impl State {
         let subject = Subject::for_target(target, incident.incident_group, &entry, policy);
 
         // Choose an action. The alerts in an overflow finding aren't true duplicates, so count them
-        // instead of dropping them.
+        // in a summary instead of dropping them.
         let mut action = if is_known && triaged.is_overflow() {
             Action::RateLimit(RateLimited {
                 is_sender_wide: false,
@@ -167,7 +167,7 @@ impl State {
     /// Returns whether the entry's sender is within its quota. If it isn't, sweeps the
     /// conversations to free up quota and checks again.
     fn make_room_for(&mut self, receiver: &Text, entry: &DigestEntry) -> bool {
-        let sender = entry.originator();
+        let sender = entry.quota_owner();
         if self.conversations.has_room(receiver, &sender) {
             return true;
         }
@@ -238,7 +238,7 @@ impl State {
         let key = subject.key.clone();
 
         // Charge the sender's quota for both a notification and a message.
-        self.charge(receiver, &entry, 2 * RECORD_BYTES);
+        self.charge_quota(receiver, &entry, 2 * RECORD_BYTES);
         self.conversation_for(receiver, subject, &entry);
         let message = self.send(receiver, &key, Digest::from_entry(entry), effects);
 
@@ -261,7 +261,7 @@ impl State {
         let waiting = self.waiting_digest(receiver, subject, &entry, is_due_now);
         let added = waiting.add(entry.clone());
         if added == AddOutcome::Named {
-            self.charge(receiver, &entry, 0);
+            self.charge_quota(receiver, &entry, 0);
         }
 
         // A group without `group_wait` is due immediately.
@@ -341,7 +341,7 @@ impl State {
             .conversations
             .entry(subject.key.clone())
             .or_insert_with(|| {
-                let owner = entry.originator();
+                let owner = entry.quota_owner();
                 receiver.quotas.charge(&owner, RECORD_BYTES);
                 receiver.limit_subjects += usize::from(matches!(subject.key, SubjectKey::Limit(_)));
                 Conversation::new(Arc::clone(&subject), owner, now)
@@ -352,13 +352,13 @@ impl State {
         conversation
     }
 
-    fn charge(&mut self, receiver: &Text, entry: &DigestEntry, extra_bytes: usize) {
+    fn charge_quota(&mut self, receiver: &Text, entry: &DigestEntry, extra_bytes: usize) {
         let quotas = &mut self.conversations.receiver_mut(receiver).quotas;
-        quotas.charge(&entry.originator(), entry.bytes() + extra_bytes);
+        quotas.charge(&entry.quota_owner(), entry.bytes() + extra_bytes);
     }
 
-    /// Records that the receiver was notified about the finding through alert `number`. Later
-    /// alerts are duplicates for the next `dedup_ms`.
+    /// Records that the receiver was notified about the finding's alerts up to and including
+    /// `number`. Later alerts are duplicates for the next `dedup_ms`.
     fn log_notification(
         &mut self,
         triaged: &TriagedAlert<'_>,
@@ -411,14 +411,14 @@ fn has_spread(triaged: &TriagedAlert<'_>, incident: &Incident, audience: Audienc
         // replies forever.
         Novelty::NewLocation => {
             audience == Audience::People
-                && (triaged.has_reopened || incident.has_location(triaged.alert))
+                && (triaged.reopened_incident || incident.has_location(triaged.alert))
         }
         Novelty::NewFinding | Novelty::Repeat => false,
     }
 }
 
-/// Describes where a finding spread to, such as `shop/cart on node-7`. Uses an agent's certificate
-/// name, because anything else can be spoofed.
+/// Describes where a finding spread to, such as `shop/cart on node-7`. For an alert from an agent,
+/// the node name comes from the agent's certificate, because alert fields can be spoofed.
 fn resource_with_node(alert: &StoredAlert) -> Text {
     let node = if alert.sender.is_agent() {
         &alert.sender.name

@@ -8,7 +8,7 @@ use crate::delivery::outbox::DeliveryState;
 use crate::fleet::producers::LaneProgress;
 
 impl State {
-    /// Renders the whole state in a fixed order.
+    /// Renders the main tables and the counters in a fixed order.
     pub(crate) fn render(&self) -> String {
         let mut text = String::new();
         self.write(&mut text)

@@ -1,5 +1,5 @@
 //! Starts a new cluster from existing state, when restoring a backup or recovering from a single
-//! surviving member.
+//! surviving member. Also applies membership changes.
 
 use uuid::Uuid;
 
@@ -22,7 +22,7 @@ pub struct NewCluster {
     /// Action for the audit log.
     pub action: &'static str,
     /// Whether to start the new cluster at `at` even if the state's clock is further ahead.
-    pub sets_clock_back: bool,
+    pub set_clock_back: bool,
 }
 
 impl State {
@@ -43,20 +43,20 @@ impl State {
             at,
             author,
             action,
-            sets_clock_back,
+            set_clock_back,
         } = new_cluster;
         let ancestor = self.cluster_id.replace(*cluster);
         self.membership.start_new_cluster(ancestor, *member_id);
-        if *sets_clock_back && *at < self.now {
+        if *set_clock_back && *at < self.now {
             self.set_clock_back(*at);
         }
         self.expiry_clock.advance(self.now, *at);
         self.now = self.now.max(*at);
 
         // Alerts without a sequence number get their IDs from `direct_through`. The old cluster may
-        // have assigned higher IDs and archived those alerts. To avoid reusing them, jump to the
-        // current Unix time in milliseconds, which is higher because a cluster averages less than
-        // one direct alert per millisecond.
+        // have assigned higher IDs and archived those alerts. To avoid reusing those IDs, advance
+        // the counter to the current Unix time in milliseconds. That exceeds any number assigned so
+        // far, because a cluster averages less than one direct alert per millisecond.
         self.direct_through = self.direct_through.max(self.now.0);
 
         self.accounts.end_sessions();

@@ -145,8 +145,8 @@ impl State {
         };
         conversation.sent_at = Some(now);
 
-        // Mark the conversation active so that it keeps its lead, no matter how long the findings
-        // have waited.
+        // Mark the conversation active so that it keeps its lead message, no matter how long the
+        // findings have waited.
         let active_at = std::mem::replace(&mut conversation.active_at, now);
         self.counters.routed_sent_later += digest.len();
         let message = self.send(receiver, subject, digest, effects);
@@ -174,7 +174,7 @@ impl State {
     ) -> Option<MessageKey> {
         let conversation = self.conversations.get(receiver, key)?;
         let subject = Arc::clone(&conversation.subject);
-        let first_sender = digest.named().next().map(DigestEntry::originator);
+        let first_sender = digest.named().next().map(DigestEntry::quota_owner);
         let owner = first_sender.unwrap_or_else(|| conversation.owner.clone());
 
         let find_message = |key| {
@@ -273,7 +273,7 @@ impl State {
         );
     }
 
-    /// Enqueues a watchdog notification, replacing any that's still pending. Watchdogs aren't
+    /// Enqueues a watchdog notification, or refreshes one that's still pending. Watchdogs aren't
     /// counted as alerts.
     pub(super) fn send_watchdog(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
         let entry = DigestEntry::new(direct_id(alert, Sequence(0)), alert, self.now);
@@ -299,7 +299,7 @@ impl State {
                 let outbox_entry = OutboxEntry::new(
                     &target.receiver,
                     Arc::clone(&subject),
-                    alert.originator(),
+                    alert.quota_owner(),
                     (Purpose::Post, message),
                     Arc::clone(&digest),
                     self.now,

@@ -183,7 +183,8 @@ impl State {
             self.mark_decided(&expired);
         }
 
-        // A message may also have been held open by a notice-only incident that was just removed.
+        // Check every message, not just those about expired incidents. A message may have been held
+        // open by a low-priority incident that the sweep just removed.
         self.update_messages(|_| true, effects);
     }
 
@@ -216,7 +217,7 @@ impl State {
             return Vec::new();
         };
 
-        let mut elsewhere: BTreeSet<AlertId> = self
+        let mut unseen_incidents: BTreeSet<AlertId> = self
             .undelivered_digests()
             .filter(|(_, name)| **name == receiver)
             .flat_map(|(digest, _)| digest.incidents.keys().copied())
@@ -226,7 +227,7 @@ impl State {
             .values()
             .filter(|other| other.post > message.post)
         {
-            elsewhere.extend(&later.incidents);
+            unseen_incidents.extend(&later.incidents);
         }
 
         // Include earlier messages, because a more severe finding starts a new message.
@@ -248,7 +249,7 @@ impl State {
                 let is_more_severe = incident.priority.is_above(message.digest.priority);
                 let has_seen_all = !is_more_severe
                     && !incident.has_unreported_findings
-                    && !elsewhere.contains(&incident.id)
+                    && !unseen_incidents.contains(&incident.id)
                     && lists_all_rules(incident);
                 SeenIncident {
                     id: incident.id,

@@ -176,7 +176,8 @@ impl State {
         new: NewRevocation,
         author: &Author,
     ) -> Result<Change, UserActionError> {
-        // An attacker who stole an agent's key may also have the current join tokens.
+        // Record the current join tokens with the revocation, because an attacker who stole an
+        // agent's key may have them too.
         let tokens = self
             .agent_tokens
             .iter()

@@ -85,8 +85,8 @@ impl ConfigVersions {
         current.is_some() && file.is_some() && file != current
     }
 
-    /// Returns whether any member's file has shared sections, which a user's change would make
-    /// stale.
+    /// Returns whether any member's file has shared sections. If so, a change applied by a user
+    /// would leave that file outdated.
     pub fn is_managed_by_files(&self) -> bool {
         self.files
             .values()

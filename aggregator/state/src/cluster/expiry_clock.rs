@@ -1,6 +1,7 @@
 //! The clock used for retention. It ignores a jump in cluster time until the jump is confirmed,
 //! because a bad clock is indistinguishable from an outage or a restore. An operator can confirm a
-//! jump immediately. Otherwise, the leader confirms it after a day if the clocks still agree.
+//! jump immediately. Otherwise, the leader confirms it after a day if the members' clocks still
+//! agree.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,7 @@ pub(crate) struct ExpiryClock {
 pub struct TimeJump {
     /// The sum of the jumps.
     pub length_ms: u64,
-    /// When the leader may confirm them.
+    /// When the leader may confirm the jumps.
     pub held_until: UnixMillis,
 }
 

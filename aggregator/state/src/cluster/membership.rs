@@ -279,7 +279,7 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn add(membership: &mut Membership, at: u64) -> u64 {
+    fn add_member(membership: &mut Membership, at: u64) -> u64 {
         let (raft, ingest) = ("four:5051".into(), "four:5050".into());
         let change = MembershipChange::Add {
             name: "four".into(),
@@ -312,7 +312,7 @@ mod tests {
     #[test]
     fn accepts_only_unused_unexpired_tokens() {
         let mut membership = Membership::default();
-        let member_id = add(&mut membership, 0);
+        let member_id = add_member(&mut membership, 0);
         let JoiningMember { token, name, .. } = membership.joining[&member_id].clone();
         assert!(
             membership
@@ -357,16 +357,16 @@ mod tests {
     fn ids_are_never_reused() {
         let mut membership = Membership::default();
         membership.set_members([1, 2, 3].into());
-        assert_eq!(add(&mut membership, 0), 4);
+        assert_eq!(add_member(&mut membership, 0), 4);
         membership
             .apply(UnixMillis(0), MembershipChange::CancelJoin { node: 4 })
             .unwrap();
-        assert_eq!(add(&mut membership, 0), 5, "IDs are not reused");
+        assert_eq!(add_member(&mut membership, 0), 5, "IDs are not reused");
         membership.set_members([1, 2, 3, 5].into());
         membership.set_members([1, 2, 3].into());
         assert!(membership.was_removed(5) && !membership.was_removed(3));
         assert_eq!(
-            add(&mut membership, 0),
+            add_member(&mut membership, 0),
             6,
             "a former member's ID is not reused"
         );
@@ -378,7 +378,7 @@ mod tests {
         let wrong_token = 8;
         let [disk, other_disk, late_disk] = [1, 2, 3];
         let mut membership = Membership::default();
-        let member_id = add(&mut membership, 0);
+        let member_id = add_member(&mut membership, 0);
         assert_eq!(
             join(&mut membership, 0, member_id, wrong_token, "four", disk),
             Err(MembershipError::WrongToken)
@@ -405,7 +405,7 @@ mod tests {
         );
 
         // Tokens expire after 24 hours.
-        let late_id = add(&mut membership, HOUR_MS);
+        let late_id = add_member(&mut membership, HOUR_MS);
         assert_eq!(
             join(
                 &mut membership,
@@ -423,7 +423,7 @@ mod tests {
     fn join_tokens_are_limited() {
         let mut membership = Membership::default();
         for _ in 0..JOINING_MAX {
-            add(&mut membership, 0);
+            add_member(&mut membership, 0);
         }
         let change = MembershipChange::Add {
             name: "x".into(),

@@ -1,4 +1,4 @@
-//! The members and their shared configuration.
+//! Cluster membership, the shared configuration, and the clock used for retention.
 
 pub(crate) mod config;
 pub(crate) mod expiry_clock;

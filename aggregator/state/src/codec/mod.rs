@@ -150,8 +150,8 @@ impl Encoded {
         let raw = value.to_format(format)?;
         let (bytes, raw_length) = if T::IS_COMPRESSED && raw.len() >= COMPRESSED_BYTES_MIN {
             let mut compressed = zstd::bulk::compress(&raw, COMPRESSION_LEVEL)?;
-            // The log caches recent entries and accounts only for their length, so spare capacity
-            // would be untracked memory.
+            // The Raft log caches recent entries and accounts only for their length, so spare
+            // capacity would be untracked memory.
             compressed.shrink_to_fit();
             (compressed, Some(raw.len()))
         } else {

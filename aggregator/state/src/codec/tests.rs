@@ -152,7 +152,7 @@ fn commands() -> Vec<Command> {
         action,
     });
 
-    let archived = Command::AdvanceArchive { at, batch };
+    let advance_archive = Command::AdvanceArchive { at, batch };
     let config = NewConfig {
         text: "route: {}".into(),
         digest: 1,
@@ -160,7 +160,7 @@ fn commands() -> Vec<Command> {
         source_member: Some(1),
         base_version: None,
     };
-    let configured = Command::UserAction {
+    let apply_config = Command::UserAction {
         at,
         author: ada(),
         action: UserAction::ApplyConfig(config),
@@ -175,7 +175,7 @@ fn commands() -> Vec<Command> {
         id: "1a2b3c4d".into(),
         token,
     });
-    let token = Command::UserAction {
+    let create_token = Command::UserAction {
         at,
         author: ada(),
         action: token,
@@ -222,7 +222,7 @@ fn commands() -> Vec<Command> {
         decision: Decision::Acknowledge,
         note: "mine".into(),
     };
-    let acknowledged = Command::UserAction {
+    let acknowledge = Command::UserAction {
         at,
         author: ada(),
         action,
@@ -239,11 +239,11 @@ fn commands() -> Vec<Command> {
     );
 
     let others = [
-        acknowledged,
+        acknowledge,
         flood,
-        archived,
-        configured,
-        token,
+        advance_archive,
+        apply_config,
+        create_token,
         unhealthy,
         nightly,
     ]
@@ -275,7 +275,7 @@ fn replay(format: u32, commands: impl IntoIterator<Item = Command>) -> State {
         at: UnixMillis(1),
         author: ada(),
         action: "restore",
-        sets_clock_back: false,
+        set_clock_back: false,
     });
     state.set_members([1, 2, 3].into());
     state.set_members([1, 2].into());
@@ -310,7 +310,8 @@ fn reads_every_format() {
     }
 }
 
-/// Members running different releases compare checksums of these bytes.
+/// The encoding must be exact, because members running different releases compare checksums of the
+/// encoded state.
 #[test]
 fn fixtures_round_trip_byte_for_byte() {
     for format in FIRST_FORMAT.max(FORMAT - 1)..=FORMAT {
@@ -400,7 +401,7 @@ fn compresses_large_command_and_rejects_wrong_length() {
 }
 
 /// Describes each stored type's layout: the names, order and types of its fields and variants.
-fn types() -> String {
+fn type_layouts() -> String {
     let (mut tracer, samples) = (Tracer::new(tracer_config()), Samples::new());
     macro_rules! trace {
         ($($stored:ty),* $(,)?) => { $(tracer.trace_type::<$stored>(&samples).unwrap();)* };
@@ -460,7 +461,7 @@ fn types() -> String {
 
 #[test]
 fn stored_types_change_only_with_the_format() {
-    let types = types();
+    let types = type_layouts();
     let bytes = fixture(FORMAT, "types.txt", || types.clone().into_bytes());
     let expected = String::from_utf8(bytes).unwrap();
     let changed: Vec<_> = types

@@ -138,7 +138,8 @@ impl<K: Ord + Copy, V: Clone + PartialEq> PartialEq for PersistentMap<K, V> {
 impl<K: Ord + Copy, V: Clone + Eq> Eq for PersistentMap<K, V> {}
 
 impl<K: Copy, V> Part<K, V> {
-    /// Inserts an entry. Returns the upper half if the part had to be split.
+    /// Inserts an entry. If the part had to be split, returns the new part, which holds the higher
+    /// keys.
     fn insert(&mut self, at: usize, key: K, value: V) -> Option<Self> {
         if self.keys.len() == self.keys.capacity() {
             let growth = GROWTH_MAX.min(self.keys.len());
@@ -152,10 +153,10 @@ impl<K: Copy, V> Part<K, V> {
         }
 
         // When appending, split at the end so that ascending keys produce full parts.
-        let middle = if at == PART_MAX { at } else { PART_MAX / 2 };
+        let split_at = if at == PART_MAX { at } else { PART_MAX / 2 };
         let upper = Self {
-            keys: self.keys.split_off(middle),
-            values: self.values.split_off(middle),
+            keys: self.keys.split_off(split_at),
+            values: self.values.split_off(split_at),
         };
         self.shrink_to_fit();
         Some(upper)

@@ -25,7 +25,7 @@ const DEAD_LETTERS_MAX: usize = 1_000;
 pub struct ArchiveAlert {
     /// The alert ID, which archives can use for deduplication.
     pub alert_id: AlertId,
-    /// When the cluster accepted it.
+    /// When the cluster accepted the alert.
     pub received_at: UnixMillis,
     /// The index of the Raft log entry that contains the alert.
     pub log_index: u64,
@@ -37,7 +37,7 @@ pub struct ArchiveAlert {
     /// The finding's alert count in its deduplication window, including this alert.
     pub seen: u64,
     pub outcome: AlertOutcome,
-    /// Who sent it.
+    /// Who delivered the alert to the cluster.
     pub sender: Sender,
     /// The alert, with its processes.
     pub alert: Arc<Alert>,

@@ -73,7 +73,7 @@ pub(crate) enum SubjectKey {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Conversation {
     pub(crate) subject: Arc<Subject>,
-    /// The sender of the first finding. The conversation counts against its quota.
+    /// The sender of the first finding. The conversation counts against that sender's quota.
     pub(crate) owner: Sender,
     /// The findings for the next notification, and when it is due.
     pub(crate) waiting: Option<Digest>,
@@ -198,14 +198,16 @@ impl Subject {
 
     /// Returns the key for a new message with these findings.
     ///
-    /// Every new key pages someone, so each message about an incident group gets a unique key.
+    /// A paging service pages only for a key that's new to it. Each message about an incident group
+    /// should page, so it gets a unique key. A rate-limit summary's key depends only on its rule.
     /// Other messages reuse their key as long as the findings, incidents and priority are
     /// unchanged.
     pub(crate) fn message_key(&self, digest: &Digest) -> MessageKey {
         let (seed, is_repeatable) = match &self.key {
             SubjectKey::Limit(rule) => return MessageKey(hash_strings(0, [&**rule])),
             SubjectKey::IncidentGroup(IncidentGroupKey(key)) => (*key, false),
-            // Findings that are counted but not listed could be new.
+            // Don't reuse the key if any findings are counted but not listed, because they could be
+            // new.
             SubjectKey::Activity(SpreadKey(key)) | SubjectKey::Group(GroupKey(key)) => {
                 (*key, digest.unnamed_count() == 0)
             }

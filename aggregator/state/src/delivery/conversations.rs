@@ -28,7 +28,7 @@ const LIMITS: QuotaLimits = QuotaLimits {
 pub(crate) const RECORD_BYTES: usize = 700;
 
 /// The maximum number of rules per receiver that can have their own rate-limit summary at a time.
-pub(crate) const LIMIT_SUBJECTS_MAX: usize = 1_000;
+pub(crate) const SUMMARIES_MAX: usize = 1_000;
 
 /// The normal sweep interval, and the shorter one used while a sender is over quota.
 const SWEEP_INTERVAL_MS: u64 = 60_000;
@@ -117,8 +117,7 @@ impl Conversations {
     /// Returns whether this rule can have its own rate-limit summary for the receiver.
     pub(crate) fn has_room_for_summary(&self, receiver: &Text, subject: &SubjectKey) -> bool {
         self.receiver(receiver).is_none_or(|receiver| {
-            receiver.limit_subjects < LIMIT_SUBJECTS_MAX
-                || receiver.conversations.contains_key(subject)
+            receiver.limit_subjects < SUMMARIES_MAX || receiver.conversations.contains_key(subject)
         })
     }
 
@@ -237,9 +236,9 @@ impl Receiver {
         }
     }
 
-    /// Evicts delivered messages from senders that are low on quota, closed messages first and then
-    /// oldest first. Keeps open messages that cover another sender's incident. Returns the number
-    /// of evicted messages that were still open and updatable.
+    /// Evicts delivered messages from senders that are near their quota, starting with closed
+    /// messages and then going by age. Keeps open messages that cover another sender's incident.
+    /// Returns the number of evicted messages that were still open and updatable.
     fn evict_messages(&mut self, name: &Text, outbox: &Outbox, incidents: &Incidents) -> u64 {
         let involves_other_senders = |message: &Message| {
             let mut covered = message.incidents.iter().filter_map(|id| incidents.get(*id));

@@ -11,7 +11,7 @@ use crate::{FailureReason, NotificationId, Sender, UnixMillis};
 
 /// Maximum number of dead letters. Past this limit, the sender using the most space loses its
 /// oldest dead letter.
-pub(crate) const LETTERS_MAX: usize = 1_000;
+pub(crate) const DEAD_LETTERS_MAX: usize = 1_000;
 /// Maximum total size of the alerts in dead letters.
 const BYTES_MAX: usize = 16 << 20;
 
@@ -34,8 +34,9 @@ pub(crate) struct DeadLetter {
 }
 
 impl DeadLetter {
-    /// A restore dead-letters the whole outbox, which has its own, larger limits. Those dead
-    /// letters are kept until an operator resends or discards them.
+    /// Dead letters created by a restore are exempt from the limits, because a restore dead-letters
+    /// the whole outbox, which can be larger. They're kept until an operator resends or discards
+    /// them.
     fn is_evictable(&self) -> bool {
         self.reason != FailureReason::Restored
     }
@@ -51,7 +52,7 @@ impl DeadLetters {
         self.by_id.insert(id, letter);
 
         let mut evicted = 0;
-        while self.evictable_len > LETTERS_MAX
+        while self.evictable_len > DEAD_LETTERS_MAX
             || (self.evictable_bytes > BYTES_MAX && self.evictable_len > 1)
         {
             let Some(id) = self.eviction_candidate() else {

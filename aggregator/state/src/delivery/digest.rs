@@ -22,7 +22,7 @@ const LISTED_LIMITS: QuotaLimits = QuotaLimits {
     sender: 500,
 };
 /// Maximum number of distinct [`Kind`]s. Senders can make up rule names and hostnames, so half of
-/// the slots are reserved for senders that don't have one yet.
+/// the slots are reserved for senders that don't have a slot yet.
 const KINDS_MAX: usize = 100;
 /// Maximum number of samples kept from the counted findings.
 const SAMPLES_MAX: usize = 3;
@@ -145,8 +145,8 @@ impl DigestEntry {
     }
 
     /// Returns the sender whose quotas the entry counts against.
-    pub(crate) fn originator(&self) -> Sender {
-        self.sender.originator(&self.hostname)
+    pub(crate) fn quota_owner(&self) -> Sender {
+        self.sender.quota_owner(&self.hostname)
     }
 
     /// Returns the entry's size for quota purposes.
@@ -207,7 +207,7 @@ impl Digest {
 
     /// Adds a finding in as much detail as there is room for.
     pub(crate) fn add(&mut self, entry: DigestEntry) -> AddOutcome {
-        self.extend_to(&entry);
+        self.update_priority_and_end_time(&entry);
         if let Some(incident) = entry.incident {
             add_incident(&mut self.incidents, incident, entry.priority);
         }
@@ -234,7 +234,7 @@ impl Digest {
 
     /// Counts a rate-limited alert without tracking its incident's status.
     pub(crate) fn summarize(&mut self, entry: DigestEntry, is_notified: bool) {
-        self.extend_to(&entry);
+        self.update_priority_and_end_time(&entry);
         self.count(&entry, is_notified);
 
         if self.samples.len() < SAMPLES_MAX {
@@ -248,7 +248,7 @@ impl Digest {
         }
     }
 
-    fn extend_to(&mut self, entry: &DigestEntry) {
+    fn update_priority_and_end_time(&mut self, entry: &DigestEntry) {
         self.priority = self.priority.most_severe(entry.priority);
         self.until = self.until.max(entry.received_at);
     }
@@ -302,7 +302,7 @@ impl Digest {
     }
 
     fn list(&mut self, entry: DigestEntry) -> AddOutcome {
-        let sender = entry.originator();
+        let sender = entry.quota_owner();
         if !self.listed_quotas.has_room(&sender, LISTED_LIMITS) {
             self.count(&entry, false);
             return AddOutcome::Counted;
@@ -317,13 +317,13 @@ impl Digest {
 
     fn unlist(&mut self, key: &EntryKey) -> Option<DigestEntry> {
         let entry = self.listed.remove(key)?;
-        self.listed_quotas.release(&entry.originator(), 1);
+        self.listed_quotas.release(&entry.quota_owner(), 1);
         Some(entry)
     }
 
     fn count(&mut self, entry: &DigestEntry, is_notified: bool) {
         let kind = Kind {
-            sender: entry.originator(),
+            sender: entry.quota_owner(),
             hostname: entry.hostname.clone(),
             rule: entry.rule.clone(),
             priority: entry.priority,
@@ -379,7 +379,9 @@ impl Digest {
         removed
     }
 
-    /// Recomputes the priority and the incidents, if the remaining findings have enough detail.
+    /// Recomputes the priority and the incidents after a removal. Keeps the old priority if any
+    /// findings overflowed, and the old incidents if any findings are unnamed, because those
+    /// details weren't stored.
     fn recompute(&mut self) {
         let priorities = self.named().map(|entry| entry.priority);
         let most_severe = priorities
@@ -426,10 +428,10 @@ impl Digest {
         self.shown.first().filter(|_| self.len() == 1)
     }
 
-    /// Charges the senders of the named findings for their memory, and `owner` for the rest.
+    /// Charges each finding's memory to its sender, and the rest of the digest to `owner`.
     pub(crate) fn charge_to(&self, quotas: &mut Quotas, owner: &Sender) {
         for entry in self.named().chain(&self.samples) {
-            quotas.charge(&entry.originator(), entry.bytes());
+            quotas.charge(&entry.quota_owner(), entry.bytes());
         }
         for kind in self.counted.keys() {
             let bytes = REFERENCE_BYTES + kind.hostname.len() + kind.rule.len();

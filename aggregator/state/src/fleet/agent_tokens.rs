@@ -63,8 +63,8 @@ pub enum AgentTokenChange {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct AgentTokens {
     by_id: BTreeMap<Text, AgentToken>,
-    /// Preloaded tokens that were revoked or replaced. A member that still has one in its
-    /// configuration must not bring it back by restarting.
+    /// Preloaded tokens that were revoked or replaced. They're remembered so that a member with an
+    /// outdated configuration can't reactivate one by restarting.
     retired: BTreeSet<SecretHash>,
 }
 

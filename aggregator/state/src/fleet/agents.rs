@@ -1,6 +1,6 @@
 //! The agent registry, which tracks each agent's status, last heartbeat and connection state.
 //!
-//! Heartbeats aren't written to the Raft log. The leader collects them and proposes only the
+//! Most heartbeats aren't written to the Raft log. The leader collects them and proposes only the
 //! changes. See the aggregator's `agents` module.
 
 use std::collections::BTreeMap;
@@ -241,7 +241,7 @@ impl Agents {
 
     /// Returns the number of heartbeats from agents that weren't registered because of the agent
     /// limit.
-    pub fn rejected(&self) -> u64 {
+    pub fn limit_exceeded_count(&self) -> u64 {
         self.rejected
     }
 
@@ -265,7 +265,7 @@ impl Agents {
         }
     }
 
-    /// Removes agents that have been stopped or offline for a long time.
+    /// Removes agents that have been disconnected for a long time, and prunes old removal records.
     pub(crate) fn expire(&mut self, now: UnixMillis) {
         self.by_name.retain(|_, agent| match agent.state {
             AgentState::Connected => true,

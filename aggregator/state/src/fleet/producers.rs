@@ -21,8 +21,8 @@ pub(crate) const SPOOLS_MAX: usize = 200_000;
 /// agents can share a certificate.
 pub(crate) const SPOOLS_PER_NODE_MAX: usize = 128;
 
-/// Maximum number of lanes per spool, after which the least recently used is evicted. An agent has
-/// three lanes, and a member has one per run.
+/// Maximum number of lanes per spool, after which the least recently used is evicted. An agent's
+/// spool has three lanes, and a member's HTTP input spool has one per generation.
 pub(crate) const LANES_PER_SPOOL_MAX: usize = 24;
 
 /// A spool expires after this long without alerts, unless it is a registered agent's latest spool.
@@ -92,7 +92,7 @@ impl LaneProgress {
     };
 
     /// Returns the lane's progress after storing a batch.
-    pub(crate) fn after(
+    pub(crate) fn after_batch(
         mut self,
         start: BatchStart,
         items: impl IntoIterator<Item = ItemSpan>,
@@ -210,7 +210,8 @@ impl Producers {
         for node in self.by_owner.keys() {
             let mut spools = self.spools_by_last_use(node);
 
-            // A running agent can go months without raising an alert.
+            // Keep a registered agent's latest spool, because a running agent can go months without
+            // raising an alert.
             if agents.get(node).is_some() {
                 spools.pop();
             }

@@ -1,5 +1,5 @@
-//! Revoked certificates. They are identified by name and time, because an attacker may have renewed
-//! a stolen certificate any number of times.
+//! Revoked certificates. A revocation covers every certificate issued for a name up to a point in
+//! time, because an attacker may have renewed a stolen certificate any number of times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -10,10 +10,12 @@ use tiercel_tls::{Identity, Role};
 
 use crate::{Author, AuthorKind, Change, SecretHash, UnixMillis, UserActionError};
 
-/// Maximum number of revoked names per quota. Each client certificate has its own quota, and all
-/// other authors share one. An attacker with stolen credentials can create users but not client
-/// certificates, and so can't block a revocation by exhausting the limit. Names are never removed,
-/// because certificate lifetimes are unbounded.
+/// Maximum number of revoked names per quota. Names are never removed, because certificate
+/// lifetimes are unbounded.
+///
+/// Each author with a client certificate has a separate quota, and all other authors share one. An
+/// attacker with stolen credentials can create users but not client certificates, and so can't
+/// block a revocation by exhausting every quota.
 const REVOCATIONS_MAX: usize = 5_000;
 
 /// A request to revoke all of a name's certificates whose validity period has already started.

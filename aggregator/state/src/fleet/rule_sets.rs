@@ -69,7 +69,7 @@ mod tests {
     use crate::{Command, Reply, State, UnixMillis, UserAction};
 
     #[test]
-    fn unused_rule_sets_are_evicted_first() {
+    fn only_unused_rule_sets_are_evicted() {
         let mut state = State::default();
 
         let store = |state: &mut State, sha256: String, bytes: usize| {

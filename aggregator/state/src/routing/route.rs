@@ -1,7 +1,7 @@
-//! The route tree, which selects an alert's receivers.
+//! The route tree, which selects an alert's receivers, and inhibition rules.
 //!
-//! The member that receives an alert evaluates the tree and includes the result in its proposal, so
-//! the state machine never needs the tree.
+//! The member that receives an alert evaluates both and includes the results in its proposal, so
+//! the state machine never needs either.
 
 use std::fmt;
 use std::sync::Arc;
@@ -120,14 +120,14 @@ impl Route {
 
     /// Returns this route and its descendants, each with the conditions on its path from the root.
     /// Children come before their parent, which selects its receiver only if no child matches.
-    pub fn all(&self) -> Vec<(Vec<String>, &Self)> {
+    pub fn flatten(&self) -> Vec<(Vec<String>, &Self)> {
         let path = vec![self.conditions()];
-        let descendants = self.children.iter().flat_map(Self::all);
-        let mut all: Vec<_> = descendants
+        let descendants = self.children.iter().flat_map(Self::flatten);
+        let mut routes: Vec<_> = descendants
             .map(|(rest, route)| ([&*path, &*rest].concat(), route))
             .collect();
-        all.push((path, self));
-        all
+        routes.push((path, self));
+        routes
     }
 
     /// Visits the routes that select a receiver. Returns whether this route matched.
@@ -218,8 +218,9 @@ impl Route {
         }
     }
 
-    /// Returns the name of the interval that mutes the route now: a mute interval that contains the
-    /// time, or the first active interval if no active interval contains it.
+    /// Returns the name of the interval that mutes the route at `now`. This is a mute interval that
+    /// contains `now` or, if `now` is outside all of the route's active intervals, the first active
+    /// interval.
     fn muted_by(&self, now: UnixMillis) -> Option<&Text> {
         let mute = self
             .mute_time_intervals
@@ -256,7 +257,7 @@ impl Route {
         let labels: Vec<(Text, Text)> = group_by
             .labels
             .iter()
-            .map(|name| (name.clone(), label(alert, name)))
+            .map(|name| (name.clone(), label_value(alert, name)))
             .collect();
 
         let conditions = self.conditions();
@@ -306,7 +307,8 @@ pub struct InhibitRule {
 }
 
 impl InhibitRule {
-    /// Evaluates the rule. Returns `None` if the alert is neither a source nor a target.
+    /// Evaluates the rule. Returns `None` if the alert is neither a source nor a target, or if it's
+    /// missing an `equal` label and `equal_if_missing` is false.
     ///
     /// The key includes the sender kind, because an alert that anyone can post must not inhibit an
     /// agent's alert.
@@ -327,7 +329,7 @@ impl InhibitRule {
         let values: Vec<String> = self
             .equal
             .iter()
-            .map(|name| label(alert, name).to_string())
+            .map(|name| label_value(alert, name).to_string())
             .collect();
         if !self.equal_if_missing && values.iter().any(String::is_empty) {
             return None;
@@ -350,7 +352,7 @@ impl InhibitRule {
 
 /// Returns a label's value, or an empty string if it is missing. Some Falco versions send `<NA>`
 /// for a missing field.
-fn label(alert: &Alert, name: &str) -> Text {
+fn label_value(alert: &Alert, name: &str) -> Text {
     match name {
         "rule" => alert.rule.clone(),
         "priority" => alert.priority.name().into(),
@@ -550,14 +552,14 @@ mod tests {
             databases ["", "rule = A, priority <= error", "hostname =~ db.*"] NotMatched("hostname =~ db.*")
             rest ["", ""] NotReached"#]].assert_eq(&results.join("\n"));
 
-        // `all` lists children before their parent. The number is the path length.
-        let all: Vec<_> = root
-            .all()
+        // `flatten` lists children before their parent. The number is the path length.
+        let routes: Vec<_> = root
+            .flatten()
             .into_iter()
             .map(|(path, route)| format!("{} {}", route.receiver, path.len()))
             .collect();
         assert_eq!(
-            all,
+            routes,
             [
                 "chat 2",
                 "shells 2",

@@ -22,7 +22,7 @@ impl Inhibition {
     }
 }
 
-/// Active source alerts, by key and whether they are targets too.
+/// Active source alerts, keyed by their inhibition key and by whether they are also targets.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct InhibitionSources {
     sources: ExpiringMap<(InhibitionKey, bool), Source>,
@@ -45,7 +45,7 @@ impl InhibitionSources {
                 continue;
             };
             let key = (inhibition.key, inhibition.is_source_and_target());
-            let sender = alert.originator();
+            let sender = alert.quota_owner();
 
             // Extending an active source doesn't use additional quota.
             let sender = match self.sources.remove(key) {

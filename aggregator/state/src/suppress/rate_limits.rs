@@ -58,7 +58,8 @@ pub(crate) enum Pool {
     /// Drained by every notification about the resource. The resource can't use the reserve until
     /// this bucket has refilled.
     Recent,
-    /// Like `Recent`, but for critical alerts, so that less severe alerts do not hide them.
+    /// Like `Recent`, but for critical alerts, so that a less severe alert can't lock a critical
+    /// one out of the reserve.
     RecentCritical,
 }
 
@@ -96,9 +97,9 @@ impl Charges {
     /// Computes the charges for a notification about the alert. Costs are durations: `token_us` is
     /// the time to regain one token, and `size_us` is the time to refill an empty bucket.
     fn new(alert: &StoredAlert, token_us: u64, size_us: u64) -> Self {
-        let originator = alert.originator();
-        let kind = originator.kind.name();
-        let name = &*originator.name;
+        let quota_owner = alert.quota_owner();
+        let kind = quota_owner.kind.name();
+        let name = &*quota_owner.name;
         let rule = BucketKey::new([&*alert.rule, kind]);
         let sender = BucketKey::new([&*alert.rule, kind, name]);
         let resource = BucketKey::new([&*alert.rule, kind, name, &*alert.resource]);
@@ -228,9 +229,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// No rule, sender or resource ever exceeds its quota.
+        /// No rule, sender or resource ever exceeds its limit.
         #[test]
-        fn quotas_are_never_exceeded(
+        fn limits_are_never_exceeded(
             rate in 1_u32..6_000,
             burst in 4_u32..200,
             alerts in prop::collection::vec((0_u64..3_000, 0_usize..6, 0_usize..3), 1..600),
@@ -307,7 +308,7 @@ mod tests {
         };
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_on("shop")), 15);
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_on("blog")), 15);
-        // The sender's quota is exhausted, but the reserve allows one notification for a new
+        // The sender has reached its limit, but the reserve allows one notification for a new
         // resource.
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_on("shop")), 0);
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_on("mail")), 1);

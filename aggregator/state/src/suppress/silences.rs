@@ -189,15 +189,22 @@ impl Matchers {
     /// Returns whether all matchers are known to match. The alert is decoded only if the rule,
     /// hostname and priority are inconclusive.
     fn all_match_labels(&self, labels: &Labels<'_>) -> bool {
-        let head = |matcher: &Matcher| {
+        let match_without_body = |matcher: &Matcher| {
             matcher.matches_properties(labels.rule, labels.hostname, labels.priority)
         };
-        if self.0.iter().any(|matcher| head(matcher) == Some(false)) {
+        if self
+            .0
+            .iter()
+            .any(|matcher| match_without_body(matcher) == Some(false))
+        {
             return false;
         }
 
-        let mut rest = self.0.iter().filter(|matcher| head(matcher).is_none());
-        rest.all(|matcher| labels.alert().is_some_and(|alert| matcher.matches(alert)))
+        let mut undecided = self
+            .0
+            .iter()
+            .filter(|matcher| match_without_body(matcher).is_none());
+        undecided.all(|matcher| labels.alert().is_some_and(|alert| matcher.matches(alert)))
     }
 
     /// Returns whether the matchers use only labels that are the same on all of a finding's hosts.
@@ -255,7 +262,7 @@ impl From<Matchers> for Vec<String> {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Silences {
     by_id: BTreeMap<Uuid, Silence>,
-    /// Alerts suppressed by silences that were removed.
+    /// Number of alerts suppressed by silences that have since been pruned.
     expired_alerts: u64,
     /// Built lazily, and invalidated whenever a silence is added or removed.
     #[serde(skip)]
@@ -263,8 +270,9 @@ pub(crate) struct Silences {
 }
 
 impl Silences {
-    /// Adds a silence, or updates the one with the same ID. Suppressed alerts remain attributed to
-    /// their silence, so matchers and expired silences are immutable.
+    /// Adds a silence, or updates the one with the same ID. An update can't change the matchers or
+    /// an expired silence, because alerts that were already suppressed remain attributed to the
+    /// silence.
     pub(crate) fn set(
         &mut self,
         mut silence: Silence,
@@ -350,7 +358,8 @@ impl Silences {
         self.covers(&labels, has_other_hosts, now)
     }
 
-    /// Returns whether an active silence matches all counted findings of the given kind.
+    /// Like [`Self::covers_entry`], but for findings that a notification only counts by kind
+    /// instead of listing them.
     pub(crate) fn covers_kind(&self, kind: &Kind, now: UnixMillis) -> bool {
         let labels = Labels::new(&kind.rule, &kind.hostname, kind.priority, &[]);
         self.covers(&labels, kind.can_span_hosts, now)
@@ -373,7 +382,8 @@ impl Silences {
             .filter(move |silence| silence.state(now) == SilenceState::Active)
     }
 
-    /// Returns whether any silence started in the interval `(before, now]`.
+    /// Returns whether any silence, or a period of a recurring silence, started in the interval
+    /// `(before, now]`.
     pub(crate) fn any_started(&self, before: UnixMillis, now: UnixMillis) -> bool {
         self.by_id
             .values()

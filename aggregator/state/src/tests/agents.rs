@@ -108,7 +108,7 @@ fn disconnected_agents_eventually_expire() {
     );
 }
 
-/// Reconnecting resolves the incident for the first outage.
+/// Reconnecting resolves the incident for the first outage, so the second outage isn't a duplicate.
 #[test]
 fn second_outage_is_reported() {
     check(

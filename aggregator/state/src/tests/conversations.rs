@@ -112,7 +112,8 @@ struct World {
     silences: u64,
 
     messages: BTreeMap<(Text, MessageKey), ReceivedMessage>,
-    /// Notifications that arrived without the cluster's knowledge, and their messages.
+    /// Maps each notification that arrived, but whose delivery the cluster hasn't recorded, to its
+    /// message.
     unconfirmed: BTreeMap<NotificationId, (Text, MessageKey)>,
     expected: BTreeSet<FindingDelivery>,
     notified: BTreeSet<FindingDelivery>,
@@ -268,7 +269,7 @@ impl World {
     }
 
     fn fail_over(&mut self, were_received: bool) {
-        self.state = restored(&self.state);
+        self.state = snapshot_round_trip(&self.state);
         for notification in std::mem::take(&mut self.in_flight) {
             if were_received {
                 self.receive(&notification);
@@ -296,7 +297,8 @@ impl World {
         let key = (receiver.clone(), notification.message);
         self.unconfirmed.insert(notification.id, key.clone());
 
-        // A delayed reply about notices can outlive its incident, but still goes to its thread.
+        // A delayed reply about alerts with `Notice` priority can outlive its incident, but still
+        // goes to the incident's thread.
         let is_update = notification.event != NotificationEvent::Alert;
         let is_reply = notification
             .incident

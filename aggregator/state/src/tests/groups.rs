@@ -130,7 +130,8 @@ fn first_finding_is_sent_immediately_without_group_wait() {
 #[test]
 fn finding_is_resent_after_repeat_interval() {
     // The deduplication window is 300s, but `desk` has a `repeat_interval` of 600s. The alerts at
-    // 301s and 302s are therefore still duplicates, and the one at 650s notifies again.
+    // 301s and 302s are therefore still duplicates, and the one at 650s triggers another
+    // notification.
     check(
         "
         0s admit web-1 1 1 a@desk
@@ -494,9 +495,9 @@ fn pending_finding_keeps_its_highest_priority() {
 
 #[test]
 fn higher_priority_notifies_again() {
-    // A known finding notifies again the first time it becomes critical (alerts 4 to 6), both with
-    // grouping (`desk`, `chat`) and without (`hook`). Later alerts are suppressed, first as
-    // duplicates and then because the incident is acknowledged.
+    // A known finding triggers another notification the first time it becomes critical (alerts 4 to
+    // 6), both with grouping (`desk`, `chat`) and without (`hook`). Later alerts are suppressed,
+    // first as duplicates and then because the incident is acknowledged.
     check(
         "
         0s admit web-1 1 1 a@hook b@desk c@chat c^@chat

@@ -28,7 +28,7 @@ fn check(script: &str, expected: Expect) {
         // Restore from a snapshot after every command to simulate a leader change.
         let mut result = String::new();
         run(&mut state, line.trim_end_matches('!'), &mut result);
-        state = restored(&state);
+        state = snapshot_round_trip(&state);
         for rejection in result.lines().filter(|line| line.contains("rejected:")) {
             writeln!(output, "{time} {}", rejection.trim()).unwrap();
         }
@@ -133,7 +133,7 @@ fn session_is_one_thread_until_a_more_severe_finding() {
 }
 
 #[test]
-fn decision_does_not_carry_over_to_a_stolen_key() {
+fn decision_does_not_carry_over_to_another_origin() {
     check(
         "0s direct owner/a@pager
         1s acknowledge owner
@@ -507,7 +507,7 @@ fn reconnecting_agent_resolves_its_outage() {
 }
 
 #[test]
-fn rate_limit_summary_includes_commands() {
+fn rate_limit_summary_includes_examples() {
     check(
         "0s direct x-1 x-2 x-3 x-4 x-5 !\n60s tick",
         expect![[r#"
@@ -545,7 +545,8 @@ fn decision_does_not_cover_unseen_findings() {
     );
     assert_eq!(statuses(&state), [IncidentStatus::Open; 2]);
 
-    // The acknowledgment applies only to the unchanged incident, and the unseen finding pages.
+    // The acknowledgment applies only to the unchanged incident, and the unseen finding triggers a
+    // new page.
     state.apply(decide(at, seen.into(), Decision::Acknowledge, ""));
     assert_eq!(
         statuses(&state),

@@ -3,13 +3,13 @@
 
 mod agents;
 mod conversations;
-mod decisions;
 mod groups;
 mod incidents;
+mod notification_history;
 mod outbox;
+mod pipeline;
 mod properties;
 mod quotas;
-mod records;
 mod responses;
 mod silences;
 mod updates;
@@ -157,7 +157,7 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
     let completion = |result: AttemptResult| {
         let completions = args
             .iter()
-            .map(|text| attempt(text))
+            .map(|text| parse_attempt(text))
             .map(|(id, attempt)| Completion {
                 id,
                 attempt,
@@ -192,7 +192,7 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
         }
         "delivered" => completion(AttemptResult::Delivered { reference: None }),
         "sent" => {
-            let (id, attempt) = attempt(args[0]);
+            let (id, attempt) = parse_attempt(args[0]);
             let result = AttemptResult::Delivered {
                 reference: Some(args[1].into()),
             };
@@ -221,13 +221,13 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
         }),
         "expire-claim" => Command::ExpireClaims {
             at,
-            attempts: args.iter().map(|text| attempt(text)).collect(),
+            attempts: args.iter().map(|text| parse_attempt(text)).collect(),
             failed: Vec::new(),
         },
         "fail-claim" => Command::ExpireClaims {
             at,
             attempts: Vec::new(),
-            failed: args.iter().map(|text| attempt(text)).collect(),
+            failed: args.iter().map(|text| parse_attempt(text)).collect(),
         },
         "resend" => {
             let ids = args
@@ -369,7 +369,8 @@ fn batch(words: &[&str]) -> Batch {
     let [node, generation, first, rest @ ..] = words else {
         panic!("admit NODE GENERATION FIRST ITEM...")
     };
-    // `web-1=a` is agent web-1 with spool a; plain `web-1` has a spool with its own name.
+    // `web-1=a` is agent `web-1` with spool `a`. For a plain `web-1`, the spool is named after the
+    // agent.
     let (node, spool) = node.split_once('=').unwrap_or((node, node));
     let mut id = [0; 16];
     id[..spool.len()].copy_from_slice(spool.as_bytes());
@@ -537,7 +538,8 @@ fn target(receiver: &str) -> Target {
     }
 }
 
-/// `cause` inhibits `effect` for a minute; `both` matches both sides.
+/// Returns the inhibitions for a rule. `cause` inhibits `effect` for a minute, and `both` is both a
+/// source and a target.
 fn inhibitions(rule: &str) -> Vec<Inhibition> {
     let inhibition = |source_for_ms, is_target| {
         vec![Inhibition {
@@ -554,7 +556,7 @@ fn inhibitions(rule: &str) -> Vec<Inhibition> {
     }
 }
 
-fn attempt(text: &str) -> (NotificationId, u32) {
+fn parse_attempt(text: &str) -> (NotificationId, u32) {
     let (id, attempt) = text.split_once('/').unwrap();
     (
         NotificationId(id.parse().unwrap()),
@@ -615,7 +617,7 @@ fn describe(apply_result: &ApplyResult, output: &mut String) {
 }
 
 /// Round-trips the state through a snapshot.
-fn restored(state: &State) -> State {
+fn snapshot_round_trip(state: &State) -> State {
     State::from_format(FORMAT, &state.to_format(FORMAT).unwrap()).unwrap()
 }
 

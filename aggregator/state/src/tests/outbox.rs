@@ -218,9 +218,9 @@ fn dead_letters_can_be_resent() {
     );
 }
 
-/// The second watchdog replaces the first, which is still pending. Delivery starts at 121s, so the
-/// third gets its own notification. A watchdog isn't an alert: it has the placeholder ID `0-0-1-0`
-/// and doesn't count as `accepted`.
+/// The second watchdog replaces the first, which is still pending. That notification is claimed at
+/// 121s, so the third watchdog gets a new one. A watchdog isn't an alert: it has the placeholder ID
+/// `0-0-1-0` and doesn't count as `accepted`.
 #[test]
 fn new_watchdog_replaces_pending_one() {
     check(
@@ -253,7 +253,7 @@ fn new_watchdog_replaces_pending_one() {
 fn dead_letters_are_limited() {
     let mut state = State::default();
     let mut output = String::new();
-    let total = crate::delivery::dead_letters::LETTERS_MAX + 3;
+    let total = crate::delivery::dead_letters::DEAD_LETTERS_MAX + 3;
 
     // Each iteration creates one dead letter. The limit is exceeded by three.
     for number in 1..=total {
@@ -293,7 +293,7 @@ fn notifications_from_previous_cluster_are_possible_duplicates() {
         at: UnixMillis(20_000),
         author: ada(),
         action: "recover",
-        sets_clock_back: false,
+        set_clock_back: false,
     };
     for is_restore in [false, true] {
         let mut state = State::default();
@@ -330,7 +330,7 @@ fn notifications_from_previous_cluster_are_possible_duplicates() {
 #[test]
 fn restored_dead_letters_are_never_evicted() {
     let (mut state, mut output) = (State::default(), String::new());
-    let limit = crate::delivery::dead_letters::LETTERS_MAX;
+    let limit = crate::delivery::dead_letters::DEAD_LETTERS_MAX;
     let restored = limit + 3;
     for id in 1..=restored {
         run(&mut state, &format!("{id}s direct r{id}"), &mut output);

@@ -55,8 +55,8 @@ enum Step {
 }
 
 /// Returns the name of a finding such as `r1-4`. The findings share three rules.
-fn finding_name(rule: u8) -> String {
-    format!("r{}-{rule}", rule % 3)
+fn finding_name(number: u8) -> String {
+    format!("r{}-{number}", number % 3)
 }
 
 /// Generates random steps, each preceded by a delay in milliseconds. See [`super::check`] for the
@@ -107,8 +107,8 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
     prop::collection::vec((0_u64..40_000, step), 1..120)
 }
 
-/// Converts steps to commands. Also returns the alert and skipped alert counts, excluding
-/// retransmissions.
+/// Converts steps to commands. Also returns the number of alerts sent and the number skipped,
+/// excluding retransmissions.
 fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
     let mut now = UnixMillis(0);
 
@@ -225,7 +225,7 @@ proptest! {
         let mut follower = None;
         for (index, command) in commands.into_iter().enumerate() {
             if index == cut {
-                follower = Some(restored(&leader));
+                follower = Some(snapshot_round_trip(&leader));
             }
             let applied = leader.apply(command.clone());
             prop_assert_eq!(leader.imbalance(), 0);

@@ -104,7 +104,7 @@ fn million_findings_do_not_affect_other_senders() {
     assert!(state.incidents().count() < 50_000);
     assert!(state.to_format(FORMAT).unwrap().len() < 20 << 20);
 
-    // The next attack on `db-1` gets its own incident and notifies immediately. Resolving an
+    // The next attack on `db-1` gets its own incident and an immediate notification. Resolving an
     // earlier `db-1` incident still updates the receiver.
     deliver_all(&mut state);
     run(
@@ -154,7 +154,10 @@ fn excess_findings_collapse_without_masking_other_rules() {
     assert_eq!(overflow.origin.to_string(), "lab-7, too many findings");
     assert_eq!(state.counters().overflowed, 500);
     assert_eq!(
-        restored(&state).incidents.overflowing(state.now()).count(),
+        snapshot_round_trip(&state)
+            .incidents
+            .overflowing(state.now())
+            .count(),
         1
     );
 
@@ -205,7 +208,7 @@ fn quota_pressure_expires_least_severe_incidents_after_a_day() {
             .map(|notification| notification.event),
     );
     assert_eq!(events, [NotificationEvent::Expired]);
-    assert_eq!(state.last_expiry_at(), Some(state.now()));
+    assert_eq!(state.last_incident_expired_at(), Some(state.now()));
     assert_eq!(
         &*state.audit_log().next().unwrap().change.action,
         "expire incident"
@@ -271,7 +274,7 @@ fn flood_of_inhibition_sources_leaves_room_for_other_senders() {
 #[test]
 fn flood_evicts_only_its_own_dead_letters() {
     let mut state = State::default();
-    for number in 1..=crate::delivery::dead_letters::LETTERS_MAX + 5 {
+    for number in 1..=crate::delivery::dead_letters::DEAD_LETTERS_MAX + 5 {
         let host = if number == 1 { "db-1" } else { "lab-7" };
         for line in [
             format!("{number}s direct a{number}+{host}"),

@@ -49,7 +49,7 @@ fn record_is_logged_once_and_only_from_an_involved_agent() {
     admit_alert(&mut state, attack.clone());
     let before = Arc::clone(state.incidents().next().unwrap());
 
-    let by_id = Record {
+    let with_incident_id = Record {
         requester: Requester::User {
             author: "ada".to_owned(),
             note: String::new(),
@@ -58,7 +58,7 @@ fn record_is_logged_once_and_only_from_an_involved_agent() {
         ..record(2, Outcome::Applied)
     };
     admit_record(&mut state, &attack, "evil", &record(1, Outcome::Applied));
-    admit_record(&mut state, &attack, "evil", &by_id);
+    admit_record(&mut state, &attack, "evil", &with_incident_id);
     assert_eq!(logged_outcomes(&state), []);
 
     for outcome in [Outcome::Applied, Outcome::Applied, Outcome::Undone] {

@@ -421,7 +421,7 @@ fn triggers_notification(commands: &[String], alert: &str) -> bool {
 }
 
 /// `burst-4` and `burst-5` are rate-limited and go into a summary. The next `burst-5` alert must
-/// notify if a silence canceled that summary, and must be a duplicate otherwise.
+/// trigger a notification if a silence canceled that summary, and must be a duplicate otherwise.
 #[test]
 fn findings_in_canceled_summary_notify_after_the_silence() {
     for (matchers, is_canceled) in [
@@ -500,9 +500,9 @@ fn author_cannot_be_spoofed() {
     );
 }
 
-/// A notification doesn't track all the hosts of a counted finding, so a hostname silence cancels
-/// only findings that can't span hosts. Workload findings (`=web-1`) can, so their notification
-/// stays pending.
+/// When a notification only counts a finding instead of listing it, it doesn't track all of the
+/// finding's hosts. A hostname silence therefore cancels a counted finding only if the finding
+/// can't span hosts. Workload findings (`=web-1`) can, so their notification stays pending.
 #[test]
 fn host_silence_keeps_counted_workload_findings() {
     for (rule, count, receiver) in [("burst", 4, "hook"), ("loud", 600, "chat")] {
@@ -540,7 +540,7 @@ fn recurring_silence_is_active_only_in_its_periods() {
         action,
     };
     state.apply(Command::from_format(FORMAT, &set.to_format(FORMAT).unwrap()).unwrap());
-    let state = restored(&state);
+    let state = snapshot_round_trip(&state);
 
     // Probe the edges of the period from 105s to 115s, the next period, and a time after expiry.
     let states = [104, 105, 114, 115, 205, 305].map(|at| {

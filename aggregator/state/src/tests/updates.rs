@@ -21,7 +21,7 @@ fn check(script: &str, expected: &str) {
             leader.render()
         );
         // Fail over to a member restored from a snapshot after every command.
-        leader = restored(&leader);
+        leader = snapshot_round_trip(&leader);
     }
     let receiver = "hook".into();
     let due = leader.due(&receiver, leader.now(), 10);
@@ -144,8 +144,7 @@ fn early_status_change_is_sent_after_delivery() {
 }
 
 /// Runs `;`-separated commands and delivers `chat`'s due notifications after each. Returns the
-/// notifications as `TIME EVENT KEY`. Message keys, which identify incidents at the receiver, are
-/// shown as X, Y and Z in order of first use.
+/// notifications as `TIME EVENT KEY`. Message keys are shown as X, Y and Z in order of first use.
 #[track_caller]
 fn group_events(script: &str) -> String {
     let mut state = State::default();
@@ -201,15 +200,15 @@ fn group_events(script: &str) -> String {
             );
         }
         assert_eq!(state.imbalance(), 0, "after `{line}`");
-        state = restored(&state);
+        state = snapshot_round_trip(&state);
     }
     events.join("; ")
 }
 
 #[test]
 fn group_resolves_with_its_last_finding_without_masking_later_ones() {
-    // Every script starts with a notification for `a` and `b` at 10s, which opens incident X at the
-    // receiver. The expectations list the notifications that follow.
+    // Every script starts with a notification for `a` and `b` at 10s, which creates message X. The
+    // expectations list the notifications that follow.
     let first = "0s direct a@chat b@chat; 10s tick";
     for (script, expected) in [
         // A message shows the most urgent status among its incidents.
@@ -222,17 +221,18 @@ fn group_resolves_with_its_last_finding_without_masking_later_ones() {
             "11s acknowledge a; 12s resolve b benign; 13s reopen a",
             "; 12s Acknowledged X; 13s Open X",
         ),
-        // Other findings open another incident.
+        // Other findings get a new message.
         (
             "20s direct c@chat d@chat; 70s tick; 71s resolve c benign; 72s resolve d benign",
             "; 70s Alert Y; 72s Resolved Y",
         ),
-        // After `repeat_interval`, the same findings belong to the same incident.
+        // After `repeat_interval`, the same findings reuse their message.
         (
             "700s direct a@chat b@chat; 710s tick; 711s resolve a benign; 712s resolve b benign",
             "; 710s Alert X; 712s Resolved X",
         ),
-        // A resolved attack that recurs isn't masked by a repeating finding's open incident.
+        // A resolved attack that recurs gets a new message, instead of being hidden in the open
+        // message for `c` and `d`.
         (
             "11s resolve a true_positive; 20s direct c@chat d@chat; 70s tick; 700s direct a@chat c@chat d@chat; 760s tick",
             "; 70s Alert Y; 760s Alert Z",
@@ -242,7 +242,7 @@ fn group_resolves_with_its_last_finding_without_masking_later_ones() {
             "20s direct c@chat d@chat; 21s resolve c benign; 22s resolve d benign; 70s tick",
             "; 70s Alert Y; 70s Resolved Y",
         ),
-        // Resolved attacks that recur open a new incident at the receiver too.
+        // Resolved attacks that recur get a new message, instead of reusing the resolved one.
         (
             "11s resolve a true_positive; 12s resolve b true_positive; 13s direct a@chat b@chat; 70s tick; 71s resolve a benign; 72s resolve b benign",
             "; 12s Resolved X; 70s Alert Y; 72s Resolved Y",

@@ -26,7 +26,7 @@ pub enum IncidentStatus {
     Open,
     /// Someone is working on the incident, so its known findings don't trigger notifications.
     Acknowledged,
-    /// The incident was closed without a decision to free up its sender's quota.
+    /// The incident was closed automatically, without a decision, to free up its sender's quota.
     Expired,
     /// A user closed the incident, or its component recovered.
     Resolved,

@@ -94,7 +94,7 @@ impl Finding {
     }
 
     /// Returns the number of alerts since the last non-duplicate, inclusive.
-    pub(crate) fn seen(&self) -> u64 {
+    pub(crate) fn alerts_since_report(&self) -> u64 {
         self.reported
             .map_or(1, |reported| 1 + self.alerts - reported.number)
     }
@@ -112,7 +112,7 @@ impl Finding {
         self.notification_log.push(entry);
     }
 
-    /// Removes the receiver's log entry, so that the next alert notifies it.
+    /// Removes the receiver's log entry, so that the receiver is notified about the next alert.
     pub(crate) fn clear_notification(&mut self, receiver: &Text) {
         self.notification_log
             .retain(|entry| entry.receiver != *receiver);

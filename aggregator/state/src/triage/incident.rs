@@ -235,7 +235,7 @@ impl Incident {
     }
 
     /// Returns whether the alert's finding has already occurred in the same location, in which case
-    /// adding the alert uses no memory.
+    /// adding the alert uses no additional memory.
     pub(super) fn has_occurrence(&self, alert: &StoredAlert) -> bool {
         self.finding(alert.fingerprint).is_some_and(|finding| {
             let occurrence = Occurrence::from_alert(alert);

@@ -53,14 +53,14 @@ pub(crate) struct Incidents {
     /// Each origin's latest incident. Entries linger for up to an hour after the incident ends.
     latest: PersistentMap<OriginKey, AlertId>,
     quotas: Quotas,
-    /// Number of incidents that couldn't use their first alert's ID.
+    /// Number of incidents that got a [`spare_id`] because their first alert's ID was taken.
     spare_ids: u64,
     /// Senders that overflowed recently, with the time of their last overflow.
     overflows: BTreeMap<Sender, UnixMillis>,
     /// When an incident last expired.
     expired_at: Option<UnixMillis>,
     /// The IDs of recently changed incidents, one per change, oldest first. Changes are numbered
-    /// sequentially, and `last_change` is the newest.
+    /// sequentially, and `last_change` is the number of the newest.
     changes: VecDeque<AlertId>,
     last_change: u64,
 }
@@ -75,7 +75,7 @@ pub(crate) struct TriagedAlert<'a> {
     /// Whether the alert put the incident in the queue.
     pub(crate) is_first_warning: bool,
     /// Whether the alert reopened an acknowledged incident.
-    pub(crate) has_reopened: bool,
+    pub(crate) reopened_incident: bool,
 }
 
 impl TriagedAlert<'_> {
@@ -156,7 +156,7 @@ impl Incidents {
     /// Returns a stand-in alert for the sender's overflow incident, or `None` if there is room for
     /// the original.
     pub(crate) fn overflow(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<StoredAlert> {
-        let sender = alert.originator();
+        let sender = alert.quota_owner();
         let ongoing = self.ongoing(alert.origin.key, now);
         let is_within_rule_limit =
             ongoing.is_none_or(|incident| !incident.is_flooded_by(&sender, &alert.rule));
@@ -166,7 +166,7 @@ impl Incidents {
         }
 
         // Overflow incidents use memory too. Once the pool is exhausted, all senders of the same
-        // kind share one.
+        // kind share one overflow incident.
         let mut sender = sender;
         if self.quotas.is_exhausted(sender.kind, LIMITS) {
             sender.name = Text::default();
@@ -203,7 +203,7 @@ impl Incidents {
         now: UnixMillis,
         window_ms: u64,
     ) -> TriagedAlert<'a> {
-        let sender = alert.originator();
+        let sender = alert.quota_owner();
 
         // Open a new incident if the current one has no room for the alert's rule. Overflow
         // incidents are exempt, because `overflow` already mapped excess rules to `OTHER_RULES`.
@@ -231,7 +231,7 @@ impl Incidents {
             incident: id,
             novelty,
             is_first_warning: incident.needs_decision() && !needed_decision,
-            has_reopened: incident.status != status_before,
+            reopened_incident: incident.status != status_before,
         };
         if incident.revision != revision_before && incident.is_listed() {
             self.record_change(id);
@@ -472,8 +472,8 @@ impl Incidents {
     }
 }
 
-/// Returns an ID that can't collide with an alert ID, because the state uses only generation 0 of
-/// its spool for alerts.
+/// Returns an incident ID that can't collide with an alert ID, because alerts use only generation 0
+/// of [`DIRECT_SPOOL`].
 fn spare_id(number: u64) -> AlertId {
     AlertId {
         spool: DIRECT_SPOOL,

@@ -255,7 +255,7 @@ mod tests {
     use clap::FromArgMatches as _;
     use serde_json::json;
 
-    use super::search::line;
+    use super::search::format_line;
     use super::*;
 
     fn alert() -> Alert {
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn line_shows_time_host_and_output() {
         assert_eq!(
-            line(&alert()),
+            format_line(&alert()),
             "2026-11-23T10:33:53Z  Warning        web-1  Read: Opened \u{1b}[31m (f=/x)"
         );
     }
@@ -281,9 +281,9 @@ mod tests {
     fn output_in_another_format_is_printed_unchanged() {
         let mut alert = alert();
         alert.output = "a note: Warning x".to_owned();
-        assert!(line(&alert).ends_with("Read: a note: Warning x"));
+        assert!(format_line(&alert).ends_with("Read: a note: Warning x"));
         alert.output = "This is a test".to_owned();
-        assert!(line(&alert).ends_with("Read: This is a test"));
+        assert!(format_line(&alert).ends_with("Read: This is a test"));
     }
 
     #[test]

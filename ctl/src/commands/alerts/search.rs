@@ -122,8 +122,8 @@ pub(super) fn cells(alert: &Alert) -> [String; 6] {
     ]
 }
 
-/// Formats a new alert on one line.
-pub(super) fn line(alert: &Alert) -> String {
+/// Formats an alert on one line for `alerts tail`.
+pub(super) fn format_line(alert: &Alert) -> String {
     let [time, priority, host, _, rule, message] = cells(alert);
     format!("{time}  {priority:<13}  {host}  {rule}: {message}")
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use tiercel_rest::{Alert, Alerts};
 
-use super::search::{Filters, PAGE_ALERTS_MAX, Position, line};
+use super::search::{Filters, PAGE_ALERTS_MAX, Position, format_line};
 use crate::client::{Client, RequestError};
 use crate::output::{Output, message, warn};
 
@@ -113,7 +113,7 @@ fn print<'a>(alerts: impl Iterator<Item = &'a Alert>, output: &mut Output) -> an
         if output.is_structured() {
             output.data(alert)?
         } else {
-            output.line(&line(alert))?
+            output.line(&format_line(alert))?
         }
     }
     Ok(())

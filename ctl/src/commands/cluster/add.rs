@@ -13,7 +13,8 @@ const RAFT_PORT: u16 = 5051;
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArguments {
-    /// DNS name or IP address of the new host. With --raft, use the name in its certificate.
+    /// DNS name or IP address of the new host. With --raft, specify the name in the aggregator's
+    /// certificate instead.
     host: String,
     /// Address that other members connect to. Use this if the aggregator already has a certificate
     /// and configuration; only the join token is printed.

@@ -18,7 +18,7 @@ const MANIFEST_BYTES_MAX: usize = 64 << 10;
 
 /// Downloads a backup to a temporary file and renames it after verification, so `file` is never
 /// partial. A stale backup doesn't require a quorum, but may be missing recent changes.
-pub(super) async fn fetch(
+pub(super) async fn download(
     client: &Client,
     file: &Path,
     is_stale: bool,
@@ -45,15 +45,15 @@ pub(super) async fn fetch(
         temp_file.write_all(&chunk).with_context(write_context)?;
     }
 
-    // Check before committing. `verify` then checks the final file and prints the manifest.
-    check(temp_file.temporary_path())?;
+    // Validate before committing, so that a corrupt download never ends up at `file`.
+    validate(temp_file.temporary_path())?;
     temp_file.commit().with_context(write_context)?;
-    verify(file, output)
+    verify_and_print(file, output)
 }
 
-/// Verifies a backup and prints its manifest.
-pub(super) fn verify(file: &Path, output: &mut Output) -> anyhow::Result<()> {
-    let manifest = check(file)?;
+/// Verifies a backup and prints a summary of its manifest.
+pub(super) fn verify_and_print(file: &Path, output: &mut Output) -> anyhow::Result<()> {
+    let manifest = validate(file)?;
     let summary = format!(
         "{}: valid backup of cluster {}, log index {}, {} bytes",
         file.display(),
@@ -67,7 +67,7 @@ pub(super) fn verify(file: &Path, output: &mut Output) -> anyhow::Result<()> {
 }
 
 /// Validates a backup's size and checksum against its manifest, and returns the manifest.
-fn check(path: &Path) -> anyhow::Result<Value> {
+fn validate(path: &Path) -> anyhow::Result<Value> {
     let name = path.display();
     let read_context = || format!("failed to read {name}");
     let mut file = BufReader::new(File::open(path).with_context(read_context)?);
@@ -131,14 +131,14 @@ mod tests {
         let manifest = json!({"kind": "tiercel-backup", "bytes": 5, "sha256": sha256});
         let error = |content: &str| {
             std::fs::write(&path, format!("{manifest}\n{content}")).unwrap();
-            check(&path).map_or_else(|error| error.to_string(), |_| "none".to_owned())
+            validate(&path).map_or_else(|error| error.to_string(), |_| "none".to_owned())
         };
         assert_eq!(error("hello"), "none");
         assert!(error("hell").ends_with("is truncated: 4 of 5 bytes"));
         assert!(error("hallo").contains("is corrupt"));
         std::fs::write(&path, "hello").unwrap();
         assert!(
-            check(&path)
+            validate(&path)
                 .unwrap_err()
                 .to_string()
                 .contains("is not a backup")

@@ -55,15 +55,15 @@ fn table(members: &[MemberHealth]) -> Table {
 
     for member in members {
         let round_trip = if member.reachable {
-            milliseconds(member.round_trip_us)
+            format_as_ms(member.round_trip_us)
         } else {
             "unreachable".to_owned()
         };
         let skew = member
             .reachable
             .then(|| format!("{:+} ms", member.clock_skew_ms));
-        let fsync_p50 = optional(member.log_write_p50_us.map(milliseconds));
-        let fsync_p99 = optional(member.log_write_p99_us.map(milliseconds));
+        let fsync_p50 = optional(member.log_write_p50_us.map(format_as_ms));
+        let fsync_p99 = optional(member.log_write_p99_us.map(format_as_ms));
         let expiration_date = member
             .certificate_expires_at
             .as_deref()
@@ -84,7 +84,7 @@ fn table(members: &[MemberHealth]) -> Table {
 }
 
 /// Formats microseconds as milliseconds with one decimal place.
-fn milliseconds(microseconds: u64) -> String {
+fn format_as_ms(microseconds: u64) -> String {
     format!("{}.{} ms", microseconds / 1_000, microseconds / 100 % 10)
 }
 

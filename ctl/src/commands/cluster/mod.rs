@@ -145,7 +145,7 @@ pub(crate) async fn run(
     // This command must work without credentials, so handle it before creating the client. Its
     // `match` arm below is unreachable.
     if let ClusterCommand::VerifyBackup { file } = command {
-        return backup::verify(file, output);
+        return backup::verify_and_print(file, output);
     }
 
     let client = &Client::new(connection)?;
@@ -159,9 +159,9 @@ pub(crate) async fn run(
         ClusterCommand::Doctor => return doctor::check(client, output).await,
         ClusterCommand::Wait { timeout } => return wait::wait(client, *timeout, output).await,
         ClusterCommand::Backup { file, stale } => {
-            return backup::fetch(client, file, *stale, output).await;
+            return backup::download(client, file, *stale, output).await;
         }
-        ClusterCommand::VerifyBackup { file } => return backup::verify(file, output),
+        ClusterCommand::VerifyBackup { file } => return backup::verify_and_print(file, output),
         ClusterCommand::ConfirmTime => {
             let time = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
             let confirmed: ConfirmedTime = client

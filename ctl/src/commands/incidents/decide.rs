@@ -52,7 +52,7 @@ pub(crate) struct ResolveArguments {
     #[arg(long, value_parser = parse_silence_end, value_name = "DURATION")]
     silence: Option<String>,
 
-    /// Silence a login's routine administration instead of only the rules that alerted.
+    /// Silence all routine administration by this login, not just the rules that fired.
     #[arg(long, requires = "silence")]
     administration: bool,
 
@@ -286,7 +286,7 @@ fn silence_comment(note: &str) -> String {
 fn describe(incident: &Incident) -> Vec<String> {
     let mut lines = vec![format!(
         "{}: {} ({})",
-        super::status(incident),
+        super::format_status(incident),
         incident.name,
         incident.id
     )];

@@ -14,7 +14,8 @@ use crate::table::Table;
 
 const INCIDENTS: &str = "/api/v1/incidents";
 
-const INCOMPLETE: &str = "part of the history was not searched; use a narrower --condition";
+const INCOMPLETE_SEARCH_WARNING: &str =
+    "part of the history was not searched; use a narrower --condition";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum IncidentsCommand {
@@ -164,7 +165,7 @@ async fn queue(
     ]);
     let queue: Queue = client.get("/api/v1/queue", &parameters).await?;
     if !queue.complete {
-        warn(&[INCOMPLETE.to_owned()]);
+        warn(&[INCOMPLETE_SEARCH_WARNING.to_owned()]);
     }
 
     output.list(&queue.groups, queue_table, "no incidents need triage")?;
@@ -245,7 +246,7 @@ async fn list(
     ]);
     let page: Incidents = client.get(INCIDENTS, &parameters).await?;
     if !page.complete {
-        warn(&[INCOMPLETE.to_owned()]);
+        warn(&[INCOMPLETE_SEARCH_WARNING.to_owned()]);
     }
 
     output.list(&page.incidents, table, "no incidents")?;
@@ -293,7 +294,7 @@ fn table(incidents: &[Incident]) -> Table {
 }
 
 /// Formats an incident's status, classification and assignee.
-fn status(incident: &Incident) -> String {
+fn format_status(incident: &Incident) -> String {
     let mut text = incident.status.to_string();
     if let Some(classification) = &incident.classification {
         text.push_str(&format!(" as {classification}"));
@@ -329,7 +330,7 @@ fn format_report(details: &IncidentDetails, running_lines: Vec<String>) -> Vec<S
         format!("Incident: {}", incident.name),
         format!("ID: {}@{}", incident.id, incident.revision),
         format!("Priority: {}", incident.priority),
-        format!("Status: {}", status(incident)),
+        format!("Status: {}", format_status(incident)),
     ];
     if !details.entry_point.is_empty() {
         lines.push(format!("Entry point: {}", details.entry_point));
@@ -412,7 +413,8 @@ async fn export(
         client.download("/api/v1/alerts/export", &query).await?
     };
 
-    // Print only complete lines so that control characters can be escaped.
+    // Buffer partial lines: a chunk can end in the middle of a character, and control characters
+    // are escaped line by line.
     let mut buffer = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         buffer.extend_from_slice(&chunk);

@@ -60,11 +60,11 @@ pub(super) async fn add(
 ) -> anyhow::Result<()> {
     let name = &arguments.name;
     let mut receiver = build_receiver(arguments)?;
-    // Prompt for the secret first, because the configuration could go stale while the user is
-    // typing.
+    // Prompt for the secret before fetching the configuration, which could otherwise go stale while
+    // the user is typing.
     let secret = arguments.secret.as_deref().map(read_secret).transpose()?;
 
-    let mut draft = Draft::read(client).await?;
+    let mut draft = Draft::fetch(client).await?;
 
     if let Some((key, secret)) = arguments.secret.as_ref().zip(secret) {
         let request = NewSecret { secret };
@@ -188,7 +188,7 @@ fn inherit_options(existing: &Value, mut receiver: Value) -> Value {
 /// catch-all child of a new root.
 fn add_route(root: &mut Value, receiver: &str, priority: &str) {
     let last_child = root["routes"].as_array().and_then(|routes| routes.last());
-    if !last_child.is_some_and(matches_all) {
+    if !last_child.is_some_and(is_catch_all) {
         *root = json!({ "receiver": root["receiver"], "routes": [root] });
     }
 
@@ -200,7 +200,7 @@ fn add_route(root: &mut Value, receiver: &str, priority: &str) {
     root["routes"] = [vec![route], items(root["routes"].take())].concat().into();
 }
 
-fn matches_all(route: &Value) -> bool {
+fn is_catch_all(route: &Value) -> bool {
     let is_unconditional = |route: &Map<String, Value>| {
         !route.contains_key("matchers") && !route.contains_key("condition")
     };

@@ -20,7 +20,7 @@ impl Draft {
     /// # Errors
     /// Fails if the shared configuration comes from the members' files, which an edit would leave
     /// out of date.
-    pub(super) async fn read(client: &Client) -> anyhow::Result<Self> {
+    pub(super) async fn fetch(client: &Client) -> anyhow::Result<Self> {
         let previous: Config = client.get(CONFIG, &[]).await?;
         ensure!(
             !previous.from_files,

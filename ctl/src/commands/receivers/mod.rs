@@ -8,7 +8,7 @@ use anyhow::bail;
 use clap::Subcommand;
 use tiercel_rest::{Empty, Receiver, ReceiverTest, Receivers};
 
-use crate::client::{Client, segment};
+use crate::client::{Client, encode_segment};
 use crate::output::{Output, optional};
 use crate::table::Table;
 
@@ -53,7 +53,10 @@ async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
 /// Sends a test notification and prints the receiver's response.
 async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
     let result: ReceiverTest = client
-        .post(&format!("{RECEIVERS}/{}/test", segment(name)), &Empty {})
+        .post(
+            &format!("{RECEIVERS}/{}/test", encode_segment(name)),
+            &Empty {},
+        )
         .await?;
     if output.is_structured() {
         output.data(&result)?;

@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::output::Output;
 
 pub(super) async fn remove(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
-    let mut draft = Draft::read(client).await?;
+    let mut draft = Draft::fetch(client).await?;
 
     let mut receivers = items(draft.config["receivers"].take());
     let matches_name = |receiver: &Value| receiver["name"] == name;

@@ -28,7 +28,8 @@ const BUNDLES: &str = "/api/v1/rule-bundles";
 /// The polling interval for `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The extra time that `--wait` allows on top of the two canary periods.
+/// The extra time that `--wait` allows on top of the canary period, which runs twice: first on the
+/// canary nodes, then on the other nodes.
 const WAIT_MARGIN: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Args)]
@@ -61,8 +62,8 @@ pub(crate) struct PushArguments {
     #[arg(long, value_delimiter = ',', value_name = "MATCHERS")]
     canary: Vec<String>,
 
-    /// How long each agent monitors the new bundle against the limits; `0s` disables the canary
-    /// period.
+    /// How long each agent monitors the new bundle against limits such as --max-alerts and
+    /// --max-cpu; `0s` disables the canary period.
     #[arg(long, default_value = "5m", value_parser = humantime::parse_duration, value_name = "DURATION")]
     canary_period: Duration,
 
@@ -126,7 +127,7 @@ pub(super) async fn push(
         None => SigningKey::from_pem(&SigningKey::generate_pem())?,
     };
     let files = sources::read(&arguments.sources, &arguments.registry).await?;
-    let latest_version = list(client)
+    let latest_version = fetch_bundles(client)
         .await?
         .first()
         .map_or(0, |latest| latest.version);
@@ -155,7 +156,6 @@ pub(super) async fn push(
     output.document(&added, |added| lines(&describe(added, arguments.dry_run)))?;
 
     if arguments.wait {
-        // There is one canary period on the canary nodes, and one on the other nodes.
         let canary_periods = arguments.canary_period.saturating_mul(2);
         wait(
             client,
@@ -169,7 +169,7 @@ pub(super) async fn push(
 
 /// Lists the bundles and warns about any agents where a bundle failed.
 pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Result<()> {
-    let bundles = list(client).await?;
+    let bundles = fetch_bundles(client).await?;
     output.list(&bundles, table, "no rule bundles")?;
 
     for bundle in &bundles {
@@ -185,10 +185,10 @@ pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Resu
 }
 
 pub(super) async fn diff(client: &Client, version: u64, output: &mut Output) -> anyhow::Result<()> {
-    let found: RuleBundleDiff = client
+    let response: RuleBundleDiff = client
         .get(&format!("{BUNDLES}/{version}/diff"), &[])
         .await?;
-    output.document(&found, |found| lines(&found.diff))
+    output.document(&response, |found| lines(&found.diff))
 }
 
 /// Promotes a bundle to all nodes in its pool.
@@ -228,7 +228,7 @@ fn read_key(file: &Path) -> anyhow::Result<SigningKey> {
         .with_context(|| format!("invalid signing key {}", file.display()))
 }
 
-async fn list(client: &Client) -> Result<Vec<RuleBundle>, RequestError> {
+async fn fetch_bundles(client: &Client) -> Result<Vec<RuleBundle>, RequestError> {
     client
         .get(BUNDLES, &[])
         .await
@@ -266,7 +266,7 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
     let mut last_progress = String::new();
     while started.elapsed() < timeout {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let bundles = list(client)
+        let bundles = fetch_bundles(client)
             .await
             .inspect_err(|error| warn(&[error.to_string()]))
             .unwrap_or_default();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use tiercel_rest::{Macro, Rule, RuleDefinition, RuleDetails, Rules};
 
-use crate::client::{Client, Connection, segment};
+use crate::client::{Client, Connection, encode_segment};
 use crate::output::{Output, optional, warn};
 use crate::table::Table;
 
@@ -33,7 +33,7 @@ pub(crate) enum RulesCommand {
     Push(bundles::PushArguments),
     /// List rule bundles and their rollout progress.
     Status,
-    /// Show what a rule bundle changed in its pool.
+    /// Show how a rule bundle differs from the previous bundle in its pool.
     Diff {
         /// Bundle version.
         #[arg(value_name = "VERSION")]
@@ -87,7 +87,7 @@ async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
 /// Shows a rule with all of its definitions.
 async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
     let rule: RuleDetails = client
-        .get(&format!("{RULES}/{}", segment(name.trim())), &[])
+        .get(&format!("{RULES}/{}", encode_segment(name.trim())), &[])
         .await?;
     output.document(&rule, |rule| {
         rule.definitions

@@ -99,7 +99,7 @@ fn is_official(source: &str) -> bool {
 /// Reads the rule files in a directory, and the Sigma files in its subdirectories.
 fn read_directory(directory: &Path) -> anyhow::Result<Files> {
     let mut files = Files::new();
-    for path in sigma::find(directory)? {
+    for path in sigma::list_files(directory)? {
         let name = path.strip_prefix(directory)?.to_string_lossy().into_owned();
         if !is_rule_file(&path.file_name().unwrap_or_default().to_string_lossy()) {
             continue;

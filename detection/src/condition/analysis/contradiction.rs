@@ -1,4 +1,5 @@
-//! Finds pairs of tests in a condition that cannot both match.
+//! Finds tests that make a condition impossible to match: mutually exclusive pairs, and `evt.type`
+//! comparisons that match no event type.
 
 use tiercel_alert::Text;
 

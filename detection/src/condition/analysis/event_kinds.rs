@@ -32,13 +32,13 @@ fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError
         (Expression::Expanded(name, body), _) => {
             kinds(body, negated).map_err(|error| error.in_macro(name))
         }
-        (Expression::Check(check), _) => leaf(check, negated),
+        (Expression::Check(check), _) => kinds_for_check(check, negated),
     }
 }
 
 /// Returns the event kinds that can match a test or its negation. Rules are indexed by kind, so it
 /// is an error to transform `evt.type` or compare it with another field.
-fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
+fn kinds_for_check(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
     // Only a plain field that is compared with constants can exclude kinds.
     let field = match &check.left {
         Operand::Transformer(transformer) if mentions_event_type(transformer) => {
@@ -62,11 +62,11 @@ fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
     match (field, right) {
         ("evt.type", Right::Field(_) | Right::Transformer(_)) => Err(not_indexable(check)),
         ("evt.type" | "syscall.type", Right::Literal(_) | Right::List(_)) if indexable => {
-            Ok(event_types(check, operator, right, negated))
+            Ok(kinds_for_type_test(check, operator, right, negated))
         }
         // By convention, rules use `evt.num = 0` to match nothing.
         ("evt.num", Right::Literal(_) | Right::List(_)) => {
-            Ok(event_numbers(operator, right, negated))
+            Ok(kinds_for_number_test(operator, right, negated))
         }
         _ => Ok(KindSet::all()),
     }
@@ -92,7 +92,7 @@ fn mentions_event_type(transformer: &Transformer) -> bool {
 }
 
 /// Returns the kinds that can match an event type comparison.
-fn event_types(check: &Check, operator: Operator, right: &Right, negated: bool) -> KindSet {
+fn kinds_for_type_test(check: &Check, operator: Operator, right: &Right, negated: bool) -> KindSet {
     let named_kinds: KindSet = right
         .literals()
         .iter()
@@ -118,7 +118,7 @@ fn event_types(check: &Check, operator: Operator, right: &Right, negated: bool) 
 
 /// Returns the kinds that can match an `evt.num` comparison. Event numbers start at 1, so a test
 /// such as `evt.num = 0` never matches.
-fn event_numbers(operator: Operator, right: &Right, negated: bool) -> KindSet {
+fn kinds_for_number_test(operator: Operator, right: &Right, negated: bool) -> KindSet {
     let numbers: Option<Vec<u64>> = right
         .literals()
         .iter()

@@ -49,7 +49,8 @@ pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -
             })
         }
         Operation::Test(test) => lower_predicate(kind, program.plan.test(test), negated),
-        // `Any` does not occur here: only programs that evaluate events batch their tests.
+        // `Any` doesn't occur here. It represents a batch of tests, and batching is only applied to
+        // programs that evaluate events.
         Operation::Any(..) => Terms::all(),
     }
 }
@@ -348,9 +349,10 @@ fn lower_path(subject: PathSubject, comparison: &Comparison) -> Terms {
         TextTest::EndsWith(end) => decode(end).map(|end| PathPatterns::from_suffixes([end])),
         TextTest::Contains(finder) => decode(finder.needle()).map(PathPatterns::from_substring),
         TextTest::Glob(glob) => {
-            // Require one of the glob's literals. All literals of at least `LITERAL_BYTES_MIN`
-            // bytes tie, so `max_by_key` picks the last one. The end of a path is more selective
-            // than the start.
+            // Require one of the glob's literals. The end of a path is more selective than the
+            // start, so prefer the last literal that is long enough: capping the length at
+            // `LITERAL_BYTES_MIN` makes those literals tie, and `max_by_key` returns the last
+            // maximum.
             let literal = glob
                 .literals()
                 .into_iter()
@@ -568,8 +570,8 @@ fn lower_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) ->
 }
 
 /// Returns the mask of the flags whose names contain `needle`. Returns `None` if `needle` could
-/// match with none of these flags set: across two names, in a number, or in the name of a flag
-/// whose value is 0.
+/// match even though none of these flags is set: it could span two names, be part of a number, or
+/// appear in the name of a flag whose value is 0.
 fn flag_mask(table: &FlagTable, needle: &[u8]) -> Option<u64> {
     let needle = std::str::from_utf8(needle).ok()?;
     let can_match_without_name = needle.is_empty()

@@ -20,7 +20,7 @@ pub(crate) struct LintWarning {
 pub(crate) enum LintWarningKind {
     DeprecatedField,
     /// A comparison with `<NA>`, which is never true for a missing field.
-    UnsafeMissing,
+    UnsafeNaComparison,
     /// Any other warning.
     Other,
 }
@@ -63,7 +63,7 @@ fn check_warnings(check: &Check, warnings: &mut Vec<LintWarning>) {
                 "comparing field '{name}' with <NA> is unsafe because missing fields have no \
                  value; use 'exists' instead"
             ),
-            kind: LintWarningKind::UnsafeMissing,
+            kind: LintWarningKind::UnsafeNaComparison,
         });
     }
 
@@ -92,14 +92,14 @@ fn field_compared_with_na<'a>(
             | Operator::Intersects
             | Operator::PathMatch
     );
-    let is_missing = |literal: &Literal| literal.text() == "<NA>";
-    let has_missing_literal = match right {
-        Right::Literal(literal) => is_missing(literal),
-        Right::List(items) => items.iter().any(is_missing),
+    let is_na = |literal: &Literal| literal.text() == "<NA>";
+    let has_na_literal = match right {
+        Right::Literal(literal) => is_na(literal),
+        Right::List(items) => items.iter().any(is_na),
         Right::Field(_) | Right::Transformer(_) => false,
     };
 
-    if !is_equality || !has_missing_literal {
+    if !is_equality || !has_na_literal {
         return None;
     }
 

@@ -65,13 +65,13 @@ impl PrefixSet {
     fn add(&mut self, path: &str) {
         let mut at = 0;
         for component in path.split('/').filter(|component| !component.is_empty()) {
-            at = self.child(at, component);
+            at = self.get_or_insert_child(at, component);
         }
         self.nodes[at].is_end = true;
     }
 
     /// Returns the index of `parent`'s child for `component`, inserting it if needed.
-    fn child(&mut self, parent: usize, component: &str) -> usize {
+    fn get_or_insert_child(&mut self, parent: usize, component: &str) -> usize {
         let new = self.nodes.len();
         let node = &mut self.nodes[parent];
         let child = if Glob::has_wildcards(component) {

@@ -26,7 +26,7 @@ impl PatternError {
         }
     }
 
-    fn hint(self, hint: &'static str) -> Self {
+    fn with_hint(self, hint: &'static str) -> Self {
         Self {
             hint: Some(hint),
             ..self
@@ -63,7 +63,7 @@ impl Translator<'_> {
             '[' => self.class()?,
             '(' if self.rest.peek() == Some(&'?') => {
                 let hint = "POSIX only supports plain groups '(...)'; to ignore case, use '[aA]'";
-                return Err(PatternError::new("'(?' is not POSIX syntax").hint(hint));
+                return Err(PatternError::new("'(?' is not POSIX syntax").with_hint(hint));
             }
             // After another repetition, `?` means "optional" in POSIX but "lazy" in the `regex`
             // crate.
@@ -135,7 +135,7 @@ impl Translator<'_> {
             _ => {
                 let error = PatternError::new(format!("'\\{next}' is not POSIX syntax"));
                 return Err(match posix_alternative(next) {
-                    Some(hint) => error.hint(hint),
+                    Some(hint) => error.with_hint(hint),
                     None => error,
                 });
             }
@@ -191,7 +191,7 @@ impl Translator<'_> {
                 ']' if !is_first => break,
                 '-' if !is_first && self.rest.peek() != Some(&']') => {
                     let hint = "put a literal '-' first or last in the brackets";
-                    return Err(PatternError::new("invalid range in brackets").hint(hint));
+                    return Err(PatternError::new("invalid range in brackets").with_hint(hint));
                 }
                 '[' if self.named_class() => {}
                 _ => self.member(next)?,
@@ -203,7 +203,8 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// Translates a class like `[:alpha:]` after its first bracket.
+    /// Translates a class like `[:alpha:]` after its first bracket. Returns false, without
+    /// consuming any input, if the bracket doesn't start a named class.
     fn named_class(&mut self) -> bool {
         let rest: String = self.rest.clone().collect();
         let Some(length) = rest.strip_prefix(':').and_then(|rest| rest.find(":]")) else {

@@ -162,8 +162,8 @@ impl Right {
 pub struct Literal {
     /// Byte offset of the constant.
     pub offset: Offset,
-    /// The unquoted, unescaped value. Up to 16 bytes are stored inline, which avoids an allocation
-    /// for every IPv4 address in a threat feed.
+    /// The unquoted, unescaped value. Up to 16 bytes are stored inline, so that a threat feed
+    /// doesn't need one allocation per IPv4 address.
     pub bytes: SmallVec<[u8; 16]>,
 }
 

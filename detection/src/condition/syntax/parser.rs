@@ -41,8 +41,8 @@ const LIST_WORDS: [(&str, Operator); 3] = [
     ("pmatch", Operator::PathMatch),
 ];
 
-/// Maximum nesting depth of transformers, as in Falco. The limit is low because transformers,
-/// unlike groups, are parsed, compiled and evaluated recursively.
+/// Maximum nesting depth of transformers, as in Falco. The limit is low because transformers are
+/// parsed, compiled and evaluated recursively.
 const TRANSFORMER_DEPTH_MAX: usize = 100;
 
 /// Parses a condition. `depth_max` is the maximum nesting depth of groups.
@@ -184,7 +184,7 @@ impl<'a> Parser<'a> {
                 OperandStart::Part(part) => part,
                 OperandStart::Group { negated } => {
                     let is_alternative = false;
-                    let inner = self.open(negated, is_alternative)?;
+                    let inner = self.open_group(negated, is_alternative)?;
                     outer.push(std::mem::replace(&mut group, inner));
                     continue;
                 }
@@ -200,12 +200,12 @@ impl<'a> Parser<'a> {
                     group.end_alternative();
                 }
                 if let Some(connective) = connective {
-                    // A parenthesis directly after the keyword opens a group here. After a space,
-                    // the outer loop reads it.
+                    // A parenthesis directly after the keyword, as in `or(`, opens a group here. If
+                    // whitespace comes first, the outer loop handles the parenthesis.
                     if self.parenthesis_follows()? {
                         let negated = false;
                         let follows_or = connective == Connective::Or;
-                        let inner = self.open(negated, follows_or)?;
+                        let inner = self.open_group(negated, follows_or)?;
                         outer.push(std::mem::replace(&mut group, inner));
                     }
                     continue 'part;
@@ -277,8 +277,8 @@ impl<'a> Parser<'a> {
         Ok(OperandStart::Part(negate(check, negated)))
     }
 
-    /// Opens a group after its parenthesis.
-    fn open(&mut self, negated: bool, is_alternative: bool) -> Result<Group, ParseError> {
+    /// Opens a group whose parenthesis was just consumed.
+    fn open_group(&mut self, negated: bool, is_alternative: bool) -> Result<Group, ParseError> {
         self.group_depth += 1;
         if self.group_depth > self.group_depth_max {
             let message = format!("exceeded max depth limit of {}", self.group_depth_max);

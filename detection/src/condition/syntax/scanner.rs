@@ -202,7 +202,7 @@ fn unescape(text: &str, quote: char) -> Result<Vec<u8>, String> {
             Some('\\') | Some(' ') => b'\\',
             Some('/') => b'/',
             Some(escaped) if escaped == quote => u8::try_from(escaped).unwrap_or(b'?'),
-            Some('x') => hexadecimal(&mut characters)?,
+            Some('x') => parse_hex_byte(&mut characters)?,
             Some(other) => return Err(format!("invalid escape sequence '\\{other}' in string")),
             None => return Err("invalid escape sequence at the end of a string".to_owned()),
         });
@@ -210,7 +210,7 @@ fn unescape(text: &str, quote: char) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-fn hexadecimal(characters: &mut std::str::Chars<'_>) -> Result<u8, String> {
+fn parse_hex_byte(characters: &mut std::str::Chars<'_>) -> Result<u8, String> {
     let mut digit = || characters.next().and_then(|c| c.to_digit(16));
     match (digit(), digit()) {
         (Some(high), Some(low)) => {

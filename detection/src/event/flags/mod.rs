@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn traceme_and_seize_keep_their_names() {
+    fn converts_ptrace_requests() {
         let name = |request| {
             PTRACE_REQUESTS
                 .rows

@@ -16,7 +16,7 @@ enum FieldSource {
     /// `Each(list, member)` collects `member` from each item in the array at `list`, or from a
     /// single item if the field has an index. Nested arrays are flattened.
     Each(&'static [&'static str], &'static [&'static str]),
-    /// Computed from multiple values.
+    /// Needs more than a path lookup. See [`computed_value`].
     Computed,
 }
 
@@ -52,7 +52,7 @@ pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> 
                 items(event, path, &field.argument)?.filter_map(|item| get_path(item, inner));
             list(values.flat_map(flatten_array).map(text))
         }
-        Computed => computed(event, field),
+        Computed => computed_value(event, field),
     }
 }
 
@@ -161,7 +161,7 @@ fn field_source(id: FieldId) -> FieldSource {
     clippy::wildcard_enum_match_arm,
     reason = "the other fields have a path or are never set"
 )]
-fn computed<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
+fn computed_value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
     let argument = &field.argument;
     match field.id {
         FieldId::KaUriParam => {

@@ -11,7 +11,7 @@ use super::{Class, FieldId, FieldRef, Fields, Value};
 use crate::event::{AuditEvent, EventKind, EventSource};
 use crate::output_context::{OutputContext, time};
 
-/// Falco's plugin for Kubernetes audit events.
+/// The name of Falco's plugin for Kubernetes audit events (`evt.pluginname`).
 const PLUGIN: &str = "k8saudit";
 
 /// Provides access to an audit event's fields.
@@ -31,7 +31,7 @@ impl<'a> AuditEventView<'a> {
         clippy::wildcard_enum_match_arm,
         reason = "the other fields only apply to syscalls"
     )]
-    fn generic(self, id: FieldId) -> Option<Value<'a>> {
+    fn evt_value(self, id: FieldId) -> Option<Value<'a>> {
         let Self { event, context } = self;
         let time = event.time;
         Some(match id {
@@ -61,7 +61,7 @@ impl Fields for AuditEventView<'_> {
                 .context
                 .static_field(field.argument.key()?)
                 .map(Value::text),
-            Class::Event => self.generic(field.id),
+            Class::Event => self.evt_value(field.id),
             Class::KubernetesAudit => audit::value(&self.event.value, field),
             Class::Json => json::value(self.event, self.context, field),
             Class::Process

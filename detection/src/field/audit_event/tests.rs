@@ -191,7 +191,7 @@ fn role_binding_service_and_configmap_fields() {
 }
 
 #[test]
-fn json_pointers_select_any_value() {
+fn json_and_evt_fields() {
     check(
         json!({"a": {"b/c": [1, "two", null]}}),
         "jevt.value[/a/b~1c/1] json.value[a/b~1c] jevt.value[/a/b~1c/2] jevt.value[/a/none] jevt.rawtime

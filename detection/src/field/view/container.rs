@@ -109,15 +109,15 @@ fn container_value<'a>(container: &'a Container, field: &FieldRef) -> Option<Val
         | FieldId::ContainerMountDest
         | FieldId::ContainerMountMode
         | FieldId::ContainerMountRdwr
-        | FieldId::ContainerMountPropagation => mount(container, field),
+        | FieldId::ContainerMountPropagation => mount_value(container, field),
         FieldId::ContainerLabel => label(container.labels.as_deref()?, &field.argument),
-        FieldId::ContainerLabels => labels(container.labels.as_deref()?),
+        FieldId::ContainerLabels => format_labels(container.labels.as_deref()?),
         FieldId::K8sPodName => text(&container.pod_name),
         FieldId::K8sNsName => text(&container.pod_namespace),
         FieldId::K8sPodUid | FieldId::K8sPodId => text(&container.pod_uid),
         FieldId::K8sPodLabel => label(pod_labels(container)?, &field.argument),
         FieldId::K8sPodLabels => match pod_labels(container) {
-            Some(pod_labels) => labels(pod_labels),
+            Some(pod_labels) => format_labels(pod_labels),
             None => default_text(container),
         },
         _ => None,
@@ -145,7 +145,7 @@ fn repository_and_tag(container: &Container) -> Option<Value<'_>> {
     clippy::wildcard_enum_match_arm,
     reason = "only called for mount fields"
 )]
-fn mount<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
+fn mount_value<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let mounts = container.mounts.as_deref()?;
     let mount = match &field.argument {
         Argument::Index(index) => mounts.get(usize::try_from(*index).ok()?)?,
@@ -189,7 +189,7 @@ pub(super) fn label<'a>(labels: &'a [(Text, Text)], argument: &Argument) -> Opti
         .map(|(_, value)| Value::text(value))
 }
 
-fn labels<'a>(labels: &[(Text, Text)]) -> Option<Value<'a>> {
+fn format_labels<'a>(labels: &[(Text, Text)]) -> Option<Value<'a>> {
     let labels: Vec<String> = labels
         .iter()
         .map(|(key, value)| format!("{key}:{value}"))
@@ -197,7 +197,8 @@ fn labels<'a>(labels: &[(Text, Text)]) -> Option<Value<'a>> {
     Some(Value::owned(labels.join(",")))
 }
 
-/// Returns the pod labels, falling back to the container labels.
+/// Returns the pod labels, falling back to the container labels. Returns `None` if the container
+/// isn't part of a pod.
 pub(super) fn pod_labels(container: &Container) -> Option<&[(Text, Text)]> {
     container.pod_name.as_ref()?;
     container

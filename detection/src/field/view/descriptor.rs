@@ -244,7 +244,7 @@ pub(super) fn type_char(view: EventView<'_>) -> Option<&'static str> {
 }
 
 /// Returns the type code of the descriptor that a failed syscall would have created. As in Falco,
-/// plain `open` falls through to "other".
+/// plain `open` yields `o` (other) rather than `f`.
 fn expected_type_char(kind: EventKind) -> &'static str {
     match kind {
         kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT => "f",

@@ -16,7 +16,7 @@ pub(crate) const CREATE: u64 = 1 << 2;
 pub(crate) const TEMPORARY: u64 = 0x2000;
 /// The syscall created the file.
 pub(crate) const CREATED: u64 = 0x4000;
-/// Execute permission for any user.
+/// The execute permission bits for owner, group and others.
 pub(crate) const MODE_EXECUTE: u64 = 0o111;
 
 /// Returns an `evt.*` field's value, or `None` if the event doesn't have it.
@@ -78,7 +78,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::EvtCpu => Value::Signed(event.cpu.into()),
         // A generic event's only parameters are syscall numbers.
         FieldId::EvtArgs | FieldId::EvtInfo if schema.is_generic() => Value::text(""),
-        FieldId::EvtArgs | FieldId::EvtInfo => Value::owned(render::all(&event.parameters)),
+        FieldId::EvtArgs | FieldId::EvtInfo => Value::owned(render::format_all(&event.parameters)),
         FieldId::EvtArg => argument_text(view, &field.argument)?,
         FieldId::EvtRawarg => cast_to(
             render::native(&parameter(view, &field.argument)?.value)?,
@@ -135,7 +135,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
     })
 }
 
-/// Returns the name of an event that is not a system call.
+/// Returns an async event's name (`evt.asynctype`), or `None` for any other event.
 fn async_event_name(view: EventView<'_>) -> Option<&str> {
     if let Some(details) = view.details() {
         return details.async_type.as_deref();

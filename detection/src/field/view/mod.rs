@@ -81,8 +81,8 @@ impl<'a> EventView<'a> {
         })
     }
 
-    /// Slow path for [`Fields::any_value`]. A field is special-cased if conditions and outputs see
-    /// different values, or to avoid an allocation.
+    /// Slow path for [`Fields::any_value`]. Special-cases the fields whose value differs between
+    /// conditions and outputs, and those for which [`Fields::value`] would allocate needlessly.
     fn any_value_slow(&self, field: &FieldRef, test: &mut dyn FnMut(&Value<'_>) -> bool) -> bool {
         match (field.id, &field.argument) {
             // For Falco captures, outputs print 0 but conditions see the actual delta.
@@ -162,7 +162,7 @@ impl Fields for EventView<'_> {
         match field.field().class {
             Class::Event => generic::value(*self, field),
             Class::Process => process::value(*self, field),
-            Class::User | Class::Group => process::account(*self, field.id),
+            Class::User | Class::Group => process::account_value(*self, field.id),
             Class::Origin => {
                 let open_logins = self.event.context.open_logins.as_deref();
                 origin_value(&self.event.process, open_logins, field.id)

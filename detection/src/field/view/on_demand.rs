@@ -12,7 +12,7 @@ use crate::event::{Descriptors, Endpoint, Event, FdKind, HashedFile, HostState, 
     clippy::wildcard_enum_match_arm,
     reason = "the other fields are handled elsewhere or never set"
 )]
-pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
+pub(super) fn process_value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let event = view.event;
     let resources = || host(event)?.resources(event);
     // `memory_kib` is `[virtual, resident, swapped]`.
@@ -20,9 +20,9 @@ pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let cpu = |select: fn([f64; 2]) -> f64| Some(Value::Float(select(resources()?.cpu_percent)));
 
     match id {
-        FieldId::ProcNthreads => Some(Value::Unsigned(threads(event)?)),
+        FieldId::ProcNthreads => Some(Value::Unsigned(thread_count(event)?)),
         // Despite its name, `proc.nchilds` counts the threads other than the main one.
-        FieldId::ProcNchilds => Some(Value::Unsigned(threads(event)?.saturating_sub(1))),
+        FieldId::ProcNchilds => Some(Value::Unsigned(thread_count(event)?.saturating_sub(1))),
         FieldId::ProcFdlimit => Some(Value::Signed(resources()?.fd_limit)),
         FieldId::ProcFdopencount => Some(Value::Unsigned(fd_count(event)?)),
         FieldId::ProcFdusage => Some(Value::Float(percentage(
@@ -43,12 +43,12 @@ pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::ThreadCpuSystem => cpu(|[_, system]| system),
         FieldId::ProcExeSha256 => sha256(event, HashedFile::Executable),
         FieldId::ProcScriptSha256 => sha256(event, HashedFile::Script),
-        FieldId::ProcStdinName => name(descriptor(event, 0)?),
-        FieldId::ProcStdoutName => name(descriptor(event, 1)?),
-        FieldId::ProcStderrName => name(descriptor(event, 2)?),
-        FieldId::ProcStdinType => kind(descriptor(event, 0)?),
-        FieldId::ProcStdoutType => kind(descriptor(event, 1)?),
-        FieldId::ProcStderrType => kind(descriptor(event, 2)?),
+        FieldId::ProcStdinName => name_value(descriptor(event, 0)?),
+        FieldId::ProcStdoutName => name_value(descriptor(event, 1)?),
+        FieldId::ProcStderrName => name_value(descriptor(event, 2)?),
+        FieldId::ProcStdinType => type_value(descriptor(event, 0)?),
+        FieldId::ProcStdoutType => type_value(descriptor(event, 1)?),
+        FieldId::ProcStderrType => type_value(descriptor(event, 2)?),
         _ => None,
     }
 }
@@ -84,7 +84,7 @@ fn fd_count(event: &Event) -> Option<u64> {
     }
 }
 
-fn threads(event: &Event) -> Option<u64> {
+fn thread_count(event: &Event) -> Option<u64> {
     // An exec terminates all other threads.
     if descriptors_at_exec(event).is_some() {
         return Some(1);
@@ -192,7 +192,7 @@ pub(super) fn any_hostname(
     let observed = observed_name(view.event, id);
     let resolved = resolved_names(view.event, id).unwrap_or_default();
     if observed.is_none() && resolved.is_empty() {
-        // As in Falco, every descriptor has a name, which can be empty.
+        // As in Falco, the field exists for every descriptor, even if it is empty.
         return test(&Value::text(""));
     }
 
@@ -241,11 +241,11 @@ fn is_main_thread(event: &Event) -> bool {
     event.thread_id == event.process.pid
 }
 
-fn name<'a>((_, name): (FdKind, Text)) -> Option<Value<'a>> {
+fn name_value<'a>((_, name): (FdKind, Text)) -> Option<Value<'a>> {
     Some(Value::owned(name.to_string()))
 }
 
-fn kind<'a>((kind, _): (FdKind, Text)) -> Option<Value<'a>> {
+fn type_value<'a>((kind, _): (FdKind, Text)) -> Option<Value<'a>> {
     Some(Value::text(kind.name()))
 }
 

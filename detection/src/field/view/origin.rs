@@ -7,8 +7,9 @@ use crate::event::{Origin, Process, User};
 /// Extracts an `origin.*` field. `open_logins` comes from
 /// [`EventContext::open_logins`](crate::event::EventContext::open_logins).
 ///
-/// Containerized processes don't have these fields. The exception is a container under a per-user
-/// service manager, because the user could name its cgroup to impersonate any other container.
+/// Containerized processes don't have these fields, unless the container runs under a per-user
+/// service manager. There, the container ID can't be trusted, because the user can name a cgroup to
+/// impersonate any container.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields belong to other classes"

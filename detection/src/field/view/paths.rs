@@ -1,4 +1,5 @@
-//! Extracts the `fs.path.*` fields, which hold the path arguments of successful syscalls.
+//! Extracts `fs.key` and the `fs.path.*` fields, which hold the path arguments of successful
+//! syscalls.
 
 use super::super::{FieldId, Value};
 use super::event_view::EventView;

@@ -9,10 +9,10 @@ use super::{capability, on_demand};
 use crate::event::{Process, ProcessKey, User};
 
 /// Maximum size of the stored arguments.
-const ARGUMENT_BYTES: usize = 4096;
+const ARGUMENT_BYTES_MAX: usize = 4096;
 
 /// Maximum size of the stored environment.
-const ENVIRONMENT_BYTES: usize = 4096;
+const ENVIRONMENT_BYTES_MAX: usize = 4096;
 
 /// Returns a `proc.*` or `thread.*` field's value, or `None` if it is unknown.
 #[expect(
@@ -118,7 +118,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsArgsTruncated => {
             let terminators = 2;
             let bytes = process.exe.len() + process.arguments_text.len() + terminators;
-            Value::Bool(bytes >= ARGUMENT_BYTES)
+            Value::Bool(bytes >= ARGUMENT_BYTES_MAX)
         }
         FieldId::ProcIsExeDeleted => Value::Bool(process.exe_deleted),
         FieldId::ProcIsExeFromMemfd => Value::Bool(process.exe_from_memfd),
@@ -127,7 +127,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         | FieldId::ProcExeInoCtime
         | FieldId::ProcExeInoMtime
         | FieldId::ProcExeInoCtimeDurationProcStart
-        | FieldId::ProcExeInoCtimeDurationPidnsStart => return executable(process, field.id),
+        | FieldId::ProcExeInoCtimeDurationPidnsStart => return exe_inode_value(process, field.id),
         FieldId::ThreadCapPermitted => {
             Value::owned(capability::names(process.capabilities.permitted))
         }
@@ -173,7 +173,7 @@ pub(super) fn without_process<'a>(view: EventView<'a>, id: FieldId) -> Option<Va
 )]
 fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let Some(details) = view.details() else {
-        return on_demand::process(view, id);
+        return on_demand::process_value(view, id);
     };
     let [size, resident, swapped] = details.memory_kib;
     let is_main_thread = view.event.thread_id == view.event.process.pid;
@@ -211,7 +211,7 @@ fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     clippy::wildcard_enum_match_arm,
     reason = "users and groups have no other fields"
 )]
-pub(super) fn account(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
+pub(super) fn account_value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let process = &*view.event.process;
     Some(match id {
         FieldId::UserUid => Value::Unsigned(process.user.id.into()),
@@ -303,7 +303,7 @@ pub(super) fn test_environment(
     process: &Process,
     mut test: impl FnMut(&Value<'_>) -> bool,
 ) -> bool {
-    let mut text = SmallVec::<[u8; ENVIRONMENT_BYTES]>::new();
+    let mut text = SmallVec::<[u8; ENVIRONMENT_BYTES_MAX]>::new();
     for (index, pair) in process.environment.iter().enumerate() {
         if index > 0 {
             text.push(b' ');
@@ -323,7 +323,9 @@ fn variable<'a>(process: &'a Process, name: &str) -> Option<&'a str> {
     pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
 }
 
-/// Returns an ancestor's environment, or a variable from the nearest ancestor that sets it.
+/// Extracts `proc.aenv`. An index selects an ancestor's whole environment, and a key selects a
+/// variable from the nearest ancestor that sets it. With no argument, returns the process's own
+/// environment.
 fn ancestor_environment<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     match argument {
         Argument::Key(name) => {
@@ -404,7 +406,7 @@ fn or_na<'a>(user: &User, text: &'a str) -> &'a str {
     clippy::wildcard_enum_match_arm,
     reason = "only called for `proc.exe_ino` fields"
 )]
-fn executable<'a>(process: &Process, id: FieldId) -> Option<Value<'a>> {
+fn exe_inode_value<'a>(process: &Process, id: FieldId) -> Option<Value<'a>> {
     if process.exe_inode == 0 {
         return None;
     }

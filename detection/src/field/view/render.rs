@@ -15,7 +15,7 @@ use crate::event::{FlagTable, L4Protocol, Parameter, ParameterValue};
 const AT_FDCWD: i64 = -100;
 
 /// Formats all parameters as `name=raw(resolved)`.
-pub(super) fn all(parameters: &[Parameter]) -> String {
+pub(super) fn format_all(parameters: &[Parameter]) -> String {
     let mut text = String::new();
     for (index, parameter) in parameters.iter().enumerate() {
         if index > 0 {
@@ -96,7 +96,7 @@ pub(super) fn to_value_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratc
         ParameterValue::Pid { id, name } if name.as_deref().is_none_or(str::is_empty) => {
             write!(scratch, "{id}")
         }
-        // The guard guarantees at least one name, so the numeric fallback is never used.
+        // The guard ensures that there is at least one name, so the numeric fallback is never used.
         ParameterValue::Mode(mode) if mode & 0o7777 != 0 => {
             scratch.write_names_or_number(0, iter_mode_names((*mode).into()))
         }
@@ -322,7 +322,7 @@ mod tests {
             parameter("flags", ParameterValue::Flags(0, FILE_FLAGS)),
         ];
         assert_eq!(
-            all(&parameters),
+            format_all(&parameters),
             "fd=3(<o>) domain=17(AF_PACKET) type=3 proto=768 flags=0(O_NONE)"
         );
     }
@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn ids_and_results_resolve_to_names() {
         let uid = |id, name: Option<&str>| {
-            all(&[parameter(
+            format_all(&[parameter(
                 "uid",
                 ParameterValue::Uid {
                     id,
@@ -356,7 +356,7 @@ mod tests {
         assert_eq!(uid(5, Some("test")), "uid=5(test)");
         assert_eq!(uid(u32::MAX, None), "uid=-1(<NONE>)");
         assert_eq!(
-            all(&[parameter("res", ParameterValue::Errno(-2))]),
+            format_all(&[parameter("res", ParameterValue::Errno(-2))]),
             "res=-2(ENOENT)"
         );
         let cwd = ParameterValue::Fd {
@@ -365,6 +365,9 @@ mod tests {
             protocol: L4Protocol::Unknown,
             name: "".into(),
         };
-        assert_eq!(all(&[parameter("dirfd", cwd)]), "dirfd=-100(AT_FDCWD)");
+        assert_eq!(
+            format_all(&[parameter("dirfd", cwd)]),
+            "dirfd=-100(AT_FDCWD)"
+        );
     }
 }

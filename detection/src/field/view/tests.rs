@@ -112,7 +112,7 @@ fn check(event: &Event, condition: &str, expected: bool) {
     );
 }
 
-fn print(event: &Event, format: &str) -> String {
+fn render(event: &Event, format: &str) -> String {
     let context = context();
     Format::parse(&format!("*{format}"))
         .unwrap()
@@ -127,7 +127,7 @@ fn computes_relative_and_delta_times() {
     event.context.first = Timestamp(event.time.0 - 3_000_000_007);
     event.context.previous = Timestamp(event.time.0 - 1_000_000_002);
     let format = "%evt.reltime %evt.reltime.s %evt.reltime.ns %evt.deltatime %evt.deltatime.s %evt.deltatime.ns";
-    assert_eq!(print(&event, format), "3000000007 3 7 1000000002 1 2");
+    assert_eq!(render(&event, format), "3000000007 3 7 1000000002 1 2");
     check(
         &event,
         "evt.deltatime = 1000000002 and evt.reltime.s = 3",
@@ -157,13 +157,13 @@ fn evt_around_compares_the_distance_in_milliseconds() {
 fn resources_and_descriptors_are_read_from_the_host() {
     let event = connect_event(FakeHost::default());
     let numbers = "%proc.nthreads %proc.nchilds %proc.vmsize %proc.vmrss %proc.vmswap %thread.pfmajor %thread.pfminor";
-    assert_eq!(print(&event, numbers), "4 3 3000 200 10 1 70");
+    assert_eq!(render(&event, numbers), "4 3 3000 200 10 1 70");
     assert_eq!(
-        print(&event, "%proc.fdopencount of %proc.fdlimit"),
+        render(&event, "%proc.fdopencount of %proc.fdlimit"),
         "5 of 50"
     );
     assert_eq!(
-        print(
+        render(
             &event,
             "%proc.stdin.type %proc.stdin.name %proc.stdout.type"
         ),
@@ -248,7 +248,7 @@ fn compares_every_hostname_for_an_address() {
         check(&event, condition, expected);
     }
     assert_eq!(
-        print(&event, "%fd.sip.name %fd.cip.name"),
+        render(&event, "%fd.sip.name %fd.cip.name"),
         "db.example <NA>"
     );
 }

@@ -166,8 +166,8 @@ impl CorrelationItem {
             ));
         }
 
-        // `proc.akey` has one value per ancestor. It finds the ancestor for which an earlier step
-        // started a match.
+        // `proc.akey` has one value per ancestor, so it can only look up a partial match that an
+        // earlier step started for one of the ancestors.
         let ancestor_fields = by
             .iter()
             .chain(&step.distinct)
@@ -188,7 +188,7 @@ impl CorrelationItem {
         step.by.as_ref().or(self.by.as_ref())
     }
 
-    /// Returns the steps with their conditions and stored fields left unset.
+    /// Converts the steps to [`Step`]s with only `by`, `count` and `distinct` set.
     pub(crate) fn keyed_steps(&self) -> impl Iterator<Item = Step> {
         self.steps.iter().map(|step| Step {
             by: self.effective_key(step).cloned().unwrap_or_default(),
@@ -212,8 +212,8 @@ pub(super) fn decode_within(node: &Node) -> Result<Duration, ItemError> {
     Ok(within)
 }
 
-/// Fails if a correlation has an unknown key. In a plain rule, an unknown key is only a warning
-/// because Falco accepts it.
+/// Fails if a correlation or one of its steps has an unknown key. In a plain rule, an unknown key
+/// is only a warning because Falco accepts it.
 pub(super) fn reject_unknown_keys(node: &Node, known: &[&str]) -> Result<(), ItemError> {
     let Some(warning) = unknown_keys(node, known).into_iter().next() else {
         return Ok(());

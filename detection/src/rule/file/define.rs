@@ -124,8 +124,7 @@ impl MergedItems {
             .map_err(|error| with_override_hint(error, item, existing_index.is_some()))?;
         match existing_index {
             None => {
-                self.defining_files
-                    .insert(name.clone(), subject.file.number);
+                self.defining_files.insert(name.clone(), subject.file.index);
                 self.names.rules.insert(name, self.rules.len());
                 self.rules.push(rule);
             }
@@ -200,8 +199,8 @@ impl MergedItems {
                 .unwrap_or_default(),
             enabled: flag_or("enabled", true)?,
             warn_event_types: flag_or("warn_evttypes", true)?,
-            // An unknown field may belong to a missing plugin, so skip the rule with a warning, as
-            // if it had set this key.
+            // If the file requires a missing plugin, an unknown field may belong to that plugin.
+            // Skip the rule with a warning, as if it had set `skip-if-unknown-filter`.
             skip_if_unknown_filter: flag_or("skip-if-unknown-filter", false)?
                 || self.file_plugins_missing,
             exceptions,

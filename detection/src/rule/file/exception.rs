@@ -1,4 +1,4 @@
-//! Rule exceptions.
+//! Decodes rule exceptions and converts them to conditions.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ const KEYS: [&str; 4] = ["name", "fields", "comps", "values"];
 #[derive(Debug, Clone)]
 pub(crate) struct Exception {
     pub(crate) name: String,
-    scalar: Scalar,
+    name_scalar: Scalar,
     shape: Shape,
     values: Vec<Vec<Element>>,
 }
@@ -43,16 +43,16 @@ enum Element {
 pub(crate) fn decode(file: &Arc<File>, node: &Node) -> Result<Exception, ItemError> {
     let name = required(node, "name")?;
     let fields = required(node, "fields")?;
-    let comparisons = optional(node, "comps");
+    let comps = optional(node, "comps");
     let shape = match &fields.value {
-        NodeValue::Sequence(_) => decode_tuple(fields, comparisons)?,
+        NodeValue::Sequence(_) => decode_tuple(fields, comps)?,
         NodeValue::Null | NodeValue::Scalar(_) | NodeValue::Mapping(_) => {
-            decode_single(fields, comparisons)?
+            decode_single(fields, comps)?
         }
     };
     let mut exception = Exception {
         name: decode_string(name)?.to_owned(),
-        scalar: Scalar::new(file, name),
+        name_scalar: Scalar::new(file, name),
         shape,
         values: Vec::new(),
     };
@@ -118,30 +118,29 @@ impl Exception {
         Ok(())
     }
 
-    /// Returns the field and operator pairs.
-    pub(crate) fn tests(&self) -> Vec<(String, String)> {
+    pub(crate) fn field_operators(&self) -> Vec<(String, String)> {
         match &self.shape {
-            Shape::Single(field, comparison) => vec![(field.clone(), comparison.clone())],
+            Shape::Single(field, operator) => vec![(field.clone(), operator.clone())],
             Shape::Tuple(fields) => fields.clone(),
         }
     }
 
     /// Returns a condition for each value.
-    pub(crate) fn alternatives(&self) -> Vec<SourceText> {
+    pub(crate) fn value_conditions(&self) -> Vec<SourceText> {
         let conditions = self.values.iter().map(|elements| match &self.shape {
-            Shape::Single(field, comparison) => {
+            Shape::Single(field, operator) => {
                 let items: Vec<String> = elements
                     .iter()
                     .map(|element| element.to_operand(false))
                     .collect();
-                format!("({field} {comparison} ({}))", items.join(", "))
+                format!("({field} {operator} ({}))", items.join(", "))
             }
             Shape::Tuple(fields) => tuple_condition(fields, elements),
         });
         conditions
             .map(|text| {
                 let mut source = SourceText::default();
-                source.push(&text, &self.scalar);
+                source.push(&text, &self.name_scalar);
                 source
             })
             .collect()
@@ -150,14 +149,14 @@ impl Exception {
     /// Appends ` and not (...)` to the rule's condition.
     pub(crate) fn fold_into(&self, condition: &mut SourceText) {
         let test = match &self.shape {
-            Shape::Single(field, comparison) => {
+            Shape::Single(field, operator) => {
                 let items: Vec<String> = self
                     .values
                     .iter()
                     .flatten()
                     .map(|element| element.to_operand(false))
                     .collect();
-                format!("({field} {comparison} ({}))", items.join(", "))
+                format!("({field} {operator} ({}))", items.join(", "))
             }
             Shape::Tuple(fields) => {
                 let tuples: Vec<String> = self
@@ -168,7 +167,7 @@ impl Exception {
                 format!("({})", tuples.join(" or "))
             }
         };
-        condition.push(&format!(" and not {test}"), &self.scalar);
+        condition.push(&format!(" and not {test}"), &self.name_scalar);
     }
 }
 
@@ -183,10 +182,10 @@ fn tuple_condition(fields: &[(String, String)], elements: &[Element]) -> String 
     let tests = fields
         .iter()
         .zip(elements)
-        .map(|((field, comparison), element)| {
+        .map(|((field, operator), element)| {
             format!(
-                "{field} {comparison} {}",
-                element.to_operand(takes_list(comparison))
+                "{field} {operator} {}",
+                element.to_operand(takes_list(operator))
             )
         });
     format!("({})", tests.collect::<Vec<_>>().join(" and "))
@@ -220,9 +219,9 @@ fn decode_element(node: &Node) -> Result<Element, ItemError> {
 
 /// Pairs each field of a multi-field exception with its operator from `comps`, which defaults to
 /// `=`.
-fn decode_tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> {
+fn decode_tuple(fields: &Node, comps: Option<&Node>) -> Result<Shape, ItemError> {
     let names = decode_strings(fields)?;
-    let operators = match comparisons {
+    let operators = match comps {
         Some(node) => decode_strings(node)?,
         None => vec!["=".to_owned(); names.len()],
     };
@@ -230,33 +229,33 @@ fn decode_tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, Item
         let message = "Fields and comps lists must have equal length";
         return Err(ItemError::new(
             Code::Validate,
-            comparisons.unwrap_or(fields),
+            comps.unwrap_or(fields),
             message,
         ));
     }
 
     let mut pairs = Vec::new();
-    for (name, comparison) in names.iter().zip(&operators) {
+    for (name, operator) in names.iter().zip(&operators) {
         let name = validate_field(fields, name)?;
-        let comparison = comparison.trim();
-        if parse_operator(comparison).is_none() {
-            let message = format!("'{comparison}' is not a supported comparison operator");
+        let operator = operator.trim();
+        if parse_operator(operator).is_none() {
+            let message = format!("'{operator}' is not a supported comparison operator");
             return Err(ItemError::new(
                 Code::Validate,
-                comparisons.unwrap_or(fields),
+                comps.unwrap_or(fields),
                 message,
             ));
         }
-        pairs.push((name, comparison.to_owned()));
+        pairs.push((name, operator.to_owned()));
     }
     Ok(Shape::Tuple(pairs))
 }
 
 /// Pairs the field of a single-field exception with its operator from `comps`, which defaults to
 /// `in`.
-fn decode_single(field: &Node, comparison: Option<&Node>) -> Result<Shape, ItemError> {
+fn decode_single(field: &Node, comps: Option<&Node>) -> Result<Shape, ItemError> {
     let name = validate_field(field, decode_string(field)?)?;
-    let Some(node) = comparison else {
+    let Some(node) = comps else {
         return Ok(Shape::Single(name, "in".to_owned()));
     };
 

@@ -28,8 +28,8 @@ impl Items {
     }
 }
 
-/// Replaces each whole-word occurrence of `name` with the items. For an empty list, an adjacent
-/// comma is removed. Returns `None` if the name does not occur.
+/// Replaces each whole-word occurrence of `name` with the items, except in generated text. For an
+/// empty list, an adjacent comma is removed. Returns `None` if there is nothing to replace.
 pub(crate) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option<SourceText> {
     let mut ranges = occurrences(text.text(), name);
     ranges.retain(|range| !text.is_generated_at(range.start));

@@ -9,7 +9,7 @@ use super::decode::{
 };
 use super::item::{ListItem, MacroItem, Order, Overrides, RuleItem};
 use super::requirement;
-use super::sigma_documents::SigmaItems;
+use super::sigma_documents::SigmaDocuments;
 use super::source::{File, Scalar, SourceText, Subject};
 use crate::condition::is_identifier;
 use crate::rule::report::{Code, Diagnostic, FileReport, Location};
@@ -35,10 +35,10 @@ pub(crate) struct MergedItems {
     pub(crate) lists: Vec<ListItem>,
     pub(crate) macros: Vec<MacroItem>,
     pub(crate) rules: Vec<RuleItem>,
-    pub(crate) names: Names,
+    pub(crate) names: NameIndex,
     /// The index of the file that first defined each Falco-format rule.
     pub(crate) defining_files: FxHashMap<String, usize>,
-    pub(crate) sigma: SigmaItems,
+    pub(crate) sigma: SigmaDocuments,
     /// The last `required_engine_version`.
     pub(crate) engine_version: Option<String>,
     /// The entries of every `required_plugin_versions`.
@@ -52,9 +52,9 @@ pub(crate) struct MergedItems {
     definition_count: usize,
 }
 
-/// Index of each item by name.
+/// Maps each name to the item's index in [`MergedItems`].
 #[derive(Debug, Default)]
-pub(crate) struct Names {
+pub(crate) struct NameIndex {
     lists: FxHashMap<String, usize>,
     macros: FxHashMap<String, usize>,
     pub(crate) rules: FxHashMap<String, usize>,
@@ -134,7 +134,7 @@ impl MergedItems {
         let snippet = file.snippet(offset);
 
         self.push(
-            file.number,
+            file.index,
             Diagnostic {
                 code,
                 message,

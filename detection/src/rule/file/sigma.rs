@@ -45,7 +45,7 @@ struct ReferencedRule<'a> {
 
 impl From<SigmaError> for ItemError {
     /// An unsupported rule is only a warning. Public collections include rules that need features
-    /// the agent doesn't have, and these must not block reloading the rest.
+    /// the agent doesn't have, and one unsupported rule must not block a reload.
     fn from(error: SigmaError) -> Self {
         let code = if error.is_unsupported {
             Code::UnknownFilter
@@ -65,7 +65,7 @@ impl From<SigmaError> for ItemError {
 impl MergedItems {
     /// Adds a Sigma document and registers it under its `id` and `name`.
     pub(super) fn add_sigma(&mut self, file: &Arc<File>, document: &Node) {
-        self.reports[file.number].is_sigma = true;
+        self.reports[file.index].is_sigma = true;
         let subject = Subject::sigma(file, document);
         let status = self.define_sigma(&subject).unwrap_or_else(|error| {
             self.reject_sigma(&subject, error);
@@ -77,7 +77,7 @@ impl MergedItems {
             .filter_map(|key| document.get(key)?.scalar())
             .collect();
         for name in names {
-            let entry = self.sigma.documents.entry(name.to_owned());
+            let entry = self.sigma.statuses.entry(name.to_owned());
             entry
                 .and_modify(|existing| *existing = DocumentStatus::Ambiguous)
                 .or_insert_with(|| status.clone());
@@ -176,7 +176,7 @@ impl MergedItems {
             source: SYSCALL.to_owned(),
             tags: optional_list(document, "tags")?
                 .iter()
-                .map(|tag| sigma::tag(tag))
+                .map(|tag| sigma::translate_tag(tag))
                 .chain(["sigma".to_owned()])
                 .collect(),
             enabled: true,
@@ -223,7 +223,7 @@ impl MergedItems {
         let mut standalone = BTreeSet::new();
         for pending in std::mem::take(&mut self.sigma.correlations) {
             let subject = Subject::sigma(&pending.file, &pending.document);
-            match self.resolve_sigma(pending.index, &subject) {
+            match self.resolve_sigma_correlation(pending.index, &subject) {
                 Ok((rules, true)) => standalone.extend(rules),
                 Ok((rules, false)) => correlation_only.extend(rules),
                 Err(error) => self.reject_sigma(&subject, error),
@@ -249,7 +249,7 @@ impl MergedItems {
 
     /// Fills in the steps of the correlation at `index`. Returns the indexes of the referenced
     /// rules and whether they also alert on their own (`generate`).
-    fn resolve_sigma(
+    fn resolve_sigma_correlation(
         &mut self,
         index: usize,
         subject: &Subject<'_>,
@@ -263,7 +263,7 @@ impl MergedItems {
         let Some(rules) = self.resolve_references(required(node, "rules")?)? else {
             return Ok((Vec::new(), generate));
         };
-        let correlation = self.sigma_correlation(node, &rules)?;
+        let correlation = self.decode_sigma_correlation(node, &rules)?;
         self.complete_correlation(index, correlation, &rules);
 
         Ok((rules.iter().map(|rule| rule.index).collect(), generate))
@@ -278,7 +278,7 @@ impl MergedItems {
         let mut rules = Vec::new();
         for name in names.sequence().unwrap_or(std::slice::from_ref(names)) {
             let invalid = |message, hint| ItemError::invalid(name, message, hint);
-            match self.sigma.documents.get(decode_string(name)?).cloned() {
+            match self.sigma.statuses.get(decode_string(name)?).cloned() {
                 // A later file may have replaced the rule with a correlation.
                 Some(DocumentStatus::Rule(index, category))
                     if self.rules[index].correlation.is_none() =>
@@ -369,7 +369,7 @@ impl MergedItems {
     }
 
     /// Decodes a Sigma document's `correlation` section, given its resolved rules.
-    fn sigma_correlation(
+    fn decode_sigma_correlation(
         &self,
         node: &Node,
         rules: &[ReferencedRule<'_>],
@@ -452,7 +452,7 @@ impl MergedItems {
 
 /// Merges `steps` into a single step that counts events matching any of them.
 fn counting_step(correlation: &Node, mut steps: Vec<StepItem>) -> Result<StepItem, ItemError> {
-    let count = threshold(required(correlation, "condition")?)?;
+    let count = decode_threshold(required(correlation, "condition")?)?;
 
     let mut merged = steps.remove(0);
     merged.condition.parenthesize();
@@ -474,7 +474,7 @@ fn counting_step(correlation: &Node, mut steps: Vec<StepItem>) -> Result<StepIte
 }
 
 /// Returns the minimum event count for a condition such as `{gte: 5}` or `{gt: 4}`.
-fn threshold(condition: &Node) -> Result<usize, ItemError> {
+fn decode_threshold(condition: &Node) -> Result<usize, ItemError> {
     let comparisons: Vec<_> = condition
         .entries()
         .iter()
@@ -555,8 +555,8 @@ fn metadata_values(document: &Node, key: &str) -> Vec<String> {
     items.iter().map(stringify).collect()
 }
 
-/// Flattens a node into a string. YAML parses free text with a colon, such as `Note: rare`, as a
-/// mapping.
+/// Flattens a node into a string. Mappings are included because YAML parses free text with a colon,
+/// such as `Note: rare`, as a mapping.
 fn stringify(node: &Node) -> String {
     if let Some(text) = node.scalar() {
         return text.to_owned();

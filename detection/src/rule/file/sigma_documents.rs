@@ -11,10 +11,10 @@ use tiercel_config::yaml::Node;
 
 /// The Sigma documents loaded so far.
 #[derive(Debug, Default)]
-pub(crate) struct SigmaItems {
+pub(crate) struct SigmaDocuments {
     pub(crate) report: SigmaReport,
     /// The status of each document, keyed by both `id` and `name`.
-    pub(super) documents: FxHashMap<String, DocumentStatus>,
+    pub(super) statuses: FxHashMap<String, DocumentStatus>,
     pub(super) correlations: Vec<PendingCorrelation>,
 }
 

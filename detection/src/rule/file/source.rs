@@ -1,4 +1,4 @@
-//! Source mapping for strings assembled from multiple files.
+//! Tracks source positions in rule files, including for strings assembled from multiple files.
 
 use std::sync::Arc;
 
@@ -12,22 +12,22 @@ use tiercel_config::yaml::Node;
 pub(crate) struct File {
     pub(crate) name: String,
     pub(crate) text: String,
-    /// The file's index in load order.
-    pub(crate) number: usize,
+    /// The file's position in the load order.
+    pub(crate) index: usize,
     /// The byte offset of each line. With thousands of rules, recounting lines for each one would
     /// dominate load time.
     line_starts: Vec<usize>,
 }
 
 impl File {
-    pub(crate) fn new(name: &str, text: &str, number: usize) -> Self {
+    pub(crate) fn new(name: &str, text: &str, index: usize) -> Self {
         let line_starts = std::iter::once(0)
             .chain(text.match_indices('\n').map(|(newline, _)| newline + 1))
             .collect();
         Self {
             name: name.to_owned(),
             text: text.to_owned(),
-            number,
+            index,
             line_starts,
         }
     }

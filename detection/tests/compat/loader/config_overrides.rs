@@ -1,7 +1,7 @@
 //! Tests for rule selection and appended output.
 
 use tiercel_alert::Priority;
-use tiercel_detection::rule::{Addition, RuleOverride, Selector};
+use tiercel_detection::rule::{OutputAddition, RuleOverride, Selector};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
 const RULES: &str = "
@@ -94,33 +94,33 @@ fn compat_rules_below_the_minimum_priority_are_not_loaded() {
 #[test]
 fn compat_append_output() {
     // An addition applies only to rules that match its `rule`, its `source` and all of its `tags`.
-    let add = |text: &str| Addition {
+    let addition = |text: &str| OutputAddition {
         text: text.into(),
-        ..Addition::default()
+        ..OutputAddition::default()
     };
     let tags = |tags: &[&str]| tags.iter().map(|tag| (*tag).to_owned()).collect();
-    let additions = vec![
-        add("evt.type=%evt.type"),
-        Addition {
+    let output_additions = vec![
+        addition("evt.type=%evt.type"),
+        OutputAddition {
             rule: Some("rule_B".into()),
-            ..add("extra 1")
+            ..addition("extra 1")
         },
-        Addition {
+        OutputAddition {
             tags: tags(&["common"]),
-            ..add("extra 2")
+            ..addition("extra 2")
         },
-        Addition {
+        OutputAddition {
             tags: tags(&["common", "a tag"]),
-            ..add("extra 3")
+            ..addition("extra 3")
         },
-        Addition {
+        OutputAddition {
             source: Some("k8s_audit".into()),
-            ..add("extra 4")
+            ..addition("extra 4")
         },
     ];
 
     let rules = load(&LoadOptions {
-        additions,
+        output_additions,
         ..base_options()
     });
     let outputs: Vec<&str> = rules

@@ -150,7 +150,11 @@ fn compat_rule_overrides() {
             rule_with("proc.name = cat", "warn_evttypes: false"),
             &["!LOAD_"],
         ),
-        ("never", rule("evt.num = 0"), &["!LOAD_", "enabled 1"]),
+        (
+            "never-true condition",
+            rule("evt.num = 0"),
+            &["!LOAD_", "enabled 1"],
+        ),
         (
             "no possible event type",
             rule("evt.type = open and evt.type = close"),

@@ -14,7 +14,7 @@ use serde_saphyr::DuplicateKeyPolicy;
 use crate::environment;
 use crate::error::{ConfigError, ConfigErrors, ConfigWarning, Location};
 use crate::key_hashes::KeyHashes;
-use crate::reader::{Child, Located, ReadError, Reader, children, join, scalar_or_empty};
+use crate::reader::{Child, Located, ReadError, Reader, children, join_key, scalar_or_empty};
 use crate::yaml::{self, Node, NodeValue};
 
 /// A part of a document that hasn't been deserialized yet.
@@ -134,8 +134,8 @@ impl Document {
         }
     }
 
-    /// Deserializes a section and reports all of its errors. Invalid and missing values are read as
-    /// empty. Returns `None` if `T` rejects such an empty value.
+    /// Deserializes a section and reports all of its errors. Invalid and missing values are
+    /// replaced with empty placeholders. Returns `None` if `T` rejects a placeholder.
     pub fn read<T: DeserializeOwned>(&mut self, section: &Section) -> Option<T> {
         // Serde stops at the first error, so hide the offending key and retry.
         loop {
@@ -146,10 +146,10 @@ impl Document {
 
             let key = error.key.clone()?;
             let key = self
-                .flattened_cause::<T>(section, &key, &error.message)
+                .find_invalid_flattened_key::<T>(section, &key, &error.message)
                 .unwrap_or(key);
             error.key = Some(key.clone());
-            self.add(error);
+            self.add_error(error);
 
             // Give up if the same key fails twice. This happens when a type with `flatten` is
             // missing a key: serde doesn't list that type's fields, so the reader can't supply an
@@ -176,7 +176,7 @@ impl Document {
     ///
     /// For a type with `flatten`, serde blames the entire mapping when one value has the wrong
     /// type. This hides one key at a time until the error disappears.
-    fn flattened_cause<T: DeserializeOwned>(
+    fn find_invalid_flattened_key<T: DeserializeOwned>(
         &mut self,
         section: &Section,
         key: &str,
@@ -214,7 +214,7 @@ impl Document {
         section: &Section,
         extra: &[&str],
     ) -> Option<(T, BTreeMap<String, Section>)> {
-        let struct_keys = keys::<T>();
+        let struct_keys = cached_keys::<T>();
         let extra: Vec<String> = extra.iter().map(|name| (*name).to_owned()).collect();
         self.report_unknown_keys(section, extra.iter().chain(&struct_keys));
 
@@ -232,8 +232,8 @@ impl Document {
         A: DeserializeOwned + JsonSchema,
         B: DeserializeOwned + JsonSchema,
     {
-        let a_keys = keys::<A>();
-        let b_keys = keys::<B>();
+        let a_keys = cached_keys::<A>();
+        let b_keys = cached_keys::<B>();
         self.report_unknown_keys(section, a_keys.iter().chain(&b_keys));
         let a_value = self.read_without(section, &b_keys);
         a_value.zip(self.read_without(section, &a_keys))
@@ -271,8 +271,8 @@ impl Document {
         A: DeserializeOwned + JsonSchema,
         B: JsonSchema,
     {
-        let a_keys = keys::<A>();
-        let b_keys = keys::<B>();
+        let a_keys = cached_keys::<A>();
+        let b_keys = cached_keys::<B>();
         self.report_unknown_keys(section, a_keys.iter().chain(&b_keys));
         self.read_without(section, &b_keys)
     }
@@ -284,7 +284,7 @@ impl Document {
         names: &[String],
     ) -> Option<T> {
         // Keys marked as reported are invisible to the reader.
-        let hidden = names.iter().map(|name| join(&section.key, name));
+        let hidden = names.iter().map(|name| join_key(&section.key, name));
         let hidden: Vec<_> = hidden
             .filter(|key| self.reported.insert(key.clone()))
             .collect();
@@ -296,12 +296,12 @@ impl Document {
 
     /// Reports an error for a key within a section, such as `url` or `basic_auth.username`.
     pub fn error_in(&mut self, section: &Section, key: &str, message: impl Into<String>) {
-        self.add(ReadError::new(message.into()).at(join(&section.key, key)));
+        self.add_error(ReadError::new(message.into()).at(join_key(&section.key, key)));
     }
 
     /// Reports an error for a deserialized value.
     pub fn error<T>(&mut self, at: &Located<T>, message: impl Into<String>) {
-        self.add(ReadError::new(message.into()).at(at.key.clone()));
+        self.add_error(ReadError::new(message.into()).at(at.key.clone()));
     }
 
     /// Reports an error at an offset within a string value, such as a condition.
@@ -423,7 +423,7 @@ impl Document {
 
     /// Returns the part of the document whose top-level keys are fields of `T`.
     pub fn part<T: JsonSchema>(&self) -> Part {
-        let names = keys::<T>();
+        let names = cached_keys::<T>();
         let is_selected = |name: &Node| {
             name.scalar()
                 .is_some_and(|name| names.iter().any(|key| key == name))
@@ -438,7 +438,7 @@ impl Document {
 
         let root = Node::synthetic(NodeValue::Mapping(entries));
         let values = json_lines(&root);
-        let source = self.lines(is_selected);
+        let source = self.source_lines(is_selected);
 
         // Prefer the source lines, but only if they parse to the same values on their own. They
         // won't if an environment variable overrides a value or a YAML alias refers to an anchor
@@ -458,7 +458,7 @@ impl Document {
     }
 
     /// Returns the source lines of the selected top-level keys, including their leading comments.
-    fn lines(&self, is_selected: impl Fn(&Node) -> bool) -> String {
+    fn source_lines(&self, is_selected: impl Fn(&Node) -> bool) -> String {
         let entries = self.root.entries();
         let mut lines = String::new();
         for (index, (name, _)) in entries.iter().enumerate() {
@@ -491,12 +491,12 @@ impl Document {
     /// Reports that a section's key isn't in `known`.
     pub fn unknown_key(&mut self, section: &Section, known: &[&str]) {
         let name = section.key.rsplit('.').next().unwrap_or_default();
-        self.add(ReadError::unknown_key(name, known).at(section.key.clone()));
+        self.add_error(ReadError::unknown_key(name, known).at(section.key.clone()));
     }
 
     /// Reports a name, such as a receiver name, that isn't in `known`.
     pub fn unknown_name(&mut self, name: &Located<String>, kind: &str, known: &[&str]) {
-        self.add(ReadError::unknown(kind, &name.value, known).at(name.key.clone()));
+        self.add_error(ReadError::unknown(kind, &name.value, known).at(name.key.clone()));
     }
 
     /// Returns the value, or `default` if it is unset. Reports an error if the value is outside
@@ -542,13 +542,13 @@ impl Document {
     }
 
     /// Records an error, unless it was caused by one that has already been reported.
-    fn add(&mut self, error: ReadError) {
+    fn add_error(&mut self, error: ReadError) {
         let key = error.key.unwrap_or_default();
         if error.is_cascading
             || self
                 .reported
                 .iter()
-                .any(|reported| contains(reported, &key))
+                .any(|reported| is_same_or_ancestor(reported, &key))
         {
             return;
         }
@@ -574,7 +574,7 @@ impl Document {
         if let Some((_, variable)) = self
             .variables
             .iter()
-            .rfind(|(overridden_key, _)| contains(overridden_key, key))
+            .rfind(|(overridden_key, _)| is_same_or_ancestor(overridden_key, key))
         {
             return Location::Variable(variable.clone());
         }
@@ -611,7 +611,7 @@ impl Document {
         };
         while let Some(child) = children(nearest.value, &nearest.key)
             .into_iter()
-            .rfind(|child| contains(&child.key, key))
+            .rfind(|child| is_same_or_ancestor(&child.key, key))
         {
             nearest = child;
         }
@@ -629,7 +629,7 @@ fn json_lines(root: &Node) -> String {
 
 /// Returns a type's keys, as listed in its schema. The result is cached because generating the
 /// schemas for all receivers takes much longer than reading a configuration.
-fn keys<T: JsonSchema>() -> Vec<String> {
+fn cached_keys<T: JsonSchema>() -> Vec<String> {
     static KEYS_BY_SCHEMA_ID: Mutex<BTreeMap<Cow<'static, str>, Vec<String>>> =
         Mutex::new(BTreeMap::new());
     let cache = || KEYS_BY_SCHEMA_ID.lock();
@@ -655,8 +655,7 @@ fn keys_in_schema<T: JsonSchema>() -> Vec<String> {
         .collect()
 }
 
-/// Returns whether `key` is `outer` or one of its descendants.
-fn contains(outer: &str, key: &str) -> bool {
+fn is_same_or_ancestor(outer: &str, key: &str) -> bool {
     key.strip_prefix(outer)
         .is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']))
 }

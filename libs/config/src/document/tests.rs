@@ -204,7 +204,7 @@ members:
 }
 
 #[test]
-fn invalid_yaml_is_one_error() {
+fn invalid_yaml_reports_single_error() {
     check(
         "mode: {name: x\ntls: [\n",
         &[],

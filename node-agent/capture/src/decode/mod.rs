@@ -116,7 +116,7 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         exe_privileged: record.flags & abi::EXEC_PRIVILEGED != 0,
         truncated: is_truncated(record.arguments) || is_truncated(record.environment),
         descriptors: tail.descriptors(&record.descriptors),
-        inherited: tail.inherited(record.inherited),
+        inherited: tail.inherited_descriptors(record.inherited),
         exe_generation: record.exe_generation,
     })))
 }

@@ -1,4 +1,5 @@
-//! The variable-length part of a record: strings, paths, and the kernel objects that refer to them.
+//! Decodes the variable-length part of a record (its strings and paths) and the fixed-size structs
+//! that point into it.
 
 use tiercel_ebpf::abi::{self, Span};
 
@@ -9,9 +10,10 @@ use crate::kernel_event::{
     UserPath,
 };
 
-/// Marks a path whose leading components are missing, so that rules don't mistake the remainder for
-/// a full path. Without it, a process in a very deep directory could spoof its paths.
-const TRUNCATED: &[u8] = b"<cut>";
+/// The prefix for a path whose leading components are missing, so that rules don't mistake the
+/// remainder for a full path. Without the prefix, a process in a very deep directory could spoof
+/// its paths.
+const TRUNCATED_PREFIX: &[u8] = b"<cut>";
 
 pub(super) fn is_truncated(span: Span) -> bool {
     span.length & abi::SPAN_TRUNCATED != 0
@@ -58,9 +60,9 @@ impl<'a> Tail<'a> {
             return "/".into();
         }
 
-        let mut path = Vec::with_capacity(names.len() + TRUNCATED.len() + 1);
+        let mut path = Vec::with_capacity(names.len() + TRUNCATED_PREFIX.len() + 1);
         if is_truncated(span) {
-            path.extend_from_slice(TRUNCATED);
+            path.extend_from_slice(TRUNCATED_PREFIX);
         }
         for name in names.rsplit(|byte| *byte == 0) {
             path.push(b'/');
@@ -129,7 +131,7 @@ impl<'a> Tail<'a> {
         }))
     }
 
-    pub(super) fn inherited(&self, span: abi::Span) -> Vec<InheritedDescriptor> {
+    pub(super) fn inherited_descriptors(&self, span: abi::Span) -> Vec<InheritedDescriptor> {
         self.bytes(span)
             .chunks(size_of::<abi::InheritedDescriptor>())
             .filter_map(inherited_descriptor)
@@ -192,9 +194,9 @@ impl<'a> Tail<'a> {
                 endpoint(v6(socket.remote_address), socket.remote_port),
             ),
             libc::AF_UNIX => (
-                Some(self.unix(socket.unix_local)),
+                Some(self.unix_address(socket.unix_local)),
                 // `unix_peer` is the peer's kernel address, or 0 if there is no peer.
-                (socket.unix_peer != 0).then(|| self.unix(socket.unix_remote)),
+                (socket.unix_peer != 0).then(|| self.unix_address(socket.unix_remote)),
             ),
             _ => (None, None),
         };
@@ -215,12 +217,13 @@ impl<'a> Tail<'a> {
         })
     }
 
-    fn unix(&self, span: Span) -> Address {
+    fn unix_address(&self, span: Span) -> Address {
         socket_address(self.bytes(span)).unwrap_or(Address::Unix(empty()))
     }
 }
 
-/// Reads a standard stream as a file. Returns `None` for a socket, which has a different length.
+/// Reads a standard stream as a file. Returns `None` if the stream is a socket, which is
+/// recognizable by the size of its struct.
 fn stream_as_file(bytes: &[u8]) -> Option<abi::FileObject> {
     abi::FileObject::read(bytes).filter(|file| size_of_val(file) == bytes.len())
 }

@@ -2,7 +2,8 @@
 
 use crate::kernel_event::Text;
 
-/// Returns an empty string without allocating. A single record can contain thousands of them.
+/// Returns an empty string without allocating, since a single record can contain thousands of empty
+/// strings.
 pub(super) fn empty() -> Text {
     Text::default()
 }

@@ -97,7 +97,7 @@ impl BpfMaps {
             .map_err(map_error("scope_tree"))
     }
 
-    /// Returns how many skipped runs the standbys recovered.
+    /// Returns how many skipped program runs the standby programs recovered.
     pub(super) fn reruns(&self) -> Result<u64, BpfMapError> {
         let cpus = self.counters.get(&0, 0).map_err(map_error("counters"))?;
         Ok(cpus.iter().map(|counters| counters.0.reruns).sum())
@@ -154,15 +154,15 @@ impl BpfMaps {
             .collect();
 
         self.cgroup_paths
-            .look_up(drops.iter().map(|cgroup| cgroup.id));
+            .resolve(drops.iter().map(|cgroup| cgroup.id));
         for cgroup in &mut drops {
-            cgroup.path = self.cgroup_paths.path_of(cgroup.id);
+            cgroup.path = self.cgroup_paths.get(cgroup.id);
         }
         drops
     }
 }
 
-/// Writes the numbers that differ from the entries of `map`; returns how many were written.
+/// Writes `numbers` to `map`, skipping unchanged entries, and returns how many were written.
 fn write_numbers(
     map: &mut Array<MapData, u16>,
     numbers: impl IntoIterator<Item = u16>,

@@ -7,9 +7,9 @@ use std::str::FromStr;
 use std::{fs, io};
 
 /// The `fdinfo` key for a program's skipped run count.
-const SKIPPED_RUNS: &str = "recursion_misses";
+const SKIPPED_RUNS_KEY: &str = "recursion_misses";
 
-/// Program, map and link IDs.
+/// The IDs of the agent's programs, maps and links, and the total number of skipped program runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BpfObjects {
     pub programs: BTreeSet<u32>,
@@ -56,7 +56,7 @@ impl BpfObjects {
             self.maps.insert(map);
         } else {
             self.programs.extend(id("prog_id"));
-            self.skipped_runs += fdinfo_number(text, SKIPPED_RUNS).unwrap_or(0);
+            self.skipped_runs += fdinfo_number(text, SKIPPED_RUNS_KEY).unwrap_or(0);
         }
     }
 }
@@ -64,7 +64,7 @@ impl BpfObjects {
 /// Returns how many times the kernel skipped `program`, or 0 if the kernel doesn't track this.
 pub(super) fn skipped_runs(program: BorrowedFd<'_>) -> u64 {
     let text = fs::read_to_string(format!("/proc/self/fdinfo/{}", program.as_raw_fd()));
-    fdinfo_number(&text.unwrap_or_default(), SKIPPED_RUNS).unwrap_or(0)
+    fdinfo_number(&text.unwrap_or_default(), SKIPPED_RUNS_KEY).unwrap_or(0)
 }
 
 /// Parses the `key: number` line in an `fdinfo` file.

@@ -10,9 +10,9 @@ use nix::errno::Errno;
 
 /// Attaches a program alongside the cgroup's existing programs.
 ///
-/// This makes the syscall directly because aya decides whether to create a link based on the kernel
-/// version. On kernels with backports, such as RHEL 8's, aya would replace third-party programs,
-/// and our program would outlive the agent.
+/// This makes the syscall directly because aya uses the kernel version to decide whether links are
+/// supported. On kernels with backported support, such as RHEL 8's, aya would attach without a
+/// link, so our program would replace third-party programs and outlive the agent.
 pub(super) fn create_link(
     program: &ProgramFd,
     cgroup: &File,

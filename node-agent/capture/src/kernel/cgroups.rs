@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use crate::kernel_event::Text;
 
-/// Maximum number of directories to visit per search. This is far more than a node has, and takes a
-/// few milliseconds.
+/// Maximum number of directories to visit per search. This is far more than a node has, and
+/// visiting them takes a few milliseconds.
 const DIRECTORIES_MAX: usize = 20_000;
 
 /// Maximum number of cached paths, beyond which earlier lookups are evicted. Only cgroups with
@@ -39,7 +39,7 @@ impl CgroupPaths {
     }
 
     /// Resolves all uncached cgroups in a single search. Deleted cgroups are cached without a path.
-    pub(super) fn look_up(&mut self, ids: impl IntoIterator<Item = u64>) {
+    pub(super) fn resolve(&mut self, ids: impl IntoIterator<Item = u64>) {
         let ids = BTreeSet::from_iter(ids);
         let missing: Vec<u64> = ids
             .iter()
@@ -61,8 +61,8 @@ impl CgroupPaths {
             .extend(missing.into_iter().map(|id| (id, found.get(&id).cloned())));
     }
 
-    /// Returns the path relative to the hierarchy root, if it was found.
-    pub(super) fn path_of(&self, id: u64) -> Option<Text> {
+    /// Returns a cgroup's cached path, relative to the hierarchy root.
+    pub(super) fn get(&self, id: u64) -> Option<Text> {
         self.cache.get(&id).cloned().flatten()
     }
 }
@@ -111,12 +111,9 @@ mod tests {
             root: Some(root.path().to_owned()),
             cache: BTreeMap::new(),
         };
-        paths.look_up([id, 1]);
-        assert_eq!(
-            paths.path_of(id).as_deref(),
-            Some("/system.slice/web.service")
-        );
-        assert_eq!(paths.path_of(1), None);
+        paths.resolve([id, 1]);
+        assert_eq!(paths.get(id).as_deref(), Some("/system.slice/web.service"));
+        assert_eq!(paths.get(1), None);
     }
 
     #[test]
@@ -125,9 +122,9 @@ mod tests {
         let ids = 1..=CACHED_PATHS_MAX as u64;
         paths.cache.extend(ids.map(|id| (id, Some("/web".into()))));
 
-        paths.look_up([1, u64::MAX]);
+        paths.resolve([1, u64::MAX]);
 
-        assert_eq!(paths.path_of(1).as_deref(), Some("/web"));
-        assert_eq!(paths.path_of(2), None);
+        assert_eq!(paths.get(1).as_deref(), Some("/web"));
+        assert_eq!(paths.get(2), None);
     }
 }

@@ -15,7 +15,7 @@ use tiercel_agent_host::host_files::cgroup_roots;
 use tiercel_detection::event::kinds;
 
 use super::cgroup_link::create_link;
-use super::loader::find;
+use super::loader::find_program;
 use super::{kernel_support, standby};
 use crate::{Backend, Hook, HookState, RequiredSyscalls};
 
@@ -33,8 +33,8 @@ const PACKET_PROGRAMS: [(&str, bpf_attach_type); 2] = [
     ("dns_ingress", bpf_attach_type::BPF_CGROUP_INET_INGRESS),
 ];
 
-/// Attaches the programs and returns the hook's state. They remain attached as long as the file
-/// descriptors in `links` are open.
+/// Attaches the programs and returns the hook's state. The programs remain attached as long as the
+/// file descriptors in `links` are open.
 pub(super) fn attach(object: &mut Ebpf, links: &mut Vec<OwnedFd>) -> HookState {
     let effective = capabilities(None).map(|sets| sets.effective);
     if !effective.is_ok_and(|set| set.contains(CapabilitySet::NET_ADMIN)) {
@@ -56,7 +56,7 @@ pub(super) fn attach(object: &mut Ebpf, links: &mut Vec<OwnedFd>) -> HookState {
         }
         Err(error) => HookState::Failed(format!(
             "DNS is not captured: {}",
-            kernel_support::reason(&error)
+            kernel_support::summarize_error(&error)
         )),
     }
 }
@@ -64,12 +64,12 @@ pub(super) fn attach(object: &mut Ebpf, links: &mut Vec<OwnedFd>) -> HookState {
 fn attach_to(cgroup: &File, object: &mut Ebpf) -> Result<Vec<OwnedFd>, ProgramError> {
     let mut links = Vec::new();
     for (name, attach_type) in PACKET_PROGRAMS {
-        let program = find::<CgroupSkb>(object, name)?;
+        let program = find_program::<CgroupSkb>(object, name)?;
         program.load()?;
         links.push(create_link(program.fd()?, cgroup, attach_type)?);
     }
     for (name, attach_type) in SOCKET_PROGRAMS {
-        let program = find::<CgroupSockAddr>(object, name)?;
+        let program = find_program::<CgroupSockAddr>(object, name)?;
         program.load()?;
         links.push(create_link(program.fd()?, cgroup, attach_type)?);
     }
@@ -90,7 +90,7 @@ pub(super) fn hook(state: HookState, syscalls: &RequiredSyscalls) -> Hook {
         needed_for: "DNS events and mapping addresses to names".to_owned(),
         is_essential: false,
         rules: syscalls
-            .rules_with(|used| used.contains(kinds::DNS) || used.contains(kinds::DNS_QUERY)),
+            .rules_matching(|used| used.contains(kinds::DNS) || used.contains(kinds::DNS_QUERY)),
         state,
     }
 }

@@ -1,4 +1,5 @@
-//! BPF LSM programs that deny access to the agent (`enforcement.bpf.c`).
+//! Attaches the BPF LSM programs that block other processes from tampering with the agent
+//! (`enforcement.bpf.c`).
 
 use std::fs::File;
 use std::io;
@@ -12,7 +13,7 @@ use nix::errno::Errno;
 use tiercel_agent_host::host_files::{has_host_pids, is_in_pod};
 
 use super::kernel_support;
-use super::loader::find;
+use super::loader::find_program;
 
 /// A BPF program name and its LSM hook.
 type Program = (&'static str, &'static str);
@@ -102,17 +103,17 @@ fn protect(path: &Path) -> Result<File, EnforcementError> {
 }
 
 fn attach(object: &mut Ebpf, (name, hook): Program, btf: &Btf) -> Result<(), EnforcementError> {
-    let result = find::<Lsm>(object, name)
+    let result = find_program::<Lsm>(object, name)
         .and_then(|program| program.load(hook, btf).and_then(|()| program.attach()));
     result.map(drop).map_err(|error| EnforcementError::Attach {
         hook,
-        reason: kernel_support::reason(&error),
+        reason: kernel_support::summarize_error(&error),
     })
 }
 
 fn unload(object: &mut Ebpf, programs: &[Program]) {
     for (name, _) in programs {
         // Unloading a program that isn't loaded fails harmlessly.
-        drop(find(object, name).and_then(Lsm::unload));
+        drop(find_program(object, name).and_then(Lsm::unload));
     }
 }

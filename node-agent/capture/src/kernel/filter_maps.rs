@@ -14,7 +14,8 @@ use crate::kernel_event::Text;
 use crate::map_access::{BpfMapError, map_error, take};
 use crate::syscall::kernel_filter::SyscallFilters;
 
-/// How often the paths in rules are re-resolved to files. `enrich` uses the same interval.
+/// How often the paths in rules are re-resolved to files. The `enrich` crate uses the same
+/// interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The syscall filter maps.
@@ -62,12 +63,12 @@ impl FilterMaps {
                 .set(index, MapValue(**trigrams), 0)
                 .map_err(map_error("path_trigrams"))?;
         }
-        for (index, filter) in (first_filter..).zip(filters.filters(narrow(first_trigrams))) {
+        for (index, filter) in (first_filter..).zip(filters.filters(index_to_u16(first_trigrams))) {
             self.filters
                 .set(index, MapValue(filter), 0)
                 .map_err(map_error("value_filters"))?;
         }
-        Ok(narrow(first_filter))
+        Ok(index_to_u16(first_filter))
     }
 
     /// Restores entries that another process modified since `filters` were written, and returns how
@@ -90,7 +91,7 @@ impl FilterMaps {
             }
         }
 
-        for (index, filter) in (first_filter..).zip(filters.filters(narrow(first_trigrams))) {
+        for (index, filter) in (first_filter..).zip(filters.filters(index_to_u16(first_trigrams))) {
             let stored = self
                 .filters
                 .get(&index, 0)
@@ -160,7 +161,7 @@ impl FilterMaps {
     /// Adds the files referenced by new rules. The previous rules' files remain in the map until
     /// the next refresh.
     fn set_paths(&mut self, filters: &SyscallFilters) -> Result<(), BpfMapError> {
-        // `enrich` applies the same limit to the paths that it resolves.
+        // The `enrich` crate applies the same limit to the paths that it resolves.
         self.paths = filters
             .paths()
             .iter()
@@ -184,7 +185,7 @@ impl FilterMaps {
 
         let query = NamedFilesQuery {
             paths: self.paths.clone(),
-            with_volumes: false,
+            include_subvolumes: false,
             until: None,
         };
         let mut files = match NAMED_FILES.call(0, query) {
@@ -221,6 +222,6 @@ fn file_key((device, inode): (u64, u64)) -> MapValue<FileIdentity> {
     MapValue(FileIdentity { device, inode })
 }
 
-fn narrow(index: u32) -> u16 {
+fn index_to_u16(index: u32) -> u16 {
     u16::try_from(index).expect("the maps have fewer than 65536 entries")
 }

@@ -32,7 +32,7 @@ pub(crate) fn freeze_maps(object: &Ebpf, writable: &[&str]) -> io::Result<()> {
 /// # Errors
 /// Fails if the kernel rejects the operation.
 pub(crate) fn freeze_map(name: &str, map: &Map) -> io::Result<()> {
-    let Some(data) = freezable(map) else {
+    let Some(data) = freezable_data(map) else {
         return Ok(());
     };
     freeze(data.fd().as_fd()).map_err(|error| {
@@ -44,7 +44,7 @@ pub(crate) fn freeze_map(name: &str, map: &Map) -> io::Result<()> {
 }
 
 /// Returns the map's data if its type can be frozen.
-fn freezable(map: &Map) -> Option<&MapData> {
+fn freezable_data(map: &Map) -> Option<&MapData> {
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "`Map` has dozens of variants, and our programs use only these"

@@ -1,4 +1,5 @@
-//! Determines which BPF hooks the rules need and how to attach them on this kernel.
+//! Determines which BPF hooks the rules need, attaches them in the best way that this kernel
+//! supports, and reattaches them if another process detaches them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,7 +20,7 @@ use tiercel_detection::event::kinds;
 use super::bpf_objects::skipped_runs;
 use super::dns;
 use super::kernel_support::{self, has_type};
-use super::loader::find;
+use super::loader::find_program;
 use super::perf_event::{self, PerfEventError};
 use super::standby::{self, Preemptible, Standbys};
 use crate::syscall::{Call, find_call};
@@ -32,9 +33,9 @@ const LISTED_SYSCALLS_MAX: usize = 3;
 /// A feature that needs a hook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Feature {
-    /// The process table, regardless of the rules.
+    /// The process table, which is needed regardless of the rules.
     Processes,
-    /// Container metadata, regardless of the rules.
+    /// Container metadata, which is needed regardless of the rules.
     Containers,
     /// Syscalls that rules use.
     Syscalls,
@@ -49,7 +50,7 @@ enum Feature {
 
 impl Feature {
     /// Returns why `syscalls` need this feature's hooks, or `None` if they don't.
-    fn reason(self, syscalls: &RequiredSyscalls) -> Option<String> {
+    fn needed_for(self, syscalls: &RequiredSyscalls) -> Option<String> {
         match self {
             Self::Processes => Some("process table".to_owned()),
             Self::Containers => Some("container metadata".to_owned()),
@@ -84,16 +85,16 @@ impl Feature {
                     .numbers()
                     .filter_map(|number| find_call(number.into()))
             };
-            syscalls.rules_with(|kinds| {
+            syscalls.rules_matching(|kinds| {
                 captured().any(|call| matches(call) && kinds.contains(call.kind))
             })
         };
 
         match self {
-            Self::Processes => syscalls.rules_with(|_| true),
+            Self::Processes => syscalls.rules_matching(|_| true),
             Self::Containers => Vec::new(),
             Self::Syscalls => rules_using(|_| true),
-            Self::Paths => syscalls.rules_with(|kinds| kinds.contains(kinds::ASYNCEVENT)),
+            Self::Paths => syscalls.rules_matching(|kinds| kinds.contains(kinds::ASYNCEVENT)),
             Self::Connections => rules_using(Call::connects),
             Self::IoUring => rules_using(Call::has_io_uring_equivalent),
         }
@@ -172,7 +173,7 @@ impl Program {
         is_preemptible && self.records_events()
     }
 
-    /// Returns whether the perf event program should be used instead of this one.
+    /// Returns whether to try the perf event program before this program's typed and raw variants.
     fn prefers_perf_event(&self, preemptible: Preemptible) -> bool {
         self.feature == Feature::Syscalls && preemptible.syscalls
     }
@@ -320,20 +321,20 @@ struct Slot {
 
 impl Slot {
     /// Returns why the hook is needed, or `None` if it isn't.
-    fn reason(&self, syscalls: &RequiredSyscalls) -> Option<String> {
+    fn needed_for(&self, syscalls: &RequiredSyscalls) -> Option<String> {
         let for_self_protection = || {
             self.has_self_protection
                 .then(|| "self-protection".to_owned())
         };
         self.program
             .feature
-            .reason(syscalls)
+            .needed_for(syscalls)
             .or_else(for_self_protection)
     }
 
     /// Returns whether the hook is needed and has not been tried yet.
     fn is_pending(&self, syscalls: &RequiredSyscalls) -> bool {
-        self.link.is_none() && self.reason(syscalls).is_some()
+        self.link.is_none() && self.needed_for(syscalls).is_some()
     }
 
     /// Attaches the perf event program. Returns `None` if the host doesn't allow it.
@@ -397,7 +398,7 @@ impl Slot {
         let mut result = self.standbys.detach(object, attached);
         if let Some(link) = detached {
             let link = self.reattach(object, link).unwrap_or_else(|error| {
-                let reason = kernel_support::reason(&error);
+                let reason = kernel_support::summarize_error(&error);
                 Link::failed(format!("detached by another process: {reason}"))
             });
             self.link = Some(link);
@@ -418,23 +419,25 @@ impl Slot {
         let program = self.program;
         match link {
             Link::Typed(link) => {
-                let typed = find::<BtfTracePoint>(object, program.typed)?;
+                let typed = find_program::<BtfTracePoint>(object, program.typed)?;
                 std::mem::forget(typed.take_link(link)?);
                 typed.attach().map(Link::Typed)
             }
             Link::Raw(link) => {
-                let raw = find::<RawTracePoint>(object, program.raw)?;
+                let raw = find_program::<RawTracePoint>(object, program.raw)?;
                 std::mem::forget(raw.take_link(link)?);
                 attach_raw(object, program).map(Link::Raw)
             }
             Link::PerfEvent(link) => {
-                std::mem::forget(find::<TracePoint>(object, perf_event::PROGRAM)?.take_link(link)?);
+                std::mem::forget(
+                    find_program::<TracePoint>(object, perf_event::PROGRAM)?.take_link(link)?,
+                );
 
                 // The agent drops capabilities after startup and may no longer be allowed to open a
                 // perf event. If so, fall back to the typed tracepoint.
                 match self.attach_perf_event(object) {
                     Some(link) => Ok(link),
-                    None => find::<BtfTracePoint>(object, program.typed)?
+                    None => find_program::<BtfTracePoint>(object, program.typed)?
                         .attach()
                         .map(Link::Typed),
                 }
@@ -553,14 +556,14 @@ impl Hooks {
         });
     }
 
-    /// Returns whether a needed hook is not attached yet.
-    pub(super) fn is_incomplete(&self, syscalls: &RequiredSyscalls) -> bool {
+    /// Returns whether any needed hook has not been tried yet.
+    pub(super) fn has_pending(&self, syscalls: &RequiredSyscalls) -> bool {
         self.slots.iter().any(|slot| slot.is_pending(syscalls))
     }
 
     /// Returns the error for the first program that the kernel rejected, ignoring programs whose
     /// tracepoint doesn't exist on this kernel.
-    pub(super) fn rejection(&self, btf: &Btf) -> Option<String> {
+    pub(super) fn first_rejection(&self, btf: &Btf) -> Option<String> {
         self.slots.iter().find_map(|slot| {
             let Some(Link::Missing(HookState::Failed(reason))) = &slot.link else {
                 return None;
@@ -574,7 +577,7 @@ impl Hooks {
     /// Detaches the hooks that `syscalls` don't need.
     pub(super) fn detach_unneeded(&mut self, syscalls: &RequiredSyscalls) {
         for slot in &mut self.slots {
-            if slot.reason(syscalls).is_some() {
+            if slot.needed_for(syscalls).is_some() {
                 continue;
             }
             let Some(link) = slot.link.take() else {
@@ -633,11 +636,11 @@ impl Hooks {
     }
 
     /// Returns each hook's state and why it is needed.
-    pub(super) fn matrix(&self, syscalls: &RequiredSyscalls) -> CapabilityMatrix {
+    pub(super) fn capability_matrix(&self, syscalls: &RequiredSyscalls) -> CapabilityMatrix {
         let hooks = self.slots.iter().map(|slot| Hook {
             name: slot.program.tracepoint,
             purpose: slot.program.purpose,
-            needed_for: slot.reason(syscalls).unwrap_or_default(),
+            needed_for: slot.needed_for(syscalls).unwrap_or_default(),
             is_essential: slot.program.feature.is_essential(),
             rules: slot.program.feature.rules(syscalls),
             state: match &slot.link {
@@ -667,7 +670,7 @@ impl Hooks {
             hooks: hooks.chain(dns_hook).collect(),
             notes,
             sees_only_itself: tiercel_agent_host::host_files::is_agent_alone(),
-            captures_syscalls: Feature::Syscalls.reason(syscalls).is_some(),
+            captures_syscalls: Feature::Syscalls.needed_for(syscalls).is_some(),
             bpf_programs_sha256,
             ..CapabilityMatrix::default()
         }
@@ -684,7 +687,7 @@ fn attach(object: &mut Ebpf, program: &Program, attachment: Attachment, btf: &Bt
         Attachment::RawOnly => "disabled".to_owned(),
         Attachment::Best => match attach_typed(object, program, btf) {
             Ok(link) => return Link::Typed(link),
-            Err(error) => kernel_support::reason(&error),
+            Err(error) => kernel_support::summarize_error(&error),
         },
     };
 
@@ -697,7 +700,7 @@ fn attach(object: &mut Ebpf, program: &Program, attachment: Attachment, btf: &Bt
             );
             Link::Raw(link)
         }
-        Err(error) => match kernel_support::reason(&error) {
+        Err(error) => match kernel_support::summarize_error(&error) {
             raw_error if raw_error == typed_error => Link::failed(raw_error),
             raw_error => Link::failed(format!("tp_btf: {typed_error}; raw_tp: {raw_error}")),
         },
@@ -721,7 +724,7 @@ fn attach_typed(
     program: &Program,
     btf: &Btf,
 ) -> Result<BtfTracePointLinkId, ProgramError> {
-    let tracepoint = find::<BtfTracePoint>(object, program.typed)?;
+    let tracepoint = find_program::<BtfTracePoint>(object, program.typed)?;
     if tracepoint.fd().is_err() {
         try_both_names(program.tracepoint, |name| tracepoint.load(name, btf))?;
     }
@@ -729,7 +732,7 @@ fn attach_typed(
 }
 
 fn attach_raw(object: &mut Ebpf, program: &Program) -> Result<RawTracePointLinkId, ProgramError> {
-    let tracepoint = find::<RawTracePoint>(object, program.raw)?;
+    let tracepoint = find_program::<RawTracePoint>(object, program.raw)?;
     if tracepoint.fd().is_err() {
         tracepoint.load()?;
     }
@@ -758,9 +761,11 @@ fn detach(object: &mut Ebpf, slot: &mut Slot, link: Link) -> Result<(), ProgramE
 
     let program = slot.program;
     match link {
-        Link::Typed(link) => find::<BtfTracePoint>(object, program.typed)?.detach(link),
-        Link::Raw(link) => find::<RawTracePoint>(object, program.raw)?.detach(link),
-        Link::PerfEvent(link) => find::<TracePoint>(object, perf_event::PROGRAM)?.detach(link),
+        Link::Typed(link) => find_program::<BtfTracePoint>(object, program.typed)?.detach(link),
+        Link::Raw(link) => find_program::<RawTracePoint>(object, program.raw)?.detach(link),
+        Link::PerfEvent(link) => {
+            find_program::<TracePoint>(object, perf_event::PROGRAM)?.detach(link)
+        }
         Link::Missing(_) => Ok(()),
     }
 }
@@ -776,7 +781,7 @@ mod tests {
         let syscalls = RequiredSyscalls::for_kinds(&kinds.iter().copied().collect());
         let needed: Vec<&str> = PROGRAMS
             .iter()
-            .filter(|program| program.feature.reason(&syscalls).is_some())
+            .filter(|program| program.feature.needed_for(&syscalls).is_some())
             .map(|program| program.tracepoint)
             .collect();
         assert_eq!(needed, expected);
@@ -818,7 +823,7 @@ mod tests {
     fn only_path_change_rules_need_sys_enter() {
         let needed = |kinds: &[EventKind]| {
             let syscalls = RequiredSyscalls::for_kinds(&kinds.iter().copied().collect());
-            Feature::Paths.reason(&syscalls).is_some()
+            Feature::Paths.needed_for(&syscalls).is_some()
         };
         assert!(!needed(&[kinds::UNLINKAT]));
         assert!(
@@ -841,15 +846,15 @@ mod tests {
     }
 
     #[test]
-    fn reason_lists_syscalls() {
+    fn needed_for_counts_syscalls() {
         let syscalls = RequiredSyscalls::for_kinds(&[kinds::PTRACE].into_iter().collect());
-        let reason = Feature::Syscalls.reason(&syscalls).unwrap();
+        let reason = Feature::Syscalls.needed_for(&syscalls).unwrap();
         assert!(
             reason.starts_with(&format!("{} system calls (", syscalls.numbers().count())),
             "{reason}"
         );
         assert_eq!(
-            Feature::Syscalls.reason(&RequiredSyscalls::for_kinds(&[].into_iter().collect())),
+            Feature::Syscalls.needed_for(&RequiredSyscalls::for_kinds(&[].into_iter().collect())),
             None
         );
     }

@@ -11,7 +11,7 @@ use aya::programs::CgroupSkb;
 use aya_obj::generated::bpf_attach_type;
 
 use super::cgroup_link::create_link;
-use super::loader::find;
+use super::loader::find_program;
 
 const PROGRAMS: [(&str, bpf_attach_type); 2] = [
     ("isolate_egress", bpf_attach_type::BPF_CGROUP_INET_EGRESS),
@@ -21,7 +21,8 @@ const PROGRAMS: [(&str, bpf_attach_type); 2] = [
 /// Prefix length of an IPv4-mapped IPv6 address.
 const IPV4_MAPPED_PREFIX_BITS: u32 = 96;
 
-/// Isolation lasts only while these file descriptors are open, so it can't outlive the responder.
+/// The BPF links that isolate a cgroup. Isolation lasts only while these file descriptors are open,
+/// so it can't outlive the responder.
 pub type Links = Vec<OwnedFd>;
 
 /// The loaded programs.
@@ -49,7 +50,7 @@ impl Isolation {
         }
 
         for (name, _) in PROGRAMS {
-            find::<CgroupSkb>(&mut object, name)?.load()?;
+            find_program::<CgroupSkb>(&mut object, name)?.load()?;
         }
         Ok(Self(object))
     }
@@ -57,7 +58,7 @@ impl Isolation {
     pub fn attach(&mut self, cgroup: &File) -> anyhow::Result<Links> {
         let mut links = Vec::new();
         for (name, attach_type) in PROGRAMS {
-            let program = find::<CgroupSkb>(&mut self.0, name)?;
+            let program = find_program::<CgroupSkb>(&mut self.0, name)?;
             links.push(create_link(program.fd()?, cgroup, attach_type)?);
         }
         Ok(links)

@@ -17,8 +17,8 @@ use super::error::OpenError;
 /// Memory used by the maps and programs, excluding ring buffers, as measured on Linux 5.10.
 const FIXED_LOCKED_MIB: u64 = 48;
 
-/// Reads the kernel's BTF and checks that it can run the BPF programs. The kernel version is
-/// ignored because distributions backport features.
+/// Reads the kernel's BTF and checks that the kernel supports BPF ring buffers. The kernel version
+/// is ignored because distributions backport features.
 pub(super) fn read_btf() -> Result<Btf, OpenError> {
     if !Path::new("/sys/kernel/btf/vmlinux").exists() {
         return Err(OpenError::NoBtf);
@@ -97,9 +97,9 @@ pub(super) fn is_permission_error(error: &EbpfError) -> bool {
     false
 }
 
-/// Shortens an error to one line. If it includes a verifier log, the reason is the last line before
-/// the statistics.
-pub(super) fn reason(error: &ProgramError) -> String {
+/// Shortens an error to one line. Only one line of a verifier log is kept: the last line before the
+/// statistics, which gives the reason for the rejection.
+pub(super) fn summarize_error(error: &ProgramError) -> String {
     let text = error.to_string();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.next().unwrap_or_default();
@@ -121,7 +121,7 @@ pub(super) fn reason(error: &ProgramError) -> String {
 
 /// Returns the inode number that the BPF programs use to recognize the host's mount namespace.
 /// Returns 0 if it is unknown or the host is itself in a nested PID namespace.
-pub(super) fn mount_namespace() -> u32 {
+pub(super) fn host_mount_namespace() -> u32 {
     match nested_pid_namespace() {
         Some(_) => 0,
         None => host_namespaces()[MOUNT_NAMESPACE],

@@ -49,13 +49,16 @@ impl<'a> Loader<'a> {
             ReadMode::Direct => object.direct(),
             ReadMode::Portable => object.portable(),
         };
-        let btf_id_of = |name: &str| self.btf.id_by_type_name_kind(name, BtfKind::Func).ok();
-        self.aya.load(&tiercel_ebpf::link(variant, btf_id_of))
+        let function_btf_id = |name: &str| self.btf.id_by_type_name_kind(name, BtfKind::Func).ok();
+        self.aya.load(&tiercel_ebpf::link(variant, function_btf_id))
     }
 }
 
 /// Looks up a program by name and converts it to `P`.
-pub(super) fn find<'a, P>(object: &'a mut Ebpf, name: &str) -> Result<&'a mut P, ProgramError>
+pub(super) fn find_program<'a, P>(
+    object: &'a mut Ebpf,
+    name: &str,
+) -> Result<&'a mut P, ProgramError>
 where
     &'a mut P: TryFrom<&'a mut Program, Error = ProgramError>,
 {

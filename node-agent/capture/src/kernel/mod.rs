@@ -55,9 +55,9 @@ const RING_BYTES_MAX: u32 = 1 << 30;
 /// installation.
 const CGROUP_BURST_EVENTS: u64 = 1_000;
 
-/// Maps that the agent writes at run time. All others are frozen. If another process modifies a
-/// writable map, [`Source::verify_hooks`] restores its entries, except in `joined_host` and
-/// `joined_host_states`.
+/// Maps that the agent writes to at run time. All others are frozen, with the possible exception of
+/// [`SCOPE_MAP`]. If another process modifies a writable map, [`Source::verify_hooks`] restores its
+/// entries, except in `joined_host` and `joined_host_states`.
 const WRITABLE_MAPS: [&str; 9] = [
     "calls",
     "socketcalls",
@@ -95,7 +95,8 @@ pub struct KernelOptions {
     pub attachment: Attachment,
     /// The self-protection programs to load alongside the capture programs.
     pub self_protection: Option<SelfProtectionLevel>,
-    /// Whether self-protection includes the BPF LSM programs, which deny access to the agent.
+    /// Whether self-protection includes the BPF LSM programs, which block other processes from
+    /// tampering with the agent.
     pub enforce: bool,
 }
 
@@ -167,7 +168,8 @@ impl KernelSource {
             Scope::Host | Scope::ProcessTree(_) => None,
         };
 
-        // Try the faster variant first, and fall back if the kernel rejects it.
+        // Try the faster direct-read programs first, and fall back to the portable programs if the
+        // kernel rejects any of them.
         if options.attachment == Attachment::Best {
             match Self::open_with(options, scope_cgroup, ReadMode::Direct) {
                 Err(OpenError::DirectReads(error)) => {
@@ -202,7 +204,7 @@ impl KernelSource {
         };
 
         let constants = Constants::new(options, scope_cgroup, preemptible);
-        let mut loader = Loader::new(constants.add_to(aya), &btf, read_mode);
+        let mut loader = Loader::new(constants.apply_to(aya), &btf, read_mode);
         let locked_memory_hint =
             kernel_support::locked_memory_hint(&btf, constants.ring_bytes_total());
         let mut object =
@@ -245,10 +247,12 @@ impl KernelSource {
 
         // With direct reads, any rejected program is an error, so that the caller falls back to the
         // portable variant.
-        let rejection = hooks.rejection(&btf).or_else(|| match &self_protection {
-            Some(Err(error)) => Some(error.to_string()),
-            Some(Ok(_)) | None => None,
-        });
+        let rejection = hooks
+            .first_rejection(&btf)
+            .or_else(|| match &self_protection {
+                Some(Err(error)) => Some(error.to_string()),
+                Some(Ok(_)) | None => None,
+            });
         if has_direct_reads && let Some(reason) = rejection {
             return Err(OpenError::DirectReads(reason));
         }
@@ -258,7 +262,7 @@ impl KernelSource {
             .and_then(|reason| kernel_support::lockdown_hint(&reason).or(locked_memory_hint));
         let capabilities = CapabilityMatrix {
             failure_hint,
-            ..hooks.matrix(&options.syscalls)
+            ..hooks.capability_matrix(&options.syscalls)
         };
 
         if let Scope::ProcessTree(root) = options.scope {
@@ -277,8 +281,8 @@ impl KernelSource {
             hooks,
             lost_runs: LostRuns::default(),
             capabilities,
-            // The iterator sees only the agent's own PID namespace, so it is used only if that is
-            // the host's.
+            // The iterator sees only the agent's own PID namespace, so use it only if the agent
+            // runs in the host's PID namespace.
             process_iter: process_iter
                 .ok()
                 .filter(|_| tiercel_agent_host::host_files::has_host_pids()),
@@ -330,7 +334,7 @@ impl KernelSource {
     fn update_capabilities(&mut self) {
         self.capabilities = CapabilityMatrix {
             failure_hint: self.capabilities.failure_hint.take(),
-            ..self.hooks.matrix(&self.syscalls)
+            ..self.hooks.capability_matrix(&self.syscalls)
         };
     }
 
@@ -369,7 +373,7 @@ impl Source for KernelSource {
     }
 
     fn set_syscalls(&mut self, syscalls: &RequiredSyscalls) -> Result<(), SourceError> {
-        if self.hooks.is_incomplete(syscalls) {
+        if self.hooks.has_pending(syscalls) {
             let btf = Btf::from_sys_fs().map_err(SourceError::Btf)?;
             self.hooks.attach_needed(syscalls, &btf);
         }
@@ -429,7 +433,7 @@ impl Source for KernelSource {
     }
 }
 
-/// Strips the syscall filters if kernel filtering is disabled.
+/// Returns a copy of `syscalls`, without the filters if kernel filtering is disabled.
 fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscalls {
     if enabled {
         syscalls.clone()
@@ -476,7 +480,7 @@ impl Constants {
                 ("config_preemptible", preemptible.bits()),
                 // Wake the reader by the time the bulk ring is one-eighth full.
                 ("config_wake_bytes", options.wake_bytes.min(bulk_bytes / 8)),
-                ("config_host_mounts", kernel_support::mount_namespace()),
+                ("config_host_mounts", kernel_support::host_mount_namespace()),
                 // Process events may fill half a ring. The per-cgroup rate limit applies once the
                 // bulk ring is three-quarters full.
                 ("config_process_bytes", other_bytes / 2),
@@ -505,7 +509,7 @@ impl Constants {
     }
 
     /// Configures `loader` to set these values in every object that defines them.
-    fn add_to<'a>(&'a self, mut loader: EbpfLoader<'a>) -> EbpfLoader<'a> {
+    fn apply_to<'a>(&'a self, mut loader: EbpfLoader<'a>) -> EbpfLoader<'a> {
         for (name, value) in &self.values_32_bit {
             loader.override_global(name, value, false);
         }

@@ -11,7 +11,7 @@ use aya::programs::trace_point::TracePointLinkId;
 use aya::programs::{ProgramError, TracePoint};
 
 use super::kernel_support;
-use super::loader::find;
+use super::loader::find_program;
 
 /// The name of the BPF program.
 pub(super) const PROGRAM: &str = "perf_sys_exit";
@@ -43,7 +43,7 @@ impl From<ProgramError> for PerfEventError {
         {
             return Self::NotPermitted;
         }
-        Self::Other(kernel_support::reason(&error))
+        Self::Other(kernel_support::summarize_error(&error))
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) fn attach(object: &mut Ebpf) -> Result<TracePointLinkId, PerfEventErr
         return Err(PerfEventError::NoTracefs);
     }
 
-    let program = find::<TracePoint>(object, PROGRAM)?;
+    let program = find_program::<TracePoint>(object, PROGRAM)?;
     if program.fd().is_err() {
         program.load()?;
     }

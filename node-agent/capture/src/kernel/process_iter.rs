@@ -8,7 +8,7 @@ use aya::{Btf, Ebpf, EbpfError, EbpfLoader};
 use tiercel_agent_host::host_files::nested_pid_namespace;
 use tiercel_ebpf::abi::RunningProcess;
 
-use super::loader::{Loader, ReadMode, find};
+use super::loader::{Loader, ReadMode, find_program};
 
 /// Name of the program in the object file.
 const PROGRAM: &str = "process_iter";
@@ -30,8 +30,8 @@ pub enum ProcessIterError {
     Read(#[from] std::io::Error),
 }
 
-/// Lists all processes 20 times faster than scanning /proc. As with /proc, any process that is
-/// alive for the entire read is included.
+/// A BPF iterator over all processes, which is 20 times faster than scanning /proc. As with /proc,
+/// any process that is alive for the entire read is included.
 #[derive(Debug)]
 pub struct ProcessIter {
     object: Ebpf,
@@ -44,7 +44,7 @@ impl ProcessIter {
     /// Fails if the kernel doesn't support it. Callers should fall back to /proc.
     pub(super) fn load(loader: &mut Loader<'_>) -> Result<Self, ProcessIterError> {
         let mut object = loader.load(tiercel_ebpf::PROCESS_ITER)?;
-        find::<Iter>(&mut object, PROGRAM)?.load("task", loader.btf)?;
+        find_program::<Iter>(&mut object, PROGRAM)?.load("task", loader.btf)?;
         Ok(Self { object })
     }
 
@@ -64,7 +64,7 @@ impl ProcessIter {
     /// # Errors
     /// Fails if the iterator returns an error.
     pub fn processes(&mut self) -> Result<Vec<RunningProcess>, ProcessIterError> {
-        let program = find::<Iter>(&mut self.object, PROGRAM)?;
+        let program = find_program::<Iter>(&mut self.object, PROGRAM)?;
         let link = program.attach()?;
         let mut records = Vec::new();
         program

@@ -17,7 +17,7 @@ use tracing::debug;
 use super::enforcement::{self, EnforcementError};
 use super::freeze::{freeze_map, freeze_maps};
 use super::hooks::Hooks;
-use super::loader::{Loader, find};
+use super::loader::{Loader, find_program};
 use super::map_value::MapValue;
 use super::standby::Preemptible;
 use crate::BpfObjects;
@@ -70,7 +70,8 @@ impl SelfProtectionSlot {
         slots.collect()
     }
 
-    /// Writes the program into the map and freezes it, so that no process can remove the program.
+    /// Stores the program in the map and then freezes the map, so that no process can remove the
+    /// program.
     fn fill(&mut self, object: &Ebpf) -> Result<(), SelfProtectionError> {
         let program = object
             .program(self.program.0)
@@ -84,12 +85,13 @@ impl SelfProtectionSlot {
     }
 }
 
-/// The agent opens this file once so that the BPF program can recognize files of the same type.
+/// The agent opens this file once so that the BPF program can recognize other `/proc/PID/mem`
+/// files.
 const OWN_MEMORY: &str = "/proc/self/mem";
 
 /// The only self-protection map that the agent writes, and therefore the only one that isn't
 /// frozen.
-const OWN_MAP_NAME: &str = "own_objects";
+const OWN_OBJECTS_MAP: &str = "own_objects";
 
 /// Self-protection could not be started or queried.
 #[derive(Debug, thiserror::Error)]
@@ -161,18 +163,18 @@ impl SelfProtectionPrograms {
             tiercel_ebpf::SELF_PROTECTION
         };
         let mut object = loader.load(programs)?;
-        freeze_maps(&object, &[OWN_MAP_NAME])?;
+        freeze_maps(&object, &[OWN_OBJECTS_MAP])?;
 
         let syscall_program = (level == SelfProtectionLevel::Syscalls).then_some(SYSCALL_PROGRAM);
         for program @ (name, tracepoint) in PROGRAMS.into_iter().chain(syscall_program) {
-            let found = find::<BtfTracePoint>(&mut object, name);
+            let found = find_program::<BtfTracePoint>(&mut object, name);
             found
                 .and_then(|found| found.load(tracepoint, loader.btf))
                 .map_err(attach_error(program))?;
         }
 
         if syscall_program.is_some() && preemptible.syscalls {
-            find::<TracePoint>(&mut object, PERF_EVENT_PROGRAM.0)
+            find_program::<TracePoint>(&mut object, PERF_EVENT_PROGRAM.0)
                 .and_then(TracePoint::load)
                 .map_err(attach_error(PERF_EVENT_PROGRAM))?;
         }
@@ -201,18 +203,18 @@ impl SelfProtection {
         // The syscall program is loaded, and so has a file descriptor, only at the `Syscalls`
         // level.
         let (syscall_program_name, _) = SYSCALL_PROGRAM;
-        let has_syscall_program = find::<BtfTracePoint>(&mut object, syscall_program_name)
+        let has_syscall_program = find_program::<BtfTracePoint>(&mut object, syscall_program_name)
             .is_ok_and(|program| program.fd().is_ok());
         if has_syscall_program {
             watch_syscalls(&mut object, &mut slots)?;
         }
 
         let mut protection = Self {
-            events: RingBuf::try_from(take(&mut object, "tamper_events")?)?,
-            unreported: Array::try_from(take(&mut object, "unreported_events")?)?,
-            own_objects: HashMap::try_from(take(&mut object, OWN_MAP_NAME)?)?,
-            recent_execs: HashMap::try_from(take(&mut object, "recent_execs")?)?,
-            last_signal: take(&mut object, "last_signal")?,
+            events: RingBuf::try_from(take_map(&mut object, "tamper_events")?)?,
+            unreported: Array::try_from(take_map(&mut object, "unreported_events")?)?,
+            own_objects: HashMap::try_from(take_map(&mut object, OWN_OBJECTS_MAP)?)?,
+            recent_execs: HashMap::try_from(take_map(&mut object, "recent_execs")?)?,
+            last_signal: take_map(&mut object, "last_signal")?,
             object,
             protected_files: Vec::new(),
             _slots: slots,
@@ -299,7 +301,7 @@ pub fn pinned_signal(path: &Path) -> Option<TamperEvent> {
     (event.action != 0).then_some(event)
 }
 
-fn take(object: &mut Ebpf, name: &'static str) -> Result<Map, MapError> {
+fn take_map(object: &mut Ebpf, name: &'static str) -> Result<Map, MapError> {
     object.take_map(name).ok_or_else(|| MapError::InvalidName {
         name: name.to_owned(),
     })
@@ -326,7 +328,7 @@ fn watch_syscalls(
 }
 
 fn attach(object: &mut Ebpf, program: Program) -> Result<(), SelfProtectionError> {
-    find(object, program.0)
+    find_program(object, program.0)
         .and_then(BtfTracePoint::attach)
         .map_err(attach_error(program))?;
     Ok(())
@@ -335,6 +337,6 @@ fn attach(object: &mut Ebpf, program: Program) -> Result<(), SelfProtectionError
 fn attach_error((_, tracepoint): Program) -> impl FnOnce(ProgramError) -> SelfProtectionError {
     move |error| SelfProtectionError::Attach {
         tracepoint,
-        reason: super::kernel_support::reason(&error),
+        reason: super::kernel_support::summarize_error(&error),
     }
 }

@@ -14,9 +14,9 @@ use aya_obj::btf::BtfKind;
 
 use super::freeze::freeze_map;
 use super::kernel_support::has_type;
-use super::loader::find;
+use super::loader::find_program;
 
-/// Must match `STANDBYS` in `preemption.h`.
+/// The number of standbys per main program. Must match `STANDBYS` in `preemption.h`.
 const STANDBYS: usize = 3;
 
 /// The kinds of tracepoint programs that the kernel can preempt.
@@ -69,7 +69,7 @@ pub(super) fn load(
 ) -> anyhow::Result<()> {
     let mut missing = Vec::new();
     for name in names(main) {
-        if find::<BtfTracePoint>(object, &name)?.fd().is_err() {
+        if find_program::<BtfTracePoint>(object, &name)?.fd().is_err() {
             missing.push(name);
         }
     }
@@ -78,22 +78,27 @@ pub(super) fn load(
     }
 
     // Freeze the slot so that no other process can remove or replace the main program.
-    let program = find::<BtfTracePoint>(object, main)?.fd()?.try_clone()?;
+    let program = find_program::<BtfTracePoint>(object, main)?
+        .fd()?
+        .try_clone()?;
     let slot_name = slot_map_name(main);
-    let slot = object.map_mut(&slot_name).context("the slot is missing")?;
+    let slot = object
+        .map_mut(&slot_name)
+        .context("the standby slot map is missing")?;
     ProgramArray::try_from(&mut *slot)?.set(0, &program, 0)?;
     freeze_map(&slot_name, slot)?;
 
     for name in missing {
-        find::<BtfTracePoint>(object, &name)?.load(tracepoint, btf)?;
+        find_program::<BtfTracePoint>(object, &name)?.load(tracepoint, btf)?;
     }
     Ok(())
 }
 
 /// One hook's attached standbys, with their program names.
 ///
-/// The kernel runs a tracepoint's programs in attach order. Standbys must therefore be attached
-/// after their main program, and reattached whenever it is, or events would be recorded twice.
+/// The kernel runs a tracepoint's programs in attach order, and a standby that ran before its main
+/// program would record events twice. Standbys must therefore be attached after their main program,
+/// and reattached whenever the main program is reattached.
 #[derive(Debug, Default)]
 pub(super) struct Standbys(Vec<(String, BtfTracePointLinkId)>);
 
@@ -101,7 +106,7 @@ impl Standbys {
     /// Attaches a main program's standbys, which must already be loaded.
     pub(super) fn attach(&mut self, object: &mut Ebpf, main: &str) -> Result<(), ProgramError> {
         for name in names(main) {
-            let link = find::<BtfTracePoint>(object, &name)?.attach()?;
+            let link = find_program::<BtfTracePoint>(object, &name)?.attach()?;
             self.0.push((name, link));
         }
         Ok(())
@@ -128,7 +133,7 @@ impl Standbys {
     ) -> Result<(), ProgramError> {
         while let Some((name, link)) = self.0.pop() {
             let is_open = is_program_attached(object, &name, attached);
-            let link = find::<BtfTracePoint>(object, &name)?.take_link(link)?;
+            let link = find_program::<BtfTracePoint>(object, &name)?.take_link(link)?;
             if !is_open {
                 std::mem::forget(link);
             }
@@ -149,7 +154,8 @@ const READINGS: usize = 3;
 /// Counts main program runs that the kernel skipped and no standby recovered.
 ///
 /// A task can be preempted between the skipped run and the standby, in which case its event is
-/// merely late. A gap between the two counters is therefore a loss only if it persists.
+/// merely late. A gap between the skip count and the rerun count is therefore a loss only if it
+/// persists.
 #[derive(Debug, Default)]
 pub(super) struct LostRuns {
     recent_gaps: [u64; READINGS],
@@ -174,18 +180,21 @@ mod tests {
     use super::*;
 
     /// Returns the lost run count after each `(skipped, reruns)` reading.
-    fn lost<const N: usize>(readings: [(u64, u64); N]) -> [u64; N] {
+    fn lost_counts<const N: usize>(readings: [(u64, u64); N]) -> [u64; N] {
         let mut runs = LostRuns::default();
         readings.map(|(skipped, reruns)| runs.update(skipped, reruns))
     }
 
     #[test]
     fn late_reruns_are_not_lost() {
-        assert_eq!(lost([(5, 4), (9, 8), (9, 9), (12, 13)]), [0; 4]);
+        assert_eq!(lost_counts([(5, 4), (9, 8), (9, 9), (12, 13)]), [0; 4]);
     }
 
     #[test]
     fn persistent_gap_counts_as_permanent_loss() {
-        assert_eq!(lost([(5, 3), (9, 6), (9, 7), (20, 19)]), [0, 0, 2, 2]);
+        assert_eq!(
+            lost_counts([(5, 3), (9, 6), (9, 7), (20, 19)]),
+            [0, 0, 2, 2]
+        );
     }
 }

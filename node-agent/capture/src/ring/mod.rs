@@ -13,11 +13,12 @@ pub(super) use poll_interval::PollInterval;
 use self::merge::Merge;
 use super::{KernelEvent, Progress, ReadResult, decode};
 
-/// Maximum records to read from each ring buffer per pass. This takes about 4ms at 1µs per record.
+/// Maximum number of records to read from each ring buffer per pass. Reading this many takes about
+/// 4ms at 1µs per record.
 const RECORDS_PER_BUFFER_MAX: usize = 4096;
 
-/// Maximum events to buffer in memory while detection is busy. This is half the number of critical
-/// events that the detection mailbox can hold.
+/// Maximum number of events to buffer in memory while detection is busy. This is half the number of
+/// critical events that the detection mailbox can hold.
 const BUFFERED_MAX: usize = 32_768;
 
 /// How long [`Merge`] holds events back in case older ones are still in flight. A BPF program takes
@@ -62,8 +63,8 @@ impl RingBuffers {
 
         for ring in 0..self.buffers.len() {
             if let Some(last_ns) = self.read(ring, RECORDS_PER_BUFFER_MAX) {
-                // This ring buffer has unread records, so newer events from the other buffers must
-                // wait.
+                // This ring buffer may have more records, so newer events from the other buffers
+                // must wait.
                 progress = Progress::More;
                 horizon_ns = horizon_ns.min(last_ns.saturating_sub(SETTLE_NS));
             }

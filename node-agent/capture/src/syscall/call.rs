@@ -30,8 +30,8 @@ pub(crate) struct Call {
     pub(super) compat: &'static [u16],
     /// The i386 `socketcall` operation number, or 0 if there is none.
     pub(super) socketcall: u16,
-    /// io_uring operations with the same effect (`enum io_uring_op`).
-    pub(super) operations: &'static [u8],
+    /// The io_uring opcodes with the same effect (`enum io_uring_op`).
+    pub(super) io_uring_opcodes: &'static [u8],
     /// Whether the call changes process state, in which case it is captured even if no rule needs
     /// it.
     pub(super) changes_state: bool,
@@ -69,16 +69,14 @@ impl PlanBuilder {
         })
     }
 
-    /// Sets the positions of the first path and its directory file descriptor.
-    const fn first(mut self, directory: i8, path: i8) -> Self {
-        self.0.first_directory = directory;
+    const fn first_path(mut self, directory_fd: i8, path: i8) -> Self {
+        self.0.first_directory = directory_fd;
         self.0.first_path = path;
         self
     }
 
-    /// Sets the positions of the second path and its directory file descriptor.
-    const fn second(mut self, directory: i8, path: i8) -> Self {
-        self.0.second_directory = directory;
+    const fn second_path(mut self, directory_fd: i8, path: i8) -> Self {
+        self.0.second_directory = directory_fd;
         self.0.second_path = path;
         self
     }
@@ -89,7 +87,7 @@ impl PlanBuilder {
         self
     }
 
-    const fn how(mut self, argument: i8) -> Self {
+    const fn open_how(mut self, argument: i8) -> Self {
         self.0.open_how = argument;
         self
     }
@@ -155,7 +153,7 @@ const fn path() -> PlanBuilder {
     PlanBuilder::new(abi::HANDLER_PATH, CLASS_NORMAL)
 }
 
-const fn mounts() -> PlanBuilder {
+const fn critical_path() -> PlanBuilder {
     PlanBuilder::new(abi::HANDLER_PATH, CLASS_CRITICAL)
 }
 
@@ -167,7 +165,7 @@ const fn scalar() -> PlanBuilder {
     PlanBuilder::new(abi::HANDLER_SCALAR, CLASS_NORMAL)
 }
 
-const fn critical() -> PlanBuilder {
+const fn critical_scalar() -> PlanBuilder {
     PlanBuilder::new(abi::HANDLER_SCALAR, CLASS_CRITICAL)
 }
 
@@ -190,8 +188,8 @@ const fn call(
     plan.number = number;
 
     // If a call has a path but no file descriptor, the path is read from user memory, where another
-    // thread can change it. Compare it at entry and exit to detect this. For other calls, the
-    // kernel provides the resolved file.
+    // thread can change it. Comparing the path at entry and exit detects such a change. For other
+    // calls, the kernel provides the resolved file.
     if plan.handler == abi::HANDLER_PATH && plan.first_path != NO_ARG && plan.fd == NO_ARG {
         plan.flags |= abi::PLAN_COMPARE_PATHS;
     }
@@ -202,7 +200,7 @@ const fn call(
         native: numbers[ARCHITECTURE],
         compat: compat[ARCHITECTURE],
         socketcall: 0,
-        operations: &[],
+        io_uring_opcodes: &[],
         changes_state: false,
         plan,
     }
@@ -227,8 +225,8 @@ impl Call {
         earlier.fold(FIRST_COMPAT_ONLY_ROW, |row, _| row + 1)
     }
 
-    const fn io_uring(mut self, operations: &'static [u8]) -> Self {
-        self.operations = operations;
+    const fn io_uring(mut self, opcodes: &'static [u8]) -> Self {
+        self.io_uring_opcodes = opcodes;
         self
     }
 
@@ -263,7 +261,7 @@ impl Call {
     }
 
     pub(crate) fn has_io_uring_equivalent(&self) -> bool {
-        !self.operations.is_empty()
+        !self.io_uring_opcodes.is_empty()
     }
 
     const fn stateful(mut self) -> Self {
@@ -279,7 +277,7 @@ pub(super) static CALLS: &[Call] = &[
         [2, ABSENT],
         kinds::OPEN,
         [&[5], &[5]],
-        open().first(CURRENT, 0).open(1, 2),
+        open().first_path(CURRENT, 0).open(1, 2),
     ),
     call([32, 23], kinds::DUP, [&[41], &[41]], dup()).io_uring(&[54]),
     call([33, ABSENT], kinds::DUP2, [&[63], &[63]], dup()),
@@ -356,7 +354,7 @@ pub(super) static CALLS: &[Call] = &[
         [59, 221],
         kinds::EXECVE,
         [&[11], &[11]],
-        failed_exec().first(CURRENT, 0),
+        failed_exec().first_path(CURRENT, 0),
     ),
     call([62, 129], kinds::KILL, [&[37], &[37]], scalar()),
     call(
@@ -369,7 +367,7 @@ pub(super) static CALLS: &[Call] = &[
         [76, 45],
         kinds::TRUNCATE,
         [&[92, 193], &[92, 193]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
     call(
         [77, 46],
@@ -382,7 +380,7 @@ pub(super) static CALLS: &[Call] = &[
         [80, 49],
         kinds::CHDIR,
         [&[12], &[12]],
-        path().first(CURRENT, 0).fd(abi::FILE_CWD),
+        path().first_path(CURRENT, 0).fd(abi::FILE_CWD),
     )
     .stateful(),
     call([81, 50], kinds::FCHDIR, [&[133], &[133]], path().fd(0)).stateful(),
@@ -390,57 +388,57 @@ pub(super) static CALLS: &[Call] = &[
         [82, ABSENT],
         kinds::RENAME,
         [&[38], &[38]],
-        path().first(CURRENT, 0).second(CURRENT, 1),
+        path().first_path(CURRENT, 0).second_path(CURRENT, 1),
     ),
     call(
         [83, ABSENT],
         kinds::MKDIR,
         [&[39], &[39]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
     call(
         [84, ABSENT],
         kinds::RMDIR,
         [&[40], &[40]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
     call(
         [85, ABSENT],
         kinds::CREAT,
         [&[8], &[8]],
-        open().first(CURRENT, 0).open(NO_ARG, 1),
+        open().first_path(CURRENT, 0).open(NO_ARG, 1),
     ),
     call(
         [86, ABSENT],
         kinds::LINK,
         [&[9], &[9]],
-        path().first(CURRENT, 0).second(CURRENT, 1),
+        path().first_path(CURRENT, 0).second_path(CURRENT, 1),
     ),
     call(
         [87, ABSENT],
         kinds::UNLINK,
         [&[10], &[10]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
     // A symlink's target isn't relative to a directory file descriptor.
     call(
         [88, ABSENT],
         kinds::SYMLINK,
         [&[83], &[83]],
-        path().first(NO_ARG, 0).second(CURRENT, 1),
+        path().first_path(NO_ARG, 0).second_path(CURRENT, 1),
     ),
     call(
         [90, ABSENT],
         kinds::CHMOD,
         [&[15], &[15]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
     call([91, 52], kinds::FCHMOD, [&[94], &[94]], path().fd(0)),
     call(
         [92, ABSENT],
         kinds::CHOWN,
         [&[182, 212], &[182, 212]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
     call(
         [93, 55],
@@ -452,10 +450,15 @@ pub(super) static CALLS: &[Call] = &[
         [94, ABSENT],
         kinds::LCHOWN,
         [&[16, 198], &[16, 198]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
-    call([101, 117], kinds::PTRACE, [&[26], &[26]], critical()),
-    call([103, 116], kinds::SYSLOG, [&[103], &[103]], critical()),
+    call([101, 117], kinds::PTRACE, [&[26], &[26]], critical_scalar()),
+    call(
+        [103, 116],
+        kinds::SYSLOG,
+        [&[103], &[103]],
+        critical_scalar(),
+    ),
     call(
         [105, 146],
         kinds::SETUID,
@@ -541,20 +544,22 @@ pub(super) static CALLS: &[Call] = &[
         [132, ABSENT],
         kinds::UTIME,
         [&[30], &[]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
     call(
         [133, ABSENT],
         kinds::MKNOD,
         [&[14], &[14]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
     call([135, 92], kinds::PERSONALITY, [&[136], &[136]], scalar()),
     call(
         [155, 41],
         kinds::PIVOT_ROOT,
         [&[217], &[218]],
-        mounts().first(CURRENT, 0).second(CURRENT, 1),
+        critical_path()
+            .first_path(CURRENT, 0)
+            .second_path(CURRENT, 1),
     ),
     call(
         [157, 167],
@@ -570,65 +575,73 @@ pub(super) static CALLS: &[Call] = &[
         [161, 51],
         kinds::CHROOT,
         [&[61], &[61]],
-        mounts().first(CURRENT, 0).fd(abi::FILE_ROOT),
+        critical_path().first_path(CURRENT, 0).fd(abi::FILE_ROOT),
     )
     .stateful(),
     call(
         [163, 89],
         kinds::ACCT,
         [&[51], &[51]],
-        mounts().first(CURRENT, 0),
+        critical_path().first_path(CURRENT, 0),
     ),
     call(
         [165, 40],
         kinds::MOUNT,
         [&[21], &[21]],
-        mounts().first(NO_ARG, 0).second(CURRENT, 1).text(2),
+        critical_path()
+            .first_path(NO_ARG, 0)
+            .second_path(CURRENT, 1)
+            .text(2),
     ),
     call(
         [166, 39],
         kinds::UMOUNT2,
         [&[22, 52], &[52]],
-        mounts().first(CURRENT, 0),
+        critical_path().first_path(CURRENT, 0),
     ),
     call(
         [167, 224],
         kinds::SWAPON,
         [&[87], &[87]],
-        mounts().first(CURRENT, 0),
+        critical_path().first_path(CURRENT, 0),
     ),
-    call([172, ABSENT], kinds::IOPL, [&[110], &[]], critical()),
-    call([173, ABSENT], kinds::IOPERM, [&[101], &[]], critical()),
+    call([172, ABSENT], kinds::IOPL, [&[110], &[]], critical_scalar()),
+    call(
+        [173, ABSENT],
+        kinds::IOPERM,
+        [&[101], &[]],
+        critical_scalar(),
+    ),
     call(
         [175, 105],
         kinds::INIT_MODULE,
         [&[128], &[128]],
-        critical().text(2),
+        critical_scalar().text(2),
     ),
     call(
         [176, 106],
         kinds::DELETE_MODULE,
         [&[129], &[129]],
-        critical().text(0),
+        critical_scalar().text(0),
     ),
     call(
         [179, 60],
         kinds::QUOTACTL,
         [&[131], &[131]],
-        mounts().first(CURRENT, 1),
+        critical_path().first_path(CURRENT, 1),
     ),
     call(
         [188, 5],
         kinds::SETXATTR,
         [&[226], &[226]],
-        path().first(CURRENT, 0).text(1),
+        path().first_path(CURRENT, 0).text(1),
     )
     .io_uring(&[42]),
     call(
         [189, 6],
         kinds::LSETXATTR,
         [&[227], &[227]],
-        path().first(CURRENT, 0).text(1),
+        path().first_path(CURRENT, 0).text(1),
     ),
     call(
         [190, 7],
@@ -641,13 +654,13 @@ pub(super) static CALLS: &[Call] = &[
         [197, 14],
         kinds::REMOVEXATTR,
         [&[235], &[235]],
-        path().first(CURRENT, 0).text(1),
+        path().first_path(CURRENT, 0).text(1),
     ),
     call(
         [198, 15],
         kinds::LREMOVEXATTR,
         [&[236], &[236]],
-        path().first(CURRENT, 0).text(1),
+        path().first_path(CURRENT, 0).text(1),
     ),
     call(
         [199, 16],
@@ -661,9 +674,14 @@ pub(super) static CALLS: &[Call] = &[
         [235, ABSENT],
         kinds::UTIMES,
         [&[271], &[269]],
-        path().first(CURRENT, 0),
+        path().first_path(CURRENT, 0),
     ),
-    call([246, 104], kinds::KEXEC_LOAD, [&[283], &[347]], critical()),
+    call(
+        [246, 104],
+        kinds::KEXEC_LOAD,
+        [&[283], &[347]],
+        critical_scalar(),
+    ),
     call(
         [248, 217],
         kinds::ADD_KEY,
@@ -681,66 +699,66 @@ pub(super) static CALLS: &[Call] = &[
         [257, 56],
         kinds::OPENAT,
         [&[295], &[322]],
-        open().first(0, 1).open(2, 3),
+        open().first_path(0, 1).open(2, 3),
     )
     .io_uring(&[18]),
     call(
         [258, 34],
         kinds::MKDIRAT,
         [&[296], &[323]],
-        path().first(0, 1),
+        path().first_path(0, 1),
     )
     .io_uring(&[37]),
     call(
         [259, 33],
         kinds::MKNODAT,
         [&[297], &[324]],
-        path().first(0, 1),
+        path().first_path(0, 1),
     ),
     call(
         [260, 54],
         kinds::FCHOWNAT,
         [&[298], &[325]],
-        path().first(0, 1),
+        path().first_path(0, 1),
     ),
     call(
         [261, ABSENT],
         kinds::FUTIMESAT,
         [&[299], &[326]],
-        path().first(0, 1),
+        path().first_path(0, 1),
     ),
     call(
         [263, 35],
         kinds::UNLINKAT,
         [&[301], &[328]],
-        path().first(0, 1),
+        path().first_path(0, 1),
     )
     .io_uring(&[36]),
     call(
         [264, 38],
         kinds::RENAMEAT,
         [&[302], &[329]],
-        path().first(0, 1).second(2, 3),
+        path().first_path(0, 1).second_path(2, 3),
     ),
     call(
         [265, 37],
         kinds::LINKAT,
         [&[303], &[330]],
-        path().first(0, 1).second(2, 3),
+        path().first_path(0, 1).second_path(2, 3),
     )
     .io_uring(&[39]),
     call(
         [266, 36],
         kinds::SYMLINKAT,
         [&[304], &[331]],
-        path().first(NO_ARG, 0).second(1, 2),
+        path().first_path(NO_ARG, 0).second_path(1, 2),
     )
     .io_uring(&[38]),
     call(
         [268, 53],
         kinds::FCHMODAT,
         [&[306], &[333]],
-        path().first(0, 1),
+        path().first_path(0, 1),
     ),
     call([272, 97], kinds::UNSHARE, [&[310], &[337]], identity()),
     call(
@@ -756,7 +774,7 @@ pub(super) static CALLS: &[Call] = &[
         [280, 88],
         kinds::UTIMENSAT,
         [&[320, 412], &[348, 412]],
-        path().first(0, 1),
+        path().first_path(0, 1),
     ),
     call(
         [288, 242],
@@ -777,7 +795,7 @@ pub(super) static CALLS: &[Call] = &[
         [298, 241],
         kinds::PERF_EVENT_OPEN,
         [&[336], &[364]],
-        critical(),
+        critical_scalar(),
     ),
     call(
         [299, 243],
@@ -792,13 +810,13 @@ pub(super) static CALLS: &[Call] = &[
         [300, 262],
         kinds::FANOTIFY_INIT,
         [&[338], &[367]],
-        critical(),
+        critical_scalar(),
     ),
     call(
         [303, 264],
         kinds::NAME_TO_HANDLE_AT,
         [&[341], &[370]],
-        path().first(0, 1),
+        path().first_path(0, 1),
     ),
     call(
         [304, 265],
@@ -824,48 +842,58 @@ pub(super) static CALLS: &[Call] = &[
         [310, 270],
         kinds::PROCESS_VM_READV,
         [&[347], &[376]],
-        critical(),
+        critical_scalar(),
     ),
     call(
         [311, 271],
         kinds::PROCESS_VM_WRITEV,
         [&[348], &[377]],
-        critical(),
+        critical_scalar(),
     ),
     call(
         [313, 273],
         kinds::FINIT_MODULE,
         [&[350], &[379]],
-        critical().fd(0).text(1),
+        critical_scalar().fd(0).text(1),
     ),
     call(
         [316, 276],
         kinds::RENAMEAT2,
         [&[353], &[382]],
-        path().first(0, 1).second(2, 3),
+        path().first_path(0, 1).second_path(2, 3),
     )
     .io_uring(&[35]),
-    call([317, 277], kinds::SECCOMP, [&[354], &[383]], critical()),
+    call(
+        [317, 277],
+        kinds::SECCOMP,
+        [&[354], &[383]],
+        critical_scalar(),
+    ),
     call(
         [319, 279],
         kinds::MEMFD_CREATE,
         [&[356], &[385]],
-        critical().text(0),
+        critical_scalar().text(0),
     ),
     call(
         [320, 294],
         kinds::KEXEC_FILE_LOAD,
         [&[], &[401]],
-        critical().fd(0),
+        critical_scalar().fd(0),
     ),
-    call([321, 280], kinds::BPF, [&[357], &[386]], critical()),
+    call([321, 280], kinds::BPF, [&[357], &[386]], critical_scalar()),
     call(
         [322, 281],
         kinds::EXECVEAT,
         [&[358], &[387]],
-        failed_exec().first(0, 1),
+        failed_exec().first_path(0, 1),
     ),
-    call([323, 282], kinds::USERFAULTFD, [&[374], &[388]], critical()),
+    call(
+        [323, 282],
+        kinds::USERFAULTFD,
+        [&[374], &[388]],
+        critical_scalar(),
+    ),
     call(
         [424, 424],
         kinds::PIDFD_SEND_SIGNAL,
@@ -876,72 +904,87 @@ pub(super) static CALLS: &[Call] = &[
         [425, 425],
         kinds::IO_URING_SETUP,
         [&[425], &[425]],
-        critical(),
+        critical_scalar(),
     ),
     call(
         [427, 427],
         kinds::IO_URING_REGISTER,
         [&[427], &[427]],
-        critical(),
+        critical_scalar(),
     ),
     call(
         [428, 428],
         kinds::OPEN_TREE,
         [&[428], &[428]],
-        mounts().first(0, 1),
+        critical_path().first_path(0, 1),
     ),
     call(
         [429, 429],
         kinds::MOVE_MOUNT,
         [&[429], &[429]],
-        mounts().first(0, 1).second(2, 3),
+        critical_path().first_path(0, 1).second_path(2, 3),
     ),
     call(
         [430, 430],
         kinds::FSOPEN,
         [&[430], &[430]],
-        critical().text(0),
+        critical_scalar().text(0),
     ),
     call(
         [431, 431],
         kinds::FSCONFIG,
         [&[431], &[431]],
-        critical().text(2),
+        critical_scalar().text(2),
     ),
-    call([432, 432], kinds::FSMOUNT, [&[432], &[432]], critical()),
+    call(
+        [432, 432],
+        kinds::FSMOUNT,
+        [&[432], &[432]],
+        critical_scalar(),
+    ),
     call(
         [433, 433],
         kinds::FSPICK,
         [&[433], &[433]],
-        mounts().first(0, 1),
+        critical_path().first_path(0, 1),
     ),
     call([434, 434], kinds::PIDFD_OPEN, [&[434], &[434]], scalar()),
     call(
         [437, 437],
         kinds::OPENAT2,
         [&[437], &[437]],
-        open().first(0, 1).how(2),
+        open().first_path(0, 1).open_how(2),
     )
     .io_uring(&[28]),
-    call([438, 438], kinds::PIDFD_GETFD, [&[438], &[438]], critical()),
+    call(
+        [438, 438],
+        kinds::PIDFD_GETFD,
+        [&[438], &[438]],
+        critical_scalar(),
+    ),
     call(
         [442, 442],
         kinds::MOUNT_SETATTR,
         [&[442], &[442]],
-        mounts().first(0, 1),
+        critical_path().first_path(0, 1),
     ),
-    call([447, 447], kinds::MEMFD_SECRET, [&[447], &[]], critical()),
+    call(
+        [447, 447],
+        kinds::MEMFD_SECRET,
+        [&[447], &[]],
+        critical_scalar(),
+    ),
     call(
         [452, 452],
         kinds::FCHMODAT2,
         [&[452], &[452]],
-        path().first(0, 1),
+        path().first_path(0, 1),
     ),
     call(
         [463, 463],
         kinds::SETXATTRAT,
         [&[463], &[463]],
-        path().first(0, 1).text(3),
+        path().first_path(0, 1).text(3),
     ),
 ];
 
@@ -978,7 +1021,8 @@ pub fn syscall_kind(number: u32) -> Option<EventKind> {
     find_call(number).map(|call| call.kind)
 }
 
-/// Returns all event types that the BPF programs can capture: system calls and tracepoints.
+/// Returns all event types that the BPF programs can capture, whether from system calls or from
+/// other hooks.
 pub fn recorded_kinds() -> KindSet {
     let other_hook_kinds = [
         kinds::EXECVE,

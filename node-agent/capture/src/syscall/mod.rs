@@ -28,7 +28,7 @@ pub struct RequiredSyscalls {
     /// Whether path arguments are compared between syscall entry and exit.
     compare_paths: bool,
     /// Whether changes to the standard streams are captured, regardless of the filters.
-    streams: bool,
+    capture_stdio: bool,
     /// Whether exec events contain the environment.
     environment: bool,
     /// Filters that discard calls that no rule can match.
@@ -43,9 +43,9 @@ impl RequiredSyscalls {
         Self::matching(|call| call.changes_state)
     }
 
-    /// Returns the syscalls for these event types, plus the ones that keep the process table up to
-    /// date. If none of the types is a syscall, the result is empty, because exec, fork and exit
-    /// events are enough.
+    /// Returns the syscalls for these event types, plus the syscalls that keep the process table up
+    /// to date. If none of the types needs a syscall, the result is empty, and the process table
+    /// relies on exec, fork and exit events alone.
     pub fn for_kinds(required: &KindSet) -> Self {
         // Comparing paths requires the `sys_enter` hook, which adds overhead to every syscall on
         // the host. Enable it only if a rule uses the path change event.
@@ -65,21 +65,21 @@ impl RequiredSyscalls {
     pub fn all() -> Self {
         Self {
             compare_paths: true,
-            streams: true,
+            capture_stdio: true,
             ..Self::matching(|_| true)
         }
     }
 
     /// Returns the syscalls that the rules need, with filters that discard calls no rule can match.
     pub fn for_rules(rules: &RuleSet) -> Self {
-        Self::for_rules_and(rules, KindSet::EMPTY)
+        Self::for_rules_and_kinds(rules, KindSet::EMPTY)
     }
 
     /// Like [`Self::for_rules`], but also captures every call for the `unfiltered` event types.
-    pub fn for_rules_and(rules: &RuleSet, unfiltered: KindSet) -> Self {
-        let streams = rules.reads(FieldId::depends_on_stdio);
+    pub fn for_rules_and_kinds(rules: &RuleSet, unfiltered: KindSet) -> Self {
+        let capture_stdio = rules.uses_field(FieldId::depends_on_stdio);
         let mut required = rules.required_kinds().union(unfiltered);
-        if streams {
+        if capture_stdio {
             // The dup calls can replace a standard stream.
             for call in CALLS
                 .iter()
@@ -103,7 +103,7 @@ impl RequiredSyscalls {
             .iter()
             .filter(|rule| rule.enabled && &*rule.source == "syscall");
         Self {
-            streams,
+            capture_stdio,
             filters,
             rules: syscall_rules
                 .map(|rule| (rule.name.clone(), rule.kinds))
@@ -114,7 +114,7 @@ impl RequiredSyscalls {
     }
 
     /// Returns the names of the rules whose event types satisfy `predicate`.
-    pub(super) fn rules_with(&self, predicate: impl Fn(&KindSet) -> bool) -> Vec<Text> {
+    pub(super) fn rules_matching(&self, predicate: impl Fn(&KindSet) -> bool) -> Vec<Text> {
         let selected = self.rules.iter().filter(|(_, kinds)| predicate(kinds));
         selected.map(|(name, _)| name.clone()).collect()
     }
@@ -155,7 +155,7 @@ impl RequiredSyscalls {
         Self {
             numbers,
             compare_paths: false,
-            streams: false,
+            capture_stdio: false,
             environment: false,
             filters: Arc::default(),
             rules: Arc::default(),
@@ -212,7 +212,7 @@ impl RequiredSyscalls {
         let mut plan = call.plan;
         let filter_index = self.filters.index_of(call.number);
         plan.values = filter_index.map_or(0, |index| first_filter + index + 1);
-        if self.streams && call.handler() == abi::HANDLER_DUP {
+        if self.capture_stdio && call.handler() == abi::HANDLER_DUP {
             plan.flags |= abi::PLAN_DESCRIPTORS;
         }
         plan
@@ -233,7 +233,7 @@ impl RequiredSyscalls {
     pub(super) fn ring_operations(&self) -> Vec<u16> {
         let mut numbers = vec![COMPAT_NONE; URING_OPCODES_MAX as usize];
         for call in self.calls() {
-            for operation in call.operations {
+            for operation in call.io_uring_opcodes {
                 numbers[usize::from(*operation)] = call.row();
             }
         }
@@ -249,7 +249,7 @@ impl RequiredSyscalls {
 /// adds up to 4 KiB to each exec event.
 pub fn reads_environment(rules: &RuleSet) -> bool {
     let has_argument = |text: &str| text.contains("arg.env") || text.contains("arg[env]");
-    rules.reads(|field| matches!(field, FieldId::ProcEnv | FieldId::ProcAenv))
+    rules.uses_field(|field| matches!(field, FieldId::ProcEnv | FieldId::ProcAenv))
         || rules.rules().iter().any(|rule| {
             rule.enabled && (has_argument(&rule.condition) || has_argument(&rule.output))
         })
@@ -323,7 +323,7 @@ mod tests {
     fn io_uring_operations_are_unique() {
         let operations: Vec<u8> = CALLS
             .iter()
-            .flat_map(|call| call.operations.iter().copied())
+            .flat_map(|call| call.io_uring_opcodes.iter().copied())
             .collect();
         let captured = RequiredSyscalls::all()
             .ring_operations()

@@ -16,7 +16,8 @@ use super::host::{Account, AccountTables, Host};
 use super::lookup::LookupBudget;
 
 /// Maximum number of containers with cached accounts; the oldest is evicted first. This is more
-/// than a node runs, and memory use is acceptable even if every container hits the size limit.
+/// containers than a node runs, and memory use is acceptable even if every container's account
+/// files are at their size limit.
 const CONTAINERS_MAX: usize = 512;
 
 /// How often an active container's account files are reloaded.
@@ -80,9 +81,9 @@ impl Accounts {
         self.host = Database::from(tables);
     }
 
-    /// Loads a container's accounts when one of its processes starts or changes credentials. If
-    /// they're already cached, flags them for [`Self::take_reload`] instead, since the user may
-    /// have just been added.
+    /// Loads a container's accounts when one of its processes starts or changes credentials. Cached
+    /// accounts are flagged for [`Self::claim_reload`], since the user may have just been added,
+    /// and are reread here only if they are provisional.
     pub(super) fn load(&mut self, scope: &AccountScope, host: &mut dyn Host) {
         let AccountScope::Container { id, through_pid } = scope else {
             return;
@@ -116,7 +117,7 @@ impl Accounts {
 
     /// Returns whether a container's account files are due for a reload, and if so, records the
     /// reload.
-    pub(super) fn take_reload(&mut self, id: &str, has_unnamed_id: bool, now_ns: u64) -> bool {
+    pub(super) fn claim_reload(&mut self, id: &str, has_unnamed_id: bool, now_ns: u64) -> bool {
         let Some(cached) = self.containers.get_mut(id) else {
             return false;
         };
@@ -216,14 +217,14 @@ impl Database {
 impl From<&AccountTables> for Database {
     fn from(tables: &AccountTables) -> Self {
         Self {
-            users: by_id(&tables.users),
-            groups: by_id(&tables.groups),
+            users: index_by_id(&tables.users),
+            groups: index_by_id(&tables.groups),
         }
     }
 }
 
 /// Indexes accounts by ID. The first entry wins, as with `getpwuid`.
-fn by_id(accounts: &[Account]) -> FxHashMap<u32, Arc<User>> {
+fn index_by_id(accounts: &[Account]) -> FxHashMap<u32, Arc<User>> {
     let mut entries = FxHashMap::default();
     for account in accounts {
         entries
@@ -233,7 +234,7 @@ fn by_id(accounts: &[Account]) -> FxHashMap<u32, Arc<User>> {
     entries
 }
 
-/// Returns whether a valid ID has no name.
+/// Returns whether an ID is valid but has no name.
 pub(super) fn is_unnamed(id: u32, name: &str) -> bool {
     id != u32::MAX && name == NO_NAME
 }

@@ -152,8 +152,7 @@ pub(super) fn find_label(labels: &[(Text, Text)], key: &str) -> Option<Text> {
         .map(|(_, value)| value.clone())
 }
 
-/// Converts labels, which are already sorted by key.
-pub(super) fn sorted_labels(labels: BTreeMap<String, String>) -> Labels {
+pub(super) fn convert_labels(labels: BTreeMap<String, String>) -> Labels {
     labels
         .into_iter()
         .map(|(key, value)| (key.into(), value.into()))

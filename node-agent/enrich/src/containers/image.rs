@@ -10,7 +10,7 @@ pub(super) struct ImageReference {
     pub(super) digest: Text,
 }
 
-/// Parses a reference. For an image ID (`sha256:...` or 64 digits), all parts are empty.
+/// Parses a reference. For an image ID (`sha256:...` or 64 hex digits), all parts are empty.
 pub(super) fn parse(reference: &str) -> ImageReference {
     let (name, digest) = reference.split_once('@').unwrap_or((reference, ""));
     if name.starts_with("sha256:") || tiercel_detection::event::cgroup::is_id(name) {

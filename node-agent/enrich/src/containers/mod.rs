@@ -12,6 +12,6 @@ pub use tiercel_detection::event::cgroup::{ContainerCandidate, container_id_in_p
 
 pub use describe::{ContainerDetails, ContainerMount, ContainerUpdate, RuntimeContainer};
 pub use kubernetes::{ApiServer, node_labels};
-pub use lookup::{LookupCounts, Lookups, Runtime, runtimes};
+pub use lookup::{LookupCounts, Lookups, Runtime, probe_runtimes};
 pub use sockets::{ContainerOptions, Engine, RuntimeSockets, Socket};
 pub(crate) use state_files::find;

@@ -74,7 +74,10 @@ impl OciSpec {
     /// Converts the spec to container metadata. The spec doesn't include a name or image.
     pub(super) fn into_details(self) -> ContainerDetails {
         let propagation = &self.linux.rootfs_propagation;
-        let mounts = self.mounts.iter().map(|mount| mount.describe(propagation));
+        let mounts = self
+            .mounts
+            .iter()
+            .map(|mount| mount.to_container_mount(propagation));
         ContainerDetails {
             privileged: self.is_privileged(),
             host_network: self.uses_host_namespace("network"),
@@ -93,7 +96,7 @@ impl OciSpec {
 }
 
 impl Mount {
-    fn describe(&self, propagation: &str) -> ContainerMount {
+    fn to_container_mount(&self, propagation: &str) -> ContainerMount {
         let options = self.options.as_deref().unwrap_or_default();
         let mode = options
             .iter()

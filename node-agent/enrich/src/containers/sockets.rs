@@ -87,8 +87,9 @@ impl Engine {
         self.into()
     }
 
-    /// Returns whether this kind of socket might serve `engine` containers. Docker and containerd
-    /// use the same cgroup paths, even in pods.
+    /// Returns whether this kind of socket might have metadata for a container whose cgroup path
+    /// suggests `engine`. The path can't distinguish Docker from containerd, because they use the
+    /// same cgroup paths, even in pods.
     pub(super) fn may_serve(self, engine: &str) -> bool {
         match self {
             Self::Podman => engine == "podman",

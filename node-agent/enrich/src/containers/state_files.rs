@@ -1,4 +1,5 @@
-//! Reads runc and containerd state files for containers with plain names.
+//! Reads runc and containerd state files to identify containers whose cgroup has a plain name, such
+//! as `web`, instead of a container ID.
 
 use std::fs::File;
 use std::io::Read;
@@ -8,7 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tiercel_agent_host::host_files::host_path;
 
-use super::describe::sorted_labels;
+use super::describe::convert_labels;
 use super::oci_spec::{OciSpec, is_privileged};
 use super::{ContainerCandidate, RuntimeContainer};
 
@@ -25,29 +26,29 @@ const STATE_BYTES_MAX: u64 = 4 << 20;
 
 /// Looks up a candidate in the containerd and runc state files.
 pub(crate) fn find(candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
-    containerd(&host_path(Path::new(CONTAINERD_BUNDLES)), candidate)
-        .or_else(|| runc(&host_path(Path::new(RUNC_STATE_DIR)), candidate))
+    read_containerd_bundle(&host_path(Path::new(CONTAINERD_BUNDLES)), candidate)
+        .or_else(|| read_runc_state(&host_path(Path::new(RUNC_STATE_DIR)), candidate))
         .or_else(|| {
-            runc_in_any_namespace(&host_path(Path::new(CONTAINERD_RUNC_STATE_DIR)), candidate)
+            find_in_any_namespace(&host_path(Path::new(CONTAINERD_RUNC_STATE_DIR)), candidate)
         })
 }
 
 /// Finds a containerd container whose cgroup isn't named after its namespace, such as
 /// `/podruntime/kubelet` on Talos.
-fn runc_in_any_namespace(
+fn find_in_any_namespace(
     state_dir: &Path,
     candidate: &ContainerCandidate,
 ) -> Option<RuntimeContainer> {
     std::fs::read_dir(state_dir)
         .ok()?
         .flatten()
-        .find_map(|namespace| runc(&namespace.path(), candidate))
+        .find_map(|namespace| read_runc_state(&namespace.path(), candidate))
 }
 
 /// Reads a candidate's runc state file. Returns `None` unless the file lists the candidate's
 /// cgroup.
-fn runc(state_dir: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
-    let state: RuncState = read(&state_dir.join(&*candidate.name).join("state.json"))?;
+fn read_runc_state(state_dir: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
+    let state: RuncState = read_json(&state_dir.join(&*candidate.name).join("state.json"))?;
     let is_created_by_runc = state
         .cgroup_paths
         .values()
@@ -74,25 +75,27 @@ fn runc(state_dir: &Path, candidate: &ContainerCandidate) -> Option<RuntimeConta
         id: state.id.into(),
         engine: "runc".into(),
         privileged: Some(privileged),
-        labels: sorted_labels(labels.collect()),
+        labels: convert_labels(labels.collect()),
     })
 }
 
-/// Reads a candidate's containerd bundle.
-fn containerd(bundles: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
+fn read_containerd_bundle(
+    bundles: &Path,
+    candidate: &ContainerCandidate,
+) -> Option<RuntimeContainer> {
     let namespace = candidate.namespace.as_ref()?;
     let directory = bundles.join(&**namespace).join(&*candidate.name);
-    let bundle: OciSpec = read(&directory.join("config.json"))?;
+    let bundle: OciSpec = read_json(&directory.join("config.json"))?;
     Some(RuntimeContainer {
         id: candidate.name.clone(),
         engine: "containerd".into(),
         privileged: Some(bundle.is_privileged()),
-        labels: sorted_labels(bundle.annotations),
+        labels: convert_labels(bundle.annotations),
     })
 }
 
 /// Reads a JSON file; `None` if it is missing or invalid.
-pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
+pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let mut text = String::new();
     File::open(path)
         .ok()?
@@ -154,15 +157,18 @@ mod tests {
                        "mask_paths": ["/proc/kcore"], "readonly_paths": null,
                        "labels": ["bundle=/b", "a.b=c=d"]}}"#;
         write(&state_dir.path().join("web"), "state.json", text);
-        let found = runc(state_dir.path(), &candidate("/web")).unwrap();
+        let found = read_runc_state(state_dir.path(), &candidate("/web")).unwrap();
         assert_eq!(&*found.id, "web");
         assert_eq!(found.privileged, Some(false));
         assert_eq!(
             found.labels,
             [("a.b".into(), "c=d".into()), ("bundle".into(), "/b".into())]
         );
-        assert!(runc(state_dir.path(), &candidate("/process_api/web")).is_some());
-        assert_eq!(runc(state_dir.path(), &candidate("/system/web")), None);
+        assert!(read_runc_state(state_dir.path(), &candidate("/process_api/web")).is_some());
+        assert_eq!(
+            read_runc_state(state_dir.path(), &candidate("/system/web")),
+            None
+        );
     }
 
     #[test]
@@ -172,10 +178,10 @@ mod tests {
             r#"{"id": "web", "config": {}, "cgroup_paths": {"": "/sys/fs/cgroup/podruntime/web"}}"#;
         write(&state_dir.path().join("system/web"), "state.json", text);
 
-        let found = runc_in_any_namespace(state_dir.path(), &candidate("/podruntime/web"));
+        let found = find_in_any_namespace(state_dir.path(), &candidate("/podruntime/web"));
         assert_eq!(&*found.unwrap().id, "web");
         assert_eq!(
-            runc_in_any_namespace(state_dir.path(), &candidate("/other/web")),
+            find_in_any_namespace(state_dir.path(), &candidate("/other/web")),
             None
         );
     }
@@ -190,7 +196,7 @@ mod tests {
             all.join(",")
         );
         write(&bundles.path().join("default/web"), "config.json", &text);
-        let found = containerd(bundles.path(), &candidate("/default/web")).unwrap();
+        let found = read_containerd_bundle(bundles.path(), &candidate("/default/web")).unwrap();
         assert_eq!(
             (&*found.engine, found.privileged),
             ("containerd", Some(true))
@@ -204,8 +210,8 @@ mod tests {
     #[test]
     fn missing_or_invalid_state_files_are_ignored() {
         let state_dir = tempfile::tempdir().unwrap();
-        assert_eq!(runc(state_dir.path(), &candidate("/web")), None);
+        assert_eq!(read_runc_state(state_dir.path(), &candidate("/web")), None);
         write(&state_dir.path().join("web"), "state.json", "{\"id\": ");
-        assert_eq!(runc(state_dir.path(), &candidate("/web")), None);
+        assert_eq!(read_runc_state(state_dir.path(), &candidate("/web")), None);
     }
 }

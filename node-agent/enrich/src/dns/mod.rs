@@ -19,7 +19,8 @@ use super::host::Host;
 use super::recent::RecentMap;
 use resolvers::Resolvers;
 
-/// Each of the two tables holds at least this many names and uses at most 6 MiB.
+/// The capacity of the per-process and per-network name tables. Each has room for at least this
+/// many names and uses at most 6 MiB.
 const NAME_CAPACITY: usize = 8_192;
 
 /// How long an unused mapping is kept. Programs keep using addresses long past their TTL, but cloud

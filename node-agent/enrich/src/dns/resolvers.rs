@@ -14,8 +14,8 @@ const NETWORK_CAPACITY: usize = 1_024;
 /// How often to reread `resolv.conf`, so that removed servers stop being trusted.
 const REREAD_INTERVAL_NS: u64 = 60_000_000_000;
 
-/// A shorter interval for when a process uses an unlisted server, which DHCP or a VPN may have just
-/// added.
+/// How often to reread `resolv.conf` when a process uses an unlisted server. This interval is
+/// shorter because DHCP or a VPN may have just added the server.
 const UNLISTED_REREAD_INTERVAL_NS: u64 = 1_000_000_000;
 
 #[derive(Debug)]

@@ -286,17 +286,17 @@ impl Enricher {
     /// applied even when there are no events.
     pub fn update_containers(&mut self) {
         let updated = self.containers.take_updates(self.host.as_mut());
-        self.apply_containers(updated);
+        self.apply_container_updates(updated);
     }
 
     /// Retries requests for missing container metadata and applies pod updates. Must be called once
     /// per second.
     pub fn refresh_containers(&mut self) {
         let updated = self.containers.tick(self.host.as_mut());
-        self.apply_containers(updated);
+        self.apply_container_updates(updated);
     }
 
-    fn apply_containers(&mut self, updated: Vec<Arc<Container>>) {
+    fn apply_container_updates(&mut self, updated: Vec<Arc<Container>>) {
         for container in updated {
             self.processes.update_container(&container);
         }
@@ -326,7 +326,7 @@ impl Enricher {
 
         let mut event = self.build_event(id, kernel_event, dns);
         if let Some(event) = &mut event {
-            self.find_missing_names(id, event, kernel_event.boot_ns);
+            self.resolve_missing_names(id, event, kernel_event.boot_ns);
 
             // The event may be missing names if any of its host lookups timed out.
             event.context.is_incomplete = self.host.timeouts() > timeouts_before;
@@ -344,7 +344,7 @@ impl Enricher {
     }
 
     /// Returns whether an event at `boot_ns` may predate the snapshot.
-    fn precedes_snapshot(&self, boot_ns: u64) -> bool {
+    fn may_predate_snapshot(&self, boot_ns: u64) -> bool {
         self.options.snapshot_period_ns.contains(&boot_ns)
     }
 
@@ -365,7 +365,7 @@ impl Enricher {
         }
 
         let updated = self.containers.refresh(now_ns, self.host.as_mut());
-        self.apply_containers(updated);
+        self.apply_container_updates(updated);
         self.identities.refresh_if_stale(now_ns, self.host.as_mut());
     }
 
@@ -384,7 +384,7 @@ impl Enricher {
         let in_scope = self.is_in_scope(id);
         self.counters.out_of_scope += u64::from(!in_scope);
         let is_exec = matches!(&kernel_event.data, KernelEventData::Exec(exec) if exec.result >= 0);
-        let is_program_known = is_exec || !self.precedes_snapshot(kernel_event.boot_ns);
+        let is_program_known = is_exec || !self.may_predate_snapshot(kernel_event.boot_ns);
         let is_required = in_scope && is_program_known && self.options.event_kinds.contains(kind);
         // Always build network events, because doing so updates the socket table. If the event
         // isn't required, it's discarded below.
@@ -425,7 +425,7 @@ impl Enricher {
         }
 
         let time = Timestamp(self.boot_offset_ns.saturating_add(kernel_event.boot_ns));
-        let context = self.context(time, &process);
+        let context = self.build_context(time, &process);
         Some(Event {
             number: self.counters.events,
             time,
@@ -449,7 +449,7 @@ impl Enricher {
 
     /// Builds an event's context and records its timestamp. Timestamps from different CPUs can be
     /// slightly out of order.
-    fn context(&mut self, time: Timestamp, process: &Process) -> EventContext {
+    fn build_context(&mut self, time: Timestamp, process: &Process) -> EventContext {
         let (first, previous) = self.event_times.unwrap_or((time, time));
         self.event_times = Some((first, time));
         let host_state = self
@@ -483,7 +483,7 @@ impl Enricher {
                 self.counters.unknown_processes += 1;
                 let ids = [kernel_event.uid, kernel_event.gid, u32::MAX];
                 let mut process = process_attributes::unknown(kernel_event, self.boot_offset_ns);
-                AccountNames::find(&self.accounts, &AccountScope::Host, ids).apply(&mut process);
+                AccountNames::look_up(&self.accounts, &AccountScope::Host, ids).apply(&mut process);
                 Arc::new(process)
             }
         }

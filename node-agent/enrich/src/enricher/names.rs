@@ -31,7 +31,7 @@ impl Enricher {
     }
 
     /// Looks up an event's missing names and stores them in the process table.
-    pub(super) fn find_missing_names(
+    pub(super) fn resolve_missing_names(
         &mut self,
         id: ProcessInstance,
         event: &mut Event,
@@ -93,7 +93,7 @@ impl Enricher {
         let AccountScope::Container { id, .. } = scope else {
             return;
         };
-        if !self.accounts.take_reload(id, has_unnamed_id, now_ns) {
+        if !self.accounts.claim_reload(id, has_unnamed_id, now_ns) {
             return;
         }
 
@@ -119,7 +119,7 @@ impl Enricher {
 
     fn current_names(&self, process: &Process) -> AccountNames {
         let ids = [process.user.id, process.group.id, process.login_user.id];
-        AccountNames::find(&self.accounts, &self.account_scope(process), ids)
+        AccountNames::look_up(&self.accounts, &self.account_scope(process), ids)
     }
 
     pub(super) fn account_scope(&self, process: &Process) -> AccountScope {

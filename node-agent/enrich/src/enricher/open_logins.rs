@@ -1,5 +1,5 @@
-//! Tracks open SSH logins. Any of a user's logins could be the one typing in that user's tmux
-//! session.
+//! Tracks open SSH logins, to attribute activity in shared sessions. A command in a user's tmux
+//! session could have come from any of that user's logins.
 
 use std::collections::BTreeSet;
 

@@ -45,7 +45,7 @@ impl Enricher {
 
         // Insert a placeholder so that later events from the exited process don't repeat the
         // lookup.
-        if self.look_up(id, kernel_event.boot_ns) == LookupResult::Exited {
+        if self.look_up_process(id, kernel_event.boot_ns) == LookupResult::Exited {
             let process = process_attributes::unknown(kernel_event, self.boot_offset_ns);
             let unknown_parent = ProcessInstance::default();
             self.processes.insert(
@@ -95,7 +95,7 @@ impl Enricher {
     }
 
     /// Reads a process from `/proc` and adds it to the process table.
-    pub(super) fn look_up(&mut self, id: ProcessInstance, now_ns: u64) -> LookupResult {
+    pub(super) fn look_up_process(&mut self, id: ProcessInstance, now_ns: u64) -> LookupResult {
         if !self.process_lookup_budget.try_take(now_ns) {
             self.counters.lookups_rate_limited += 1;
             return LookupResult::Inconclusive;
@@ -118,7 +118,7 @@ impl Enricher {
 
     /// Adds a process that was read from `/proc` to the process table.
     pub(super) fn add_scanned(&mut self, scanned: &ScannedProcess, now_ns: u64) {
-        let (mut process, parent) = self.describe_scanned(scanned, now_ns);
+        let (mut process, parent) = self.convert_scanned(scanned, now_ns);
         let known_parent = self.processes.get(parent).map(AsRef::as_ref);
         if let Some(parent) = known_parent {
             process.descend_from(parent);
@@ -141,7 +141,7 @@ impl Enricher {
 
     /// Converts a process scanned from `/proc`, adding its users, groups and container. Also
     /// returns its parent's key.
-    pub(super) fn describe_scanned(
+    pub(super) fn convert_scanned(
         &mut self,
         scanned: &ScannedProcess,
         now_ns: u64,
@@ -167,7 +167,7 @@ impl Enricher {
                 .account_scope(container.as_ref(), mount_namespace, Some(scanned.pid));
         self.accounts.load(&scope, self.host.as_mut());
         let ids = [scanned.uid, scanned.gid, scanned.login_uid];
-        let names = AccountNames::find(&self.accounts, &scope, ids);
+        let names = AccountNames::look_up(&self.accounts, &scope, ids);
 
         let process = process_attributes::from_scan(scanned, names, container, self.boot_offset_ns);
         (process, parent)

@@ -60,7 +60,7 @@ enum Stage {
     Listed(RunningProcesses),
     /// Looking up the queued processes one at a time. Parents are checked last, once all processes
     /// are known.
-    LookUp(VecDeque<ProcessInstance>, RunningProcesses),
+    LookingUp(VecDeque<ProcessInstance>, RunningProcesses),
 }
 
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ pub(super) struct Resync {
     execs_missing_from_ns: Option<u64>,
     corrections: Corrections,
     /// The value of `corrections` at the end of the previous resync.
-    logged: Corrections,
+    logged_corrections: Corrections,
 }
 
 impl Resync {
@@ -103,7 +103,7 @@ impl Enricher {
     pub fn start_resync(&mut self) {
         if !matches!(self.resync.stage, Stage::Idle) {
             self.resync.repeat = true;
-        } else if let Some(running) = self.host.running() {
+        } else if let Some(running) = self.host.running_processes() {
             self.resync.stage = Stage::Listed(running);
         }
     }
@@ -127,9 +127,9 @@ impl Enricher {
             Stage::Listed(running) => {
                 self.remove_unlisted(&running);
                 let candidates = self.take_candidates(&running);
-                self.resync.stage = Stage::LookUp(candidates, running);
+                self.resync.stage = Stage::LookingUp(candidates, running);
             }
-            stage @ Stage::LookUp(..) => {
+            stage @ Stage::LookingUp(..) => {
                 self.resync.stage = stage;
                 self.look_up_next();
             }
@@ -192,7 +192,7 @@ impl Enricher {
 
     /// Corrects the next candidate from `/proc`, or finishes the resync if there are none left.
     fn look_up_next(&mut self) {
-        let Stage::LookUp(candidates, running) = &mut self.resync.stage else {
+        let Stage::LookingUp(candidates, running) = &mut self.resync.stage else {
             return;
         };
 
@@ -218,7 +218,7 @@ impl Enricher {
             return self.add_scanned(scanned, now_ns);
         };
 
-        let (process, _) = self.describe_scanned(scanned, now_ns);
+        let (process, _) = self.convert_scanned(scanned, now_ns);
         let is_same_program =
             process.exe_path == known.exe_path && process.arguments_text == known.arguments_text;
         if is_same_program || !self.processes.is_running(id) {
@@ -272,8 +272,11 @@ impl Enricher {
             removed,
             parents,
             programs,
-        } = self.resync.corrections.since(self.resync.logged);
-        self.resync.logged = self.resync.corrections;
+        } = self
+            .resync
+            .corrections
+            .since(self.resync.logged_corrections);
+        self.resync.logged_corrections = self.resync.corrections;
         if added + removed + parents + programs > 0 {
             tracing::info!(
                 added,

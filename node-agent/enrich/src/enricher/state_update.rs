@@ -66,7 +66,7 @@ impl Enricher {
 
         // Read an unknown parent from `/proc`. PID 0 means there is no parent.
         if parent.pid != 0 && self.processes.get(parent).is_none() {
-            self.look_up(parent, now_ns);
+            self.look_up_process(parent, now_ns);
         }
 
         let container = self.container_after_exec(id, parent, task, now_ns);
@@ -112,8 +112,8 @@ impl Enricher {
             .set_privileges(id, Privileges::after_exec(task));
         self.processes.set_parent(id, parent);
 
-        // The placeholder for a process that was already gone from `/proc` has no origin, and this
-        // event is our only source for its parent.
+        // A process that was already gone from `/proc` has a placeholder without an origin. This
+        // event is the only way to identify its parent, so derive the origin now.
         let needs_origin = self
             .processes
             .get(id)
@@ -147,7 +147,7 @@ impl Enricher {
     /// for events that may predate the snapshot, because the process may have dropped privileges
     /// before it was scanned.
     fn privileges_at(&self, id: ProcessInstance, boot_ns: u64) -> Privileges {
-        if self.precedes_snapshot(boot_ns) {
+        if self.may_predate_snapshot(boot_ns) {
             Privileges::UNKNOWN
         } else {
             self.processes.privileges(id)
@@ -209,7 +209,7 @@ impl Enricher {
         }
 
         let task = &fork.child;
-        self.update_login(creator, task.login_uid);
+        self.update_login_user(creator, task.login_uid);
         let Some(original) = self.processes.get(creator).cloned() else {
             return;
         };
@@ -289,9 +289,9 @@ impl Enricher {
         });
     }
 
-    /// Updates a process's login user from its new child. The login user is set by writing to a
-    /// file, so there's no earlier event for the change.
-    fn update_login(&mut self, id: ProcessInstance, login_uid: u32) {
+    /// Updates a process's login user to match the child that it just forked. The login user is set
+    /// by writing to `/proc/self/loginuid`, so there's no earlier event for the change.
+    fn update_login_user(&mut self, id: ProcessInstance, login_uid: u32) {
         let Some(process) = self.processes.get(id) else {
             return;
         };
@@ -378,12 +378,12 @@ impl Enricher {
 
         let ids = [kernel_event.uid, kernel_event.gid, process.login_user.id];
         let scope = self.account_scope(process);
-        let names = AccountNames::find(&self.accounts, &scope, ids);
+        let names = AccountNames::look_up(&self.accounts, &scope, ids);
         self.processes.update(id, |process| names.apply(process));
     }
 
     fn resolve_names(&mut self, task: &TaskIdentity, scope: &AccountScope) -> AccountNames {
         self.accounts.load(scope, self.host.as_mut());
-        AccountNames::find(&self.accounts, scope, [task.uid, task.gid, task.login_uid])
+        AccountNames::look_up(&self.accounts, scope, [task.uid, task.gid, task.login_uid])
     }
 }

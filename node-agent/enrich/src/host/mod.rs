@@ -153,7 +153,7 @@ pub trait Host: Send + std::fmt::Debug {
     }
 
     /// Lists the running processes; `None` during replay.
-    fn running(&mut self) -> Option<RunningProcesses> {
+    fn running_processes(&mut self) -> Option<RunningProcesses> {
         None
     }
 

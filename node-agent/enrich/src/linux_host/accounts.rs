@@ -23,7 +23,8 @@ const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
 const CONTAINER_ACCOUNT_BYTES_MAX: u64 = 128 << 10;
 
 /// Parsing this many bytes is charged as one lookup, so that a container can't tie up detection
-/// with large account files. Typical images have smaller files, which are always parsed.
+/// with large account files. The files in a typical image are smaller than this, so they are never
+/// charged.
 const ACCOUNT_BYTES_PER_LOOKUP: usize = 8 << 10;
 
 /// The modification times of `/etc/passwd` and `/etc/group`.
@@ -35,7 +36,7 @@ pub(crate) const HOST_ACCOUNTS: Lookup<Option<Version>, Option<(Version, Account
     run: read_from_host,
 };
 
-/// Reads the account files under a PID's root directory.
+/// Reads the account files under a process's root directory.
 pub(crate) const CONTAINER_ACCOUNTS: Lookup<u32, Option<AccountFiles>> = Lookup {
     name: "container_accounts",
     run: read_from_container,

@@ -128,7 +128,8 @@ impl LinuxHost {
         Some(files.parse())
     }
 
-    /// Runs a lookup in a worker. If it doesn't respond, counts a timeout and returns `None`.
+    /// Runs a lookup in a worker. If the worker doesn't respond, counts a timeout and returns
+    /// `None`.
     fn look_up<Req: Serialize, Resp: DeserializeOwned>(
         &mut self,
         lookup: &Lookup<Req, Resp>,
@@ -164,7 +165,7 @@ impl Host for LinuxHost {
     }
 
     /// Lists processes with the BPF iterator, falling back to `/proc`.
-    fn running(&mut self) -> Option<RunningProcesses> {
+    fn running_processes(&mut self) -> Option<RunningProcesses> {
         let from_ns = boot_ns();
         let listed = self.process_iter.as_mut().and_then(|iter| {
             let listed = iter.processes();
@@ -244,7 +245,7 @@ impl Host for LinuxHost {
         let until = age.and_then(|age| SystemTime::now().checked_sub(age));
         let query = NamedFilesQuery {
             paths: paths.to_vec(),
-            with_volumes: true,
+            include_subvolumes: true,
             until,
         };
         self.look_up(&NAMED_FILES, 0, query).unwrap_or_default()
@@ -316,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_regular_files_have_an_identity() {
+    fn named_files_lists_only_regular_files() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("secret");
         fs::write(&file, "x").unwrap();

@@ -20,8 +20,8 @@ const UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 const BYTES_MAX: u64 = 16 << 10;
 const SERVERS_MAX: usize = 32;
 
-/// Returns the servers for the first PID that is still running, or the host's servers if no PIDs
-/// are given.
+/// Returns the DNS servers as seen by the first of the given processes that is still running, or
+/// the host's servers if no PIDs are given.
 pub(crate) const SERVERS: Lookup<Vec<u32>, Option<Vec<IpAddr>>> = Lookup {
     name: "resolvers",
     run: |pids| {
@@ -32,7 +32,7 @@ pub(crate) const SERVERS: Lookup<Vec<u32>, Option<Vec<IpAddr>>> = Lookup {
             .iter()
             .map(|pid| host_proc().join(format!("{pid}/root")));
         let root = roots.find_map(|root| File::open(root).ok())?;
-        Some(with_default(servers_in(&root, RESOLV_CONF)))
+        Some(or_localhost(servers_in(&root, RESOLV_CONF)))
     },
 };
 
@@ -41,11 +41,11 @@ fn host_servers() -> Vec<IpAddr> {
         Ok(root) => servers_in(&root, path),
         Err(_) => Vec::new(),
     };
-    [with_default(read(RESOLV_CONF)), read(UPSTREAM_RESOLV_CONF)].concat()
+    [or_localhost(read(RESOLV_CONF)), read(UPSTREAM_RESOLV_CONF)].concat()
 }
 
 /// The C library falls back to localhost if no servers are configured.
-fn with_default(servers: Vec<IpAddr>) -> Vec<IpAddr> {
+fn or_localhost(servers: Vec<IpAddr>) -> Vec<IpAddr> {
     if servers.is_empty() {
         vec![Ipv4Addr::LOCALHOST.into()]
     } else {

@@ -12,12 +12,12 @@ use tiercel_agent_host::host_files::{NamedFile, host_proc};
 /// pipes.
 const PATH_ONLY: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 
-/// Resolves a path within a PID's root directory. This can block on a network filesystem.
+/// Resolves a path within a process's root directory. This can block on a network filesystem.
 pub(crate) const RESOLVE: Lookup<(u32, String), Option<NamedFile>> = Lookup {
     name: "path",
     run: |(pid, path)| {
         let file = open_in_root(&open_root(pid)?, &path, ResolveFlags::empty()).ok()?;
-        describe(&file, None)
+        identify_file(&file, None)
     },
 };
 
@@ -35,11 +35,11 @@ pub(super) fn try_cached(pids: &[u32], path: &str) -> Option<(u32, Option<NamedF
         // The path contains a symlink.
         Err(Errno::LOOP) => match open_in_root(&root, path, ResolveFlags::CACHED) {
             Err(Errno::AGAIN) => None,
-            found => Some(describe(&found.ok()?, None)?),
+            found => Some(identify_file(&found.ok()?, None)?),
         },
         // The kernel does not support `RESOLVE_CACHED`.
         Err(Errno::INVAL) => None,
-        found => Some(describe(&found.ok()?, Some(path))?),
+        found => Some(identify_file(&found.ok()?, Some(path))?),
     };
     Some((pid, file))
 }
@@ -65,7 +65,7 @@ fn open_in_root(root: &OwnedFd, path: &str, flags: ResolveFlags) -> Result<Owned
 
 /// Returns an open file's path, device and inode number. `literal_path` is the path used to open
 /// it, if that path contains no symlinks.
-fn describe(file: &OwnedFd, literal_path: Option<&str>) -> Option<NamedFile> {
+fn identify_file(file: &OwnedFd, literal_path: Option<&str>) -> Option<NamedFile> {
     let path = match literal_path {
         Some(path) => tiercel_detection::event::path::clean(path).into(),
         None => fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))

@@ -38,7 +38,8 @@ pub(crate) const PROCESS: Lookup<(u32, bool), Option<ScannedProcess>> = Lookup {
     run: |(pid, with_environment)| read_process(pid, with_environment),
 };
 
-/// Reads a PID's process list entry; `None` for kernel threads and zombies.
+/// Reads a process's start time, parent and executable inode; `None` for kernel threads and
+/// zombies.
 pub(crate) const SUMMARY: Lookup<u32, Option<RunningProcess>> = Lookup {
     name: "process_list",
     run: read_summary,
@@ -129,7 +130,7 @@ fn read_process(pid: u32, with_environment: bool) -> Option<ScannedProcess> {
     Some(process)
 }
 
-/// `/proc` lists one ID per nested PID namespace. Returns the one that the process itself sees.
+/// Returns the ID that the process itself sees. `/proc` lists one ID per nested PID namespace.
 fn innermost_id(ids: Option<&[i32]>) -> u32 {
     ids.and_then(<[i32]>::last).map_or(0, |id| to_unsigned(*id))
 }

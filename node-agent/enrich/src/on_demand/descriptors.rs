@@ -14,8 +14,8 @@ use crate::parameters::anonymous_kind;
 /// Maximum number of file descriptors to inspect. Matches Falco.
 const DESCRIPTORS_MAX: usize = 4096;
 
-/// The descriptors to search for an SSH server's connection. The server opens few files beforehand,
-/// so the socket has a low number.
+/// The descriptors to search for an SSH server's connection. The server opens few files before
+/// accepting the connection, so the socket has a low number.
 const LOW_DESCRIPTORS: std::ops::Range<u32> = 0..16;
 
 /// Maximum number of socket names to look up per process. Each requires a socket table scan.

@@ -49,7 +49,7 @@ pub(super) const DESCRIPTOR: Lookup<(Instance, u32), Option<(FdKind, Text)>> = L
     run: |(process, number)| descriptors::describe(&proc_directory(process)?, number),
 };
 
-/// Returns the remote address of a PID's first IP socket.
+/// Returns the remote address of a process's first IP socket.
 pub(super) const REMOTE_ADDRESS: Lookup<u32, Option<IpAddr>> = Lookup {
     name: "remote_address",
     run: |pid| {

@@ -168,7 +168,7 @@ fn counts_descriptors_and_deduplicates_types() {
 }
 
 #[test]
-fn recognizes_directories_and_anonymous_files() {
+fn recognizes_directories_deleted_files_and_anonymous_files() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
     let handle = File::options()

@@ -53,7 +53,7 @@ impl PreviousProgram {
         }
     }
 
-    /// Like [`Self::new`], but also uses the captured exec event.
+    /// Like [`Self::new`], but also records the invoking user if `exec` runs a privileged program.
     pub(super) fn before_exec(exec: &Exec, process: &Process) -> Self {
         Self {
             invoking_user: exec.exe_privileged.then(|| process.user.clone()),
@@ -91,12 +91,13 @@ pub(super) fn reconstruct(process: &mut Process, parent: Option<&Process>, host:
         inherit(process, parent);
     }
 
-    // The SSH server has already closed its stdin, but it still holds the connection.
+    // A running SSH server no longer has its connection on stdin, so search its other file
+    // descriptors for the client address.
     if process.container.is_none()
         && may_accept_logins(process)
         && let Some(client) = host.ssh_client(process.key.pid)
     {
-        accept_connection(process, client);
+        record_connection(process, client);
     }
     detect_new_login(process, parent);
 
@@ -139,7 +140,8 @@ pub(super) fn update_after_exec(
             let (user, name) = (user.clone(), names::job(process));
             set_origin(process, Origin::Job { user, name });
         }
-        // Since version 9.8, OpenSSH is split into several binaries.
+        // Since version 9.8, OpenSSH is split into several binaries. An exec of one of them is
+        // still part of the server, not a login.
         Some(server @ Launcher::SshServer(_)) if programs::is_ssh_server(&process.exe_path) => {
             process.launcher = Some(server);
         }
@@ -155,7 +157,7 @@ pub(super) fn update_after_exec(
     }
 
     if let Some(program) = programs::terminal_multiplexer(&process.exe_path) {
-        share_session(process, program, user);
+        start_shared_session(process, program, user);
     } else if may_start_jobs(process) {
         process.launcher = Some(Launcher::Scheduler);
     }
@@ -169,7 +171,7 @@ pub(super) fn record_ssh_client(process: &mut Process, exec: &Exec) {
         && let Some(stdin) = &descriptors.sockets[0]
         && let Some(Address::Ip(client, 1..)) = stdin.remote
     {
-        accept_connection(process, client);
+        record_connection(process, client);
     }
 }
 
@@ -232,7 +234,9 @@ fn start_service(process: &mut Process, host: &mut dyn Host) {
     let unit = names::service_unit(&process.cgroup).map(Text::from);
     let user = process.user.clone();
 
-    // systemd execs a helper before the service itself. Other init systems run scripts.
+    // The process may not be the service yet: systemd execs a helper before the service itself, and
+    // other init systems run scripts. Keep init as the launcher so that the next exec updates the
+    // origin.
     let is_preparing = unit.is_none() || programs::is_systemd_executor(&process.exe_path);
     if is_preparing && user.id == ROOT_UID {
         process.launcher = Some(Launcher::Init);
@@ -265,8 +269,8 @@ fn start_service(process: &mut Process, host: &mut dyn Host) {
     set_origin(process, origin);
 }
 
-/// Records the entry point, which is the first program in this process's ancestry to be launched by
-/// the service's daemon.
+/// Records the entry point: the program that the service's daemon launched directly. The process's
+/// descendants inherit it.
 fn record_entry_point(process: &mut Process, previous: &PreviousProgram) {
     let Some(Origin::Service { name, entry: None }) = process.origin.as_deref() else {
         return;
@@ -286,7 +290,7 @@ fn record_entry_point(process: &mut Process, previous: &PreviousProgram) {
 
 /// Handles an exec of tmux or screen. Any of the user's logins can attach to the session later,
 /// even if a job or service started it.
-fn share_session(process: &mut Process, program: &str, started_by: Arc<User>) {
+fn start_shared_session(process: &mut Process, program: &str, started_by: Arc<User>) {
     let origin_user = process.origin.as_deref().and_then(Origin::user);
     let user = origin_user.cloned().unwrap_or(started_by);
     let program = program.into();
@@ -310,7 +314,7 @@ fn may_accept_logins(process: &Process) -> bool {
         && (programs::is_system_binary(&process.exe_path) || !is_login(process))
 }
 
-fn accept_connection(process: &mut Process, client: IpAddr) {
+fn record_connection(process: &mut Process, client: IpAddr) {
     let connection = SshConnection {
         address: client.to_canonical().to_string().into(),
         server: process.key,

@@ -20,23 +20,23 @@ const SERIAL_MINOR_MIN: u32 = 64;
 ///
 /// Truncates at a word boundary, because redaction wouldn't recognize a partial password in a URL.
 pub(super) fn truncate(text: &str) -> Text {
-    shorten(text, |prefix| {
+    truncate_with(text, |prefix| {
         prefix.rfind(' ').map_or(prefix.len(), |at| at + 1)
     })
 }
 
-/// Joins addresses with commas. An overlong list is shortened as in [`truncate`], but at an address
+/// Joins addresses with commas. An overlong list is truncated as in [`truncate`], but at an address
 /// boundary.
 pub(crate) fn address_list(addresses: &[&str]) -> Text {
     const SEPARATOR: &str = ", ";
-    shorten(&addresses.join(SEPARATOR), |prefix| {
+    truncate_with(&addresses.join(SEPARATOR), |prefix| {
         prefix.rfind(SEPARATOR).map_or(0, |at| at + SEPARATOR.len())
     })
 }
 
-/// Shortens an overlong string to a prefix plus a hash of the original. `kept_len` receives the
-/// longest prefix that fits and returns how many bytes to keep.
-fn shorten(text: &str, kept_len: impl Fn(&str) -> usize) -> Text {
+/// Truncates an overlong string and appends a hash of the original. `kept_len` receives the longest
+/// prefix that fits and returns how many bytes to keep.
+fn truncate_with(text: &str, kept_len: impl Fn(&str) -> usize) -> Text {
     if text.len() <= TEXT_BYTES_MAX {
         return text.into();
     }

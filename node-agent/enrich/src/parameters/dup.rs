@@ -1,4 +1,5 @@
-//! Events for `dup`, `dup2`, `dup3` and `fcntl(F_DUPFD)`.
+//! Events for `dup`, `dup2`, `dup3` and `fcntl(F_DUPFD)`, and the summary of a process's open file
+//! descriptors.
 
 use tiercel_agent_capture::kernel_event::{
     Dup, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject,

@@ -14,7 +14,7 @@ const DIRECTORY: u32 = 0o040_000;
 const FIFO: u32 = 0o010_000;
 
 /// Maps the kernel's anonymous inode names to descriptor types.
-const ANONYMOUS: [(&str, FdKind); 10] = [
+const ANONYMOUS_INODES: [(&str, FdKind); 10] = [
     ("[eventfd]", FdKind::Event),
     ("[eventpoll]", FdKind::EventPoll),
     ("[signalfd]", FdKind::Signal),
@@ -154,7 +154,7 @@ pub(super) fn kind(file: &FileObject) -> FdKind {
 
 /// Returns the descriptor type for an anonymous inode name.
 pub(crate) fn anonymous_kind(name: &str) -> Option<FdKind> {
-    ANONYMOUS
+    ANONYMOUS_INODES
         .iter()
         .find(|(prefix, _)| name.starts_with(prefix))
         .map(|(_, kind)| *kind)

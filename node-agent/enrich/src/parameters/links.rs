@@ -147,7 +147,8 @@ fn resolve(full_path: &str, context: &mut ParameterContext<'_>) -> Option<NamedF
 }
 
 /// Returns the PIDs of a process and its ancestors in the same mount namespace, oldest first. A
-/// short-lived command exits before the lookup runs, but these ancestors see the same files.
+/// short-lived process may exit before its paths are resolved, but these ancestors see the same
+/// files.
 pub(crate) fn pids_sharing_mounts(process: &Arc<Process>, lineage: &[Arc<Process>]) -> Vec<u32> {
     let chain = lineage.iter().rev().chain([process]);
     chain
@@ -156,7 +157,7 @@ pub(crate) fn pids_sharing_mounts(process: &Arc<Process>, lineage: &[Arc<Process
         .collect()
 }
 
-/// Makes a path absolute without collapsing `..`, which may follow a symlink.
+/// Makes a path absolute. Doesn't collapse `..`, because the preceding component may be a symlink.
 fn make_absolute(path: &UserPath) -> String {
     if path.given.starts_with('/') {
         path.given.to_string()

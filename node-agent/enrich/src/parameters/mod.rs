@@ -1,4 +1,4 @@
-//! Builds event parameters and `fd.*` fields. Each `KernelEventData` variant has its own submodule.
+//! Builds event parameters and `fd.*` fields from the `KernelEventData` variants.
 
 mod dns;
 mod dup;
@@ -161,7 +161,7 @@ fn text(name: &'static str, value: impl Into<Text>) -> Parameter {
     parameter(name, ParameterValue::Text(value.into()))
 }
 
-/// Creates a text parameter, or Falco's `NULL`.
+/// Creates a text parameter, or Falco's `NULL` if the value is missing.
 fn text_or_null(name: &'static str, value: Option<String>) -> Parameter {
     parameter(
         name,

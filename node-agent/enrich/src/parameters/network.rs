@@ -45,7 +45,7 @@ pub(crate) fn network(
         kinds::LISTEN => listen(call, context),
         kinds::SENDTO | kinds::SENDMSG | kinds::SENDMMSG => send(kind, call, context),
         kinds::RECVFROM | kinds::RECVMSG | kinds::RECVMMSG => receive(kind, call, context),
-        _ => other(kind, call, context),
+        _ => other_call(kind, call, context),
     };
 
     let trust = if call.socket.is_some() && !depends_on_user_memory(kind, call) {
@@ -321,7 +321,7 @@ fn send(
         {
             connect_and_send(call, socket, peer, context)
         }
-        _ => transfer(call, peer, context),
+        _ => transfer_descriptor(call, peer, context),
     };
 
     let tuple = peer.and_then(|peer| {
@@ -352,7 +352,7 @@ fn receive(
     call: &Network,
     context: &mut ParameterContext<'_>,
 ) -> (Parameters, FileDescriptor) {
-    let fd = transfer(call, sockets::endpoint(call.given.as_ref()), context);
+    let fd = transfer_descriptor(call, sockets::endpoint(call.given.as_ref()), context);
 
     // The tuple is a datagram's source and destination, so it doesn't apply to TCP.
     let tuple = match &fd.socket {
@@ -386,7 +386,7 @@ fn connect_and_send(
     context: &mut ParameterContext<'_>,
 ) -> FileDescriptor {
     if call.result < 0 && call.result != IN_PROGRESS {
-        return transfer(call, None, context);
+        return transfer_descriptor(call, None, context);
     }
 
     let state = SocketState {
@@ -403,7 +403,7 @@ fn connect_and_send(
 
 /// Returns the descriptor for a send or receive. For non-TCP sockets, a successful call also
 /// records `peer` as the latest peer.
-fn transfer(
+fn transfer_descriptor(
     call: &Network,
     peer: Option<Endpoint>,
     context: &mut ParameterContext<'_>,
@@ -438,12 +438,12 @@ fn transfer(
     }
 }
 
-fn other(
+fn other_call(
     kind: EventKind,
     call: &Network,
     context: &mut ParameterContext<'_>,
 ) -> (Parameters, FileDescriptor) {
-    let fd = transfer(call, None, context);
+    let fd = transfer_descriptor(call, None, context);
     let number = i64::from(call.fd);
     let parameters = match kind {
         kinds::SHUTDOWN => {

@@ -38,7 +38,7 @@ pub(crate) fn open(
 
     let is_certain = open.file.is_some() && !open.uncertain;
     // The kernel doesn't report a file if an io_uring request has no completion or the descriptor
-    // was closed immediately.
+    // was closed immediately, so look the file up by path.
     if open.result >= 0
         && !is_certain
         && let Some(file) = links::opened_file(&user_path(open), context)

@@ -1,4 +1,5 @@
-//! Events for syscalls that take one or two paths.
+//! Events for syscalls that take one or two paths, and for their file descriptor variants, such as
+//! `fchmod`.
 
 use tiercel_agent_capture::kernel_event::{PathCall, UserPath};
 use tiercel_detection::event::flags::{
@@ -39,8 +40,8 @@ pub(crate) fn path_call(
     }
 }
 
-/// Returns a call's `fd.*` fields. As in Falco, they're set for syscalls whose first argument is a
-/// file descriptor, except the rename and link families.
+/// Returns a call's `fd.*` fields, which describe its file or directory descriptor argument. As in
+/// Falco, they aren't set for `renameat`, `renameat2` and `linkat`.
 fn descriptor(
     kind: EventKind,
     call: &PathCall,
@@ -308,8 +309,8 @@ fn utime_parameters(
     call: &PathCall,
     context: &ParameterContext<'_>,
 ) -> Parameters {
-    let has_directory = matches!(kind, kinds::FUTIMESAT | kinds::UTIMENSAT);
-    let pointer = call.arguments[if has_directory { 2 } else { 1 }];
+    let has_dirfd = matches!(kind, kinds::FUTIMESAT | kinds::UTIMENSAT);
+    let pointer = call.arguments[if has_dirfd { 2 } else { 1 }];
     vec![
         errno("res", call.result),
         normalized_path("path", &call.first, context),

@@ -7,7 +7,7 @@ use tiercel_detection::event::{Trust, kinds};
 use super::{EventPayload, text, unsigned};
 
 /// Value of `evt.asynctype`.
-const NAME: &str = "path_changed";
+const ASYNC_EVENT_NAME: &str = "path_changed";
 
 /// Builds the event for a path that changed between syscall entry and exit. The `data` parameter
 /// contains the syscall name and both paths.
@@ -26,7 +26,7 @@ pub(crate) fn path_change(change: &PathChange) -> EventPayload {
         result: Some(change.result),
         parameters: vec![
             unsigned("plugin_id", 0),
-            text("name", NAME),
+            text("name", ASYNC_EVENT_NAME),
             text("data", format!("{call} {}", paths.join(", "))),
         ],
         fd: None,

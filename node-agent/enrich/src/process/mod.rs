@@ -54,7 +54,7 @@ impl ProcessInstance {
         }
     }
 
-    /// Creates a key that matches any running process with this ID.
+    /// Creates a key that matches any running process with this PID.
     pub(super) fn with_unknown_start(pid: u32) -> Self {
         Self {
             pid,
@@ -128,13 +128,13 @@ pub(super) struct ProcessTable {
 
 impl Default for ProcessTable {
     fn default() -> Self {
-        Self::with_capacity(PROCESSES_MAX, BYTES_MAX)
+        Self::with_limits(PROCESSES_MAX, BYTES_MAX)
     }
 }
 
 impl ProcessTable {
     /// Creates an empty table with the given limits.
-    pub(super) fn with_capacity(processes_max: usize, bytes_max: usize) -> Self {
+    pub(super) fn with_limits(processes_max: usize, bytes_max: usize) -> Self {
         Self {
             running: FxHashMap::default(),
             exited: FxHashMap::default(),
@@ -184,7 +184,7 @@ impl ProcessTable {
         self.running_entry(id).is_some()
     }
 
-    /// Returns the command name of the running process with this ID.
+    /// Returns the command name of the running process with this PID.
     pub(super) fn name_of(&self, pid: u32) -> Option<&Text> {
         self.running.get(&pid).map(|entry| &entry.process.name)
     }
@@ -230,7 +230,7 @@ impl ProcessTable {
         if self.running.contains_key(&id.pid) {
             self.counters.replaced += 1;
             let unknown_reaper = 0;
-            self.remove(id.pid, unknown_reaper, now_ns);
+            self.mark_exited(id.pid, unknown_reaper, now_ns);
         }
         if let Some(entry) = self.running.get_mut(&parent.pid) {
             entry.children.insert(id.pid);
@@ -314,7 +314,7 @@ impl ProcessTable {
     /// children.
     pub(super) fn exit(&mut self, id: ProcessInstance, reaper: u32, now_ns: u64) {
         if self.is_running(id) {
-            self.remove(id.pid, reaper, now_ns);
+            self.mark_exited(id.pid, reaper, now_ns);
         }
     }
 
@@ -326,12 +326,12 @@ impl ProcessTable {
             {
                 break;
             }
-            self.remove_exited();
+            self.remove_oldest_exited();
         }
     }
 
     /// Removes the oldest exited process. Returns `false` if there are none.
-    fn remove_exited(&mut self) -> bool {
+    fn remove_oldest_exited(&mut self) -> bool {
         let Some((_, id)) = self.exits.pop_front() else {
             return false;
         };
@@ -401,7 +401,7 @@ impl ProcessTable {
     }
 
     /// Moves a process from `running` to `exited` and reparents its children to `reaper`.
-    fn remove(&mut self, pid: u32, reaper: u32, now_ns: u64) {
+    fn mark_exited(&mut self, pid: u32, reaper: u32, now_ns: u64) {
         let Some(mut entry) = self.running.remove(&pid) else {
             return;
         };
@@ -463,7 +463,7 @@ impl ProcessTable {
         while self.running.len() + self.exited.len() >= self.processes_max
             || self.bytes + bytes > self.bytes_max
         {
-            if !self.remove_exited() && !self.evict_oldest() {
+            if !self.remove_oldest_exited() && !self.evict_oldest() {
                 return;
             }
         }
@@ -538,7 +538,7 @@ mod tests {
         running: &[u32],
         exited: &[u32],
     ) {
-        let mut table = ProcessTable::with_capacity(processes_max, bytes_max);
+        let mut table = ProcessTable::with_limits(processes_max, bytes_max);
         let in_scope = true;
         let reaper_pid = 1;
         let now_ns = 0;

@@ -23,7 +23,7 @@ pub(crate) struct AccountNames {
 
 impl AccountNames {
     /// Looks up all three accounts by ID.
-    pub(crate) fn find(
+    pub(crate) fn look_up(
         accounts: &Accounts,
         scope: &AccountScope,
         [user, group, login_user]: [u32; 3],
@@ -163,7 +163,7 @@ pub(crate) fn apply_exec(process: &mut Process, exec: &Exec) {
     process.exec_count = process.exec_count.saturating_add(1);
 }
 
-/// Sets the command name (at most 15 bytes) and rebuilds the command line from it.
+/// Sets the command name, unless `name` is empty, and rebuilds the command line from it.
 pub(crate) fn set_name(process: &mut Process, name: &Text) {
     if !name.is_empty() {
         process.name = name.clone();

@@ -15,7 +15,7 @@ const ADDRESS: [u8; 4] = [192, 0, 2, 7];
 const FIRST_PID: u32 = 500;
 const SECOND_PID: u32 = 501;
 
-const HOST_NETWORK: u32 = HOST_NAMESPACES[2];
+const HOST_NET_NAMESPACE: u32 = HOST_NAMESPACES[2];
 
 /// Returns an enricher that tracks two host processes. The host's resolver is [`RESOLVER`].
 fn start(options: Options) -> Enricher {
@@ -60,7 +60,7 @@ fn receive_response(
 }
 
 /// Connects to [`ADDRESS`] after `hours` and returns the socket's remote name.
-fn name_after(hours: u64, enricher: &mut Enricher, pid: u32) -> Option<String> {
+fn remote_name_after(hours: u64, enricher: &mut Enricher, pid: u32) -> Option<String> {
     let socket = SocketObject {
         family: 2,
         remote: Some(Address::Ip(IpAddr::from(ADDRESS), 443)),
@@ -81,15 +81,21 @@ fn name_after(hours: u64, enricher: &mut Enricher, pid: u32) -> Option<String> {
 #[test]
 fn process_prefers_its_own_response() {
     let mut enricher = start(Options::default());
-    receive_response(&mut enricher, FIRST_PID, b'a', RESOLVER, HOST_NETWORK);
-    receive_response(&mut enricher, SECOND_PID, b'b', RESOLVER, HOST_NETWORK);
+    receive_response(&mut enricher, FIRST_PID, b'a', RESOLVER, HOST_NET_NAMESPACE);
+    receive_response(
+        &mut enricher,
+        SECOND_PID,
+        b'b',
+        RESOLVER,
+        HOST_NET_NAMESPACE,
+    );
 
     assert_eq!(
-        name_after(0, &mut enricher, FIRST_PID).as_deref(),
+        remote_name_after(0, &mut enricher, FIRST_PID).as_deref(),
         Some("a")
     );
     assert_eq!(
-        name_after(0, &mut enricher, SECOND_PID).as_deref(),
+        remote_name_after(0, &mut enricher, SECOND_PID).as_deref(),
         Some("b")
     );
 }
@@ -97,8 +103,14 @@ fn process_prefers_its_own_response() {
 #[test]
 fn host_process_cannot_choose_its_resolver() {
     let mut enricher = start(Options::default());
-    receive_response(&mut enricher, SECOND_PID, b'a', OTHER_SERVER, HOST_NETWORK);
-    assert_eq!(name_after(0, &mut enricher, SECOND_PID), None);
+    receive_response(
+        &mut enricher,
+        SECOND_PID,
+        b'a',
+        OTHER_SERVER,
+        HOST_NET_NAMESPACE,
+    );
+    assert_eq!(remote_name_after(0, &mut enricher, SECOND_PID), None);
     assert_eq!(enricher.counters().dns.untrusted_answers, 1);
 }
 
@@ -110,12 +122,12 @@ fn responses_do_not_cross_network_namespaces() {
         SECOND_PID,
         b'a',
         OTHER_SERVER,
-        HOST_NETWORK + 1,
+        HOST_NET_NAMESPACE + 1,
     );
     assert_eq!(enricher.counters().dns.answers, 1);
 
-    assert_eq!(name_after(0, &mut enricher, FIRST_PID), None);
-    assert_eq!(name_after(0, &mut enricher, SECOND_PID), None);
+    assert_eq!(remote_name_after(0, &mut enricher, FIRST_PID), None);
+    assert_eq!(remote_name_after(0, &mut enricher, SECOND_PID), None);
 }
 
 #[test]
@@ -124,9 +136,15 @@ fn additional_resolvers_are_trusted() {
         extra_resolvers: vec!["198.51.100.0/24".parse().unwrap()],
         ..Options::default()
     });
-    receive_response(&mut enricher, FIRST_PID, b'a', OTHER_SERVER, HOST_NETWORK);
+    receive_response(
+        &mut enricher,
+        FIRST_PID,
+        b'a',
+        OTHER_SERVER,
+        HOST_NET_NAMESPACE,
+    );
     assert_eq!(
-        name_after(0, &mut enricher, FIRST_PID).as_deref(),
+        remote_name_after(0, &mut enricher, FIRST_PID).as_deref(),
         Some("a")
     );
 }
@@ -134,15 +152,15 @@ fn additional_resolvers_are_trusted() {
 #[test]
 fn name_outlives_its_ttl_while_in_use() {
     let mut enricher = start(Options::default());
-    receive_response(&mut enricher, FIRST_PID, b'a', RESOLVER, HOST_NETWORK);
+    receive_response(&mut enricher, FIRST_PID, b'a', RESOLVER, HOST_NET_NAMESPACE);
 
     assert_eq!(
-        name_after(5, &mut enricher, FIRST_PID).as_deref(),
+        remote_name_after(5, &mut enricher, FIRST_PID).as_deref(),
         Some("a")
     );
     assert_eq!(
-        name_after(10, &mut enricher, FIRST_PID).as_deref(),
+        remote_name_after(10, &mut enricher, FIRST_PID).as_deref(),
         Some("a")
     );
-    assert_eq!(name_after(17, &mut enricher, FIRST_PID), None);
+    assert_eq!(remote_name_after(17, &mut enricher, FIRST_PID), None);
 }

@@ -2,7 +2,7 @@
 //!
 //! The expected strings are Falco's output for the same syscalls. Falco uses its own flag values
 //! and tags each descriptor with its type: `<f>` file, `<d>` directory, `<4t>` IPv4 TCP, `<4u>`
-//! IPv4 UDP, `<b>` BPF object, `<m>` memfd or `<o>` unknown.
+//! IPv4 UDP, `<u>` Unix socket, `<b>` BPF object, `<m>` memfd or `<o>` unknown.
 
 use std::net::IpAddr;
 
@@ -419,7 +419,7 @@ fn exec_parameters_match_falco() {
 }
 
 #[test]
-fn failed_exec_keeps_the_process() {
+fn failed_exec_leaves_the_process_unchanged() {
     let failed = |syscall| {
         KernelEventData::Exec(Box::new(Exec {
             syscall,
@@ -713,7 +713,7 @@ fn failed_accept_has_no_descriptor() {
 }
 
 #[test]
-fn unconnected_udp_sockets_are_named_by_their_latest_peer() {
+fn unconnected_udp_sockets_are_named_after_their_latest_peer() {
     let (_, mut enricher) = setup();
 
     // Returns `(parameters, name_changed, connected)`.

@@ -97,7 +97,7 @@ impl Node {
     }
 
     /// Executes a program. If `client` is set, stdin is a socket connected to that address.
-    fn exec_with(&mut self, task: Task, command: &[&str], client: Option<&str>) -> Task {
+    fn exec_with_client(&mut self, task: Task, command: &[&str], client: Option<&str>) -> Task {
         let mut event = task.apply(exec(task.pid, task.parent, "program"));
         let KernelEventData::Exec(exec) = &mut event.data else {
             unreachable!()
@@ -136,7 +136,7 @@ impl Node {
     }
 
     fn exec(&mut self, task: Task, command: &[&str]) -> Task {
-        self.exec_with(task, command, None)
+        self.exec_with_client(task, command, None)
     }
 
     fn run(&mut self, parent: Task, command: &[&str]) -> Task {
@@ -153,7 +153,7 @@ impl Node {
     fn log_in(&mut self, address: &str) -> Login {
         let listener = self.start_service("/system.slice/ssh.service", &["/usr/sbin/sshd"]);
         let server = self.fork(listener);
-        self.exec_with(server, &["/usr/lib/openssh/sshd-session"], Some(address));
+        self.exec_with_client(server, &["/usr/lib/openssh/sshd-session"], Some(address));
 
         // Authentication helpers run before the login UID is set.
         let helper = self.run(server, &["/usr/sbin/unix_chkpwd"]);
@@ -180,11 +180,11 @@ impl Node {
     fn origin(&mut self, task: Task) -> String {
         let mut event = open(task.pid, "/etc/shadow");
         event.uid = task.uid;
-        describe(&self.enricher.handle(&event).unwrap())
+        format_origin(&self.enricher.handle(&event).unwrap())
     }
 }
 
-fn describe(event: &Event) -> String {
+fn format_origin(event: &Event) -> String {
     let context = OutputContext::new("web-1".into(), jiff::tz::TimeZone::UTC);
     let view = EventView::new(event, &context);
     let fields = [
@@ -225,7 +225,7 @@ fn processes_cannot_escape_their_login_origin() {
     let root = node.run(shell.with_user(ROOT), &["/usr/bin/bash"]);
     for program in ["/usr/sbin/cron", "/tmp/sshd", "/tmp/tmux"] {
         let launcher = node.fork(root);
-        node.exec_with(launcher, &[program], Some("192.0.2.1"));
+        node.exec_with_client(launcher, &[program], Some("192.0.2.1"));
         let command = node.run(
             launcher.with_login(ROOT),
             &["/usr/bin/dash", "-c", "backup"],
@@ -235,7 +235,7 @@ fn processes_cannot_escape_their_login_origin() {
 
     // Running the real sshd without root doesn't change it either.
     let server = node.fork(shell);
-    node.exec_with(server, &["/usr/sbin/sshd"], Some("192.0.2.1"));
+    node.exec_with_client(server, &["/usr/sbin/sshd"], Some("192.0.2.1"));
     let command = node.run(server, &["/usr/bin/bash"]);
     assert_eq!(node.origin(command), LOGIN);
 }
@@ -247,7 +247,7 @@ fn sshd_restarted_from_a_login_creates_new_origins() {
     let listener = node.run(shell.with_user(ROOT), &["/usr/sbin/sshd"]);
 
     let server = node.fork(listener);
-    node.exec_with(server, &["/usr/sbin/sshd"], Some("198.51.100.9"));
+    node.exec_with_client(server, &["/usr/sbin/sshd"], Some("198.51.100.9"));
     let attacker = node.run(server.with_user(ALICE), &["/usr/bin/bash"]);
 
     assert_eq!(node.origin(attacker), "login | alice | 198.51.100.9");

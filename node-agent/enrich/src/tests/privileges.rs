@@ -8,7 +8,7 @@ use super::test_host::{
 use crate::{Enricher, Options};
 
 const ALL_CAPABILITIES: u64 = 0x1ff_ffff_ffff;
-const CONTAINER_DEFAULT: u64 = 0xa804_25fb;
+const CONTAINER_CAPABILITIES: u64 = 0xa804_25fb;
 const HOST_USER_NAMESPACE: u32 = 0xEFFF_FFFD;
 
 fn with_credentials(
@@ -155,11 +155,11 @@ fn flags_container_root_with_host_capabilities() {
         HOST_USER_NAMESPACE,
     );
 
-    // It executes a shell with only the default container capabilities.
+    // The process executes a shell with only the default container capabilities.
     let root = with_credentials(
         exec(200, 100, "sh"),
         0,
-        CONTAINER_DEFAULT,
+        CONTAINER_CAPABILITIES,
         HOST_USER_NAMESPACE,
     );
 
@@ -233,14 +233,14 @@ fn does_not_flag_events_older_than_the_snapshot() {
 
     let runtime_setup = setuid(100, 1000, ALL_CAPABILITIES, HOST_USER_NAMESPACE);
     assert!(enricher.handle(&runtime_setup).is_none());
-    let start = with_credentials(exec(100, 1, "shop"), 1000, 0, HOST_USER_NAMESPACE);
-    let started = enricher.handle(&start).unwrap();
-    assert!(!started.process.unexplained_privileges);
+    let application_exec = with_credentials(exec(100, 1, "shop"), 1000, 0, HOST_USER_NAMESPACE);
+    let exec_event = enricher.handle(&application_exec).unwrap();
+    assert!(!exec_event.process.unexplained_privileges);
 
     let after_snapshot = KernelEvent {
         boot_ns: 11 * SECOND_NS,
         ..runtime_setup
     };
-    let escalated = enricher.handle(&after_snapshot).unwrap();
-    assert!(escalated.process.unexplained_privileges);
+    let escalation = enricher.handle(&after_snapshot).unwrap();
+    assert!(escalation.process.unexplained_privileges);
 }

@@ -7,7 +7,7 @@ use super::test_host::*;
 use crate::{Enricher, RunningProcess, RunningProcesses, ScannedProcess};
 
 /// Builds a process list from `(pid, parent_pid, exe_inode)` tuples.
-fn running(at_ns: u64, processes: &[(u32, u32, u64)]) -> RunningProcesses {
+fn process_list(at_ns: u64, processes: &[(u32, u32, u64)]) -> RunningProcesses {
     let process = |&(pid, parent_pid, exe_inode): &(u32, u32, u64)| RunningProcess {
         pid,
         start_ticks: u64::from(pid),
@@ -90,7 +90,7 @@ fn missed_starts_and_exits_are_corrected() {
     check(
         &[200],
         &[],
-        &running(BEFORE_EVENTS_NS, &[(1, 0, 0), (100, 1, 0), (300, 100, 3)]),
+        &process_list(BEFORE_EVENTS_NS, &[(1, 0, 0), (100, 1, 0), (300, 100, 3)]),
         expect![[r#"
         1 < 0 /usr/sbin/init
         100 < 1 /usr/bin/bash
@@ -102,7 +102,7 @@ fn missed_starts_and_exits_are_corrected() {
 
 #[test]
 fn missed_execs_and_new_parents_are_corrected() {
-    let listing = running(
+    let listing = process_list(
         BEFORE_EVENTS_NS,
         &[(1, 0, 0), (100, 1, 0), (200, 100, 7), (300, 200, 0)],
     );
@@ -125,7 +125,7 @@ fn process_list_is_not_applied_until_events_catch_up() {
     check(
         &[200],
         &[],
-        &running(13 * SECOND_NS, &[(1, 0, 0)]),
+        &process_list(13 * SECOND_NS, &[(1, 0, 0)]),
         expect![[r#"
         1 < 0 /usr/sbin/init
         100 < 1 /usr/bin/bash
@@ -140,7 +140,7 @@ fn processes_that_exited_after_the_listing_are_not_restored() {
     check(
         &[200],
         &[200],
-        &running(10 * SECOND_NS, &[(1, 0, 0), (100, 1, 0), (200, 100, 0)]),
+        &process_list(10 * SECOND_NS, &[(1, 0, 0), (100, 1, 0), (200, 100, 0)]),
         expect![[r#"
         1 < 0 /usr/sbin/init
         100 < 1 /usr/bin/bash

@@ -31,7 +31,7 @@ fn check(script: &str, expected: Expect) {
             .map_or((line, false), |line| (line.trim_end(), true));
         let event = enricher.handle(&parse_event(line));
         if show {
-            output.push_str(&describe(event.as_ref()));
+            output.push_str(&format_event(event.as_ref()));
         }
     }
     expected.assert_eq(&output);
@@ -82,7 +82,7 @@ fn setuid(pid: u32, uid: u32) -> KernelEvent {
     }
 }
 
-fn describe(event: Option<&tiercel_detection::Event>) -> String {
+fn format_event(event: Option<&tiercel_detection::Event>) -> String {
     let Some(event) = event else {
         return "-\n".to_owned();
     };
@@ -475,7 +475,7 @@ fn container_users_are_read_after_the_first_exec() {
     );
 
     // The exec loads the container's accounts, even without runtime metadata. GID 0 resolves to
-    // `root` even though it has no entry.
+    // `root` although the container has no group entries.
     let mut entrypoint = in_container(exec(200, 100, "sh"), &cgroup);
     task_mut(&mut entrypoint).uid = 1000;
     let event = enricher.handle(&entrypoint).unwrap();
@@ -587,7 +587,7 @@ fn metadata_is_added_to_pending_and_later_events() {
     }
 }
 
-fn cgroup(path: &str, created: bool) -> KernelEvent {
+fn cgroup_event(path: &str, created: bool) -> KernelEvent {
     kernel_event(
         100,
         KernelEventData::Cgroup(CgroupChange {
@@ -628,10 +628,10 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
     // Creating the container's cgroups triggers a single metadata request and no events.
     let path = format!("/docker/{CONTAINER_ID}");
     let created = true;
-    assert!(enricher.handle(&cgroup(&path, created)).is_none());
+    assert!(enricher.handle(&cgroup_event(&path, created)).is_none());
     // cgroup v1 has one hierarchy per controller.
-    enricher.handle(&cgroup(&path, created));
-    enricher.handle(&cgroup(&format!("{path}/init.scope"), created));
+    enricher.handle(&cgroup_event(&path, created));
+    enricher.handle(&cgroup_event(&format!("{path}/init.scope"), created));
     assert_eq!(
         (request_count(), enricher.container_counts().0.prefetched),
         (1, 1)
@@ -670,7 +670,7 @@ fn refetches_restarted_containers_and_evicts_stopped_ones() {
     let mut enricher = enricher(&host);
     let path = format!("/docker/{CONTAINER_ID}");
     for created in [true, false, true, false] {
-        enricher.handle(&cgroup(&path, created));
+        enricher.handle(&cgroup_event(&path, created));
     }
     assert_eq!(enricher.container_counts().0.prefetched, 2);
     assert_eq!(
@@ -679,8 +679,8 @@ fn refetches_restarted_containers_and_evicts_stopped_ones() {
         "a stopped container should be kept for its pending events"
     );
     let later = KernelEvent {
-        boot_ns: cgroup("/x", true).boot_ns + 31_000_000_000,
-        ..cgroup("/x", true)
+        boot_ns: cgroup_event("/x", true).boot_ns + 31_000_000_000,
+        ..cgroup_event("/x", true)
     };
     enricher.handle(&later);
     assert_eq!(enricher.counters().containers, 0);
@@ -706,13 +706,13 @@ fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
     assert_eq!(container_id(&mut enricher, &namespaced), None);
 
     // Once runc recognizes the cgroup, the process belongs to the container.
-    let found = RuntimeContainer {
+    let container = RuntimeContainer {
         id: "web".into(),
         engine: "runc".into(),
         privileged: Some(true),
         labels: Vec::new(),
     };
-    host.edit(|data| data.containers.insert("/process_api/web".into(), found));
+    host.edit(|data| data.containers.insert("/process_api/web".into(), container));
     assert_eq!(
         container_id(&mut enricher, &namespaced).as_deref(),
         Some("web")
@@ -792,7 +792,7 @@ fn new_kernel_threads_are_ignored() {
         (2, 0)
     );
 
-    // In a nested node's PID namespace, PID 2 is an ordinary process.
+    // Outside the initial PID namespace, PID 2 is an ordinary process, not `kthreadd`.
     enricher.handle(&fork(2, 701, "sh"));
     assert!(enricher.counters().processes > 2);
 }

@@ -1,4 +1,4 @@
-//! An in-memory host, and constructors for kernel events.
+//! An in-memory host, kernel event constructors and a Falco-style parameter formatter.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -63,7 +63,7 @@ impl Host for TestHost {
         })
     }
 
-    fn running(&mut self) -> Option<RunningProcesses> {
+    fn running_processes(&mut self) -> Option<RunningProcesses> {
         self.edit(|data| data.running.clone())
     }
 

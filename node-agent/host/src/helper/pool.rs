@@ -2,7 +2,8 @@
 //!
 //! Overflow policy: a lookup that times out or exceeds a limit returns `None` and is counted. A
 //! stuck worker is tracked until it responds. In the meantime, lookups with the same name and
-//! subject are rejected, and all others get a new worker.
+//! subject (such as a process or mount namespace) are rejected, and other lookups use a different
+//! worker.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -51,7 +52,7 @@ static POOL: Mutex<Pool> = Mutex::new(Pool {
     idle: Vec::new(),
     stuck: Vec::new(),
     budget: TimeBudget::FULL,
-    failed_at: None,
+    supervisor_failed_at: None,
 });
 
 static LOOKUPS: OnceLock<&[&dyn AnyLookup]> = OnceLock::new();
@@ -62,7 +63,7 @@ struct Pool {
     stuck: Vec<StuckWorker>,
     budget: TimeBudget,
     /// Set if the supervisor failed to start the latest worker and the pool fell back to a thread.
-    failed_at: Option<Instant>,
+    supervisor_failed_at: Option<Instant>,
 }
 
 /// A worker that timed out, with its lookup's name and subject.
@@ -84,8 +85,8 @@ pub fn new_worker() -> Option<Worker> {
     let process = Worker::start(Role::Files);
 
     let failed_at = process.is_err().then(Instant::now);
-    let failed_before = std::mem::replace(&mut pool().failed_at, failed_at);
-    if failed_before.is_some() && process.is_ok() {
+    let previous_failure = std::mem::replace(&mut pool().supervisor_failed_at, failed_at);
+    if previous_failure.is_some() && process.is_ok() {
         // The supervisor has recovered, so drop the fallback threads.
         pool().idle.clear();
     }
@@ -107,7 +108,7 @@ impl Pool {
     /// that the caller starts a new one.
     fn take_idle(&mut self) -> Option<Worker> {
         self.idle.pop().filter(|_| {
-            self.failed_at
+            self.supervisor_failed_at
                 .is_none_or(|failed_at| failed_at.elapsed() < RETRY_DELAY)
         })
     }
@@ -227,8 +228,8 @@ pub fn reset_budget() {
 pub fn report_health() {
     let stuck_names: BTreeSet<_> = pool().stuck.iter().map(|stuck| stuck.name).collect();
     let stuck = Vec::from_iter(stuck_names).join(", ");
-    let has_supervisor =
-        Supervisor::get().is_some_and(Supervisor::is_running) && pool().failed_at.is_none();
+    let has_supervisor = Supervisor::get().is_some_and(Supervisor::is_running)
+        && pool().supervisor_failed_at.is_none();
 
     let problem = if stuck.is_empty() {
         (!has_supervisor).then(|| {

@@ -35,7 +35,8 @@ pub enum Role {
     Supervisor,
     /// Reads files. Cannot execute programs.
     Files,
-    /// Executes programs in the host's root filesystem, without capabilities.
+    /// Resolves user and group names by running `getent` in the host's root filesystem, without
+    /// capabilities.
     Names,
 }
 
@@ -72,8 +73,8 @@ pub fn child_command(name: &CStr, arguments: &[&str], socket: OwnedFd) -> Comman
 pub fn init_child(name: &CStr) -> io::Result<UnixStream> {
     set_name(name)?;
 
-    // Service managers and `pkill` also signal the children, which must keep running as long as the
-    // agent needs them.
+    // Block these signals because service managers and `pkill` also send them to the agent's
+    // children, which must keep running as long as the agent needs them.
     SigSet::from_iter([
         Signal::SIGHUP,
         Signal::SIGINT,

@@ -102,10 +102,10 @@ impl Worker {
         Self::wait_until_ready(ours)
     }
 
-    fn wait_until_ready(ours: UnixStream) -> io::Result<Self> {
-        ours.set_read_timeout(Some(START_TIMEOUT))?;
-        ours.set_write_timeout(Some(START_TIMEOUT))?;
-        receive(&ours).map(|_| Self(ours))
+    fn wait_until_ready(socket: UnixStream) -> io::Result<Self> {
+        socket.set_read_timeout(Some(START_TIMEOUT))?;
+        socket.set_write_timeout(Some(START_TIMEOUT))?;
+        receive(&socket).map(|_| Self(socket))
     }
 
     /// Runs a lookup and returns the response and the time spent in the worker.

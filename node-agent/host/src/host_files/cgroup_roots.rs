@@ -33,7 +33,7 @@ fn cgroup_mounts(process: &Path) -> impl Iterator<Item = PathBuf> + use<> {
         }
     }
 
-    // Descendant cgroups may be mounted too, at longer paths.
+    // Descendant cgroups may be mounted too, at longer paths, so list the shortest paths first.
     directories.sort_by_key(|directory| directory.as_os_str().len());
     directories.into_iter()
 }

@@ -12,7 +12,7 @@ use super::mounts::Mounts;
 use super::{host_path, resolve_on_host};
 
 /// The maximum number of paths to look up. Resolving this many takes about 15ms. Falco's official
-/// rules contain about 150.
+/// rules reference about 150 paths.
 pub const NAMED_PATHS_MAX: usize = 1_024;
 
 /// A file that a rule references by path.
@@ -31,7 +31,7 @@ pub struct NamedFilesQuery {
     pub paths: Vec<Text>,
     /// Whether to return a second entry with the `stat` device number when it differs from the one
     /// that the BPF programs report, as on a btrfs subvolume.
-    pub with_volumes: bool,
+    pub include_subvolumes: bool,
     /// Excludes files created after this time, if their filesystem records creation times.
     pub until: Option<SystemTime>,
 }
@@ -46,12 +46,13 @@ pub(crate) fn named_files(query: NamedFilesQuery) -> Vec<NamedFile> {
         let Some((file, stat_device)) = named_file(path, query.until, &mounts) else {
             continue;
         };
-        let in_volume = (query.with_volumes && stat_device != file.device).then(|| NamedFile {
-            device: stat_device,
-            ..file.clone()
-        });
+        let subvolume_file =
+            (query.include_subvolumes && stat_device != file.device).then(|| NamedFile {
+                device: stat_device,
+                ..file.clone()
+            });
         files.push(file);
-        files.extend(in_volume);
+        files.extend(subvolume_file);
     }
     files
 }

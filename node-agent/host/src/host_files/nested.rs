@@ -8,7 +8,7 @@ use procfs::process::Process;
 use super::namespaces::{PID_NAMESPACE, host_namespaces, namespaces};
 use super::{INITIAL_PID_NAMESPACE, has_host_pids, host_proc, own_host_pid};
 
-const INIT: u32 = 1;
+const INIT_PID: u32 = 1;
 
 /// The inode number of the node's PID namespace, or 0 if the agent isn't allowed to read it.
 static NODE_PID_NAMESPACE: LazyLock<u32> = LazyLock::new(|| {
@@ -50,10 +50,10 @@ pub fn is_agent_alone() -> bool {
     // node.
     let agent = own_host_pid();
     let lineage: Vec<u32> = std::iter::successors(Some(agent), |pid| parent_pid(*pid)).collect();
-    let ancestors = if lineage.contains(&INIT) {
+    let ancestors = if lineage.contains(&INIT_PID) {
         &lineage[1..]
     } else {
-        &[INIT]
+        &[INIT_PID]
     };
 
     !processes().any(|process| {

@@ -15,7 +15,8 @@ const EVENT_AGE_MAX: Duration = Duration::from_secs(10);
 
 const TICKET_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// How long request IDs are kept for deduplication. Clients retry with a new ticket.
+/// How long request IDs are kept for deduplication. This is longer than a ticket is valid, because
+/// clients retry a request with a new ticket.
 const ID_TTL: Duration = Duration::from_mins(15);
 const IDS_MAX: usize = 4_096;
 
@@ -23,7 +24,7 @@ const IDS_MAX: usize = 4_096;
 pub(super) struct Checks {
     /// Identifies this responder run in tickets.
     pub(super) run: u64,
-    /// Recent user request IDs with their boot-time timestamps, oldest first.
+    /// Recent user request IDs and when they were seen, in nanoseconds since boot, oldest first.
     seen: VecDeque<(String, u64)>,
 }
 

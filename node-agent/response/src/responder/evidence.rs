@@ -30,12 +30,12 @@ use crate::messages::{self, Instance, Verdict};
 /// Evidence retention limits. The oldest evidence is evicted first, but never before `AGE_MIN`, so
 /// that a flood can't erase what was just collected.
 const TOTAL_BYTES_MAX: u64 = 512 << 20;
-const DIRECTORIES_MAX: usize = 500;
+const CASES_MAX: usize = 500;
 const AGE_MAX: Duration = Duration::from_hours(14 * 24);
 const AGE_MIN: Duration = Duration::from_hours(24);
 const CLEANUP_INTERVAL: Duration = Duration::from_hours(1);
 
-/// Size limits for each program and each file of process details.
+/// Size limits for each saved executable or script, and for each process details file.
 const PROGRAM_BYTES_MAX: u64 = 128 << 20;
 const DETAILS_BYTES_MAX: u64 = 1 << 20;
 const DESCRIPTORS_MAX: usize = 1_024;
@@ -55,7 +55,7 @@ const PATH_ONLY: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 /// A handle that keeps a process's executable readable, even after the process exits and the file
 /// is deleted.
 #[derive(Debug)]
-pub(super) struct Source {
+pub(super) struct EvidenceSource {
     instance: Instance,
     /// The process's `/proc` directory. Holding it open guards against PID reuse.
     directory: OwnedFd,
@@ -65,7 +65,7 @@ pub(super) struct Source {
     user: u32,
 }
 
-impl Source {
+impl EvidenceSource {
     /// Opens the process that currently has `instance`'s PID. The PID may have been reused, so the
     /// caller must then check that `instance` is still running.
     pub(super) fn open(
@@ -123,7 +123,11 @@ impl Evidence {
     }
 
     /// Starts a collector. `running` is the number of collectors already running.
-    pub(super) fn collect(&self, source: &Source, running: usize) -> Result<Collection, Verdict> {
+    pub(super) fn collect(
+        &self,
+        source: &EvidenceSource,
+        running: usize,
+    ) -> Result<Collection, Verdict> {
         if running >= COLLECTORS_MAX {
             return Err(Verdict::rejected(
                 "too many evidence collections are in progress",
@@ -181,7 +185,7 @@ impl Evidence {
 
     fn make_room(&self, bytes: u64) -> anyhow::Result<()> {
         let mut cases = self.cases();
-        while cases.len() >= DIRECTORIES_MAX
+        while cases.len() >= CASES_MAX
             || cases.iter().map(|case| case.bytes).sum::<u64>() + bytes > TOTAL_BYTES_MAX
         {
             let Some(oldest) = cases.pop().filter(|case| case.age > AGE_MIN) else {
@@ -196,7 +200,7 @@ impl Evidence {
     fn run_collector(
         &self,
         sandbox_result: io::Result<()>,
-        source: &Source,
+        source: &EvidenceSource,
         responder: &UnixStream,
     ) {
         let result = sandbox_result
@@ -215,7 +219,11 @@ impl Evidence {
 
     /// Saves the evidence and returns the record's detail: the directory, plus each program's size
     /// and hash.
-    fn write_case(&self, source: &Source, responder: &UnixStream) -> anyhow::Result<String> {
+    fn write_case(
+        &self,
+        source: &EvidenceSource,
+        responder: &UnixStream,
+    ) -> anyhow::Result<String> {
         let process = fd_path(&source.directory);
         let Instance {
             pid,
@@ -224,7 +232,7 @@ impl Evidence {
         let root = open(process.join("root"), PATH_ONLY, Mode::empty());
         let process_details = [
             ("ancestors", source.ancestors.clone().into_bytes()),
-            ("descriptors", descriptors(&process).into_bytes()),
+            ("descriptors", list_descriptors(&process).into_bytes()),
             ("maps", read_details(&process.join("maps"))),
             (
                 "sockets",
@@ -262,12 +270,13 @@ impl Evidence {
             .mode(0o700)
             .create(&directory)?;
         for (name, bytes) in process_details {
-            create(&directory.join(name))?.write_all(&bytes)?;
+            create_evidence_file(&directory.join(name))?.write_all(&bytes)?;
         }
 
         let mut detail = directory.display().to_string();
         for (name, opened) in programs {
-            match opened.and_then(|(file, size)| copy(&file, size, &directory.join(name))) {
+            match opened.and_then(|(file, size)| copy_and_hash(&file, size, &directory.join(name)))
+            {
                 Ok(summary) => detail += &format!("; {name}: {summary}"),
                 Err(error) => detail += &format!("; {name} not saved: {error}"),
             }
@@ -339,7 +348,7 @@ fn join_lines(lines: impl IntoIterator<Item = String>) -> String {
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
-fn descriptors(process: &Path) -> String {
+fn list_descriptors(process: &Path) -> String {
     let entries = fs::read_dir(process.join("fd"))
         .into_iter()
         .flatten()
@@ -381,7 +390,7 @@ fn open_script(fd: &OwnedFd, user: u32) -> anyhow::Result<(File, u64)> {
 }
 
 /// Creates a read-only, non-executable evidence file.
-fn create(path: &Path) -> anyhow::Result<File> {
+fn create_evidence_file(path: &Path) -> anyhow::Result<File> {
     let file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -391,8 +400,8 @@ fn create(path: &Path) -> anyhow::Result<File> {
 }
 
 /// Copies a file and returns a summary of the copy's size and hash.
-fn copy(file: &File, size: u64, to: &Path) -> anyhow::Result<String> {
-    let mut target = create(to)?;
+fn copy_and_hash(file: &File, size: u64, to: &Path) -> anyhow::Result<String> {
+    let mut target = create_evidence_file(to)?;
     let mut source = file.take(size);
     let mut hash = Context::new(&SHA256);
     let mut copied = 0;
@@ -422,7 +431,7 @@ mod tests {
         let [recent, old] = [13, 15].map(|days| {
             let case = evidence.directory.join(days.to_string());
             fs::create_dir_all(&case).unwrap();
-            create(&case.join("program")).unwrap();
+            create_evidence_file(&case.join("program")).unwrap();
             let collected_at = SystemTime::now() - Duration::from_hours(days * 24);
             File::open(&case)
                 .unwrap()

@@ -12,7 +12,7 @@ use tiercel_proto::error::Chain;
 use tiercel_proto::response::{Action, Outcome};
 
 use super::cgroups::{Cgroup, CgroupRoot};
-use super::evidence::Source;
+use super::evidence::EvidenceSource;
 use super::processes::{Processes, identify};
 use super::protection::{self, OwnPids};
 use crate::config::{Protect, ResponderSettings};
@@ -37,7 +37,7 @@ enum Unavailable {
     #[error("the agent was started without the {0} capability")]
     Capability(&'static str),
     #[error("the agent is not running in the host PID namespace")]
-    HostPids,
+    HostPidNamespace,
     #[error("{}", Chain(.0))]
     ProcessIter(ProcessIterError),
     #[error("the agent has no writable cgroup v2 mount")]
@@ -51,7 +51,7 @@ enum Unavailable {
 /// An action whose target exists and is not protected.
 #[derive(Debug)]
 pub(super) enum Plan {
-    Collect(Source),
+    Collect(EvidenceSource),
     Isolate(Vec<Cgroup>),
     Pause(Vec<Cgroup>),
     Kill {
@@ -108,7 +108,7 @@ impl Executor {
                 .map(Processes)
                 .map_err(Unavailable::ProcessIter)
         } else {
-            Err(Unavailable::HostPids)
+            Err(Unavailable::HostPidNamespace)
         };
         let isolation = if settings.actions.contains(&Action::Isolate) {
             require(CapabilitySet::NET_ADMIN, "NET_ADMIN").and_then(|()| {
@@ -165,7 +165,7 @@ impl Executor {
     pub(super) fn plan(&mut self, request: &Request, protect: &Protect) -> Result<Plan, Verdict> {
         let action = request.action();
         let subject = &request.subject;
-        let processes = available(self.processes.as_mut())?;
+        let processes = require_facility(self.processes.as_mut())?;
 
         let candidates = match &request.scope {
             ActionScope::Processes(members)
@@ -179,7 +179,7 @@ impl Executor {
                 ancestors,
                 script,
                 user,
-            } => Source::open(subject.instance, ancestors, script.as_deref(), *user),
+            } => EvidenceSource::open(subject.instance, ancestors, script.as_deref(), *user),
             ActionScope::Processes(_) | ActionScope::Login { .. } | ActionScope::Container(_) => {
                 None
             }
@@ -201,7 +201,7 @@ impl Executor {
             ActionScope::Processes(_) => self.plan_kill(Vec::new(), alive),
             ActionScope::Container(path) => {
                 let cgroups = self.find_cgroups(std::slice::from_ref(path), is_subject_alive)?;
-                self.check_members(&cgroups, |pid| self.own_pids.protects(pid))?;
+                self.check_members(&cgroups, |pid| self.own_pids.protection_for(pid))?;
                 if action != Action::Kill {
                     return self.plan_reversible(action, cgroups);
                 }
@@ -273,9 +273,9 @@ impl Executor {
     /// `is_running` shows that one of its processes is still alive. In that case, the action is
     /// unsupported.
     fn find_cgroups(&self, paths: &[String], is_running: bool) -> Result<Vec<Cgroup>, Verdict> {
-        let root = available(self.cgroups.as_ref())?;
-        let found = paths.iter().filter_map(|path| root.cgroup(path));
-        let populated = Vec::from_iter(found.filter(|cgroup| root.is_populated(cgroup)));
+        let root = require_facility(self.cgroups.as_ref())?;
+        let existing = paths.iter().filter_map(|path| root.cgroup(path));
+        let populated = Vec::from_iter(existing.filter(|cgroup| root.is_populated(cgroup)));
 
         if !populated.is_empty() {
             Ok(populated)
@@ -296,18 +296,18 @@ impl Executor {
         paths: &[String],
         members: Vec<Instance>,
     ) -> Result<Vec<Cgroup>, Verdict> {
-        let root = available(self.cgroups.as_ref())?;
+        let root = require_facility(self.cgroups.as_ref())?;
         let cgroups = Vec::from_iter(paths.iter().filter_map(|path| root.cgroup(path)));
         let inside = BTreeSet::from_iter(cgroups.iter().flat_map(|cgroup| root.pids(cgroup)));
 
         // A process missing from these cgroups may have just exited, so only count live ones.
-        let others = Vec::from_iter(
+        let unlisted = Vec::from_iter(
             members
                 .into_iter()
                 .filter(|member| !inside.contains(&member.pid)),
         );
-        let outside = available(self.processes.as_mut())?
-            .alive(&others)
+        let outside = require_facility(self.processes.as_mut())?
+            .alive(&unlisted)
             .map_err(Verdict::failed)?;
         if !outside.is_empty() {
             return Err(Verdict::rejected(
@@ -322,7 +322,7 @@ impl Executor {
         cgroups: &[Cgroup],
         protection: impl Fn(u32) -> Option<&'static str>,
     ) -> Result<(), Verdict> {
-        let root = available(self.cgroups.as_ref())?;
+        let root = require_facility(self.cgroups.as_ref())?;
         match cgroups
             .iter()
             .flat_map(|cgroup| root.pids(cgroup))
@@ -336,7 +336,7 @@ impl Executor {
     }
 
     fn plan_kill(&self, cgroups: Vec<Cgroup>, processes: Vec<Instance>) -> Result<Plan, Verdict> {
-        available(self.signals.as_ref())?;
+        require_facility(self.signals.as_ref())?;
         if cgroups.is_empty() && processes.is_empty() {
             return Err(Verdict::gone());
         }
@@ -345,13 +345,13 @@ impl Executor {
 
     fn plan_reversible(&self, action: Action, cgroups: Vec<Cgroup>) -> Result<Plan, Verdict> {
         if action == Action::Isolate {
-            available(self.isolation.as_ref())?;
+            require_facility(self.isolation.as_ref())?;
             return Ok(Plan::Isolate(cgroups));
         }
 
         // Skip frozen cgroups, so that our undo doesn't lift someone else's pause, such as
         // `docker pause`.
-        let root = available(self.cgroups.as_ref())?;
+        let root = require_facility(self.cgroups.as_ref())?;
         let running = Vec::from_iter(cgroups.into_iter().filter(|cgroup| !root.is_frozen(cgroup)));
         if running.is_empty() {
             return Err(Verdict::rejected("it is already paused"));
@@ -370,8 +370,8 @@ impl Executor {
     }
 
     fn isolate(&mut self, cgroups: &[Cgroup]) -> Result<ActionResult, Verdict> {
-        let root = available(self.cgroups.as_ref())?;
-        let isolation = available(self.isolation.as_mut())?;
+        let root = require_facility(self.cgroups.as_ref())?;
+        let isolation = require_facility(self.isolation.as_mut())?;
 
         let mut links = Vec::new();
         for cgroup in cgroups {
@@ -385,7 +385,7 @@ impl Executor {
     }
 
     fn pause(&self, cgroups: &[Cgroup]) -> Result<ActionResult, Verdict> {
-        let root = available(self.cgroups.as_ref())?;
+        let root = require_facility(self.cgroups.as_ref())?;
         if let Err(error) = cgroups.iter().try_for_each(|cgroup| root.freeze(cgroup)) {
             for cgroup in cgroups {
                 drop(root.thaw(cgroup));
@@ -402,14 +402,14 @@ impl Executor {
         protect: &Protect,
     ) -> Result<ActionResult, Verdict> {
         for cgroup in cgroups {
-            available(self.cgroups.as_ref())?
+            require_facility(self.cgroups.as_ref())?
                 .kill(cgroup)
                 .map_err(Verdict::failed)?;
         }
 
         let own_pids = self.own_pids;
         let is_spared = |pid| current_protection(pid, own_pids, protect).is_some();
-        let result = available(self.processes.as_mut())?
+        let result = require_facility(self.processes.as_mut())?
             .kill(members, is_spared)
             .map_err(Verdict::failed)?;
         if result.truncated {
@@ -435,12 +435,12 @@ impl Executor {
 
 /// Returns the reason that a process is currently protected, if any.
 fn current_protection(pid: u32, own_pids: OwnPids, protect: &Protect) -> Option<&'static str> {
-    own_pids.protects(pid).or_else(|| {
+    own_pids.protection_for(pid).or_else(|| {
         let (process, parent) = identify(pid)?;
         protection::for_process(&process, parent.as_ref(), own_pids, protect)
     })
 }
 
-fn available<T>(facility: Result<T, impl ToString>) -> Result<T, Verdict> {
+fn require_facility<T>(facility: Result<T, impl ToString>) -> Result<T, Verdict> {
     facility.map_err(|reason| Verdict::new(Outcome::Unsupported, reason.to_string()))
 }

@@ -8,19 +8,19 @@ use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{ForkResult, fork};
 
 /// Makes the kernel reap this process's children automatically.
-pub(super) fn reap_children() -> io::Result<()> {
+pub(super) fn enable_auto_reaping() -> io::Result<()> {
     // SAFETY: Ignoring a signal doesn't install a handler.
     unsafe { signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
     Ok(())
 }
 
-/// Runs `work` in a child process that has only `keep_fds` open and is killed after `seconds`.
-/// `work` receives the result of applying these restrictions.
+/// Runs `work` in a child process that has only `keep_fds` open and is killed after
+/// `timeout_seconds`. `work` receives the result of closing the other file descriptors.
 ///
 /// The caller must be single-threaded, and `work` must not use any other inherited file descriptor.
 pub(super) fn run_in_child(
     keep_fds: &[RawFd],
-    seconds: u32,
+    timeout_seconds: u32,
     work: impl FnOnce(io::Result<()>),
 ) -> io::Result<()> {
     // SAFETY: The responder is single-threaded, so the child can't inherit a held lock.
@@ -28,7 +28,7 @@ pub(super) fn run_in_child(
         return Ok(());
     }
 
-    terminate_after(seconds);
+    terminate_after(timeout_seconds);
     work(close_all_but(keep_fds));
 
     // SAFETY: `_exit` skips destructors, which would double-close file descriptors.

@@ -22,7 +22,7 @@ use tiercel_proto::response::{Action, Outcome, Record};
 use super::cgroups::{Cgroup, CgroupRoot};
 use crate::messages::{Origin, ResponseEntry, Verdict};
 
-const FILE: &str = "ledger.json";
+const LEDGER_FILE: &str = "ledger.json";
 const SPARE_FILE: &str = "ledger.spare";
 
 /// The minimum size of both files. Fits a typical ledger with a full offender list.
@@ -68,7 +68,7 @@ pub(super) struct LedgerState {
 impl LedgerState {
     /// Reads the file without locking it. A missing file is an empty ledger.
     pub(super) fn read(directory: &Path) -> io::Result<Self> {
-        match fs::read(directory.join(FILE)) {
+        match fs::read(directory.join(LEDGER_FILE)) {
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map_err(|error| io::Error::new(ErrorKind::InvalidData, error)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
@@ -175,7 +175,8 @@ impl Ledger {
         }
     }
 
-    /// Returns `true` at most once per hour.
+    /// Returns whether a budget alert is due, and if so, marks it as raised. An alert is due at
+    /// most once per hour.
     pub(super) fn take_budget_alert(&mut self) -> bool {
         let is_due = self.state.budget_alerted_at.is_none();
         if is_due {
@@ -307,7 +308,7 @@ impl Ledger {
     }
 
     fn save(&mut self) -> anyhow::Result<()> {
-        let file = self.directory.join(FILE);
+        let file = self.directory.join(LEDGER_FILE);
         let result = self
             .write(&file)
             .with_context(|| format!("failed to write {}", file.display()));
@@ -420,7 +421,7 @@ mod tests {
     #[test]
     fn corrupt_ledger_does_not_reset_the_budget() {
         let directory = tempfile::tempdir().unwrap();
-        fs::write(directory.path().join(FILE), "{\"spent\":[17").unwrap();
+        fs::write(directory.path().join(LEDGER_FILE), "{\"spent\":[17").unwrap();
 
         for _ in 0..2 {
             let ledger = Ledger::open(directory.path()).unwrap();

@@ -37,7 +37,7 @@ impl Drop for UndoRequest {
     }
 }
 
-fn read(directory: &Path) -> anyhow::Result<LedgerState> {
+fn read_ledger(directory: &Path) -> anyhow::Result<LedgerState> {
     LedgerState::read(directory)
         .with_context(|| format!("failed to read the ledger in {}", directory.display()))
 }
@@ -47,7 +47,7 @@ fn read(directory: &Path) -> anyhow::Result<LedgerState> {
 /// # Errors
 /// Fails if the ledger can't be read.
 pub fn list(directory: &Path) -> anyhow::Result<Vec<String>> {
-    let mut state = read(directory)?;
+    let mut state = read_ledger(directory)?;
     state.prune(seconds_now());
 
     let mut lines = Vec::new();
@@ -77,7 +77,7 @@ pub fn list(directory: &Path) -> anyhow::Result<Vec<String>> {
 /// # Errors
 /// Fails if any action is still active afterward.
 pub fn undo_all(directory: &Path) -> anyhow::Result<usize> {
-    let count = read(directory)?.active.len();
+    let count = read_ledger(directory)?.active.len();
     if count == 0 {
         return Ok(0);
     }
@@ -86,7 +86,7 @@ pub fn undo_all(directory: &Path) -> anyhow::Result<usize> {
         Some(mut ledger) => undo_active(&mut ledger, UNDONE_LOCALLY),
         None => request_undo(directory)?,
     }
-    if let Some(active) = read(directory)?.active.first() {
+    if let Some(active) = read_ledger(directory)?.active.first() {
         bail!(
             "{} is still affected; check the agent log",
             active.entry.record.target
@@ -126,7 +126,7 @@ pub(crate) fn undo_abandoned(directory: &Path) -> anyhow::Result<Vec<ResponseEnt
     Ok(unreported.into_values().collect())
 }
 
-/// Undoes pauses left by a previous responder. Used when the agent starts without one.
+/// Undoes pauses left by a previous responder. Used when the agent starts with response disabled.
 pub fn undo_leftovers(directory: &Path) -> anyhow::Result<()> {
     let has_leftovers = LedgerState::read(directory).is_ok_and(|state| !state.active.is_empty());
     if has_leftovers && let Some(mut ledger) = Ledger::try_open(directory)? {

@@ -45,7 +45,7 @@ use crate::config::ResponderSettings;
 pub(super) const PROCESS_NAME: &CStr = c"tiercel-respond";
 
 /// How often to check for expired actions and save minor ledger changes.
-const TICK: Duration = Duration::from_millis(500);
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// If the agent stops reading for this long, we treat it as dead so that it can't prolong a pause.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -107,7 +107,7 @@ impl Responder {
         let executor = Executor::open(&settings);
 
         drop_capabilities_except(needed_capabilities(&settings)?)?;
-        fork::reap_children()?;
+        fork::enable_auto_reaping()?;
         seccomp::restrict_responder()?;
         memory::trim_heap();
         memory::release_startup_code();
@@ -136,7 +136,7 @@ impl Responder {
 
         // The previous run may have exited before its last records reached the spool.
         for (receipt, entry) in self.ledger.unreported() {
-            self.report(entry, None, Some(receipt));
+            self.report_decision(entry, None, Some(receipt));
         }
         self.undo_all("the responder was restarted");
 
@@ -147,14 +147,14 @@ impl Responder {
                     Command::Act(request) => self.handle(*request),
                     Command::Undo { request, reply } => self.undo_for_user(*request, reply),
                     Command::RecordOffender(origin) => self.ledger.record_offender(&origin),
-                    Command::Suspend(is_suspended) => self.suspend(is_suspended),
+                    Command::Suspend(is_suspended) => self.set_suspended(is_suspended),
                     Command::Confirm(receipt) => self.ledger.confirm(receipt),
                     Command::Stop => break,
                 }
             }
 
             self.finish_collections();
-            if ticked_at.elapsed() >= TICK {
+            if ticked_at.elapsed() >= TICK_INTERVAL {
                 ticked_at = Instant::now();
                 self.tick();
             }
@@ -173,7 +173,7 @@ impl Responder {
         let sockets = std::iter::once(&self.agent).chain(collectors);
         let mut poll_fds = Vec::from_iter(sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
 
-        let timeout = Timespec::try_from(TICK).map_err(io::Error::other)?;
+        let timeout = Timespec::try_from(TICK_INTERVAL).map_err(io::Error::other)?;
         rustix::io::retry_on_intr(|| poll(&mut poll_fds, Some(&timeout)))?;
         Ok(!poll_fds[0].revents().is_empty())
     }
@@ -214,7 +214,7 @@ impl Responder {
             Ok(Progress::Finished(verdict, receipt)) => {
                 let entry = entry.with_verdict(verdict);
                 self.ledger.complete(receipt, &entry);
-                self.report(entry, reply, Some(receipt));
+                self.report_decision(entry, reply, Some(receipt));
             }
             Ok(Progress::Collecting(collection)) => {
                 self.collections.push((collection, entry, reply))
@@ -228,7 +228,8 @@ impl Responder {
         }
     }
 
-    /// Checks a request and performs its action. On error, no action was taken.
+    /// Checks a request and performs its action. Returns `Err` with the verdict if the action
+    /// wasn't attempted, as in a dry run.
     fn decide(&mut self, request: &Request, is_preview: bool) -> Result<Progress, Verdict> {
         self.checks.admit(request, &self.settings, &self.ledger)?;
         let plan = self.executor.plan(request, &self.settings.protect)?;
@@ -263,7 +264,7 @@ impl Responder {
             Ok(result) => {
                 self.isolations
                     .extend(result.links.map(|links| (id.clone(), links)));
-                Verdict::new(Outcome::Applied, self.describe(action, result.detail))
+                Verdict::new(Outcome::Applied, self.verdict_detail(action, result.detail))
             }
             Err(verdict) => {
                 self.ledger.deactivate(id);
@@ -273,7 +274,7 @@ impl Responder {
         Ok(Progress::Finished(verdict, receipt))
     }
 
-    fn describe(&self, action: Action, detail: String) -> String {
+    fn verdict_detail(&self, action: Action, detail: String) -> String {
         if action.is_reversible() {
             format!("for {}", tiercel_config::TimeSpan(self.settings.duration))
         } else {
@@ -331,13 +332,13 @@ impl Responder {
     fn finish_collections(&mut self) {
         for (collection, entry, reply) in std::mem::take(&mut self.collections) {
             match collection.result() {
-                Some(verdict) => self.report(entry.with_verdict(verdict), reply, None),
+                Some(verdict) => self.report_decision(entry.with_verdict(verdict), reply, None),
                 None => self.collections.push((collection, entry, reply)),
             }
         }
     }
 
-    fn suspend(&mut self, is_suspended: bool) {
+    fn set_suspended(&mut self, is_suspended: bool) {
         self.ledger.set_suspended(is_suspended);
         if is_suspended {
             self.undo_all("response was suspended");
@@ -366,7 +367,7 @@ impl Responder {
         let retry_at = boot_ns() + UNDO_RETRY_NS;
         let root = self.executor.cgroup_root();
         if let Some((receipt, entry)) = self.ledger.undo(request, verdict, root, retry_at) {
-            self.report(entry, reply, Some(receipt));
+            self.report_decision(entry, reply, Some(receipt));
         }
     }
 
@@ -396,9 +397,14 @@ impl Responder {
         }
     }
 
-    /// Sends the status first, so that the action is already listed when the requester gets the
-    /// reply.
-    fn report(&mut self, entry: ResponseEntry, reply: Option<ReplyId>, receipt: Option<u64>) {
+    /// Reports a decision to the agent. The status is sent first, so that the action is already
+    /// listed as active when the requester gets the reply.
+    fn report_decision(
+        &mut self,
+        entry: ResponseEntry,
+        reply: Option<ReplyId>,
+        receipt: Option<u64>,
+    ) {
         self.report_status();
         let decision = Decision {
             entry,

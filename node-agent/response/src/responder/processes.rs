@@ -24,13 +24,14 @@ use super::protection::{is_runtime, is_sshd};
 use crate::messages::{Identity, Instance};
 
 /// The maximum number of open pidfds. Well below the typical file descriptor limit.
-const OPEN_MAX: usize = 256;
+const PIDFDS_MAX: usize = 256;
 
-/// The maximum number of rounds per kill. Each round handles up to [`OPEN_MAX`] processes and
+/// The maximum number of rounds per kill. Each round handles up to [`PIDFDS_MAX`] processes and
 /// queues their children.
 const ROUNDS_MAX: usize = 256;
 
-/// The agent spawns the supervisor, which spawns workers, which spawn `getent`.
+/// The maximum depth of the agent's descendants. The agent spawns the supervisor, which spawns
+/// workers, which spawn `getent`.
 const HELPER_DEPTH_MAX: usize = 3;
 
 #[derive(Debug)]
@@ -78,8 +79,8 @@ impl Processes {
             if pending.is_empty() {
                 break;
             }
-            let batch = Vec::from_iter(pending.drain(..pending.len().min(OPEN_MAX)));
-            let mut pidfds = self.open(&batch)?;
+            let batch = Vec::from_iter(pending.drain(..pending.len().min(PIDFDS_MAX)));
+            let mut pidfds = self.open_pidfds(&batch)?;
             result.spared += pidfds.extract_if(.., |(pid, _)| is_spared(*pid)).count();
 
             // Defer errors until after the kill, so that no process is left stopped.
@@ -107,7 +108,7 @@ impl Processes {
     }
 
     /// Returns the PID and a pidfd for each instance that is still running.
-    fn open(&mut self, instances: &[Instance]) -> io::Result<Vec<(u32, OwnedFd)>> {
+    fn open_pidfds(&mut self, instances: &[Instance]) -> io::Result<Vec<(u32, OwnedFd)>> {
         let mut pidfds = Vec::new();
         for instance in instances {
             let pid = i32::try_from(instance.pid).ok().and_then(Pid::from_raw);
@@ -229,7 +230,7 @@ mod tests {
     use super::*;
 
     /// Starts a process that sleeps for a minute. If `pid` is nonzero, the process gets that PID.
-    fn start(pid: i32) -> Option<nix::unistd::Pid> {
+    fn spawn_sleeper(pid: i32) -> Option<nix::unistd::Pid> {
         // The fields of `struct clone_args`, up to `set_tid_size`.
         let mut arguments = [0_u64; 10];
         arguments[4] = libc::SIGCHLD.unsigned_abs().into();
@@ -275,14 +276,14 @@ mod tests {
         let mut reuses = 0;
 
         while reuses < 1_000 {
-            let pid = start(0).unwrap();
+            let pid = spawn_sleeper(0).unwrap();
             let old = instance(&mut processes, pid);
             nix::sys::signal::kill(pid, nix::sys::signal::SIGKILL).unwrap();
             waitpid(pid, None).unwrap();
 
             // The kernel allocates PIDs cyclically, so no other process takes this one in the
             // meantime.
-            start(pid.as_raw()).expect("choosing a PID requires CAP_SYS_ADMIN");
+            spawn_sleeper(pid.as_raw()).expect("choosing a PID requires CAP_SYS_ADMIN");
             let new = instance(&mut processes, pid);
             reuses += 1;
             within_one_tick += u32::from(

@@ -59,7 +59,7 @@ pub(super) struct OwnPids(pub(super) [u32; 2]);
 
 impl OwnPids {
     /// Returns the reason that a process is protected, based on its PID alone.
-    pub(super) fn protects(self, pid: u32) -> Option<&'static str> {
+    pub(super) fn protection_for(self, pid: u32) -> Option<&'static str> {
         if pid == INIT_PID {
             return Some("init");
         }
@@ -75,7 +75,7 @@ pub(super) fn for_process(
     protect: &Protect,
 ) -> Option<&'static str> {
     own_pids
-        .protects(process.pid)
+        .protection_for(process.pid)
         .or_else(|| for_program(process, parent, protect))
 }
 

@@ -19,7 +19,7 @@ const BLOCK_BYTES_MAX: u32 = 1 << 28;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// The section header block type, which starts every uncompressed file.
-const SECTION: [u8; 4] = 0x0a0d_0d0a_u32.to_le_bytes();
+const SECTION_BLOCK_TYPE: [u8; 4] = 0x0a0d_0d0a_u32.to_le_bytes();
 
 /// Returns whether a file starts with the `.scap` or gzip magic number.
 pub(super) fn is_capture(path: &Path) -> Result<bool, ScapError> {
@@ -33,7 +33,7 @@ pub(super) fn is_capture(path: &Path) -> Result<bool, ScapError> {
         .take(4)
         .read_to_end(&mut start)
         .map_err(open_error)?;
-    Ok(start.starts_with(&GZIP_MAGIC) || start == SECTION)
+    Ok(start.starts_with(&GZIP_MAGIC) || start == SECTION_BLOCK_TYPE)
 }
 
 /// A single block in a capture file.
@@ -74,7 +74,7 @@ impl Blocks {
     }
 
     /// Peeks at the next block's type. Returns `None` at the end of the file.
-    pub(super) fn next_kind(&mut self) -> Result<Option<u32>, ScapError> {
+    pub(super) fn peek_kind(&mut self) -> Result<Option<u32>, ScapError> {
         let offset = self.0.offset();
         let head = self
             .0

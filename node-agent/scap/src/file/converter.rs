@@ -128,7 +128,7 @@ impl Converter {
             let zero = || zero_value(row, position);
             match *step {
                 Step::Own(index) if usize::from(index) < original_count => {
-                    values.repeat(index.into())
+                    values.push_copy(index.into())
                 }
                 Step::Own(_) | Step::Empty => values.push(&[]),
                 Step::Enter(index) => values.push(enter_value(index).unwrap_or_else(zero)),

@@ -25,7 +25,7 @@ pub enum DescriptorTarget {
     Connection {
         /// The endpoint recorded as the source.
         source: (IpAddr, u16),
-        /// The other endpoint.
+        /// The endpoint recorded as the destination.
         destination: (IpAddr, u16),
         /// Transport protocol.
         l4: L4,
@@ -49,7 +49,7 @@ pub enum DescriptorTarget {
     File {
         /// Open flags in Falco's encoding.
         flags: u32,
-        /// Path.
+        /// The file's path.
         name: Vec<u8>,
         /// Device number; 0 if it was not recorded.
         device: u32,
@@ -138,10 +138,10 @@ type AddressReader<'a> = fn(&mut Cursor<'a>) -> Result<IpAddr, ScapError>;
 
 fn read_connection<'a>(
     entry: &mut Cursor<'a>,
-    address: AddressReader<'a>,
+    read_address: AddressReader<'a>,
 ) -> Result<DescriptorTarget, ScapError> {
-    let source = address(entry)?;
-    let destination = address(entry)?;
+    let source = read_address(entry)?;
+    let destination = read_address(entry)?;
     let source_port = entry.u16()?;
     let destination_port = entry.u16()?;
     Ok(DescriptorTarget::Connection {
@@ -153,10 +153,10 @@ fn read_connection<'a>(
 
 fn read_server<'a>(
     entry: &mut Cursor<'a>,
-    address: AddressReader<'a>,
+    read_address: AddressReader<'a>,
 ) -> Result<DescriptorTarget, ScapError> {
     Ok(DescriptorTarget::Server {
-        address: (address(entry)?, entry.u16()?),
+        address: (read_address(entry)?, entry.u16()?),
         l4: read_l4(entry)?,
     })
 }

@@ -12,7 +12,7 @@ pub enum ScapError {
         #[source]
         source: std::io::Error,
     },
-    /// The file is truncated, or its compressed data is corrupt.
+    /// An I/O error occurred, or the compressed data is truncated or corrupt.
     #[error("failed to read capture file at offset {offset} (uncompressed)")]
     Read {
         /// Offset in the uncompressed file.
@@ -20,7 +20,7 @@ pub enum ScapError {
         #[source]
         source: std::io::Error,
     },
-    /// The content does not conform to the format.
+    /// The file is truncated or doesn't conform to the format.
     #[error("failed to read capture file at offset {offset}: {reason}")]
     Malformed {
         /// Offset in the uncompressed file.

@@ -20,7 +20,7 @@ const HEADER_BYTES: [usize; 2] = [22, 26];
 /// An event from a `.scap` file, converted to the current format.
 #[derive(Debug, Clone, Default)]
 pub struct CapturedEvent {
-    /// Nanoseconds since the Unix epoch; 0 or all ones if unset.
+    /// Nanoseconds since the Unix epoch; 0 or `u64::MAX` if unset.
     pub time_ns: u64,
     /// Thread ID.
     pub tid: i64,
@@ -100,7 +100,7 @@ pub(super) fn read(
     let lengths = match parameter_count {
         Some(count) => Lengths::new(content, count, width)
             .ok_or_else(|| cursor.malformed("an event has too many parameters"))?,
-        None => Lengths::guess(content, row.parameters.len(), width).ok_or_else(mismatch)?,
+        None => Lengths::infer(content, row.parameters.len(), width).ok_or_else(mismatch)?,
     };
 
     // The values must end exactly where the event does. For types with a wrong length, they only
@@ -134,7 +134,7 @@ impl<'a> Lengths<'a> {
 
     /// Infers the parameter count for the oldest format, which doesn't store it. Picks the largest
     /// count for which the lengths add up to the content size.
-    fn guess(content: &'a [u8], count_max: usize, width: usize) -> Option<Self> {
+    fn infer(content: &'a [u8], count_max: usize, width: usize) -> Option<Self> {
         (0..=count_max)
             .rev()
             .filter_map(|count| Self::new(content, count, width))

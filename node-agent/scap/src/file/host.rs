@@ -1,4 +1,4 @@
-//! Host, users, groups and network interfaces in a `.scap` file.
+//! Machine information, users, groups and network interfaces in `.scap` files.
 
 use std::net::{IpAddr, Ipv4Addr};
 

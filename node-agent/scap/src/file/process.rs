@@ -4,7 +4,8 @@ use super::ScapError;
 use super::cursor::Cursor;
 use super::host::{ENTRY_BYTES_MIN, read_prefixed_entry};
 
-/// The maximum number of bytes after `root` in files that don't store the PID namespace start time.
+/// The maximum number of bytes after the `root` field in files that don't store the PID namespace
+/// start time.
 const OLD_TAIL_BYTES: usize = 29;
 
 /// A thread at the start of the capture.
@@ -166,7 +167,7 @@ fn read_process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, Sca
     })
 }
 
-/// Reads any fields added after format version 8 that the entry contains.
+/// Reads the fields added after format version 8, if they're present.
 fn read_tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapError> {
     // The PID namespace start time and TTY were inserted before the other fields, so we can only
     // detect them from the entry's length.

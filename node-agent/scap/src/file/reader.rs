@@ -16,7 +16,7 @@ use super::{
     UserEntry,
 };
 
-const SECTION: u32 = 0x0a0d_0d0a;
+const SECTION_BLOCK_TYPE: u32 = 0x0a0d_0d0a;
 const SECTION_MAGIC: u32 = 0x1a2b_3c4d;
 /// The magic number in a file with the opposite byte order.
 const SECTION_MAGIC_SWAPPED: u32 = SECTION_MAGIC.swap_bytes();
@@ -151,7 +151,7 @@ impl Reader {
 fn read_metadata(blocks: &mut Blocks) -> Result<Metadata, ScapError> {
     let mut metadata = Metadata::default();
     while !matches!(
-        blocks.next_kind()?.map(block_type),
+        blocks.peek_kind()?.map(block_type),
         Some(BlockType::Events(_))
     ) && let Some(block) = blocks.next()?
     {
@@ -195,8 +195,8 @@ fn validate_section(block: &Block<'_>) -> Result<(), ScapError> {
         })
     };
     match cursor.u32() {
-        Ok(SECTION_MAGIC) if block.kind == SECTION => {}
-        Ok(SECTION_MAGIC_SWAPPED) if block.kind == SECTION => {
+        Ok(SECTION_MAGIC) if block.kind == SECTION_BLOCK_TYPE => {}
+        Ok(SECTION_MAGIC_SWAPPED) if block.kind == SECTION_BLOCK_TYPE => {
             return malformed("the file was written on a host with a different byte order");
         }
         _ => return malformed("not a .scap file"),
@@ -217,7 +217,7 @@ fn block_type(kind: u32) -> BlockType {
         })
     };
     match kind {
-        SECTION => BlockType::Section,
+        SECTION_BLOCK_TYPE => BlockType::Section,
         0x201 | 0x8002_abcd => BlockType::Machine,
         0x202 | 0x8000_abcd => BlockType::Processes(1),
         0x207 | 0x8013_abcd => BlockType::Processes(2),

@@ -61,7 +61,7 @@ fn descriptor_list() -> Vec<u8> {
     block(0x203, &body)
 }
 
-fn users() -> Vec<u8> {
+fn user_list() -> Vec<u8> {
     let mut body = vec![0];
     body.extend(500_u32.to_le_bytes());
     body.extend(500_u32.to_le_bytes());
@@ -93,7 +93,7 @@ fn capture() -> Vec<u8> {
         section(),
         process_list(),
         descriptor_list(),
-        users(),
+        user_list(),
         block(0x7777, b"later"),
         close_enter,
         close_exit,
@@ -149,7 +149,7 @@ fn check_error(bytes: Vec<u8>, expected: &str) {
 }
 
 #[test]
-fn errors_contain_the_offset() {
+fn reports_malformed_files() {
     check_error(Vec::new(), "offset 0: the file is empty");
     check_error(vec![7; 64], "offset 0: invalid block length");
     check_error(block(0x201, &[0; 180]), "offset 8: not a .scap file");

@@ -55,7 +55,7 @@ impl Values {
     }
 
     /// Appends a copy of the value at `index`.
-    pub(super) fn repeat(&mut self, index: usize) {
+    pub(super) fn push_copy(&mut self, index: usize) {
         self.ranges.push(self.ranges[index].clone());
     }
 

@@ -79,7 +79,8 @@ impl Accounts {
             .map(|group| group.name.clone())
     }
 
-    /// Returns the user with this ID; root is always known.
+    /// Returns the user with this ID, or a placeholder if the ID is unknown. ID 0 defaults to
+    /// `root`.
     pub(super) fn user(&self, container: &str, id: u32) -> Arc<User> {
         if let Some(user) = self.users.get(&(container.into(), id)) {
             return Arc::clone(user);
@@ -92,7 +93,8 @@ impl Accounts {
         })
     }
 
-    /// Returns the group with this ID; root is always known.
+    /// Returns the group with this ID, or a placeholder if the ID is unknown. ID 0 defaults to
+    /// `root`.
     pub(super) fn group(&self, container: &str, id: u32) -> Arc<User> {
         if let Some(group) = self.groups.get(&(container.into(), id)) {
             return Arc::clone(group);

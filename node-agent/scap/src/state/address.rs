@@ -43,7 +43,7 @@ pub(super) enum Tuple {
 pub(super) fn address(bytes: &[u8]) -> Option<Address> {
     let (family, rest) = bytes.split_first()?;
     match *family {
-        FAMILY_UNIX => Some(Address::Unix(text(rest))),
+        FAMILY_UNIX => Some(Address::Unix(decode_path(rest))),
         FAMILY_IPV4 => endpoint4(rest).map(|(endpoint, _)| Address::Ip(endpoint)),
         FAMILY_IPV6 => endpoint6(rest).map(|(endpoint, _)| Address::Ip(unmapped(endpoint))),
         _ => None,
@@ -63,7 +63,7 @@ pub(super) fn tuple(bytes: &[u8]) -> Option<Tuple> {
             Some(Tuple::Unix {
                 source: u64::from_le_bytes(*source),
                 destination: u64::from_le_bytes(*destination),
-                path: text(path),
+                path: decode_path(path),
             })
         }
         FAMILY_IPV4 => ip_tuple(rest, endpoint4, false),
@@ -126,7 +126,7 @@ pub(super) fn unmapped(endpoint: Endpoint) -> Endpoint {
     }
 }
 
-fn text(bytes: &[u8]) -> String {
+fn decode_path(bytes: &[u8]) -> String {
     let end = bytes
         .iter()
         .position(|byte| *byte == 0)

@@ -1,4 +1,4 @@
-//! Looks up event parameters by name.
+//! Looks up event parameters by name and decodes them.
 
 use std::borrow::Cow;
 

@@ -97,7 +97,7 @@ impl Containers {
         let Ok(document) = serde_json::from_slice::<Value>(strip_trailing_nul(document)) else {
             return;
         };
-        let Some(container) = document.get("container").and_then(parse) else {
+        let Some(container) = document.get("container").and_then(parse_container) else {
             return;
         };
         self.by_id.insert(container.id.clone(), Arc::new(container));
@@ -156,7 +156,7 @@ fn is_namespace(text: &str) -> bool {
 
 /// Parses a container's JSON metadata. Missing fields are treated as empty rather than unknown,
 /// because Falco wrote the metadata after querying the container runtime.
-fn parse(value: &Value) -> Option<Container> {
+fn parse_container(value: &Value) -> Option<Container> {
     let text = |key: &str| Text::from(value[key].as_str().unwrap_or_default());
     let id = text("id");
     if id.is_empty() {
@@ -175,7 +175,7 @@ fn parse(value: &Value) -> Option<Container> {
     Some(Container {
         id,
         full_id: text("full_id"),
-        engine: engine(value["type"].as_u64().unwrap_or(u64::MAX)).into(),
+        engine: engine_name(value["type"].as_u64().unwrap_or(u64::MAX)).into(),
         name: Some(text("name")),
         image: Some(text("image")),
         image_id: Some(text("imageid")),
@@ -183,14 +183,14 @@ fn parse(value: &Value) -> Option<Container> {
         image_tag: Some(text("imagetag")),
         image_digest: Some(text("imagedigest")),
         privileged: Some(value["privileged"].as_bool().unwrap_or_default()),
-        mounts: Some(mounts.map(mount).collect()),
+        mounts: Some(mounts.map(parse_mount).collect()),
         labels: Some(labels.collect()),
         ip: Some(text("ip")),
         ..Container::default()
     })
 }
 
-fn mount(value: &Value) -> Mount {
+fn parse_mount(value: &Value) -> Mount {
     let text = |key: &str| value[key].as_str().unwrap_or_default().into();
     Mount {
         source: text("Source"),
@@ -202,7 +202,7 @@ fn mount(value: &Value) -> Mount {
 }
 
 /// Returns Falco's name for a container engine type.
-fn engine(number: u64) -> &'static str {
+fn engine_name(number: u64) -> &'static str {
     match number {
         0 => "docker",
         1 => "lxc",

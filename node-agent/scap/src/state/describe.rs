@@ -102,7 +102,7 @@ fn details(
         },
         fd_count: table.map_or(0, |table| table.len() as u64),
         polled: if thread.is_some() {
-            polled(state, call)
+            polled_fds(state, call)
         } else {
             Vec::new()
         },
@@ -137,7 +137,7 @@ fn add_resources(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
 }
 
 /// Returns the file descriptors that the event polls.
-fn polled(state: &CaptureState, call: Call<'_>) -> Vec<PolledFd> {
+fn polled_fds(state: &CaptureState, call: Call<'_>) -> Vec<PolledFd> {
     let table = state.threads.descriptors(call.event.tid);
 
     let mut polled = Vec::new();

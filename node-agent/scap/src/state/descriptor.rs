@@ -14,7 +14,7 @@ use crate::file::{DescriptorEntry, DescriptorTarget, L4};
 /// Per-process file descriptor limit. Matches Falco's.
 const DESCRIPTORS_MAX: usize = 4096;
 
-/// Falco's open flags for files in the upper or a lower overlayfs layer.
+/// Falco's open flags that mark a file as being in the upper or lower layer of an overlayfs mount.
 pub(super) const UPPER_LAYER: u32 = 0x8000;
 pub(super) const LOWER_LAYER: u32 = 0x1_0000;
 
@@ -81,7 +81,7 @@ impl Descriptor {
         }
     }
 
-    /// Returns the port on which the socket listens.
+    /// Returns the socket's port if it's bound but not connected.
     pub(super) fn listening_port(&self) -> Option<u16> {
         match self.endpoints {
             Endpoints::Bound(endpoint) => Some(endpoint.port),
@@ -89,8 +89,8 @@ impl Descriptor {
         }
     }
 
-    /// Infers the role of a socket that connected before the capture started.
-    pub(super) fn assign_role(&mut self, listening_ports: &FxHashSet<u16>) {
+    /// Infers the role of an IPv4 socket that connected before the capture started.
+    pub(super) fn infer_role(&mut self, listening_ports: &FxHashSet<u16>) {
         let Endpoints::Pair(source, destination) = self.endpoints else {
             return;
         };

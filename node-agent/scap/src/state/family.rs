@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tiercel_detection::event::Process;
 
 use super::CaptureState;
-use super::thread::{Thread, key};
+use super::thread::{Thread, process_key};
 
 /// The processes attached to a thread's events.
 #[derive(Debug, Clone)]
@@ -63,8 +63,8 @@ impl CaptureState {
     /// and `on_host` is true if that ID is always in the host PID namespace.
     ///
     /// On the host, the leader is the process whose PID equals the ID. In a PID namespace, or if
-    /// that process has exited, the leader is the oldest in the unbroken chain of ancestors that
-    /// share the ID.
+    /// that process has exited, the leader is the oldest process in the unbroken chain of ancestors
+    /// that share the ID.
     fn leader(
         &self,
         tid: i64,
@@ -116,7 +116,7 @@ impl CaptureState {
         let container = self.containers.for_cgroups(&thread.cgroups);
         let container_id = container.map_or("", |container| &container.id);
         let process = Process {
-            key: key(thread.pid),
+            key: process_key(thread.pid),
             pid: thread.pid,
             parent_pid: main.ptid,
             environment: main.process.environment.clone(),

@@ -9,7 +9,7 @@ use crate::file::Metadata;
 /// Length of an IPv6 network prefix.
 const IPV6_NETWORK_BYTES: usize = 8;
 
-/// Addresses and netmasks.
+/// The address and netmask of each interface.
 #[derive(Debug)]
 pub(super) struct Interfaces(Vec<(IpAddr, Ipv4Addr)>);
 

@@ -99,14 +99,15 @@ impl CaptureState {
     /// Restricts the output to the events and fields that `rules` need. Other events still update
     /// the state.
     pub fn set_rules(&mut self, rules: &RuleSet) {
-        let is_resource = |field: FieldId| field.field().flags.has(FieldFlags::LATE);
+        let is_resource = |field: FieldId| field.field().flags.has(FieldFlags::ON_DEMAND);
         self.requirements = Requirements {
             events: rules.required_kinds(),
-            resources: rules.kinds_that_read(is_resource),
+            resources: rules.kinds_using_field(is_resource),
         };
     }
 
-    /// Updates the state and returns the event, unless its type is not needed.
+    /// Applies `event` to the state and converts it to a rule engine event. Returns `None` if rules
+    /// shouldn't see the event, such as an enter event or an event of a kind that no rule needs.
     pub fn handle(&mut self, event: &CapturedEvent) -> Option<Event> {
         self.remove_pending();
 

@@ -45,7 +45,7 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
         }
         TextList => Some(text(&call::split_nul_terminated(bytes).join(" "))),
         Address => address::address(bytes).map(|address| text(&address.to_string())),
-        FdList => Some(text(&descriptor_list(state, call, bytes))),
+        FdList => Some(text(&format_fd_list(state, call, bytes))),
         Dynamic => dynamic(state, call, row, bytes),
         Empty => None,
         Errno => signed(row.kind, bytes).map(ParameterValue::Errno),
@@ -53,11 +53,11 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
         Pid | Pid32 => signed(row.kind, bytes).map(|pid| process(state, pid)),
         Uid => word().map(|id| ParameterValue::Uid {
             id,
-            name: user(state, call, id),
+            name: user_name(state, call, id),
         }),
         Gid => word().map(|id| ParameterValue::Gid {
             id,
-            name: group(state, call, id),
+            name: group_name(state, call, id),
         }),
         Signal => number.map(|number| ParameterValue::Enum(number, SIGNALS)),
         SyscallId => number.map(syscall_id),
@@ -150,11 +150,11 @@ fn container_id<'a>(state: &'a CaptureState, call: Call<'_>) -> &'a str {
     container.map_or("", |container| &container.id)
 }
 
-fn user(state: &CaptureState, call: Call<'_>, id: u32) -> Option<Text> {
+fn user_name(state: &CaptureState, call: Call<'_>, id: u32) -> Option<Text> {
     state.accounts.user_name(container_id(state, call), id)
 }
 
-fn group(state: &CaptureState, call: Call<'_>, id: u32) -> Option<Text> {
+fn group_name(state: &CaptureState, call: Call<'_>, id: u32) -> Option<Text> {
     state.accounts.group_name(container_id(state, call), id)
 }
 
@@ -252,7 +252,7 @@ fn decode_fd_entry(entry: &[u8]) -> Option<(i64, u16)> {
 }
 
 /// Formats a file descriptor list as space-separated `<fd>:<type><flags>` items.
-fn descriptor_list(state: &CaptureState, call: Call<'_>, bytes: &[u8]) -> String {
+fn format_fd_list(state: &CaptureState, call: Call<'_>, bytes: &[u8]) -> String {
     let format_entry = |(fd, flags): (i64, u16)| {
         let kind = find_descriptor(state, call, fd).map_or("", |found| found.kind.type_char());
         format!("{fd}:{kind}{flags:x}")
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_descriptor_list_is_accepted() {
+    fn decodes_truncated_fd_list() {
         let mut bytes = 3_u16.to_le_bytes().to_vec();
         bytes.extend(5_i64.to_le_bytes());
         bytes.extend(1_u16.to_le_bytes());

@@ -74,7 +74,7 @@ impl Thread {
 
     /// Creates a thread with the given process attributes. Everything else is unknown.
     pub(super) fn new(tid: i64, mut process: Process) -> Self {
-        process.key = key(tid);
+        process.key = process_key(tid);
         Self {
             tid,
             pid: -1,
@@ -202,7 +202,7 @@ impl Thread {
 }
 
 /// Returns a process key based on the PID alone, because `.scap` files don't record start times.
-pub(super) fn key(pid: i64) -> ProcessKey {
+pub(super) fn process_key(pid: i64) -> ProcessKey {
     ProcessKey {
         pid: u32::try_from(pid).unwrap_or(0),
         started_boot_ns: 0,

@@ -48,13 +48,13 @@ impl Threads {
             }
         }
 
-        // Assigning socket roles and linking threads both require the complete table.
+        // Inferring socket roles and linking threads both require the complete table.
         let ids: Vec<i64> = by_tid.keys().copied().collect();
         let mut threads = Self {
             threads: by_tid,
             ..Self::default()
         };
-        threads.assign_roles();
+        threads.infer_socket_roles();
         for tid in ids {
             threads.link(tid);
         }
@@ -134,9 +134,9 @@ impl Threads {
         }
     }
 
-    /// Marks each connected socket as a server if its local port is a listening port, and as a
+    /// Marks each connected IPv4 socket as a server if its local port is a listening port, and as a
     /// client otherwise.
-    fn assign_roles(&mut self) {
+    fn infer_socket_roles(&mut self) {
         let descriptors = self
             .threads
             .values()
@@ -146,7 +146,7 @@ impl Threads {
         for thread in self.threads.values_mut() {
             thread
                 .descriptors
-                .for_each_mut(|descriptor| descriptor.assign_role(&listening_ports));
+                .for_each_mut(|descriptor| descriptor.infer_role(&listening_ports));
         }
     }
 
@@ -303,12 +303,12 @@ impl Threads {
 
     /// Returns the thread that owns the working directory used by `tid`. This is always the main
     /// thread.
-    pub(super) fn directory_owner(&self, tid: i64) -> Option<i64> {
+    pub(super) fn cwd_owner(&self, tid: i64) -> Option<i64> {
         self.main_thread(self.get(tid)?).map(|main| main.tid)
     }
 
     pub(super) fn cwd(&self, tid: i64) -> &str {
-        self.directory_owner(tid)
+        self.cwd_owner(tid)
             .and_then(|owner| self.get(owner))
             .map(|thread| thread.cwd.as_str())
             .unwrap_or("./")

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 /// Maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// How an included file is merged into the files before it.
+/// How an included file is merged into the configuration read so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MergeStrategy {
     /// Appends to lists, and replaces all other values.
@@ -191,7 +191,7 @@ enum Step {
     Append,
 }
 
-/// Applies one `-o key.sub[0].other=value`.
+/// Applies a `-o` option, such as `key.sub[0].other=value`.
 pub(super) fn assign(tree: &mut Value, option: &str) -> anyhow::Result<()> {
     let syntax_error = || {
         format!(

@@ -66,14 +66,14 @@ impl Usage {
             Value::Bool(_) | Value::Number(_) | Value::String(_) => {
                 self.warnings
                     .borrow_mut()
-                    .extend(warning(path, &scalar(value).unwrap_or_default()));
+                    .extend(unread_key_warning(path, &scalar(value).unwrap_or_default()));
             }
         }
     }
 }
 
 /// Returns the warning for an unread key, or `None` if the key has Falco's default value.
-fn warning(path: &str, value: &str) -> Option<String> {
+fn unread_key_warning(path: &str, value: &str) -> Option<String> {
     let mut defaults = DEFAULTS
         .split(' ')
         .filter_map(|entry| entry.strip_prefix(path)?.strip_prefix('='))

@@ -1,4 +1,4 @@
-//! Lists of fields, event types and rules: `--list`, `--list-events`, `-i`, `-L`, `-l`.
+//! Prints fields, event types and rules for `--list`, `--list-events`, `-i`, `-L` and `-l`.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -14,7 +14,7 @@ use super::arguments::ListFormat;
 
 /// Prints the fields for `source`, or for all sources if `source` is empty. Omits hidden and
 /// deprecated fields.
-pub(super) fn fields(
+pub(super) fn print_fields(
     out: &mut impl Write,
     source: &str,
     names_only: bool,
@@ -142,7 +142,7 @@ fn field_json(field: &Field) -> Value {
 }
 
 /// Prints the event types available in conditions.
-pub(super) fn events(out: &mut impl Write, format: ListFormat) -> io::Result<()> {
+pub(super) fn print_events(out: &mut impl Write, format: ListFormat) -> io::Result<()> {
     match format {
         ListFormat::Json => {
             let names: Vec<_> = EventKind::all().map(EventKind::name).collect();
@@ -157,7 +157,7 @@ pub(super) fn events(out: &mut impl Write, format: ListFormat) -> io::Result<()>
 }
 
 /// Prints the event types that the agent does not capture.
-pub(super) fn ignored(out: &mut impl Write) -> io::Result<()> {
+pub(super) fn print_ignored_events(out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Ignored syscall(s):")?;
     recorded_kinds()
         .complement()
@@ -166,7 +166,7 @@ pub(super) fn ignored(out: &mut impl Write) -> io::Result<()> {
 }
 
 /// Prints rules with their descriptions.
-pub(super) fn rules<'a>(
+pub(super) fn print_rules<'a>(
     out: &mut impl Write,
     rules: impl Iterator<Item = &'a Rule>,
 ) -> io::Result<()> {

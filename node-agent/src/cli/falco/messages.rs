@@ -10,7 +10,7 @@ const YAML_ERRORS: [(&str, &str); 1] = [(
 )];
 
 /// Rewrites the YAML error messages in the report.
-pub(super) fn adapt(report: &mut LoadReport) {
+pub(super) fn rewrite_yaml_errors(report: &mut LoadReport) {
     let errors = report.files.iter_mut().flat_map(|file| &mut file.errors);
     for error in errors.filter(|error| error.code == Code::YamlParse) {
         if let Some(message) = translate_yaml_error(&error.message) {

@@ -93,7 +93,6 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
     // Don't keep the rule file contents in memory for the lifetime of the agent.
     drop(rule_files);
 
-    // A run is incomplete only if a simulated event drop aborted it.
     let (statistics, is_complete) = detect(falco, &config, rules)?;
     statistics.print(out)?;
     Ok(is_complete)
@@ -115,7 +114,7 @@ fn log_configuration(files: &[PathBuf], settings: &Settings) {
 }
 
 /// Handles the informational flags that don't need rules. Returns the command's result, or `None`
-/// if none of them is set.
+/// if no such flag is set.
 fn print_information(
     out: &mut impl Write,
     arguments: &Arguments,
@@ -134,11 +133,11 @@ fn print_information(
             "JSON schemas are not supported; use `tiercel-agent rules check` to find unknown keys"
         ))
     } else if arguments.ignored_events {
-        lists::ignored(out).map_err(Into::into)
+        lists::print_ignored_events(out).map_err(Into::into)
     } else if let Some(source) = &arguments.list {
-        lists::fields(out, source, arguments.names_only, format)
+        lists::print_fields(out, source, arguments.names_only, format)
     } else if arguments.list_events {
-        lists::events(out, format).map_err(Into::into)
+        lists::print_events(out, format).map_err(Into::into)
     } else if arguments.list_plugins {
         versions::list_plugins(out).map_err(Into::into)
     } else {
@@ -152,7 +151,7 @@ fn validate(out: &mut impl Write, files: &[RuleFile], settings: &Settings) -> an
     info!("Validating rules file(s):");
     files.iter().for_each(|file| info!("   {}", file.name));
     let (_, mut report) = RuleSet::load(files, &settings.load);
-    messages::adapt(&mut report);
+    messages::rewrite_yaml_errors(&mut report);
     if settings.json_output {
         writeln!(out, "{}", report.to_json())?;
     } else {
@@ -207,7 +206,7 @@ fn describe(
     if as_json {
         writeln!(out, "{}", rules.describe(name))?;
     } else {
-        lists::rules(out, selected)?;
+        lists::print_rules(out, selected)?;
     }
     Ok(true)
 }

@@ -132,7 +132,7 @@ impl Plugins {
             };
 
             // An empty list disables a protocol's default sockets. Don't do that for containerd,
-            // which shares the CRI protocol with other engines.
+            // which shares its protocol with the `cri` engine.
             let disables_defaults = !is_enabled && name != "containerd";
             if !sockets.is_empty() || disables_defaults {
                 self.sockets

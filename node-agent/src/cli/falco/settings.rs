@@ -12,7 +12,7 @@ use tiercel_agent::config::{
 };
 use tiercel_alert::{Priority, Text};
 use tiercel_detection::event::EventSource;
-use tiercel_detection::rule::{AddedField, Addition, RuleOverride, Selector};
+use tiercel_detection::rule::{AdditionalField, OutputAddition, RuleOverride, Selector};
 use tiercel_detection::{LoadOptions, Matching, TimeFormat};
 use tiercel_http_client::HttpOptions;
 
@@ -77,7 +77,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Validates the configuration.
+    /// Parses and validates the configuration, collecting warnings about unused keys.
     pub(super) fn parse(tree: &Value) -> anyhow::Result<Self> {
         let usage = Usage::default();
         let settings = Self::read(Keys {
@@ -183,7 +183,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         })?,
     };
 
-    let (has_suggested_output, mut additions) = additions(keys)?;
+    let (has_suggested_output, mut output_additions) = additions(keys)?;
     let static_fields = keys
         .get("static_fields")
         .into_iter()
@@ -197,7 +197,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         let static_additions = static_fields
             .iter()
             .map(|(name, _)| static_field_addition(name));
-        additions.splice(..0, static_additions);
+        output_additions.splice(..0, static_additions);
     }
 
     let overrides = keys
@@ -215,7 +215,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         minimum_priority,
         matching,
         append_output: has_suggested_output,
-        additions,
+        output_additions,
         overrides,
         sources,
         static_fields,
@@ -225,10 +225,10 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
 }
 
 /// Returns the addition that appends a static field to every output.
-fn static_field_addition(name: &str) -> Addition {
-    Addition {
+fn static_field_addition(name: &str) -> OutputAddition {
+    OutputAddition {
         text: format!("static_{}=%static.{name}", name.replace('.', "_")),
-        ..Addition::default()
+        ..OutputAddition::default()
     }
 }
 
@@ -253,12 +253,12 @@ fn rule_override(entry: Keys<'_>) -> anyhow::Result<RuleOverride> {
 }
 
 /// Parses `append_output` into the `suggested_output` flag and the remaining additions.
-fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<Addition>)> {
+fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<OutputAddition>)> {
     let mut suggested = false;
     let mut additions = Vec::new();
     for entry in keys.list("append_output") {
         suggested |= entry.boolean("suggested_output", false)?;
-        let addition = Addition {
+        let addition = OutputAddition {
             rule: entry.string("match.rule"),
             source: entry.string("match.source"),
             tags: entry.strings("match.tags"),
@@ -276,13 +276,15 @@ fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<Addition>)> {
     Ok((suggested, additions))
 }
 
-fn added_fields(entry: Keys<'_>) -> Vec<AddedField> {
-    let formatted = entry.entries().map(|(key, format)| AddedField::Formatted {
-        key: key.into(),
-        format,
-    });
+fn added_fields(entry: Keys<'_>) -> Vec<AdditionalField> {
+    let formatted = entry
+        .entries()
+        .map(|(key, format)| AdditionalField::Formatted {
+            key: key.into(),
+            format,
+        });
     formatted
-        .chain(entry.scalar().map(AddedField::Field))
+        .chain(entry.scalar().map(AdditionalField::Field))
         .collect()
 }
 
@@ -300,7 +302,7 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
         outputs.stdout = Some(format);
     }
     if is_enabled("file_output")? {
-        let path = required(keys, "file_output.filename")?.into();
+        let path = required_string(keys, "file_output.filename")?.into();
         outputs.file = Some(FileOutput { path, format });
     }
     if is_enabled("syslog_output")? {
@@ -309,18 +311,22 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
     }
     if is_enabled("program_output")? {
         outputs.program = Some(ProgramOutput {
-            command: required(keys, "program_output.program")?,
+            command: required_string(keys, "program_output.program")?,
             keep_alive: keys.boolean("program_output.keep_alive", false)?,
             timeout: OUTPUT_TIMEOUT,
             format,
         });
     }
     if is_enabled("http_output")? {
-        outputs.http = Some(http(keys, required(keys, "http_output.url")?, format)?);
+        outputs.http = Some(http_output(
+            keys,
+            required_string(keys, "http_output.url")?,
+            format,
+        )?);
     }
 
     match (is_enabled("grpc")?, is_enabled("grpc_output")?) {
-        (true, true) => outputs.grpc.push(grpc(keys)?),
+        (true, true) => outputs.grpc.push(grpc_output(keys)?),
         (false, false) => {}
         (true, false) | (false, true) => keys.warn(
             "grpc.enabled and grpc_output.enabled have no effect unless both are true".to_owned(),
@@ -332,14 +338,14 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
 }
 
 /// Reads a string that is required when its output is enabled.
-fn required(keys: Keys<'_>, path: &str) -> anyhow::Result<String> {
+fn required_string(keys: Keys<'_>, path: &str) -> anyhow::Result<String> {
     let text = keys.string(path).filter(|text| !text.is_empty());
     text.with_context(|| {
         format!("Error reading config file: {path} is required when the output is enabled")
     })
 }
 
-fn grpc(keys: Keys<'_>) -> anyhow::Result<GrpcOutput> {
+fn grpc_output(keys: Keys<'_>) -> anyhow::Result<GrpcOutput> {
     let address = keys
         .string("grpc.bind_address")
         .unwrap_or_else(|| "0.0.0.0:5060".to_owned());
@@ -363,7 +369,7 @@ fn grpc(keys: Keys<'_>) -> anyhow::Result<GrpcOutput> {
     Ok(GrpcOutput::Tcp { address, tls })
 }
 
-fn http(keys: Keys<'_>, url: String, format: Format) -> anyhow::Result<HttpOutput> {
+fn http_output(keys: Keys<'_>, url: String, format: Format) -> anyhow::Result<HttpOutput> {
     if keys.boolean("http_output.insecure", false)? {
         bail!(
             "http_output.insecure: not supported; add the server's certificate to \

@@ -8,11 +8,11 @@ use anyhow::bail;
 use serde_json::{Value, json};
 use tiercel_agent::config::{
     CaptureSource, Config, ConfigSource, KubernetesAuditConfig, RulesConfig, WebhookConfig,
-    WebhookTls, host_name,
+    WebhookTls, system_hostname,
 };
 use tiercel_agent_enrich::containers::{ContainerOptions, Engine, RuntimeSockets};
 use tiercel_detection::event::EventSource;
-use tiercel_detection::rule::Addition;
+use tiercel_detection::rule::OutputAddition;
 use tracing::{info, warn};
 
 use super::arguments::Arguments;
@@ -59,7 +59,7 @@ pub(super) struct FalcoConfig {
 
 impl FalcoConfig {
     pub(super) fn read(arguments: &Arguments) -> anyhow::Result<Self> {
-        let (tree, files) = load_configuration(arguments)?;
+        let (tree, files) = load_falco_config(arguments)?;
         Ok(Self {
             arguments: arguments.clone(),
             settings: settings(arguments, &tree)?,
@@ -110,7 +110,7 @@ impl FalcoConfig {
                 .plugins
                 .audit
                 .clone()
-                .map(audit)
+                .map(audit_config)
                 .unwrap_or_default(),
             outputs: settings.outputs.clone(),
             webserver_listen: settings.web_listen,
@@ -118,14 +118,15 @@ impl FalcoConfig {
             snapshots: settings.snapshots.clone(),
             time_format: settings.time_format,
             time_limit: self.arguments.seconds.map(Duration::from_secs),
-            ..defaults(settings.plugins.kubernetes_node.as_deref())?
+            ..base_agent_config(settings.plugins.kubernetes_node.as_deref())?
         };
 
         configure_containers(&mut config.containers, &settings.plugins);
         config.capture.event_drops = settings.drops.clone();
 
-        // Match Falco's behavior. Its alerts contain only their output fields, so don't add hashes.
-        // It also resolves the hostnames in rules, which existing allowlists rely on.
+        // Match Falco. Its alerts contain only the fields in the rule's output, so don't add
+        // executable hashes. Falco also resolves hostnames in rules, and existing allowlists rely
+        // on that.
         config.hash_timeout = Duration::ZERO;
         config.dns.resolve_names_in_rules = true;
 
@@ -178,12 +179,12 @@ impl ConfigSource for FalcoConfig {
 }
 
 /// Loads the configuration and applies the `-o` options. Also returns the files that were read.
-fn load_configuration(arguments: &Arguments) -> anyhow::Result<(Value, Vec<PathBuf>)> {
+fn load_falco_config(arguments: &Arguments) -> anyhow::Result<(Value, Vec<PathBuf>)> {
     let default = Path::new(DEFAULT_CONFIG);
     let (mut tree, files) = match &arguments.config {
         Some(path) => document::read(path)?,
         None if default.exists() => document::read(default)?,
-        None => (default_configuration(), Vec::new()),
+        None => (stock_falco_config(), Vec::new()),
     };
     for option in &arguments.options {
         document::assign(&mut tree, option)?;
@@ -193,7 +194,7 @@ fn load_configuration(arguments: &Arguments) -> anyhow::Result<(Value, Vec<PathB
 }
 
 /// Returns the settings in Falco's stock `falco.yaml` that differ from its built-in defaults.
-fn default_configuration() -> Value {
+fn stock_falco_config() -> Value {
     json!({"stdout_output": {"enabled": true}, "append_output": [{"suggested_output": true}]})
 }
 
@@ -202,9 +203,9 @@ fn settings(arguments: &Arguments, tree: &Value) -> anyhow::Result<Settings> {
     if let Some(text) = &arguments.print
         && !PRINT_PRESETS.contains(&text.as_str())
     {
-        settings.load.additions.push(Addition {
+        settings.load.output_additions.push(OutputAddition {
             text: text.clone(),
-            ..Addition::default()
+            ..OutputAddition::default()
         });
     }
     select_sources(arguments, &mut settings)?;
@@ -280,7 +281,7 @@ fn configure_containers(options: &mut ContainerOptions, plugins: &Plugins) {
 ///
 /// `kubernetes_node` is set if the `k8smeta` plugin is loaded. In that case, the agent gets pod
 /// metadata from the API server instead of the plugin's collector.
-fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
+fn base_agent_config(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
     let mut variables = Vec::new();
     match kubernetes_node {
         Some(node) if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() => {
@@ -314,14 +315,14 @@ fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
     let node_name = std::env::var("FALCO_HOSTNAME")
         .ok()
         .filter(|name| !name.is_empty())
-        .unwrap_or_else(host_name);
+        .unwrap_or_else(system_hostname);
 
     // There is no file, so pass an empty name and contents.
     Ok(Config::parse("", "", variables, &node_name)?)
 }
 
 /// Translates the `k8saudit` plugin's input settings.
-fn audit(input: AuditInput) -> KubernetesAuditConfig {
+fn audit_config(input: AuditInput) -> KubernetesAuditConfig {
     match input {
         AuditInput::File(path) => KubernetesAuditConfig {
             webhook: None,

@@ -1,4 +1,4 @@
-//! Versions and built-in plugins, in Falco's format.
+//! Prints versions, built-in plugins and support information in Falco's format.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ const DRIVER_API_VERSION: &str = "8.0.0";
 const DRIVER_SCHEMA_VERSION: &str = "4.5.1";
 const DRIVER_VERSION: &str = "10.2.0+driver";
 
-/// The plugin whose features are built in.
+/// The only plugin that we report as loaded. Its features are built in.
 const CONTAINER: &str = "container";
 
 /// The plugin version that the built-in fields are compatible with.

@@ -31,7 +31,9 @@ fn start_http_output(url: &str, ca_file: Option<PathBuf>) -> Outputs {
 
 /// Starts a server that responds with `statuses` in order, adding `Retry-After: 1` to each 503.
 /// Returns its URL and the requests it receives.
-fn server(statuses: impl IntoIterator<Item = u16> + Send + 'static) -> (String, Receiver<String>) {
+fn start_server(
+    statuses: impl IntoIterator<Item = u16> + Send + 'static,
+) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!(
         "http://{}/alerts?token=secret",
@@ -90,7 +92,7 @@ fn next_request(requests: &Receiver<String>) -> String {
 
 #[test]
 fn posts_alert_as_falco_json() {
-    let (url, requests) = server([200]);
+    let (url, requests) = start_server([200]);
     let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("hello")]);
     let request = next_request(&requests);
@@ -113,7 +115,7 @@ fn posts_alert_as_falco_json() {
 
 #[test]
 fn retries_failed_requests_in_order() {
-    let (url, requests) = server([503, 429, 204, 200]);
+    let (url, requests) = start_server([503, 429, 204, 200]);
     let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("first"), alert("second")]);
     let bodies: Vec<_> = (0..4).map(|_| next_request(&requests)).collect();
@@ -129,7 +131,7 @@ fn retries_failed_requests_in_order() {
 #[test]
 fn retries_on_wrong_token_or_path() {
     let servers = [[401, 200], [403, 200], [404, 200], [405, 200], [407, 200]].map(|statuses| {
-        let (url, requests) = server(statuses);
+        let (url, requests) = start_server(statuses);
         let outputs = start_http_output(&url, None);
         outputs.try_send(&[alert("kept")]);
         (outputs, requests)
@@ -142,7 +144,7 @@ fn retries_on_wrong_token_or_path() {
 
 #[test]
 fn delivers_alert_after_repeated_failures() {
-    let (url, requests) = server([401, 401, 503, 503, 200]);
+    let (url, requests) = start_server([401, 401, 503, 503, 200]);
     let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("delivered")]);
     assert!((0..5).all(|_| next_request(&requests).contains("\"output\":\"delivered\"")));
@@ -151,7 +153,7 @@ fn delivers_alert_after_repeated_failures() {
 
 #[test]
 fn honors_retry_after() {
-    let (url, requests) = server([503, 200]);
+    let (url, requests) = start_server([503, 200]);
     let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("delayed")]);
     next_request(&requests);
@@ -166,7 +168,7 @@ fn honors_retry_after() {
 
 #[test]
 fn permanently_rejected_alert_is_dropped() {
-    let (url, requests) = server([400, 200]);
+    let (url, requests) = start_server([400, 200]);
     let mut outputs = start_http_output(&url, None);
     outputs.try_send(&[alert("rejected"), alert("taken")]);
     assert!(next_request(&requests).contains("\"output\":\"rejected\""));
@@ -175,7 +177,7 @@ fn permanently_rejected_alert_is_dropped() {
 }
 
 #[test]
-fn alert_is_posted_once_the_server_is_started() {
+fn retries_until_server_is_up() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     drop(listener);

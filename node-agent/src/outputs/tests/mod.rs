@@ -201,7 +201,7 @@ fn grpc_server_starts_when_its_socket_can_be_created() {
 
 /// In each case, `urgent` maps to a higher lane than `flood`.
 #[test]
-fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
+fn urgent_alerts_overtake_flood_and_drops_are_reported() {
     use Priority::{Critical, Debug, Emergency, Error, Notice, Warning};
     for (flood, urgent) in [
         (Notice, Critical),

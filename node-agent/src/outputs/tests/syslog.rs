@@ -58,7 +58,7 @@ fn log_daemon_that_starts_later_receives_all_alerts() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let outputs = Outputs::start(&syslog_config(&path)).unwrap();
-    // Overflow the socket buffer.
+    // Queue more alerts than the socket buffer can hold.
     (0..1_000).for_each(|number| outputs.try_send(&[alert(&number.to_string())]));
     let daemon = UnixDatagram::bind(&path).unwrap();
     (0..1_000).for_each(|number| assert!(receive(&daemon).ends_with(&format!(": {number}"))));

@@ -13,8 +13,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// normal variation.
 const TOLERANCE: f64 = 2.0;
 
-/// Maximum additional dropped events per minute. Rules that are too slow drop this many every
-/// second.
+/// Allowance for dropped events per minute, on top of the tolerated baseline. Rules that are too
+/// slow cause this many drops every second.
 const DROPPED_MAX: f64 = 1_000.0;
 
 /// A bundle exceeded a limit during its canary period.

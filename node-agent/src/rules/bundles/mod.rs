@@ -109,8 +109,8 @@ impl Bundles {
         }
     }
 
-    /// Clears the canary marker to record that the bundle didn't crash the agent. Must also be
-    /// called on clean shutdown.
+    /// Clears the canary period marker to record that the bundle didn't crash the agent. Must also
+    /// be called on clean shutdown.
     pub fn end_canary_period(config: &BundlesConfig) {
         record_canary_period(config, None);
     }
@@ -298,7 +298,8 @@ impl Bundles {
         }
     }
 
-    /// Ends the canary period, if there is one, and loads the accepted rules.
+    /// Cancels the canary period and reloads the accepted rules. Returns `None` if no canary period
+    /// is in progress or the rules fail to load.
     fn roll_back(&mut self, loader: &mut RuleLoader) -> Option<LoadedRules> {
         Self::end_canary_period(&self.config);
         self.canary_period.take()?;
@@ -314,8 +315,8 @@ impl Bundles {
     }
 }
 
-/// Writes or clears the canary marker. Errors are only logged, so bundles keep working on a full
-/// disk.
+/// Writes or clears the canary period marker. Errors are only logged, so bundles keep working on a
+/// full disk.
 fn record_canary_period(config: &BundlesConfig, signature: Option<&[u8]>) {
     let path = config.directory.join(CANARY_PERIOD_FILE);
     if let Err(error) = store(&path, signature) {

@@ -204,8 +204,8 @@ fn invalid_bundle_never_becomes_active() {
     let mut node = Node::new();
     let sign = |bundle| node.key.sign(bundle).unwrap();
 
-    // In order: an untrusted key, a signature mismatch, a selector for another pool, malformed
-    // tags, a failing example and no enabled rules.
+    // The cases are, in order: an untrusted key, a signature mismatch, a selector for another pool,
+    // malformed tags, a failing example and no enabled rules.
     let cases = [
         (
             new_key().sign(bundle(2, "")).unwrap(),

@@ -1,5 +1,5 @@
-//! Files in a non-host root filesystem match rules, including patterns, even when opened through an
-//! alias.
+//! Rules with path patterns match a file that is opened through an alias, such as a hard link or
+//! bind mount, even outside the host's root filesystem.
 
 use crate::harness::script_alert_outputs;
 

@@ -6,7 +6,8 @@ use std::net::TcpListener;
 use crate::harness::script_alert_outputs;
 use crate::numbers::native_name;
 
-/// Runs a script with a TCP connection on file descriptor 5.
+/// Runs a script with a TCP connection on file descriptor 5, and checks the resulting alert
+/// outputs.
 #[track_caller]
 fn check(script: &str, condition: &str, output: &str, expected: &[&str]) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -3,9 +3,9 @@
 use tiercel_agent_capture::kernel_event::{Exec, KernelEventData};
 use tiercel_agent_capture::{KernelEvent, KernelSource};
 
-use crate::harness::{Captured, Workload, call_name, capture, capture_with};
+use crate::harness::{CapturedRun, Workload, call_name, capture, capture_with};
 
-fn execs(captured: &Captured) -> Vec<(&KernelEvent, &Exec)> {
+fn execs(captured: &CapturedRun) -> Vec<(&KernelEvent, &Exec)> {
     let mut execs = Vec::new();
     for event in &captured.events {
         if let KernelEventData::Exec(exec) = &event.data {
@@ -125,7 +125,7 @@ fn exec_from_memfd_is_reported() {
     assert_eq!((&*exec.exe_path, exec.exe_links), ("memfd:quiet", 0));
     assert_eq!(
         captured
-            .scalars("memfd_create")
+            .scalar_calls("memfd_create")
             .map(|call| &*call.text)
             .collect::<Vec<_>>(),
         ["quiet"]
@@ -251,7 +251,7 @@ fn threads_and_processes_are_tracked_until_exit() {
             KernelEventData::Fork(fork) if fork.child_pid == pid => {
                 assert_ne!(fork.child_tid, pid);
                 assert!(
-                    ["clone", "clone3"].contains(&fork_name(fork.syscall)),
+                    ["clone", "clone3"].contains(&fork_syscall_name(fork.syscall)),
                     "{}",
                     fork.syscall
                 );
@@ -283,7 +283,7 @@ fn threads_and_processes_are_tracked_until_exit() {
     assert_eq!(exits, 2);
 }
 
-fn fork_name(number: u32) -> &'static str {
+fn fork_syscall_name(number: u32) -> &'static str {
     match number {
         56 => "clone",
         57 => "fork",

@@ -5,12 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use expect_test::{Expect, expect};
 use tiercel_agent_capture::kernel_event::Open;
 
-use crate::harness::{Captured, call_name, capture};
+use crate::harness::{CapturedRun, call_name, capture};
 use crate::numbers::check_calls;
 
 /// Formats an open as `CALL GIVEN_PATH [from BASE_DIR] -> RESOLVED_PATH [created MODE]`. A failed
 /// open has `= -ERRNO` instead of the resolved path.
-fn format_open(captured: &Captured, open: &Open) -> String {
+fn format_open(captured: &CapturedRun, open: &Open) -> String {
     let mut line = format!(
         "{} {}",
         call_name(open.syscall),
@@ -35,7 +35,7 @@ fn format_open(captured: &Captured, open: &Open) -> String {
     line
 }
 
-fn format_opens(captured: &Captured) -> Vec<String> {
+fn format_opens(captured: &CapturedRun) -> Vec<String> {
     captured
         .opens()
         .map(|(_, open)| format_open(captured, open))
@@ -44,7 +44,7 @@ fn format_opens(captured: &Captured) -> Vec<String> {
 }
 
 #[track_caller]
-fn check(captured: &Captured, expected: Expect) {
+fn check(captured: &CapturedRun, expected: Expect) {
     let mut text = format_opens(captured).join("\n");
     text.push('\n');
     check_calls(
@@ -132,7 +132,7 @@ fn deep_paths_are_truncated_and_marked() {
     assert!(file.truncated);
     assert!(
         file.path.starts_with("<cut>/") && file.path.ends_with("/d69/deep-file"),
-        "the start is replaced by a marker"
+        "the start of the path should be replaced by a marker"
     );
 }
 

@@ -1,12 +1,12 @@
-//! Syscalls with numeric arguments, and file descriptor duplication.
+//! Credential changes, other syscalls with numeric arguments, and file descriptor duplication.
 
 use expect_test::expect;
 use tiercel_agent_capture::kernel_event::{Address, KernelEventData, Scalar};
 
-use crate::harness::{Captured, call_name, capture};
+use crate::harness::{CapturedRun, call_name, capture};
 use crate::numbers::check_calls;
 
-fn scalars(captured: &Captured) -> Vec<&Scalar> {
+fn scalar_calls(captured: &CapturedRun) -> Vec<&Scalar> {
     let mut calls = Vec::new();
     for event in &captured.events {
         if let (true, KernelEventData::Scalar(call)) = (event.pid == captured.pid, &event.data) {
@@ -22,7 +22,7 @@ fn identity_changes_report_the_new_credentials() {
         return;
     };
     let mut text = String::new();
-    for call in scalars(&captured) {
+    for call in scalar_calls(&captured) {
         let task = call.task.as_ref().unwrap();
         let leader = if task.session_id == captured.pid {
             " leader"
@@ -62,7 +62,7 @@ fn identity_changes_report_the_new_credentials() {
     .assert_eq(&text);
 
     // The `setns` event also identifies the target namespace.
-    let setns = captured.scalars("setns").next().unwrap();
+    let setns = captured.scalar_calls("setns").next().unwrap();
     let namespace = std::fs::read_link("/proc/self/ns/net").unwrap();
     let inode = namespace.to_string_lossy().replace("net:", "ns:");
     assert_eq!(&*setns.file.as_ref().unwrap().path, inode);
@@ -98,7 +98,7 @@ fn privileged_syscalls_are_reported_even_if_they_fail() {
         return;
     };
     let mut text = String::new();
-    for call in scalars(&captured) {
+    for call in scalar_calls(&captured) {
         let outcome = if call.result < 0 { "failed" } else { "ok" };
         text += &format!("{} {outcome} {}\n", call_name(call.syscall), call.text);
     }

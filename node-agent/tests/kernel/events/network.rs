@@ -5,10 +5,10 @@ use tiercel_agent_capture::kernel_event::{Address, KernelEventData, Network};
 use tiercel_detection::field::EventView;
 use tiercel_detection::output::Format;
 
-use crate::harness::{Captured, call_name, capture};
+use crate::harness::{CapturedRun, call_name, capture};
 use crate::syscall_interfaces::{capture_events, context};
 
-fn format_address(captured: &Captured, ports: &[&str], address: Option<&Address>) -> String {
+fn format_address(captured: &CapturedRun, ports: &[&str], address: Option<&Address>) -> String {
     match address {
         None => "-".to_owned(),
         Some(Address::Ip(ip, port)) => {
@@ -36,7 +36,7 @@ fn format_address(captured: &Captured, ports: &[&str], address: Option<&Address>
 /// address argument, its payload length and the first 8 payload bytes. The four `ports` are shown
 /// as letters: L (listener), C (client), U and V (datagram sockets). Other ephemeral ports are
 /// shown as `?`.
-fn format_call(captured: &Captured, ports: &[&str], call: &Network) -> String {
+fn format_call(captured: &CapturedRun, ports: &[&str], call: &Network) -> String {
     let outcome = if call.result < 0 {
         call.result.to_string()
     } else {
@@ -152,8 +152,9 @@ fn unix_connections_report_both_sockets() {
     assert!(client.inode != 0 && client.inode != server.inode);
 }
 
-/// The workload connects to two listeners and saves their ports to the `ports` file. Connects to
-/// `server` block on its full backlog, which leaves time to interfere with them.
+/// The workload connects to two listeners and saves their ports to the `ports` file. The `server`
+/// listener's backlog is full, so `connect` calls to it block long enough for the workload to
+/// interfere with them.
 #[test]
 fn raced_and_interrupted_connects_are_reported() {
     let Some((captured, events)) = capture_events("slow connections") else {

@@ -3,12 +3,12 @@
 use expect_test::{Expect, expect};
 use tiercel_agent_capture::kernel_event::{PathCall, UserPath};
 
-use crate::harness::{Captured, call_name, capture};
+use crate::harness::{CapturedRun, call_name, capture};
 use crate::numbers::{check_calls, native_name};
 
 const NOT_IMPLEMENTED: i64 = -(libc::ENOSYS as i64);
 
-fn format_path(captured: &Captured, path: &UserPath) -> String {
+fn format_path(captured: &CapturedRun, path: &UserPath) -> String {
     if path.directory.is_empty() {
         return captured.abbreviate(&path.given);
     }
@@ -17,7 +17,7 @@ fn format_path(captured: &Captured, path: &UserPath) -> String {
 
 /// Formats a syscall as `CALL = RESULT: PATHS`, followed by its file and string argument, if any.
 /// Relative paths are shown as `DIRECTORY+PATH`.
-fn format_call(captured: &Captured, call: &PathCall) -> String {
+fn format_call(captured: &CapturedRun, call: &PathCall) -> String {
     let outcome = match call.result {
         1.. => "fd".to_owned(),
         // fchmodat2 was added in Linux 6.6.
@@ -44,9 +44,9 @@ fn format_call(captured: &Captured, call: &PathCall) -> String {
 }
 
 #[track_caller]
-fn check(captured: &Captured, expected: Expect) {
+fn check(captured: &CapturedRun, expected: Expect) {
     let lines = captured
-        .paths()
+        .path_calls()
         .map(|call| format_call(captured, call))
         .filter(|line| line.contains("$D") || line.contains(':'));
     check_calls(
@@ -55,7 +55,7 @@ fn check(captured: &Captured, expected: Expect) {
     );
 }
 
-/// The workload changes into its directory, then makes every file-modifying syscall with relative
+/// The workload changes into its directory, then creates, modifies and removes files using relative
 /// paths.
 #[test]
 fn relative_paths_are_reported_with_their_directory() {
@@ -101,7 +101,7 @@ fn relative_paths_are_reported_with_their_directory() {
     // The event also carries the mode. arm64 only has `fchmodat`, whose leading directory argument
     // shifts the mode by one position.
     let chmod = captured
-        .paths()
+        .path_calls()
         .find(|call| call_name(call.syscall) == native_name("chmod"))
         .unwrap();
     let mode_position = if cfg!(target_arch = "x86_64") { 1 } else { 2 };

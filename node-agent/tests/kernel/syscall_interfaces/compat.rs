@@ -6,7 +6,7 @@ use super::interface::{Argument, Interface, Step};
 /// The size of the argument arena. Memory is never reused.
 const ARENA_BYTES: usize = 1 << 20;
 
-/// Makes calls with arguments below 4 GiB.
+/// The 32-bit syscall interface. Pointer arguments are copied to an arena below 4 GiB.
 #[derive(Debug)]
 pub(super) struct Compat {
     arena: usize,
@@ -64,8 +64,8 @@ impl Compat {
             Argument::Message(data) => {
                 let length = u32::try_from(data.len()).unwrap();
                 let data = [self.put(data), length].map(u32::to_le_bytes).concat();
-                let vector = self.put(&data);
-                self.put(&[0, 0, vector, 1, 0, 0, 0].map(u32::to_le_bytes).concat())
+                let iovec = self.put(&data);
+                self.put(&[0, 0, iovec, 1, 0, 0, 0].map(u32::to_le_bytes).concat())
             }
         }
     }

@@ -30,7 +30,8 @@ impl From<i32> for Argument {
     }
 }
 
-/// A syscall and its arguments. The number is 0 on architectures that don't have the syscall.
+/// A syscall and its arguments. `number` is the native syscall number. `compat` is the 32-bit
+/// number, or 0 if there is no 32-bit equivalent.
 #[derive(Debug, Clone)]
 pub(super) struct Step {
     pub(super) name: &'static str,
@@ -84,8 +85,8 @@ impl Heap {
                     let data = [self.put(data), data.len()]
                         .map(usize::to_le_bytes)
                         .concat();
-                    let vector = self.put(&data);
-                    self.put(&[0, 0, vector, 1, 0, 0, 0].map(usize::to_le_bytes).concat())
+                    let iovec = self.put(&data);
+                    self.put(&[0, 0, iovec, 1, 0, 0, 0].map(usize::to_le_bytes).concat())
                 }
             };
         }

@@ -19,7 +19,7 @@ use tiercel_detection::field::EventView;
 use tiercel_detection::output::Format;
 use tiercel_detection::{OutputContext, TimeFormat};
 
-use crate::harness::{Captured, Workload, capture_with, skip};
+use crate::harness::{CapturedRun, Workload, capture_with, skip};
 use crate::numbers::native_name;
 
 pub(crate) use steps::{evade, perform};
@@ -51,21 +51,21 @@ pub(crate) fn context() -> OutputContext {
 }
 
 /// Runs a scenario and returns its enriched events.
-pub(crate) fn capture_events(scenario: &str) -> Option<(Captured, Vec<(EntryPoint, Event)>)> {
+pub(crate) fn capture_events(scenario: &str) -> Option<(CapturedRun, Vec<(EntryPoint, Event)>)> {
     let workload = Workload::start(scenario)?;
     let mut host = LinuxHost::new();
     let snapshot = host.snapshot().unwrap();
     let mut enricher = Enricher::new(&snapshot, Box::new(host), Options::default());
     let source = KernelSource::open(&workload.options()).unwrap();
     let captured = capture_with(workload, source);
-    let event = |event: &KernelEvent| Some((event.entry, enricher.handle(event)?));
-    let events = captured.events.iter().filter_map(event).collect();
+    let enrich = |event: &KernelEvent| Some((event.entry, enricher.handle(event)?));
+    let events = captured.events.iter().filter_map(enrich).collect();
     Some((captured, events))
 }
 
 /// Replaces values that differ between runs: directories, ports, inodes, kernel addresses and
 /// process IDs.
-fn normalize(text: &str, captured: &Captured) -> String {
+fn normalize(text: &str, captured: &CapturedRun) -> String {
     // Match on word boundaries: shortly after boot, PIDs are small and may appear inside other
     // numbers.
     let pid = format!(r"\b{}\b", captured.pid);
@@ -86,7 +86,7 @@ fn normalize(text: &str, captured: &Captured) -> String {
         })
 }
 
-fn format_event(event: &Event, captured: &Captured) -> String {
+fn format_event(event: &Event, captured: &CapturedRun) -> String {
     let context = context();
     let rendered = Format::parse(EVENT_FORMAT)
         .unwrap()
@@ -179,7 +179,7 @@ fn events_are_identical_across_interfaces() {
         }
     }
 
-    print(&matrix);
+    print_uncaptured(&matrix);
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
@@ -242,7 +242,7 @@ fn exec_of_32_bit_program_is_not_reported_as_compat_syscall() {
     clippy::explicit_write,
     reason = "eprintln is captured and shown only when a test fails"
 )]
-fn print(matrix: &str) {
+fn print_uncaptured(matrix: &str) {
     writeln!(std::io::stderr(), "{matrix}").unwrap();
 }
 
@@ -307,7 +307,7 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
         .unwrap();
     assert!(
         !fixed_open.contains("dev=0 "),
-        "the opened file is reported:\n{fixed_open}"
+        "the opened file should be identified:\n{fixed_open}"
     );
 
     // A file that is closed before its open completes is also identified.
@@ -323,7 +323,7 @@ fn io_uring_requests_cannot_hide_from_the_sensor() {
         assert_eq!(
             count("openat res=ENOENT"),
             1,
-            "a forged completion is not trusted:\n{text}"
+            "expected one event for the forged completion:\n{text}"
         );
         assert!(
             lines

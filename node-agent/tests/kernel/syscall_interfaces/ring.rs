@@ -12,7 +12,7 @@ const ENTRIES: u32 = 8;
 /// Idle time after which the kernel thread sleeps.
 const SQPOLL_IDLE_MS: u32 = 2000;
 
-/// A ring that runs one request at a time.
+/// An io_uring instance and the memory that its requests point to.
 pub(super) struct Ring {
     ring: IoUring,
     /// The operations that the kernel supports.
@@ -78,7 +78,7 @@ impl Ring {
         &mut self.heap
     }
 
-    /// Registers a table of direct descriptors.
+    /// Registers a table of empty fixed file slots.
     pub(super) fn register_slots(&self) {
         self.ring.submitter().register_files_sparse(4).unwrap();
     }

@@ -19,7 +19,8 @@ use super::interface::{Argument, Interface, Native, Step};
 use super::ring::{Ring, request};
 use Argument::{Buffer, Bytes, Message, Number};
 
-/// Captured system calls that other tests cover. An exec would replace the workload.
+/// Captured system calls that have no step because other tests cover them. An exec can't be a step,
+/// since it would replace the workload.
 pub(super) const TESTED_ELSEWHERE: &[&str] = &["execve", "execveat", "accept"];
 
 /// Descriptors and other values that the steps use.
@@ -341,7 +342,8 @@ fn is_required(step: &Step) -> bool {
     matches!(step.name, "bind" | "listen" | "connect" | "accept4")
 }
 
-/// How often to check whether kernel threads have created the directories.
+/// How often [`evade`] checks whether its `mkdirat` requests have finished. It can't wait for their
+/// completions, because it deliberately overflows the completion queue.
 const OVERFLOW_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
 const OVERFLOW_POLLS_MAX: u32 = 12_000;
 

@@ -1,5 +1,4 @@
-//! Tracks which of this run's critical alerts weren't acked in time. The caller supplies the
-//! current time.
+//! Tracks which critical alerts are past their ack timeout. The caller supplies the current time.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -12,14 +11,14 @@ const SAMPLES: u32 = 60;
 
 /// Finds overdue alerts by periodically sampling the next sequence number.
 #[derive(Debug)]
-pub(super) struct Deadline {
+pub(super) struct DeadlineTracker {
     timeout: Duration,
     /// The next sequence number at each sample time, oldest first.
     samples: VecDeque<(Instant, Sequence)>,
     overdue: Option<Sequence>,
 }
 
-impl Deadline {
+impl DeadlineTracker {
     /// Creates a tracker with the given per-alert timeout. For alerts from earlier runs, the
     /// timeout starts at `now`, which gives the agent a chance to connect after a long downtime.
     pub(super) fn new(timeout: Duration, now: Instant) -> Self {
@@ -62,7 +61,7 @@ mod tests {
     /// each change in the result. `next` maps a time in milliseconds to the next sequence number.
     fn changes(next: impl Fn(u64) -> u64, until_ms: u64) -> Vec<(u64, u64)> {
         let start = Instant::now();
-        let mut deadline = Deadline::new(TIMEOUT, start);
+        let mut deadline = DeadlineTracker::new(TIMEOUT, start);
         let mut changes: Vec<(u64, u64)> = Vec::new();
         for ms in (0..until_ms).step_by(500) {
             let overdue = deadline.overdue(Sequence(next(ms)), start + Duration::from_millis(ms));

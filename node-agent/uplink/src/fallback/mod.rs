@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tiercel_alert::{Alert, FieldValue};
 use tiercel_proto::{Envelope, Lane};
 
-use self::deadline::Deadline;
+use self::deadline::DeadlineTracker;
 use super::spool::{FallbackBatch, Spool};
 
 /// How often alerts are written. The worker calls [`Fallback::tick`] at least this often.
@@ -48,9 +48,9 @@ pub trait FallbackOutput: Debug + Send {
 pub struct Fallback {
     ack_timeout: Duration,
     output: Box<dyn FallbackOutput>,
-    deadline: Deadline,
+    deadline: DeadlineTracker,
     next_tick_at: Instant,
-    /// Alerts sent to the output.
+    /// The number of alerts sent to the output.
     sent: u64,
     is_active: bool,
 }
@@ -62,7 +62,7 @@ impl Fallback {
         Self {
             ack_timeout,
             output: Box::new(output),
-            deadline: Deadline::new(ack_timeout, now),
+            deadline: DeadlineTracker::new(ack_timeout, now),
             next_tick_at: now,
             sent: 0,
             is_active: false,
@@ -76,7 +76,7 @@ impl Fallback {
         }
         self.next_tick_at = now + INTERVAL;
 
-        let next = spool.next_critical();
+        let next = spool.next_critical_sequence();
         let overdue = self.deadline.overdue(next, now);
         // Alerts that the spool may evict soon are written early.
         let end = if spool.is_half_full(Lane::Critical) {
@@ -95,11 +95,14 @@ impl Fallback {
         }
     }
 
-    /// Waits for the output to write all alerts. If the spool's disk is failing, first sends all
-    /// critical alerts, which would otherwise be lost when the process exits.
+    /// Waits up to [`FINISH_TIMEOUT`] for the output to write its queued alerts. If the spool's
+    /// disk is failing, first sends the output the remaining critical alerts, which would otherwise
+    /// be lost when the process exits.
     pub(super) fn finish(&mut self, spool: &mut Spool, now: Instant) {
         if spool.counts().is_degraded {
-            self.send(spool.next_fallback_batch(spool.next_critical(), SHUTDOWN_ALERTS_MAX));
+            self.send(
+                spool.next_fallback_batch(spool.next_critical_sequence(), SHUTDOWN_ALERTS_MAX),
+            );
         }
         if self.output.finish(now + FINISH_TIMEOUT) && self.output.completed() >= self.sent {
             spool.confirm_fallback();

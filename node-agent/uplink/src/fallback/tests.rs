@@ -141,7 +141,7 @@ fn number(alert: &Alert) -> u64 {
         .unwrap()
 }
 
-/// Returns the alert ID, asserting that it appears in both the output and the fields.
+/// Returns the alert ID, asserting that it appears in both the alert's output text and its fields.
 fn id(alert: &Alert) -> String {
     let id = alert.text("tiercel.alert_id").unwrap();
     assert_eq!(

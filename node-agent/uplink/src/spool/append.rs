@@ -10,7 +10,7 @@ use tiercel_proto::{ALERT_BYTES_MAX, Lane, Sequence, v1};
 use super::Spool;
 use super::eviction::MEMORY_BYTES_MAX;
 use super::segment::Segment;
-use crate::outgoing::Outgoing;
+use crate::outgoing::OutgoingAlert;
 
 /// The size at which a segment is rotated: large enough that a full spool has few files, and small
 /// enough that an eviction drops only a small part of a lane.
@@ -25,7 +25,8 @@ pub(super) const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
 /// The size at which an in-memory segment is rotated.
 const MEMORY_SEGMENT_BYTES: u64 = 1024 * 1024;
 
-/// The size of one write. A segment exceeds its size limit by at most one write.
+/// The size at which buffered records are flushed. A segment exceeds its size limit by at most one
+/// such write.
 const WRITE_BYTES_MAX: u64 = 64 * 1024;
 
 /// How long to wait before retrying a failed disk. Alerts are held in memory until then.
@@ -37,7 +38,7 @@ const _: () = assert!(ALERT_BYTES_MAX <= record::PAYLOAD_BYTES_MAX);
 impl Spool {
     /// Assigns sequence numbers to the alerts and stores them. This can't fail: alerts are held in
     /// memory if the disk fails, and a lane that reaches its limit evicts its oldest alerts.
-    pub(crate) fn append(&mut self, alerts: &[Outgoing], now: Instant) {
+    pub(crate) fn append(&mut self, alerts: &[OutgoingAlert], now: Instant) {
         // The checkpoint records the last assigned sequence number, so that recovery can detect
         // alerts missing from the end of a file.
         self.is_dirty |= !alerts.is_empty();
@@ -63,14 +64,20 @@ impl Spool {
 
     /// Assigns the next sequence number to an alert and adds it to the `records` buffer, flushing
     /// the buffer when it is full.
-    fn append_one(&mut self, lane: Lane, alert: &Outgoing, records: &mut Vec<u8>, now: Instant) {
+    fn append_one(
+        &mut self,
+        lane: Lane,
+        alert: &OutgoingAlert,
+        records: &mut Vec<u8>,
+        now: Instant,
+    ) {
         self.counts.spooled += 1;
         let mut message = v1::Alert::from(alert);
         message.truncate();
         let payload = message.encode_to_vec();
 
         let write_bytes_max = self.segment_bytes_max(lane).min(WRITE_BYTES_MAX);
-        let stream = self.current(lane);
+        let stream = self.current_stream(lane);
         record::encode(stream.next.0, &payload, records);
         stream.next = stream.next.plus(1);
         if records.len() as u64 >= write_bytes_max {
@@ -89,7 +96,7 @@ impl Spool {
             self.add_segment(lane, first_sequence(records), now);
         }
 
-        let stream = self.current(lane);
+        let stream = self.current_stream(lane);
         let end = stream.next;
         let newest = stream
             .segments
@@ -104,7 +111,7 @@ impl Spool {
                 self.is_dirty = true;
             }
             self.append_to_memory(lane, records, end);
-            self.disk_failed("write to", &error, now);
+            self.record_disk_failure("write to", &error, now);
         }
         records.clear();
     }
@@ -114,14 +121,14 @@ impl Spool {
         memory
             .append(records, end)
             .expect("writing to memory does not fail");
-        self.current(lane).segments.push_back(memory);
+        self.current_stream(lane).segments.push_back(memory);
     }
 
     /// Returns whether the next write must start a new segment.
     fn needs_segment(&mut self, lane: Lane, now: Instant) -> bool {
         let bytes_max = self.segment_bytes_max(lane);
         let retry_due = self.disk_retry_at.is_some_and(|at| now >= at);
-        let Some(newest) = self.current(lane).segments.back() else {
+        let Some(newest) = self.current_stream(lane).segments.back() else {
             return true;
         };
         if newest.is_in_memory() {
@@ -134,24 +141,24 @@ impl Spool {
     /// Starts a new segment: on disk if possible, otherwise in memory.
     fn add_segment(&mut self, lane: Lane, first: Sequence, now: Instant) {
         self.sync(lane, now);
-        let stream = self.current(lane).id;
+        let stream = self.current_stream(lane).id;
         if self.disk_retry_at.is_none_or(|at| now >= at) {
             match Segment::create(&self.options.directory, stream, first) {
                 Ok(segment) => {
                     self.needs_directory_sync = true;
-                    return self.current(lane).segments.push_back(segment);
+                    return self.current_stream(lane).segments.push_back(segment);
                 }
-                Err(error) => self.disk_failed("create a segment in", &error, now),
+                Err(error) => self.record_disk_failure("create a segment in", &error, now),
             }
         }
-        self.current(lane)
+        self.current_stream(lane)
             .segments
             .push_back(Segment::in_memory(first));
     }
 
     /// Syncs the lane, so that all alerts appended so far survive a power failure.
     pub(crate) fn sync(&mut self, lane: Lane, now: Instant) {
-        let synced = self.current(lane).sync();
+        let synced = self.current_stream(lane).sync();
         let directory_synced = if std::mem::take(&mut self.needs_directory_sync) {
             sync_directory(&self.options.directory)
         } else {
@@ -160,13 +167,13 @@ impl Spool {
         self.needs_directory_sync |= directory_synced.is_err();
 
         match synced.and_then(|had_unsynced| directory_synced.map(|()| had_unsynced)) {
-            Ok(true) => self.disk_recovered(),
+            Ok(true) => self.record_disk_recovery(),
             Ok(false) => {}
-            Err(error) => self.disk_failed("sync", &error, now),
+            Err(error) => self.record_disk_failure("sync", &error, now),
         }
     }
 
-    fn disk_failed(&mut self, operation: &str, error: &io::Error, now: Instant) {
+    fn record_disk_failure(&mut self, operation: &str, error: &io::Error, now: Instant) {
         self.counts.write_errors += 1;
         self.disk_retry_at = Some(now + DISK_RETRY_INTERVAL);
         if !self.counts.is_degraded {
@@ -180,7 +187,7 @@ impl Spool {
 
     /// Records that the disk is working again. Only a successful sync proves this, because creating
     /// and writing files may succeed on a full or faulty disk.
-    fn disk_recovered(&mut self) {
+    fn record_disk_recovery(&mut self) {
         self.disk_retry_at = None;
         if self.counts.is_degraded {
             self.counts.is_degraded = false;

@@ -63,7 +63,7 @@ impl Spool {
     ) -> bool {
         let mut streams = self.lanes[lane.index()].iter_mut();
         let Some((index, stream)) =
-            streams.find_map(|stream| Some((stream.oldest(eligible)?, stream)))
+            streams.find_map(|stream| Some((stream.eviction_candidate(eligible)?, stream)))
         else {
             return false;
         };

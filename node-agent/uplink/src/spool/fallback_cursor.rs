@@ -8,7 +8,7 @@ use super::stream::{FallbackBatch, Stream};
 
 impl Spool {
     /// Returns the next critical alert's sequence number.
-    pub(crate) fn next_critical(&self) -> Sequence {
+    pub(crate) fn next_critical_sequence(&self) -> Sequence {
         self.lanes[Lane::Critical.index()]
             .back()
             .expect("every lane has a stream for the current run")

@@ -59,8 +59,8 @@ use stream::Stream;
 pub struct SpoolOptions {
     /// The spool directory, which can't be shared between agents.
     pub directory: PathBuf,
-    /// The disk space limit. A quarter is reserved for critical alerts, and half for errors and
-    /// warnings.
+    /// The disk space limit. A quarter is reserved for critical alerts, half for errors and
+    /// warnings, and the rest for lower priorities.
     pub bytes_max: u64,
 }
 
@@ -343,7 +343,7 @@ impl Spool {
         // Delete the segments even if the write failed: the disk space is needed, and a stale
         // checkpoint only causes retransmissions.
         self.is_dirty = result.is_err();
-        self.log_checkpoint_error(result);
+        self.record_checkpoint_result(result);
 
         for segment in std::mem::take(&mut self.pending_deletion) {
             if let Err(error) = segment.delete() {
@@ -355,7 +355,7 @@ impl Spool {
         for streams in &mut self.lanes {
             let current = streams.pop_back();
             let before = streams.len();
-            streams.retain(|stream| !stream.is_settled());
+            streams.retain(|stream| !stream.is_fully_acked());
             self.is_dirty |= streams.len() != before;
             streams.extend(current);
         }
@@ -363,7 +363,7 @@ impl Spool {
 
     /// Counts a checkpoint write failure. Only the first in a series of failures is logged, because
     /// checkpoints are written twice a second.
-    fn log_checkpoint_error(&mut self, result: io::Result<()>) {
+    fn record_checkpoint_result(&mut self, result: io::Result<()>) {
         let was_failing = std::mem::replace(&mut self.is_checkpoint_failing, result.is_err());
         if let Err(error) = result {
             self.counts.write_errors += 1;
@@ -409,7 +409,7 @@ impl Spool {
         }
     }
 
-    fn current(&mut self, lane: Lane) -> &mut Stream {
+    fn current_stream(&mut self, lane: Lane) -> &mut Stream {
         self.lanes[lane.index()]
             .back_mut()
             .expect("every lane has a stream for the current run")

@@ -36,7 +36,7 @@ struct Window {
     bytes: Vec<u8>,
 }
 
-/// Reads segments sequentially, without reading any bytes twice.
+/// Reads segments, caching its position so that sequential reads don't rescan earlier records.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     position: Option<Position>,
@@ -68,7 +68,7 @@ impl Reader {
         segment: &Segment,
         sequence: Sequence,
     ) -> io::Result<ReadOutcome> {
-        let mut position = self.start(segment, sequence);
+        let mut position = self.start_position(segment, sequence);
         loop {
             match self.step(segment, position.offset, sequence)? {
                 Step::Found { alert, length } => {
@@ -102,7 +102,7 @@ impl Reader {
     }
 
     /// Returns the position after the last alert read, or the start of the segment.
-    fn start(&self, segment: &Segment, sequence: Sequence) -> Position {
+    fn start_position(&self, segment: &Segment, sequence: Sequence) -> Position {
         let cached = self
             .position
             .filter(|position| position.segment == segment.first && position.sequence <= sequence);

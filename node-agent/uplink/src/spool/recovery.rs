@@ -51,7 +51,7 @@ pub(super) fn recover(directory: &Path, file: &CheckpointFile) -> Result<Recover
     };
     for id in ids {
         let files = files.remove(&id).unwrap_or_default();
-        recovery.add(id, entries.remove(&id), files);
+        recovery.recover_stream(id, entries.remove(&id), files);
     }
     Ok(recovery)
 }
@@ -75,7 +75,7 @@ fn segment_files(directory: &Path) -> io::Result<BTreeMap<StreamId, Files>> {
 
 impl Recovery {
     /// Rebuilds a stream from its checkpoint entry and segment files.
-    fn add(&mut self, id: StreamId, entry: Option<StreamCheckpoint>, files: Files) {
+    fn recover_stream(&mut self, id: StreamId, entry: Option<StreamCheckpoint>, files: Files) {
         let oldest = files.keys().next().copied();
 
         let mut in_memory = Vec::new();
@@ -99,7 +99,7 @@ impl Recovery {
         };
 
         for (first, path) in files {
-            let Some(segment) = self.open(path, first) else {
+            let Some(segment) = self.recover_segment(path, first) else {
                 continue;
             };
             stream.next = stream.next.max(segment.end);
@@ -118,14 +118,14 @@ impl Recovery {
         }
 
         stream.fallback_next = self.fallback_next(&stream);
-        if !stream.is_settled() {
+        if !stream.is_fully_acked() {
             self.streams[id.lane.index()].push_back(stream);
         }
     }
 
     /// Returns the stream's first sequence number that wasn't written to the fallback output. The
-    /// fallback writes streams in order, so any stream older than its last alert was written in
-    /// full.
+    /// fallback writes streams in order, so any stream from a run before the last written alert's
+    /// run was written in full.
     fn fallback_next(&self, stream: &Stream) -> Sequence {
         let written = self.fallback_written.filter(|id| id.lane == stream.id.lane);
         match written {
@@ -135,7 +135,7 @@ impl Recovery {
         }
     }
 
-    fn open(&mut self, path: PathBuf, first: Sequence) -> Option<Segment> {
+    fn recover_segment(&mut self, path: PathBuf, first: Sequence) -> Option<Segment> {
         match Segment::recover(path.clone(), first) {
             Ok((segment, torn_bytes)) => {
                 self.torn_bytes += torn_bytes;

@@ -44,7 +44,7 @@ enum Store {
     Disk {
         path: PathBuf,
         file: Option<File>,
-        state: State,
+        state: SyncState,
     },
     /// In memory, because the disk failed.
     Memory(Vec<u8>),
@@ -52,7 +52,7 @@ enum Store {
 
 /// Whether the records survive a power failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum SyncState {
     Synced,
     Unsynced,
     /// A sync failed. The kernel may have discarded the dirty pages, and the next sync would
@@ -88,7 +88,7 @@ impl Segment {
             store: Store::Disk {
                 path,
                 file: Some(file),
-                state: State::Synced,
+                state: SyncState::Synced,
             },
         })
     }
@@ -127,7 +127,7 @@ impl Segment {
             store: Store::Disk {
                 path,
                 file: None,
-                state: State::Synced,
+                state: SyncState::Synced,
             },
         };
         Ok((segment, torn_bytes as u64))
@@ -145,7 +145,7 @@ impl Segment {
                     drop(file.set_len(self.bytes));
                     return Err(error);
                 }
-                *state = State::Unsynced;
+                *state = SyncState::Unsynced;
             }
         }
         self.bytes += records.len() as u64;
@@ -182,13 +182,13 @@ impl Segment {
         match &mut self.store {
             Store::Disk {
                 file: Some(file),
-                state: state @ State::Unsynced,
+                state: state @ SyncState::Unsynced,
                 ..
             } => {
                 // If the sync fails, the segment is left broken.
-                *state = State::Broken;
+                *state = SyncState::Broken;
                 file.sync_data()?;
-                *state = State::Synced;
+                *state = SyncState::Synced;
                 Ok(true)
             }
             Store::Disk { .. } | Store::Memory(_) => Ok(false),
@@ -199,7 +199,7 @@ impl Segment {
     pub(super) fn close(&mut self) {
         if let Store::Disk {
             file,
-            state: State::Synced | State::Broken,
+            state: SyncState::Synced | SyncState::Broken,
             ..
         } = &mut self.store
         {
@@ -212,7 +212,7 @@ impl Segment {
         matches!(
             self.store,
             Store::Disk {
-                state: State::Broken,
+                state: SyncState::Broken,
                 ..
             }
         )

@@ -43,7 +43,7 @@ pub enum SkipReason {
 
 impl SkipReason {
     /// The reasons that are exported as metrics.
-    pub const ALL: [Self; 4] = [
+    pub const EXPORTED: [Self; 4] = [
         Self::OverQuota,
         Self::DiskFailed,
         Self::Corrupt,
@@ -130,7 +130,7 @@ impl SkippedRanges {
     pub(super) fn insert(&mut self, mut range: SkippedRange) -> u64 {
         let before = self.total();
 
-        // If an earlier range overlaps the start of this one, it keeps the overlap.
+        // If an earlier range overlaps the start of the new range, trim the new range.
         if let Some((_, earlier)) = self.0.range(..range.first).next_back()
             && earlier.end() > range.first
         {
@@ -141,7 +141,8 @@ impl SkippedRanges {
             range.first = earlier.end();
         }
 
-        // Ranges that start within this one are absorbed, and may extend it.
+        // The new range absorbs any ranges that start within it, growing to cover them if
+        // necessary.
         let covered: Vec<_> = self
             .0
             .range(range.first..range.end())

@@ -91,8 +91,8 @@ pub(super) struct Stream {
     /// The next sequence number to assign.
     pub(super) next: Sequence,
     pub(super) skipped: SkippedRanges,
-    /// The next sequence number to send. It is rewound after a rejection or disconnect, but never
-    /// past `unacked`.
+    /// The next sequence number to send. It is rewound to `unacked` after a rejection or
+    /// disconnect.
     unsent: Sequence,
     /// The high-water mark for `unsent`. Sending an earlier alert is a retransmission.
     sent: Sequence,
@@ -137,7 +137,7 @@ impl Stream {
         self.read_retry.is_none_or(|retry| now >= retry.next_at)
     }
 
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_fully_acked(&self) -> bool {
         self.unacked == self.next
     }
 
@@ -423,7 +423,7 @@ impl Stream {
 
     /// Returns the index of the oldest eligible segment, preferring one with no alerts in flight.
     /// The newest segment is a last resort.
-    pub(super) fn oldest(&self, eligible: impl Fn(&Segment) -> bool) -> Option<usize> {
+    pub(super) fn eviction_candidate(&self, eligible: impl Fn(&Segment) -> bool) -> Option<usize> {
         let last = self.segments.len().saturating_sub(1);
         let mut candidates = self
             .segments

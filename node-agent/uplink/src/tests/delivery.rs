@@ -12,8 +12,8 @@ use tiercel_tls::Role;
 
 use super::fake_aggregator::{Cluster, FakeAggregator, Pki, ResponseMode};
 use crate::{
-    ConnectionState, NodeReport, Outgoing, SpoolOptions, StartError, UplinkConfig, UplinkHandle,
-    start,
+    ConnectionState, NodeReport, OutgoingAlert, SpoolOptions, StartError, UplinkConfig,
+    UplinkHandle, start,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,7 +44,7 @@ impl Setup {
             join: None,
             tls: self.pki.issue(
                 Role::Agent,
-                &format!("web-{}", self.cluster.read(|counts| counts.agents.len())),
+                &format!("web-{}", self.cluster.read(|state| state.agents.len())),
             ),
             spool: SpoolOptions {
                 directory: self.spool.path().to_owned(),
@@ -62,14 +62,14 @@ impl Setup {
 
     #[track_caller]
     fn assert_counted_once(&self, count: u64) {
-        let numbers = self.cluster.read(|counts| counts.alerts.clone());
+        let numbers = self.cluster.read(|state| state.alerts.clone());
         let distinct: BTreeSet<_> = numbers.iter().copied().collect();
         assert_eq!(numbers.len(), distinct.len(), "an alert was counted twice");
         assert_eq!(distinct, (0..count).collect());
     }
 }
 
-fn alerts(numbers: std::ops::Range<u64>) -> Vec<Outgoing> {
+fn alerts(numbers: std::ops::Range<u64>) -> Vec<OutgoingAlert> {
     let priorities = [
         Priority::Critical,
         Priority::Warning,
@@ -88,7 +88,7 @@ fn alerts(numbers: std::ops::Range<u64>) -> Vec<Outgoing> {
             tags: [].into(),
             processes: Vec::new(),
         })
-        .map(Outgoing::from)
+        .map(OutgoingAlert::from)
         .collect()
 }
 
@@ -169,11 +169,11 @@ async fn delivers_alerts_under_certificate_identity() {
     );
 
     // The cluster identifies the agent by its certificate, which `Setup` issued for `web-0`.
-    setup.cluster.read(|counts| {
-        assert_eq!(counts.agents, ["spiffe://tiercel/agent/web-0"]);
-        assert_eq!(counts.hellos[0].generation, 1);
+    setup.cluster.read(|state| {
+        assert_eq!(state.agents, ["spiffe://tiercel/agent/web-0"]);
+        assert_eq!(state.hellos[0].generation, 1);
         assert!(
-            counts
+            state
                 .heartbeats
                 .iter()
                 .all(|heartbeat| heartbeat.time_unix_nanos > 0)
@@ -186,7 +186,7 @@ async fn new_rules_are_announced_before_the_next_regular_heartbeat() {
     let setup = Setup::new();
     let aggregator = setup.aggregator("a1", ResponseMode::AlwaysAcks);
     let agent = setup.agent(&[&aggregator.address]);
-    let heartbeats = || setup.cluster.read(|counts| counts.heartbeats.clone());
+    let heartbeats = || setup.cluster.read(|state| state.heartbeats.clone());
     wait_until("the first heartbeat", || !heartbeats().is_empty()).await;
 
     assert!(agent.try_report(NodeReport {
@@ -242,7 +242,7 @@ async fn agent_sends_nothing_after_the_goodbye() {
     let received = || {
         setup
             .cluster
-            .read(|counts| (counts.goodbyes, counts.hellos.len(), counts.batches))
+            .read(|state| (state.goodbyes, state.hellos.len(), state.batches))
     };
     let before = received();
     let (goodbyes, hellos, _) = before;
@@ -293,7 +293,7 @@ async fn replaced_cluster_receives_no_alerts() {
     // pending.
     let agent = restart(agent, &setup, &[&replaced.address]).await;
     send(&agent, 20..30).await;
-    let connections = || old.read(|counts| counts.hellos.len());
+    let connections = || old.read(|state| state.hellos.len());
     let before = connections();
     wait_until("the agent to reconnect", || connections() >= before + 2).await;
     let spool = agent.status().spool;
@@ -303,7 +303,7 @@ async fn replaced_cluster_receives_no_alerts() {
     let successor = FakeAggregator::start(&setup.pki, "a2", &new, ResponseMode::AlwaysAcks);
     let agent = restart(agent, &setup, &[&replaced.address, &successor.address]).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    let counted: BTreeSet<u64> = new.read(|counts| counts.alerts.iter().copied().collect());
+    let counted: BTreeSet<u64> = new.read(|state| state.alerts.iter().copied().collect());
     assert_eq!(counted, (10..30).collect());
 }
 
@@ -317,7 +317,7 @@ async fn alerts_are_counted_once_despite_lost_acks_and_closed_streams() {
     setup.assert_counted_once(3000);
     assert_counters_balance(&agent, 3000);
     assert!(agent.status().reconnects > 0);
-    assert!(setup.cluster.read(|counts| counts.retransmitted) > 0);
+    assert!(setup.cluster.read(|state| state.retransmitted) > 0);
     assert!(agent.status().retransmitted > 0);
 }
 
@@ -366,7 +366,7 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
     let agent = setup.agent(&[&silent.address]);
     send(&agent, 0..2000).await;
     wait_until("some batches to arrive", || {
-        setup.cluster.read(|counts| counts.batches >= 4)
+        setup.cluster.read(|state| state.batches >= 4)
     })
     .await;
     wait_until("all alerts to be spooled", || {
@@ -382,7 +382,7 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
     assert_counters_balance(&agent, 500);
     let generations: BTreeSet<_> = setup
         .cluster
-        .read(|counts| counts.hellos.iter().map(|hello| hello.generation).collect());
+        .read(|state| state.hellos.iter().map(|hello| hello.generation).collect());
     assert_eq!(generations, BTreeSet::from([1, 2]));
 }
 
@@ -437,7 +437,7 @@ async fn untrusted_aggregator_receives_nothing() {
         reason.contains("certificate was issued by an unknown CA"),
         "{reason}"
     );
-    assert_eq!(other.cluster.read(|counts| counts.batches), 0);
+    assert_eq!(other.cluster.read(|state| state.batches), 0);
     assert_eq!(agent.status().spool.pending, 10);
 }
 
@@ -448,7 +448,7 @@ async fn renewed_certificate_is_used_for_the_next_connection() {
     let config = setup.config(&[&aggregator.address]);
     let agent = start(config.clone(), None).unwrap();
     wait_until("a connection", || {
-        setup.cluster.read(|counts| !counts.agents.is_empty())
+        setup.cluster.read(|state| !state.agents.is_empty())
     })
     .await;
     let renewed = setup.pki.issue(Role::Agent, "web-renewed");
@@ -456,7 +456,7 @@ async fn renewed_certificate_is_used_for_the_next_connection() {
     std::fs::copy(&renewed.certificate, &config.tls.certificate).unwrap();
     send(&agent, 0..3000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    let agents = setup.cluster.read(|counts| counts.agents.clone());
+    let agents = setup.cluster.read(|state| state.agents.clone());
     assert_eq!(
         agents.last().map(String::as_str),
         Some("spiffe://tiercel/agent/web-renewed")

@@ -108,10 +108,10 @@ pub(super) enum ResponseMode {
 
 /// State shared by all cluster members.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Cluster(Arc<Mutex<Counts>>);
+pub(super) struct Cluster(Arc<Mutex<ClusterState>>);
 
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct ClusterState {
     pub(super) next_sequences: BTreeMap<(Vec<u8>, u32, u32), u64>,
     /// Alert timestamps, which tests use as alert numbers, in arrival order.
     pub(super) alerts: Vec<u64>,
@@ -135,22 +135,22 @@ impl Cluster {
             cluster_id: id.to_owned(),
             ancestors,
         };
-        Self(Arc::new(Mutex::new(Counts {
+        Self(Arc::new(Mutex::new(ClusterState {
             members: Some(members),
-            ..Counts::default()
+            ..ClusterState::default()
         })))
     }
 
-    pub(super) fn read<T>(&self, read: impl FnOnce(&Counts) -> T) -> T {
+    pub(super) fn read<T>(&self, read: impl FnOnce(&ClusterState) -> T) -> T {
         read(&self.0.lock().unwrap())
     }
 
-    fn update<T>(&self, change: impl FnOnce(&mut Counts) -> T) -> T {
+    fn update<T>(&self, change: impl FnOnce(&mut ClusterState) -> T) -> T {
         change(&mut self.0.lock().unwrap())
     }
 }
 
-impl Counts {
+impl ClusterState {
     /// Records a batch, counting each sequence number once, and returns the sequence number to ack.
     /// If the batch would leave a gap, fails with the expected sequence number.
     fn add(&mut self, batch: &v1::Batch) -> Result<u64, u64> {
@@ -262,7 +262,7 @@ impl Ingest for Service {
         request: tonic::Request<Streaming<v1::ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
         let agent = peer(&request)?.identity.to_string();
-        self.cluster.update(|counts| counts.agents.push(agent));
+        self.cluster.update(|state| state.agents.push(agent));
         let (responses, receiver) = mpsc::channel(64);
         tokio::spawn(serve(
             self.cluster.clone(),
@@ -301,9 +301,9 @@ async fn serve(
     while let Ok(Some(request)) = requests.message().await {
         let batch = match request.kind.unwrap() {
             forward_request::Kind::Hello(hello) => {
-                let members = cluster.update(|counts| {
-                    counts.hellos.push(hello);
-                    counts.members.clone()
+                let members = cluster.update(|state| {
+                    state.hellos.push(hello);
+                    state.members.clone()
                 });
                 if let Some(members) = members {
                     let kind = Some(forward_response::Kind::Members(members));
@@ -312,11 +312,11 @@ async fn serve(
                 continue;
             }
             forward_request::Kind::Heartbeat(heartbeat) => {
-                cluster.update(|counts| counts.heartbeats.push(heartbeat));
+                cluster.update(|state| state.heartbeats.push(heartbeat));
                 continue;
             }
             forward_request::Kind::Goodbye(v1::Goodbye {}) => {
-                cluster.update(|counts| counts.goodbyes += 1);
+                cluster.update(|state| state.goodbyes += 1);
                 continue;
             }
             forward_request::Kind::Rules(_)
@@ -325,17 +325,17 @@ async fn serve(
             forward_request::Kind::Batch(batch) => batch,
         };
 
-        let (batch_number, result) = cluster.update(|counts| {
-            let is_rejected = mode == ResponseMode::Busy && should_reject(counts.batches);
+        let (batch_number, result) = cluster.update(|state| {
+            let is_rejected = mode == ResponseMode::Busy && should_reject(state.batches);
             let result = if is_rejected {
-                counts.batches += 1;
+                state.batches += 1;
 
                 // 0 means that no particular sequence number is expected.
                 Err(0)
             } else {
-                counts.add(&batch)
+                state.add(&batch)
             };
-            (counts.batches, result)
+            (state.batches, result)
         });
 
         match mode {

@@ -14,7 +14,7 @@ use crate::state_machine::{Command, Input, Jitter, StateMachine};
 /// The state machine with a fake spool that supplies endless batches of ten alerts for the `unsent`
 /// lanes.
 struct Setup {
-    uplink: StateMachine,
+    machine: StateMachine,
     start: Instant,
     unsent: [bool; 3],
     next: [u64; 3],
@@ -29,7 +29,7 @@ fn stream(lane: Lane) -> StreamId {
     }
 }
 
-fn lane(word: &str) -> Lane {
+fn parse_lane(word: &str) -> Lane {
     Lane::ALL
         .into_iter()
         .find(|lane| lane.name() == word)
@@ -64,11 +64,11 @@ impl Setup {
                 }
             }
             "ack" => Input::Acked {
-                stream: stream(lane(words[2])),
+                stream: stream(parse_lane(words[2])),
                 through: Sequence(number(3)),
             },
             "rejected" => Input::Rejected {
-                lane: lane(words[2]),
+                lane: parse_lane(words[2]),
                 stream: None,
                 pause: Duration::from_millis(number(3)),
                 expected: words.get(4).map(|word| Sequence(word.parse().unwrap())),
@@ -76,16 +76,16 @@ impl Setup {
             "members" => Input::Members {
                 addresses: words[2..].iter().map(ToString::to_string).collect(),
             },
-            "superseded" => Input::Superseded,
+            "replaced" => Input::ClusterReplaced,
             word => panic!("unknown event {word}"),
         };
-        let commands = self.uplink.handle(input, now);
+        let commands = self.machine.handle(input, now);
         self.execute(milliseconds, commands, now);
     }
 
     fn tick(&mut self, milliseconds: u64, now: Instant) {
         loop {
-            let commands = self.uplink.handle(
+            let commands = self.machine.handle(
                 Input::Tick {
                     unsent: self.unsent,
                 },
@@ -106,7 +106,7 @@ impl Setup {
                 Command::Disconnect { reason } => format!("disconnect: {reason}"),
                 Command::SendHeartbeat => "heartbeat".to_owned(),
                 Command::Ack { stream, through } => format!("ack {} {through}", stream.lane),
-                Command::Expect { stream, sequence } => {
+                Command::RewindToExpected { stream, sequence } => {
                     format!("expect {} {sequence}", stream.lane)
                 }
                 Command::Rewind(lane) => {
@@ -120,7 +120,7 @@ impl Setup {
                         stream: stream(lane),
                         end: Sequence(first + 10),
                     };
-                    assert_eq!(self.uplink.handle(sent, now), []);
+                    assert_eq!(self.machine.handle(sent, now), []);
                     format!("send {lane} {first}..{}", first + 10)
                 }
             };
@@ -132,9 +132,9 @@ impl Setup {
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let start = Instant::now();
-    let uplink = StateMachine::new(vec!["a:1".to_owned(), "b:1".to_owned()], start);
+    let machine = StateMachine::new(vec!["a:1".to_owned(), "b:1".to_owned()], start);
     let mut setup = Setup {
-        uplink,
+        machine,
         start,
         unsent: [false; 3],
         next: [1; 3],
@@ -206,7 +206,7 @@ fn replaced_cluster_is_disconnected() {
     check(
         "0ms tick
          1ms connected
-         1ms superseded
+         1ms replaced
          2ms unsent critical
          3ms disconnected 0
        999ms tick",
@@ -282,17 +282,17 @@ fn disconnect_triggers_failover_and_retransmission() {
 #[test]
 fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
     let start = Instant::now();
-    let mut uplink = StateMachine::new(vec!["a:1".to_owned()], start);
+    let mut machine = StateMachine::new(vec!["a:1".to_owned()], start);
     let mut now = start;
     let mut delays = Vec::new();
 
     // Connects, optionally receives an ack, disconnects, and records the backoff with maximum
     // jitter.
-    let mut fail = |uplink: &mut StateMachine, is_acked: bool| {
-        uplink.handle(Input::Tick { unsent: [true; 3] }, now);
-        uplink.handle(Input::Connected, now);
+    let mut fail = |machine: &mut StateMachine, is_acked: bool| {
+        machine.handle(Input::Tick { unsent: [true; 3] }, now);
+        machine.handle(Input::Connected, now);
         if is_acked {
-            uplink.handle(
+            machine.handle(
                 Input::Acked {
                     stream: stream(Lane::Rest),
                     through: Sequence(1),
@@ -300,22 +300,22 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
                 now,
             );
         }
-        uplink.handle(
+        machine.handle(
             Input::Disconnected {
                 jitter: Jitter::from_bits(u16::MAX),
             },
             now,
         );
-        delays.push((uplink.next_tick(now) - now).as_millis());
-        now = uplink.next_tick(now);
+        delays.push((machine.next_tick(now) - now).as_millis());
+        now = machine.next_tick(now);
     };
 
     // The maximum backoff starts at 3 × 250ms and triples with each failure, up to 30s. An ack
     // resets it.
     for _ in 0..7 {
-        fail(&mut uplink, false);
+        fail(&mut machine, false);
     }
-    fail(&mut uplink, true);
+    fail(&mut machine, true);
     assert_eq!(delays, [750, 2250, 6750, 20250, 30000, 30000, 30000, 750]);
 }
 

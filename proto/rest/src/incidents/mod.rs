@@ -68,8 +68,8 @@ pub struct Incident {
 }
 
 string_enum! {
-    /// The status of an incident. An `expired` incident was evicted from the queue without a
-    /// decision to make room for other incidents from the same sender.
+    /// The status of an incident. An `expired` incident was never resolved, but was evicted from
+    /// the queue to make room for other incidents from the same sender.
     pub enum IncidentStatus {
         Open = "open",
         Acknowledged = "acknowledged",
@@ -231,7 +231,7 @@ string_enum! {
     /// How another incident is related to this one. `login_source`: the other incident is on the
     /// node that this login came from. `login_target`: the other incident is a login from this
     /// incident's node. `same_address`: both are logins from the same address. `same_indicator`:
-    /// both ran the same file or used the same URL, and few other incidents did. `same_group`: both
+    /// both involve the same executed file or URL, and few other incidents do. `same_group`: both
     /// are the same activity in different locations.
     pub enum Relation {
         LoginSource = "login_source",

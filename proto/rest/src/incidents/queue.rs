@@ -11,8 +11,8 @@ use crate::incidents::IncidentStatus;
 #[serde(default)]
 pub struct Queue {
     /// Open groups, followed by acknowledged groups. Each set is sorted by priority, then by number
-    /// of tactics, then by latest alert. If there are too many to list, groups are omitted starting
-    /// with the senders that have the most.
+    /// of tactics, then by latest alert. If there are too many to list, the senders with the most
+    /// groups are truncated first.
     pub groups: Vec<IncidentGroup>,
     /// Totals for open incidents, including omitted groups.
     pub open: QueueCounts,

@@ -81,7 +81,7 @@ impl Kafka {
     ///
     /// # Errors
     /// Fails if the broker does not respond.
-    pub fn messages(&self) -> anyhow::Result<u64> {
+    pub fn message_count(&self) -> anyhow::Result<u64> {
         let end_offsets = try_join_all(
             self.partitions
                 .iter()

@@ -147,7 +147,7 @@ impl AttackTest {
     ) -> anyhow::Result<Vec<Value>> {
         let script = self.scratch.join("actions.sh");
         write_script(&script, steps)?;
-        print_errors(&run_with_timeout(
+        print_stderr(&run_with_timeout(
             self.scope.command(&script).arg(self.scratch.join("steps")),
             STEPS_TIMEOUT,
         )?);
@@ -169,8 +169,8 @@ impl AttackTest {
         let script = rootfs.host_path(Path::new("/usr/bin/actions.sh"));
         write_script(&script, steps)?;
 
-        // The agent resolves links through the container, so keep the container alive until the
-        // agent has caught up.
+        // The agent resolves symlinks in the container's filesystem, so keep the container alive
+        // until the agent has caught up.
         let linger = format!("sleep {}\n", ALERTS_TIMEOUT.as_secs());
         std::fs::write(&script, std::fs::read_to_string(&script)? + &linger)?;
 
@@ -190,7 +190,7 @@ impl AttackTest {
             container.stop();
             wait_result.and(run.join().expect("running a container doesn't panic"))
         })?;
-        print_errors(&output);
+        print_stderr(&output);
         self.wait_for_alerts()
     }
 
@@ -206,15 +206,15 @@ impl AttackTest {
 }
 
 /// Prints a script's stderr, to help diagnose missing alerts.
-pub fn print_errors(output: &Output) {
+pub fn print_stderr(output: &Output) {
     #[expect(clippy::print_stderr, reason = "diagnostics for the test log")]
     {
         eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     }
 }
 
-/// `named PROGRAM NAME ARGUMENT...` runs a program under another name, for example to trigger an
-/// `nmap` rule without running a scan.
+/// Defines the shell function `named PROGRAM NAME ARGUMENT...`, which runs a program under another
+/// name, for example to trigger an `nmap` rule without running a scan.
 const NAMED: &str =
     r#"named() { local name=$2; cp -f "$(type -P "$1")" "$T/$name"; shift 2; "$T/$name" "$@"; }"#;
 
@@ -279,7 +279,7 @@ pub fn step_rules<'a>(step: &str, alerts: &'a [Value]) -> Vec<&'a str> {
     rules
 }
 
-/// Returns the steps that were not reported by the expected rule.
+/// Returns a description of each step that its expected rule didn't report.
 pub fn missed_steps(steps: &[AttackStep], alerts: &[Value]) -> Vec<String> {
     let mut missed = Vec::new();
     for AttackStep { name, rule, .. } in steps {

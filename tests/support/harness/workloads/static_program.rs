@@ -59,7 +59,7 @@ impl StaticProgram {
         self.add_bytes(&terminated.collect::<Vec<_>>())
     }
 
-    /// Makes a system call.
+    /// Emits a syscall.
     pub fn call(&mut self, number: libc::c_long, arguments: &[u64]) {
         for (move_argument, value) in MOVE_ARGUMENT.iter().zip(arguments) {
             self.code.move_immediate(*move_argument, *value);
@@ -70,13 +70,13 @@ impl StaticProgram {
         self.code.0.extend([0x0f, 0x05]);
     }
 
-    /// Waits for a byte on standard input.
+    /// Emits code that waits for a byte on standard input.
     pub fn wait_for_start(&mut self) {
         let buffer = self.add_bytes(&[0; 8]);
         self.call(libc::SYS_read, &[0, buffer, 1]);
     }
 
-    /// Repeats `body`.
+    /// Emits a loop that runs `body` the given number of times.
     pub fn repeat(&mut self, times: u64, body: impl FnOnce(&mut Self)) {
         // push rbx; mov rbx, times; body; dec rbx; jnz to the body; pop rbx
         self.code.0.push(0x53);
@@ -84,11 +84,11 @@ impl StaticProgram {
         let start = self.code.0.len();
         body(self);
         self.code.0.extend([0x48, 0xff, 0xcb, 0x0f, 0x85]);
-        self.code.displacement(start);
+        self.code.push_displacement(start);
         self.code.0.push(0x5b);
     }
 
-    /// Forks a child that executes `body` and exits.
+    /// Emits a fork whose child executes `body` and exits.
     pub fn child(&mut self, body: impl FnOnce(&mut Self)) {
         // 57 is fork on x86-64. libc has no constant for it when this crate is built for arm64.
         self.call(57, &[]);
@@ -107,7 +107,8 @@ impl StaticProgram {
         self.code.0[child_start - 4..child_start].copy_from_slice(&child_length.to_le_bytes());
     }
 
-    /// Waits for one child to exit. With `WNOHANG`, only reaps a child that has already exited.
+    /// Emits code that waits for one child to exit. With `WNOHANG`, it only reaps a child that has
+    /// already exited.
     pub fn wait_for_child(&mut self, options: libc::c_int) {
         self.call(
             libc::SYS_wait4,
@@ -137,7 +138,7 @@ impl Code {
     }
 
     /// Appends the relative displacement back to `target`.
-    fn displacement(&mut self, target: usize) {
+    fn push_displacement(&mut self, target: usize) {
         let back = i32::try_from(self.0.len() + 4 - target).expect("loop code is short");
         self.0.extend((-back).to_le_bytes());
     }

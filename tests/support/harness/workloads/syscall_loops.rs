@@ -1,4 +1,5 @@
-//! Programs that repeat one operation. Each starts when it receives a byte on standard input.
+//! Programs that repeat one operation. Each `*_loop` program waits for a byte on standard input
+//! before it starts.
 
 use std::path::Path;
 
@@ -7,8 +8,8 @@ use tiercel_ports::free_address;
 
 use super::static_program::StaticProgram;
 
-/// `AT_FDCWD` as a register value.
-const CURRENT_DIRECTORY: u64 = u64::MAX - 99;
+/// The value -100, as it appears in an unsigned register.
+const AT_FDCWD: u64 = u64::MAX - 99;
 
 /// Returns a program that opens and closes a file `count` times.
 pub fn open_loop(count: u64, path: &str) -> StaticProgram {
@@ -16,7 +17,7 @@ pub fn open_loop(count: u64, path: &str) -> StaticProgram {
     let path = program.add_string(path);
     program.wait_for_start();
     program.repeat(count, |program| {
-        program.call(libc::SYS_openat, &[CURRENT_DIRECTORY, path, 0, 0]);
+        program.call(libc::SYS_openat, &[AT_FDCWD, path, 0, 0]);
         program.call(libc::SYS_close, &[3]);
     });
     program

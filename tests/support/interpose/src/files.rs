@@ -16,8 +16,8 @@ use crate::disk::Disk;
 /// Current recording. A process records one directory at a time.
 static RECORDING: Mutex<Option<Recording>> = Mutex::new(None);
 
-/// Checked before locking, because the lock must not be taken unless a recording is active. In a
-/// child between fork and exec, it could be held by a thread that no longer exists.
+/// Lets the overrides avoid locking [`RECORDING`] when no recording is active. In a child process
+/// between fork and exec, the lock could be held by a thread that no longer exists.
 static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 
 /// Identifies a file by creation order, since names can be reused.
@@ -293,7 +293,8 @@ unsafe fn path_from_ptr(path: *const c_char) -> PathBuf {
     Path::new(std::ffi::OsStr::from_bytes(text.to_bytes())).to_owned()
 }
 
-/// Makes a system call that returns a number.
+/// Makes a raw syscall, bypassing these overrides, and converts the result to the caller's integer
+/// type.
 macro_rules! kernel {
     ($call:ident $(, $argument:expr)*) => {{
         // SAFETY: this call has the same requirements as the surrounding function.

@@ -1,4 +1,4 @@
-//! Test-only overrides for libc functions that simulate time, randomness and power cuts.
+//! Overrides libc functions so that tests can simulate time, randomness and power cuts.
 //!
 //! The linker picks this crate's symbols over libc's. The code under test therefore runs
 //! unmodified, using its usual `Instant::now`, timers, random numbers and files, while a test can

@@ -9,15 +9,15 @@ use libc::{c_int, c_long, clockid_t, epoll_event, time_t, timespec};
 static NOW: AtomicU64 = AtomicU64::new(0);
 /// The wall clock's offset from the monotonic clock.
 static WALL_OFFSET: AtomicU64 = AtomicU64::new(0);
-/// Offset set by [`set_ahead`].
+/// An additional wall clock offset in nanoseconds, set by [`set_ahead`].
 static AHEAD: AtomicU64 = AtomicU64::new(0);
 
 /// The monotonic clock's initial value: one day after boot.
-const UPTIME: u64 = 86_400_000_000_000;
+const INITIAL_UPTIME_NS: u64 = 86_400_000_000_000;
 
 pub(super) fn init(unix_time: Duration) {
-    WALL_OFFSET.store(nanos(unix_time) - UPTIME, Ordering::Relaxed);
-    NOW.store(UPTIME, Ordering::Relaxed);
+    WALL_OFFSET.store(nanos(unix_time) - INITIAL_UPTIME_NS, Ordering::Relaxed);
+    NOW.store(INITIAL_UPTIME_NS, Ordering::Relaxed);
 }
 
 pub(super) fn set_ahead(by: Duration) {

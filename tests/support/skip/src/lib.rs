@@ -8,8 +8,8 @@ use std::io::{Write as _, stderr};
 
 /// Skip reasons that are allowed in CI.
 const EXPECTED_IN_CI: [&str; 3] = [
-    // We don't control CI's kernel. `make test-kernels SCENARIOS=rust-tests` runs this test on
-    // Debian's kernel.
+    // We don't control CI's kernel. `make test-kernels SCENARIOS=rust-tests` runs the skipped test
+    // on Debian's kernel.
     "this kernel doesn't support BPF LSM",
     // We don't control CI's cgroup layout either. `make test-kernels` boots all three layouts.
     "needs both cgroup v1 and v2",

@@ -108,20 +108,21 @@ struct Activity {
     selection: Selection,
     /// The rules that alerted on any host.
     all_rules: BTreeSet<String>,
-    /// Whether some alerts would need another selector, such as a second Kubernetes user.
+    /// Whether some alerts would need another selector, for example because they come from a second
+    /// Kubernetes user.
     has_other_selectors: bool,
 }
 
-/// Returns a matcher for alerts severe enough for the user to have seen: notice and above, or
-/// `shown` and above if that is lower.
+/// Returns a matcher for alerts severe enough for the user to have seen. The threshold is notice or
+/// `displayed_priority`, whichever is less severe.
 ///
 /// Alerts below notice don't bump an incident's revision. Without this filter, another sender in
 /// the same workload could use them to sneak a rule or user into a silence.
-pub(crate) fn visible_priority_matcher(shown: Priority) -> Matcher {
-    let threshold = if shown.is_at_least(Priority::Notice) {
+pub(crate) fn visible_priority_matcher(displayed_priority: Priority) -> Matcher {
+    let threshold = if displayed_priority.is_at_least(Priority::Notice) {
         Priority::Notice
     } else {
-        shown
+        displayed_priority
     };
     Matcher::parse(&format!("priority <= {}", threshold.name())).expect("the matcher is valid")
 }
@@ -137,17 +138,17 @@ pub(crate) async fn propose(
     let variants = read_variants(api, incidents, filter.clone()).await?;
     let correlations = read_correlations(api, incidents, filter).await?;
 
-    // Use a blocking thread, because senders control the number of variants and can make `derive`
-    // slow.
+    // Use a blocking thread, because senders control the number of variants and can make
+    // `derive_proposal` slow.
     let incidents = incidents.to_vec();
-    spawn_blocking(move || derive(&incidents, variants, &correlations, &request))
+    spawn_blocking(move || derive_proposal(&incidents, variants, &correlations, &request))
         .await
         .map_err(|_| search::SHUTTING_DOWN)?
 }
 
 /// Returns one matcher list for each silence needed to cover the incident's alerts that match
 /// `filter`, on any host.
-pub(crate) async fn cover(
+pub(crate) async fn covering_matchers(
     api: &Api,
     incident: &Arc<Incident>,
     filter: Filter,
@@ -176,7 +177,7 @@ pub(crate) async fn cover(
 }
 
 /// Returns matchers for alerts with the same origin fields as `example`, regardless of rule.
-pub(crate) fn same_origin(origin: &Origin, example: &Alert) -> Option<Vec<Matcher>> {
+pub(crate) fn same_origin_matchers(origin: &Origin, example: &Alert) -> Option<Vec<Matcher>> {
     let fields = example.fields.iter().filter_map(|(name, value)| {
         let FieldValue::Text(text) = value else {
             return None;
@@ -192,7 +193,7 @@ pub(crate) fn same_origin(origin: &Origin, example: &Alert) -> Option<Vec<Matche
     predicates.iter().map(Predicate::compile).collect()
 }
 
-fn derive(
+fn derive_proposal(
     incidents: &[Arc<Incident>],
     variants: BTreeMap<String, Vec<Variant>>,
     correlations: &BTreeSet<String>,
@@ -202,9 +203,10 @@ fn derive(
     let origin = &incidents[0].origin;
     let is_login = origin.kind == OriginKind::Login;
 
-    let routine = BTreeSet::from(administration::RULES.map(str::to_owned));
-    let looks_routine = is_login && !routine.is_disjoint(&activity.all_rules);
-    let is_administration = request.administration.unwrap_or(looks_routine);
+    let administration_rules = BTreeSet::from(administration::RULES.map(str::to_owned));
+    let looks_like_administration =
+        is_login && !administration_rules.is_disjoint(&activity.all_rules);
+    let is_administration = request.administration.unwrap_or(looks_like_administration);
     if is_administration && !is_login {
         let reason = "the origin is not a login";
         return Err(ApiError::parameter(
@@ -214,7 +216,7 @@ fn derive(
         ));
     }
     let rules = if is_administration {
-        routine
+        administration_rules
     } else {
         activity.selection.rules.clone()
     };
@@ -237,8 +239,8 @@ fn derive(
         description: describe(&matchers),
         matchers: matchers.iter().map(ToString::to_string).collect(),
         warnings: activity.warnings(origin, &rules, &matchers),
-        // A correlation has no condition to append to.
-        rule_file: rule_file::write(&rules, &predicates)
+        // The rule file appends to each rule's condition, which correlation rules don't have.
+        rule_file: rule_file::generate(&rules, &predicates)
             .filter(|_| rules.is_disjoint(correlations)),
         rules: rules.into_iter().collect(),
         administration: is_login.then_some(is_administration),
@@ -423,8 +425,9 @@ impl Selector {
             }
             OriginKind::KubernetesUser => exact_fields.extend(audit_fields(&alert)),
             OriginKind::Container => {
-                // A container with a generated name is identified by its image, but a named
-                // container from the same image is a different origin, so always match on the name.
+                // A container with a generated name is identified by its image. Even then, match on
+                // the name as well, because a named container from the same image is a different
+                // origin.
                 let is_named = alert.container() == alert.text("container.name");
                 exact_fields.extend(if is_named {
                     &CONTAINER[..1]
@@ -550,7 +553,8 @@ impl Activity {
             );
         }
 
-        // A job's command often includes the hostname, so it may differ between incidents.
+        // A job's name is its command, which often includes the hostname. Collect the names
+        // separately so that different names don't prevent merging the incidents.
         let mut job_names = BTreeSet::new();
         let mut combined: Option<Self> = None;
         for (incident, variants) in by_origin.into_values() {

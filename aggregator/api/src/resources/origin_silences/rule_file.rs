@@ -1,7 +1,8 @@
-//! Writes a proposed silence as a rule file, for sites that keep their tuning in Git.
+//! Generates a rule file from a proposed silence, for teams that keep their rule tuning in Git.
 //!
-//! The file appends to each rule's condition. Falco's `exceptions` can't require that a field is
-//! missing, which is what distinguishes a login from the same user's tmux session.
+//! The file appends to each rule's condition instead of using Falco's `exceptions`. An exception
+//! can't require a field to be missing, and a missing field is what distinguishes a login from the
+//! same user's tmux session.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -12,7 +13,7 @@ use super::Predicate;
 
 /// Returns a rule file that exempts events matching all `predicates` from `rules`. Returns `None`
 /// if the alerts don't come from rule files.
-pub(super) fn write(rules: &BTreeSet<String>, predicates: &[Predicate]) -> Option<String> {
+pub(super) fn generate(rules: &BTreeSet<String>, predicates: &[Predicate]) -> Option<String> {
     let source = predicates
         .iter()
         .find(|predicate| predicate.field == "source")?;
@@ -95,9 +96,9 @@ mod tests {
         - {list: shells, items: [sh, '"a b"']}
         - {rule: "It's: #1", desc: d, condition: evt.type = execve, output: o, priority: INFO}"#;
 
-    /// Generates and loads a rule file for the `accepted` origin names, and returns which of
-    /// `names` no longer alert.
-    fn excluded(accepted: &[&str], names: &[Value]) -> Vec<Value> {
+    /// Generates and loads a rule file that exempts the `exempt` origin names, and returns the
+    /// `names` that no longer alert.
+    fn excluded(exempt: &[&str], names: &[Value]) -> Vec<Value> {
         let predicate = |field, values: &[&str]| {
             any_of(
                 field,
@@ -106,16 +107,16 @@ mod tests {
         };
         let predicates = [
             predicate("source", &["syscall"]),
-            predicate("origin.name", accepted),
+            predicate("origin.name", exempt),
         ];
-        let file = write(&["It's: #1".to_owned()].into(), &predicates).unwrap();
+        let file = generate(&["It's: #1".to_owned()].into(), &predicates).unwrap();
 
         let files = [RULES.to_owned(), file].map(|text| RuleFile {
             name: "f".into(),
             text,
         });
         let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
-        assert_eq!(rules.rules().len(), 1, "{accepted:?}: {report:?}");
+        assert_eq!(rules.rules().len(), 1, "{exempt:?}: {report:?}");
         let context = OutputContext::new("".into(), jiff::tz::TimeZone::UTC);
         let mut engine = Engine::new(rules, context);
 

@@ -16,12 +16,12 @@ pub(crate) fn describe<'a>(matchers: impl IntoIterator<Item = &'a Matcher>) -> S
     let rules = rest.take_rules();
     let origin = rest.take_origin().or_else(|| rest.take_workload());
     let hosts = match rest.take_values("hostname") {
-        Some(hosts) => format!(", on {}", list(&hosts, "and")),
+        Some(hosts) => format!(", on {}", format_list(&hosts, "and")),
         None if rest.has_field("hostname") => String::new(),
         None => ", on all hosts".to_owned(),
     };
 
-    // These matchers only rule out other kinds of origin.
+    // Omit the matchers on `source` and on empty fields, which only rule out other kinds of origin.
     if origin.is_some()
         || rest
             .0
@@ -72,7 +72,7 @@ impl RemainingMatchers<'_> {
             }
             Some(rules) => {
                 let quoted = rules.iter().map(|rule| format!("\"{rule}\""));
-                list(&Vec::from_iter(quoted), "and")
+                format_list(&Vec::from_iter(quoted), "and")
             }
         }
     }
@@ -89,7 +89,7 @@ impl RemainingMatchers<'_> {
         // All three fields need a matcher. Otherwise, the silence isn't limited to specific
         // origins.
         let mut rest = Self(self.0.clone());
-        let mut take = |field| Some(list(&rest.take_values(field)?, "or").into());
+        let mut take = |field| Some(format_list(&rest.take_values(field)?, "or").into());
         let origin = Origin {
             key: OriginKey(0),
             kind,
@@ -151,7 +151,7 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
     Some(values)
 }
 
-fn list(values: &[String], conjunction: &str) -> String {
+fn format_list(values: &[String], conjunction: &str) -> String {
     // A wildcard can match anything, so never hide one behind "and 2 more".
     if values.len() > LISTED_MAX && !values.iter().any(|value| value.contains('*')) {
         let (listed, others) = values.split_at(LISTED_MAX);

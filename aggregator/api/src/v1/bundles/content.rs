@@ -34,7 +34,7 @@ pub(super) fn check(bundle: &Bundle) -> Result<ValidatedBundle, Vec<String>> {
 
     // Load the built-in rules first so that the bundle can extend them.
     let mut files = if bundle.builtin {
-        builtin()
+        builtin_files()
     } else {
         Vec::new()
     };
@@ -75,7 +75,7 @@ pub(super) fn check(bundle: &Bundle) -> Result<ValidatedBundle, Vec<String>> {
     })
 }
 
-fn builtin() -> Vec<RuleFile> {
+fn builtin_files() -> Vec<RuleFile> {
     let files = BUILTIN.files().filter(|file| {
         file.path()
             .extension()

@@ -73,8 +73,8 @@ pub(crate) async fn diff(
         .map(Json)
 }
 
-/// Validates a bundle and starts its rollout. Whether the signer is trusted is up to the agents,
-/// which hold the list of trusted keys.
+/// Validates a bundle and starts its rollout. The agents decide whether to trust the signer,
+/// because they hold the list of trusted keys.
 pub(crate) async fn push(
     principal: Principal,
     State(api): State<Arc<Api>>,

@@ -1,4 +1,6 @@
 //! Loads an incident's activity and reports any gaps in it.
+//!
+//! Activity is stored as messages, each containing a batch of journal entries from one host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -74,7 +76,7 @@ pub(super) async fn read(
         .map_err(|_| search::SHUTTING_DOWN)
 }
 
-/// Returns an incident's stored entries and a message for each possible gap.
+/// Returns an incident's stored entries and an explanation of each possible gap.
 async fn read_stored(
     api: &Api,
     principal: &Principal,
@@ -145,15 +147,15 @@ impl StoredActivity {
         Ok(stored)
     }
 
-    /// Appends matching entries until a message, entry or byte limit is reached. Each call gets
-    /// `1 / parts` of each limit.
+    /// Appends matching entries until a message, entry or byte limit is reached. Each limit is
+    /// divided by the number of `partitions`.
     fn read_partition(
         &mut self,
         history: &dyn Backend,
         mut query: Query,
-        parts: usize,
+        partitions: usize,
     ) -> Result<(), HistoryError> {
-        let entries_max = self.entries.len() + ENTRIES_MAX / parts;
+        let entries_max = self.entries.len() + ENTRIES_MAX / partitions;
         let mut messages = 0;
         let mut bytes = 0;
 
@@ -162,8 +164,8 @@ impl StoredActivity {
             self.has_gap |= page.missing.is_some();
             for message in &page.alerts {
                 let (hostname, entries) = parse(&message.alert_json);
-                let is_full = messages >= MESSAGES_MAX / parts
-                    || bytes >= BYTES_MAX / parts
+                let is_full = messages >= MESSAGES_MAX / partitions
+                    || bytes >= BYTES_MAX / partitions
                     || self.entries.len() >= entries_max;
                 if is_full {
                     self.truncated_at
@@ -212,7 +214,7 @@ fn sort_key(record: &JournalRecord) -> (u64, &str, u32, i32, &str) {
     (*time_unix_micros, &record.hostname, *pid, *kind, target)
 }
 
-/// Returns a message for each reason that commands may be missing.
+/// Returns an explanation for each reason that commands may be missing.
 fn describe_gaps(
     api: &Api,
     incident: &Incident,

@@ -37,7 +37,8 @@ const FILE_FIELDS: &[&str] = &[
 ];
 
 const ARTIFACTS_PER_KIND_MAX: usize = 20;
-/// Longer values are skipped because search conditions have a length limit.
+/// Maximum artifact length. Longer values are skipped because search conditions have a length
+/// limit.
 const VALUE_BYTES_MAX: usize = 512;
 /// Maximum number of other hosts or workloads listed by name for an artifact.
 const NAMES_MAX: usize = 3;

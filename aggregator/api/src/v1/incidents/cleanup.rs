@@ -102,11 +102,12 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
         classify_written_file(path).or(is_program.then_some(CleanupKind::Program))
     };
 
-    // The write can precede the read because the shell opens redirected output before the exec.
+    // Find the processes that copy secrets in a separate pass. A process's write can precede its
+    // read, because the shell opens redirected output before the exec.
     let copying_processes: HashSet<_> = entries
         .iter()
         .filter(|record| record.entry.kind() == Kind::ReadSecret)
-        .filter(|record| is_one_of(&COPIERS, &record.entry.command_line))
+        .filter(|record| runs_one_of(&COPIERS, &record.entry.command_line))
         .map(|record| (&record.hostname, record.entry.pid))
         .collect();
 
@@ -114,7 +115,7 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
     for JournalRecord { hostname, entry } in entries {
         // A process controls its own name, so an attacker can pose as an authenticator to keep a
         // secret off the cleanup list. The read still appears in the incident's command list.
-        let is_authenticator = is_one_of(&AUTHENTICATORS, &entry.command_line);
+        let is_authenticator = runs_one_of(&AUTHENTICATORS, &entry.command_line);
         let is_copying = copying_processes.contains(&(hostname, entry.pid));
 
         let kind = match entry.kind() {
@@ -236,7 +237,7 @@ fn classify_written_file(path: &str) -> Option<CleanupKind> {
     }
 }
 
-fn is_one_of(programs: &[&str], command_line: &str) -> bool {
+fn runs_one_of(programs: &[&str], command_line: &str) -> bool {
     let program = command_line.split([' ', ':', '-']).next();
     program.is_some_and(|program| programs.contains(&program))
 }

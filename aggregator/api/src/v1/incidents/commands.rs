@@ -231,8 +231,8 @@ fn pid_and_start(process: &ProcessSummary) -> (u32, u64) {
 
 /// Returns whether a `sh -c` argument consists solely of the executed command. An exec's command
 /// line has no quotes and omits the program's directory.
-fn is_same_command(text: &str, exec: &JournalEntry) -> bool {
-    let unquoted = text.replace(['\'', '"'], "");
+fn is_same_command(argument: &str, exec: &JournalEntry) -> bool {
+    let unquoted = argument.replace(['\'', '"'], "");
     let before = unquoted.trim().strip_suffix(&exec.command_line);
     before
         .is_some_and(|before| before.is_empty() || (before.ends_with('/') && !before.contains(' ')))
@@ -263,7 +263,7 @@ fn add_all(list: &mut Vec<String>, items: impl IntoIterator<Item = String>) -> u
     omitted
 }
 
-/// Merges the findings, connections, domains and files from `other` into `command`.
+/// Merges the findings, connections, listeners, domains and files from `other` into `command`.
 fn merge(command: &mut rest::Command, other: rest::Command) {
     add_findings(&mut command.findings, other.findings);
     command.omitted += other.omitted
@@ -304,12 +304,12 @@ fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
         // that the finding keeps its timestamp. A shell's own activity between commands doesn't
         // count as a loop.
         let last = rows.last().copied().filter(|last| {
-            let is_known = command
+            let has_no_new_findings = command
                 .findings
                 .iter()
                 .all(|finding| folded[*last].findings.contains(finding));
             let is_loop = rows.len() >= ROWS_PER_COMMAND_MAX && !command.started_earlier;
-            is_known && (*last + 1 == folded.len() || is_loop)
+            has_no_new_findings && (*last + 1 == folded.len() || is_loop)
         });
         let Some(last) = last else {
             rows.push(folded.len());
@@ -317,11 +317,11 @@ fn fold(commands: impl Iterator<Item = rest::Command>) -> Vec<rest::Command> {
             continue;
         };
 
-        let first = &mut folded[last];
-        first.runs += u64::from(!command.started_earlier);
-        first.last_time.clone_from(&command.time);
-        first.failure.clone_from(&command.failure);
-        merge(first, command);
+        let row = &mut folded[last];
+        row.runs += u64::from(!command.started_earlier);
+        row.last_time.clone_from(&command.time);
+        row.failure.clone_from(&command.failure);
+        merge(row, command);
     }
     folded
 }
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn each_finding_has_one_row_without_a_journal() {
+    fn without_journal_only_first_alert_of_finding_adds_row() {
         check(
             "2 alert cat a: 0\n2 alert cat a: 1\n3 alert cat a: 0\n4 alert id: 2",
             &expect![[r#"

@@ -17,7 +17,7 @@ use crate::server::extract::Json;
 use crate::server::query;
 use crate::{Api, ApiError};
 
-/// How long to wait for an incident's latest alerts to reach the history, which is written four
+/// How long to wait for an incident's latest alerts to reach the history, which is updated four
 /// times per second.
 const HISTORY_WAIT_MAX: Duration = Duration::from_secs(2);
 const HISTORY_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -43,7 +43,8 @@ pub(crate) async fn triage(
             check_revision(incident, requested.revision)?;
         }
 
-        // The scope check only covered the current revision. Later findings may be out of scope.
+        // For a user with a scope, cap the revision at the one that `check_visible` checked,
+        // because later findings may be out of scope.
         let revision = if principal.access.scope.is_empty() {
             requested.revision
         } else {
@@ -77,7 +78,7 @@ pub(crate) async fn triage(
         .iter()
         .filter_map(|incident| incidents::get(&api, incident.id))
         .collect();
-    let visible = incidents::restrict(&api, &principal, updated).await?;
+    let visible = incidents::restrict_to_scope(&api, &principal, updated).await?;
     let results = visible
         .incidents
         .iter()
@@ -139,8 +140,8 @@ fn parse_decision(body: &rest::NewDecision) -> Result<Decision, ApiError> {
 
 /// Fails if the incident has gained findings since the revision that the user saw. The state
 /// machine also checks this, but its error doesn't identify the incident.
-fn check_revision(incident: &Incident, seen: Option<u64>) -> Result<(), ApiError> {
-    if seen.is_none_or(|seen| seen >= incident.revision) {
+fn check_revision(incident: &Incident, seen_revision: Option<u64>) -> Result<(), ApiError> {
+    if seen_revision.is_none_or(|seen| seen >= incident.revision) {
         return Ok(());
     }
     Err(ApiError::UnseenFindings {
@@ -163,7 +164,7 @@ async fn check_visible(
     }
 
     wait_for_history(api, targets).await;
-    let visible = incidents::restrict(api, principal, targets.to_vec()).await?;
+    let visible = incidents::restrict_to_scope(api, principal, targets.to_vec()).await?;
 
     for incident in targets {
         let part = visible.incidents.iter().find(|part| part.id == incident.id);

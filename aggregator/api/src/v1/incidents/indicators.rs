@@ -11,10 +11,11 @@ use tiercel_rest::{self as rest, IndicatorKind};
 
 use super::commands::{IncidentAlert, JournalRecord};
 
-/// Applies separately to routine and non-routine indicators.
+/// Maximum number of indicators of each kind. Routine and non-routine indicators are counted
+/// separately.
 const INDICATORS_PER_KIND_MAX: usize = 50;
 
-/// Longer values aren't searchable.
+/// Maximum length of an indicator. Longer values aren't searchable.
 const VALUE_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Default)]
@@ -22,7 +23,7 @@ struct Collector<'a> {
     indicators: Vec<rest::Indicator>,
     /// Files written during the incident. Their hashes are never routine, even at a system binary's
     /// path.
-    written: HashSet<&'a str>,
+    written_paths: HashSet<&'a str>,
 }
 
 /// Returns the indicators sorted by kind and then by first use. Alerts are processed first so that
@@ -36,7 +37,7 @@ pub(super) fn find(
     let writes = entries().filter(|entry| entry.kind() == Kind::Write);
     let mut collector = Collector {
         indicators: Vec::new(),
-        written: writes.map(|entry| &*entry.target).collect(),
+        written_paths: writes.map(|entry| &*entry.target).collect(),
     };
 
     for address in origin.addresses().filter_map(|text| text.parse().ok()) {
@@ -114,7 +115,7 @@ impl Collector<'_> {
     }
 
     fn add_hash(&mut self, sha256: &str, path: &str) {
-        let is_routine = is_system_program(path) && !self.written.contains(path);
+        let is_routine = is_system_program(path) && !self.written_paths.contains(path);
         self.add(IndicatorKind::Hash, sha256, path, is_routine);
     }
 

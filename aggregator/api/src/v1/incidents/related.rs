@@ -87,7 +87,7 @@ pub(super) async fn find(
         }
     });
 
-    let mut visible = incidents::restrict(api, principal, candidates)
+    let mut visible = incidents::restrict_to_scope(api, principal, candidates)
         .await?
         .incidents;
     visible.sort_by_cached_key(|other| {
@@ -141,7 +141,7 @@ async fn find_by_indicators(
     };
     search::run_in(api, api.history.activity(), query, move |history, query| {
         // Stored activity is tagged with its hashes and URLs.
-        let others_with = |indicators: &[rest::Indicator]| {
+        let find_other_incidents = |indicators: &[rest::Indicator]| {
             let tags = Vec::from_iter(indicators.iter().map(|indicator| quote(&indicator.value)))
                 .join(",");
             let Ok(condition) = SearchCondition::parse(&format!("tags intersects ({tags})")) else {
@@ -154,14 +154,14 @@ async fn find_by_indicators(
             Ok::<_, HistoryError>(Vec::from_iter(found.into_keys().filter(|id| *id != own_id)))
         };
 
-        // Fast path: most incidents share no indicators, which a single combined search can
-        // confirm.
+        // Fast path: most incidents share no indicators, so first search for all of the indicators
+        // together.
         let mut shared = HashMap::new();
-        if others_with(&candidates)?.is_empty() {
+        if find_other_incidents(&candidates)?.is_empty() {
             return Ok(shared);
         }
         for indicator in &candidates {
-            let others = others_with(std::slice::from_ref(indicator))?;
+            let others = find_other_incidents(std::slice::from_ref(indicator))?;
             for id in others
                 .iter()
                 .filter(|_| others.len() <= INDICATOR_MATCHES_MAX)

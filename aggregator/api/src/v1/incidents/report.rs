@@ -29,7 +29,7 @@ pub(super) struct Report {
     pub(super) entries: Vec<TimelineEntry>,
     /// Matches all of the incident's alerts that are visible to the user.
     query: Query,
-    /// The reason that the timeline is incomplete, if any.
+    /// Why the timeline is incomplete, or `None` if it is complete.
     missing: Option<String>,
 }
 
@@ -83,7 +83,8 @@ impl Report {
         let Some(first) = self.entries.first() else {
             return Ok(());
         };
-        let Some(query) = silenced::search(&self.incident, &first.alert, principal.filter()?)?
+        let Some(query) =
+            silenced::alerts_query(&self.incident, &first.alert, principal.filter()?)?
         else {
             return Ok(());
         };
@@ -195,12 +196,12 @@ impl Report {
             };
             let finding_repeats = repeats.alerts.iter().filter(in_finding);
 
-            let mut positions = BTreeSet::new();
+            let mut seen_cursors = BTreeSet::new();
             for stored in [&entry.stored, &entry.latest]
                 .into_iter()
                 .chain(finding_repeats)
             {
-                let alert = positions.insert(stored.cursor).then(|| parse(stored));
+                let alert = seen_cursors.insert(stored.cursor).then(|| parse(stored));
                 known.extend(alert.flatten().map(|alert| IncidentAlert {
                     alert,
                     sender: stored.sender.clone(),
@@ -272,12 +273,13 @@ struct StoredFindings {
 
 impl StoredFindings {
     /// Counts the matching findings and loads the first and latest alert for the most severe ones.
-    /// For a scoped user, also counts the visible part of the incident.
+    /// If `count_visible` is set, also counts the part of the incident that is within the user's
+    /// scope.
     fn read(
         history: &dyn Backend,
         query: &Query,
         now: UnixMillis,
-        has_scope: bool,
+        count_visible: bool,
     ) -> Result<Self, HistoryError> {
         let (counts, is_complete) = history.findings(query, now)?;
 
@@ -285,15 +287,15 @@ impl StoredFindings {
         let mut by_severity: Vec<&FindingCounts> = counts.values().collect();
         by_severity
             .sort_unstable_by_key(|finding| (finding.priority, finding.oldest, finding.newest));
-        let positions: BTreeSet<_> = by_severity
+        let cursors: BTreeSet<_> = by_severity
             .iter()
             .take(ENTRIES_MAX)
             .flat_map(|finding| [finding.oldest, finding.newest])
             .collect();
-        let alerts = history.alerts_at(&Vec::from_iter(positions))?;
+        let alerts = history.alerts_at(&Vec::from_iter(cursors))?;
 
         // The query covers a single incident, so there is at most one result.
-        let visible = if has_scope {
+        let visible = if count_visible {
             let (incidents, _) = history.incidents(query)?;
             incidents.into_values().next()
         } else {
@@ -313,7 +315,7 @@ impl StoredFindings {
         self.counts.values().map(|finding| finding.alerts).sum()
     }
 
-    /// Returns the reason that the timeline is incomplete, if any.
+    /// Explains why the timeline is incomplete, or returns `None` if it is complete.
     fn incomplete_reason(&self, expected_alerts: u64) -> Option<String> {
         let findings = self.counts.len();
         let stored = self.count_alerts();

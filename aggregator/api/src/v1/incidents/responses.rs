@@ -128,7 +128,7 @@ pub(crate) async fn undo(
     let before = format!(
         "incident {}: {} {}",
         host.incident,
-        running::name_of::<Action>(active.action),
+        running::enum_name::<Action>(active.action),
         active.target_description
     );
     let change = Change::new("undo response", object, before, &requester.note);
@@ -254,7 +254,7 @@ impl Host {
             .commands
             .retain(|command| !self.has_scope || self.is_visible_command(command));
         Ok(Json(rest::ResponseResult {
-            result: running::name_of::<Outcome>(result.outcome).into(),
+            result: running::enum_name::<Outcome>(result.outcome).into(),
             text: result.text,
             commands: result.commands,
             processes: result.processes,

@@ -139,8 +139,9 @@ fn describe(
     }
 }
 
-/// Returns the API name of a protobuf enum value, or `unknown` for one from a newer agent.
-pub(super) fn name_of<T: TryFrom<i32> + Into<&'static str>>(number: i32) -> &'static str {
+/// Returns the API name of a protobuf enum value, or `unknown` for an unrecognized value from a
+/// newer agent.
+pub(super) fn enum_name<T: TryFrom<i32> + Into<&'static str>>(number: i32) -> &'static str {
     T::try_from(number).map_or("unknown", Into::into)
 }
 
@@ -164,7 +165,7 @@ fn describe_capabilities(
         .into_iter()
         .map(|active| rest::ActiveAction {
             id: active.id,
-            action: name_of::<Action>(active.action).into(),
+            action: enum_name::<Action>(active.action).into(),
             target: active.target_description,
             requester: active.requester,
             expires_at: format_time(

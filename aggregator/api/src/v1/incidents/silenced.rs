@@ -13,14 +13,14 @@ use crate::server::query;
 /// How far the timeline reaches back before the incident's first alert.
 const LOOKBACK_MS: u64 = 3_600_000;
 
-/// Returns a search for silenced alerts with the same origin fields as `example`, one of the
+/// Returns a query for silenced alerts with the same origin fields as `example`, one of the
 /// incident's alerts. Returns `None` if the incident has no single origin.
-pub(super) fn search(
+pub(super) fn alerts_query(
     incident: &Incident,
     example: &Alert,
     mut filter: Filter,
 ) -> Result<Option<Query>, ApiError> {
-    let Some(matchers) = origin_silences::same_origin(&incident.origin, example) else {
+    let Some(matchers) = origin_silences::same_origin_matchers(&incident.origin, example) else {
         return Ok(None);
     };
     let is_silenced =
@@ -36,8 +36,8 @@ pub(super) fn search(
     }))
 }
 
-/// Returns whether an alert really has the incident's origin. Unlike the search, this considers the
-/// sender, so one node can't plant alerts in another node's timeline.
+/// Returns whether an alert really has the incident's origin. Unlike [`alerts_query`], this
+/// considers the sender, so one node can't plant alerts in another node's timeline.
 pub(super) fn has_origin(incident: &Incident, alert: &Alert, sender: &Sender) -> bool {
     let stored = StoredAlert::new(alert, sender.clone(), Vec::new().into());
     stored.origin.key == incident.origin.key

@@ -15,7 +15,7 @@ use tiercel_http_client::{
 
 use super::credentials::{CredentialSource, Role};
 use crate::DeliveryError;
-use crate::receivers::batches::retryable;
+use crate::receivers::batches::into_retryable;
 use crate::receivers::cloud::{Environment, Ring};
 
 /// The signing region for AWS-compatible services that don't have regions.
@@ -70,13 +70,13 @@ pub(super) fn region_from_arn(arn: &str) -> Option<&str> {
 }
 
 impl AwsOptions {
-    /// Resolves the region and returns a credential source for it. `region` comes from the
+    /// Resolves the region and returns a credential source for it. `resource_region` comes from the
     /// resource's ARN or URL, if available. `is_aws` is `false` when a custom `url` is configured,
     /// which is the only case where the region is optional.
     pub(super) fn credentials(
         self,
         environment: Environment,
-        region: Option<&str>,
+        resource_region: Option<&str>,
         is_aws: bool,
     ) -> Result<CredentialSource, OptionError> {
         // The `region` option overrides the resource's region. Non-AWS services get a fallback
@@ -84,7 +84,7 @@ impl AwsOptions {
         let region = self
             .region
             .as_deref()
-            .or(region)
+            .or(resource_region)
             .or(environment.variable("AWS_REGION"))
             .or(environment.variable("AWS_DEFAULT_REGION"))
             .or((!is_aws).then_some(FALLBACK_REGION))
@@ -197,7 +197,7 @@ impl AwsClient {
     ) -> Result<Response, DeliveryError> {
         let request = self.sign(method, path, headers, body).await;
         let request = request.map_err(|error| DeliveryError::retryable(false, error))?;
-        self.http.send(request).await.map_err(retryable)
+        self.http.send(request).await.map_err(into_retryable)
     }
 
     /// Builds a request and signs its headers and body with AWS Signature Version 4.

@@ -83,7 +83,7 @@ impl CredentialSource {
             .await
             .context("failed to load AWS credentials")?;
         if let Some(role) = &self.role {
-            let assumed = self.assume(role, &credential).await;
+            let assumed = self.assume_role(role, &credential).await;
             credential = assumed.with_context(|| format!("failed to assume role {}", role.arn))?;
         }
 
@@ -110,7 +110,7 @@ impl CredentialSource {
                 .context("web identity from AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN");
         }
 
-        if let Some(profile) = self.profile().await? {
+        if let Some(profile) = self.describe_profile().await? {
             // Disable every provider in the default chain except the profile.
             let provider = DefaultCredentialProvider::builder()
                 .no_env()
@@ -142,7 +142,7 @@ impl CredentialSource {
 
     /// If credentials come from a profile in the shared AWS files, returns a description of it for
     /// error messages.
-    async fn profile(&self) -> anyhow::Result<Option<String>> {
+    async fn describe_profile(&self) -> anyhow::Result<Option<String>> {
         let context = self.environment.context();
         let credentials_file = shared_file(
             &context,
@@ -171,11 +171,11 @@ impl CredentialSource {
             .await
             .with_context(|| files.clone())?;
 
-        // A credentials file or named profile is always used. Otherwise, the profile must define an
-        // identity, since `~/.aws/config` might only set a region.
-        let is_source =
+        // Always use the profile if there is a credentials file or `AWS_PROFILE` is set. Otherwise,
+        // use it only if it defines an identity, since `~/.aws/config` might just set a region.
+        let uses_profile =
             has_file_or_profile_name || IDENTITY_KEYS.iter().any(|key| profile.get(key).is_some());
-        Ok(is_source.then(|| {
+        Ok(uses_profile.then(|| {
             format!(
                 "access key or role from profile `{}` in {files}",
                 profile.name()
@@ -184,7 +184,11 @@ impl CredentialSource {
     }
 
     /// Exchanges `credential` for temporary role credentials via STS.
-    async fn assume(&self, role: &Role, credential: &Credential) -> anyhow::Result<Credential> {
+    async fn assume_role(
+        &self,
+        role: &Role,
+        credential: &Credential,
+    ) -> anyhow::Result<Credential> {
         let mut source =
             StaticCredentialProvider::new(&credential.access_key_id, &credential.secret_access_key);
         if let Some(token) = &credential.session_token {

@@ -68,8 +68,9 @@ impl ReceiverConfig for LambdaConfig {
 }
 
 impl Service for Function {
-    // The limit is 6 MB (https://docs.aws.amazon.com/lambda/latest/dg/gettingstarted-limits.html).
-    // Leave room for commas and UUIDs.
+    // The payload limit is 6 MB
+    // (https://docs.aws.amazon.com/lambda/latest/dg/gettingstarted-limits.html). Leave room for the
+    // commas between alerts and the UUID that is added to each alert.
     const BYTES_MAX: usize = 5_000_000;
 
     fn target(&self) -> String {

@@ -15,7 +15,7 @@ use super::client::AwsOptions;
 use super::credentials::CredentialSource;
 use crate::receivers::cloud::{Environment, Ring};
 
-/// Matches the AWS signer libraries.
+/// The same lifetime that AWS's signer libraries use.
 const TOKEN_LIFETIME: Duration = Duration::from_mins(15);
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]

@@ -13,7 +13,7 @@ use tiercel_alert::Priority;
 
 use crate::receivers::batches::Item;
 
-/// [`parquet()`] must write the columns in this order.
+/// The Parquet schema. [`encode_parquet`] must write the columns in this order.
 const SCHEMA: &str = "message detection_finding {
     required int32 activity_id;
     required int32 category_uid;
@@ -51,7 +51,7 @@ pub(super) fn event_time_ms(item: &Item) -> i64 {
 }
 
 /// Encodes `items` as a Parquet file with one row per item.
-pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
+pub(super) fn encode_parquet(items: &[&Item]) -> Result<Vec<u8>> {
     let properties = WriterProperties::builder()
         .set_compression(Compression::SNAPPY)
         .build();

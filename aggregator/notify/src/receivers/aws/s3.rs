@@ -50,7 +50,7 @@ pub(super) struct Bucket {
 }
 
 #[derive(Debug)]
-struct JsonObjects {
+struct S3Service {
     bucket: Bucket,
     prefix: String,
     batching: Batching,
@@ -72,7 +72,7 @@ impl ReceiverConfig for S3Config {
             context.mode,
         )?;
         Ok(BatchReceiver::build(
-            JsonObjects {
+            S3Service {
                 bucket,
                 prefix: self.prefix,
                 batching,
@@ -139,7 +139,7 @@ impl Bucket {
     }
 }
 
-impl Service for JsonObjects {
+impl Service for S3Service {
     const BYTES_MAX: usize = 64 << 20;
 
     fn target(&self) -> String {

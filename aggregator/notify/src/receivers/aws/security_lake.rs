@@ -44,7 +44,7 @@ pub(crate) struct SecurityLakeConfig {
 }
 
 #[derive(Debug)]
-struct Source {
+struct CustomSource {
     bucket: Bucket,
     /// The part of the object key before the day: prefix, region and account.
     partition: String,
@@ -72,7 +72,7 @@ impl ReceiverConfig for SecurityLakeConfig {
             context.mode,
         )?;
         Ok(BatchReceiver::build(
-            Source {
+            CustomSource {
                 bucket,
                 partition,
                 batching,
@@ -82,7 +82,7 @@ impl ReceiverConfig for SecurityLakeConfig {
     }
 }
 
-impl Service for Source {
+impl Service for CustomSource {
     const BYTES_MAX: usize = 64 << 20;
 
     fn target(&self) -> String {
@@ -99,7 +99,8 @@ impl Service for Source {
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async move {
-            // Security Lake expects one object per day, with events in chronological order.
+            // Security Lake expects each object to hold events from a single day, in chronological
+            // order.
             let mut days: BTreeMap<String, Vec<&Item>> = BTreeMap::new();
             for item in items {
                 let time = rfc3339(UnixMillis(ocsf::event_time_ms(item).unsigned_abs()));
@@ -116,7 +117,7 @@ impl Service for Source {
                 );
                 items.sort_by_key(|item| ocsf::event_time_ms(item));
                 let may_have_arrived = false;
-                let content = ocsf::parquet(&items)
+                let content = ocsf::encode_parquet(&items)
                     .map_err(|error| DeliveryError::retryable(may_have_arrived, error))?;
                 self.bucket
                     .put(&key, "application/vnd.apache.parquet", content)

@@ -50,7 +50,7 @@ impl ReceiverConfig for SnsConfig {
     const EXAMPLE: &'static str = "topic_arn: arn:aws:sns:eu-central-1:123456789012:alerts";
     type Shared = HttpOptions;
 
-    // Most topics have human subscribers.
+    // Default to notifications because most topics have human subscribers.
     const MODES: &'static [Mode] = &[Mode::Notify, Mode::Archive];
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
@@ -70,7 +70,7 @@ impl ReceiverConfig for SnsConfig {
 
 impl Topic {
     /// Returns the form-encoded body of a `PublishBatch` request. Each entry's ID is its index.
-    fn form(&self, items: &[Item]) -> String {
+    fn publish_batch_body(&self, items: &[Item]) -> String {
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.extend_pairs([
             ("Action", "PublishBatch"),
@@ -192,17 +192,22 @@ impl Service for Topic {
             )];
             let response = self
                 .client
-                .send(Method::POST, "/", &headers, self.form(items).into_bytes())
+                .send(
+                    Method::POST,
+                    "/",
+                    &headers,
+                    self.publish_batch_body(items).into_bytes(),
+                )
                 .await?;
 
             let text = read_text(response).await?;
             // The `Failed` element has one `member` per rejected entry.
-            let failed = element(&text, "Failed")
+            let failed = xml_element_text(&text, "Failed")
                 .unwrap_or_default()
                 .split("</member>")
                 .filter_map(|entry| {
-                    let index = element(entry, "Id")?.parse().ok()?;
-                    let value = |name| element(entry, name).unwrap_or_default();
+                    let index = xml_element_text(entry, "Id")?.parse().ok()?;
+                    let value = |name| xml_element_text(entry, name).unwrap_or_default();
                     let reason = format!("{}: {}", value("Code"), value("Message"));
                     Some(ItemError {
                         index,
@@ -216,8 +221,8 @@ impl Service for Topic {
 }
 
 /// Returns the text of the first XML element called `name`. A substring search is enough because
-/// AWS responses have no attributes or comments.
-pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+/// the elements that we read have no attributes or comments.
+pub(super) fn xml_element_text<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     Some(rest.split_once(&format!("</{name}>"))?.0)
 }

@@ -21,25 +21,25 @@ use tiercel_state::{ArchiveAlert, UnixMillis};
 
 use super::client::{AwsClient, AwsOptions};
 use super::credentials::{CredentialSource, Role};
-use super::sns::element;
+use super::sns::xml_element_text;
 use crate::message::percent_encode;
 use crate::receivers::cloud::Environment;
 use crate::testing::{Server, environment, free_port};
 use crate::{Archive, DeliveryError, examples, testing};
 
-/// Generous because moto loads each service on first use.
+/// The request timeout, which is generous because moto loads each service on first use.
 const TIMEOUT: &str = "60s";
 
 const ROLE: &str = "arn:aws:iam::123456789012:role/alerts";
 
 /// An AWS-compatible server with a single account.
-struct Aws {
+struct AwsServer {
     server: Server,
     port: u16,
     directory: TempDir,
 }
 
-impl Aws {
+impl AwsServer {
     /// Starts moto, creates a user and writes the user's key to the credentials file. Returns
     /// `None` if moto is not installed.
     async fn start(port: u16) -> Option<Self> {
@@ -68,8 +68,8 @@ impl Aws {
         query(&iam, &policy).await;
         let key = query(&iam, "CreateAccessKey&UserName=tiercel&Version=2010-05-08").await;
         aws.write_credentials(
-            element(&key, "AccessKeyId").unwrap(),
-            element(&key, "SecretAccessKey").unwrap(),
+            xml_element_text(&key, "AccessKeyId").unwrap(),
+            xml_element_text(&key, "SecretAccessKey").unwrap(),
         );
         aws.set_signature_verification(true).await;
         Some(aws)
@@ -189,7 +189,7 @@ impl Aws {
         for key in list
             .split("<Contents>")
             .skip(1)
-            .map(|object| element(object, "Key").unwrap())
+            .map(|object| xml_element_text(object, "Key").unwrap())
         {
             // Keys consist of the prefix, the date (20xx) and an alert ID.
             assert!(
@@ -227,10 +227,10 @@ fn strings_at(values: &Value, key: &str) -> Vec<String> {
         .collect()
 }
 
-/// Tests `cloudwatch_logs`, `kinesis`, `s3`, `sns`, `sqs` against an emulator (moto).
+/// Tests `cloudwatch_logs`, `kinesis`, `s3`, `sns` and `sqs` against an emulator (moto).
 #[tokio::test]
 async fn each_service_stores_alerts_once_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else {
+    let Some(aws) = AwsServer::start(free_port()).await else {
         return;
     };
 
@@ -366,7 +366,7 @@ async fn minio_stores_each_batch_once_with_server() {
     let Some(server) = Server::start("minio", options.split(' '), port) else {
         return;
     };
-    let minio = Aws {
+    let minio = AwsServer {
         server,
         port,
         directory,
@@ -411,7 +411,7 @@ async fn minio_stores_each_batch_once_with_server() {
 /// Tests `lambda` against an emulator (moto).
 #[tokio::test]
 async fn invokes_lambda_function_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else {
+    let Some(aws) = AwsServer::start(free_port()).await else {
         return;
     };
     let lambda = aws.client("lambda");
@@ -458,10 +458,10 @@ const CREATE_BUCKET_BODY: &str = "<CreateBucketConfiguration><LocationConstraint
 #[tokio::test]
 async fn outages_and_bad_credentials_are_retryable_with_server() {
     let port = free_port();
-    let Some(aws) = Aws::start(port).await else {
+    let Some(aws) = AwsServer::start(port).await else {
         return;
     };
-    let create = async |aws: &Aws| {
+    let create = async |aws: &AwsServer| {
         drop(
             aws.client("s3")
                 .send(Method::PUT, "/alerts", &[], CREATE_BUCKET_BODY.into())
@@ -492,7 +492,7 @@ async fn outages_and_bad_credentials_are_retryable_with_server() {
     }
 
     // Stop the server but keep the directory, which holds the archive's credentials.
-    let Aws {
+    let AwsServer {
         server, directory, ..
     } = aws;
     drop(server);
@@ -510,7 +510,7 @@ async fn outages_and_bad_credentials_are_retryable_with_server() {
 
     // The new server has a different key. The archive recovers once the credentials file is
     // updated.
-    let aws = Aws::start(port).await.unwrap();
+    let aws = AwsServer::start(port).await.unwrap();
     create(&aws).await;
     fs::copy(
         aws.directory.path().join("credentials"),
@@ -524,7 +524,7 @@ async fn outages_and_bad_credentials_are_retryable_with_server() {
     );
 }
 
-fn source(
+fn credential_source(
     environment: Environment,
     credentials_file: Option<&Path>,
     role: Option<&str>,
@@ -557,12 +557,17 @@ async fn assert_temporary_credentials(source: CredentialSource) -> Credential {
 
 #[tokio::test]
 async fn assumes_role_using_key_or_web_identity_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else {
+    let Some(aws) = AwsServer::start(free_port()).await else {
         return;
     };
     let (url, path) = (aws.url(), aws.directory.path().join("credentials"));
     let sts = ("AWS_ENDPOINT_URL_STS", &*url);
-    assert_temporary_credentials(source(environment(&[sts]), Some(&path), Some(ROLE))).await;
+    assert_temporary_credentials(credential_source(
+        environment(&[sts]),
+        Some(&path),
+        Some(ROLE),
+    ))
+    .await;
     // Web identity requests are unsigned.
     aws.set_signature_verification(false).await;
     let pod = [
@@ -570,13 +575,13 @@ async fn assumes_role_using_key_or_web_identity_with_server() {
         ("AWS_WEB_IDENTITY_TOKEN_FILE", "/proc/self/comm"),
         ("AWS_ROLE_ARN", ROLE),
     ];
-    assert_temporary_credentials(source(environment(&pod), None, None)).await;
-    assert_temporary_credentials(source(environment(&pod), None, Some(ROLE))).await;
+    assert_temporary_credentials(credential_source(environment(&pod), None, None)).await;
+    assert_temporary_credentials(credential_source(environment(&pod), None, Some(ROLE))).await;
 }
 
 #[tokio::test]
 async fn assumes_role_using_external_id_via_proxy_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else {
+    let Some(aws) = AwsServer::start(free_port()).await else {
         return;
     };
 
@@ -616,7 +621,7 @@ async fn assumes_role_using_external_id_via_proxy_with_server() {
         };
         let credentials_file = None;
         let role = None;
-        source(environment, credentials_file, role)
+        credential_source(environment, credentials_file, role)
     };
     assert_temporary_credentials(with_profile("agreed")).await;
     let error = format!("{:#}", with_profile("guessed").get().await.unwrap_err());
@@ -660,7 +665,9 @@ fn serve_metadata() -> String {
             })).into_response()
         };
         match request.uri.path() {
-            "/container" if has_header("authorization", "of-pod") => credentials("container", 60),
+            "/container" if has_header("authorization", "pod-token") => {
+                credentials("container", 60)
+            }
             "/soon" => credentials("container", 1),
             // On EC2, the client gets a session token, then uses it to fetch its role name (`node`)
             // and the role's credentials.
@@ -678,13 +685,13 @@ fn serve_metadata() -> String {
 #[tokio::test]
 async fn caches_temporary_credentials_until_near_expiry() {
     let url = serve_metadata();
-    assert_temporary_credentials(source(
+    assert_temporary_credentials(credential_source(
         environment(&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url)]),
         None,
         None,
     ))
     .await;
-    let expiring_soon = source(
+    let expiring_soon = credential_source(
         environment(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &format!("{url}/soon"))]),
         None,
         None,
@@ -712,7 +719,7 @@ async fn uses_only_first_configured_credential_source() {
             "indented",
             key("default", "indented").replace("\naws", "\n  aws"),
         ),
-        ("token", "of-pod\n".to_owned()),
+        ("token", "pod-token\n".to_owned()),
         (
             "broken",
             "[default\naws_secret_access_key = SECRET".to_owned(),
@@ -749,7 +756,8 @@ async fn uses_only_first_configured_credential_source() {
         "AWS_WEB_IDENTITY_TOKEN_FILE=DIR/token",
         "AWS_WEB_IDENTITY_TOKEN_FILE=DIR/missing AWS_ROLE_ARN=ROLE",
         "AWS_WEB_IDENTITY_TOKEN_FILE=DIR/token AWS_ROLE_ARN=ROLE AWS_ENDPOINT_URL_STS=URL",
-        "AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container AWS_CONTAINER_AUTHORIZATION_TOKEN=of-pod",
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container \
+         AWS_CONTAINER_AUTHORIZATION_TOKEN=pod-token",
         "AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=DIR/token",
         "AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container",
         "credentials_file=DIR/keys AWS_ACCESS_KEY_ID=variable AWS_SECRET_ACCESS_KEY=SECRET",
@@ -771,7 +779,7 @@ async fn uses_only_first_configured_credential_source() {
                 .map(|pair| pair.split_once('=').unwrap())
                 .collect::<Vec<_>>(),
         );
-        let source = source(
+        let source = credential_source(
             env.clone(),
             env.variable("credentials_file").map(Path::new),
             env.variable("role_arn"),
@@ -827,7 +835,7 @@ async fn uses_only_first_configured_credential_source() {
           failed to load AWS credentials: web identity from AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN: failed to read web identity token file: failed to read DIR/missing: No such file or directory (os error 2)
         [AWS_WEB_IDENTITY_TOKEN_FILE=DIR/token AWS_ROLE_ARN=ROLE AWS_ENDPOINT_URL_STS=URL]
           failed to load AWS credentials: web identity from AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN: URL returned 401 Unauthorized
-        [AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container AWS_CONTAINER_AUTHORIZATION_TOKEN=of-pod]
+        [AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container AWS_CONTAINER_AUTHORIZATION_TOKEN=pod-token]
           container
         [AWS_CONTAINER_CREDENTIALS_FULL_URI=URL/container AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=DIR/token]
           container
@@ -851,7 +859,7 @@ async fn uses_only_first_configured_credential_source() {
 }
 
 /// Runs a Python script with the packages from `dev/setup.sh` and returns its stdout.
-fn python(script: &str, argument: &str) -> String {
+fn run_python(script: &str, argument: &str) -> String {
     let output = testing::command("python3")
         .args(["-c", script, argument])
         .output()
@@ -864,10 +872,10 @@ fn python(script: &str, argument: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Tests `security_lake` against an emulator (moto), and Apache Arrow as the reader.
+/// Tests `security_lake` against an emulator (moto), with Apache Arrow as the reader.
 #[tokio::test]
 async fn writes_one_parquet_file_per_day_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else {
+    let Some(aws) = AwsServer::start(free_port()).await else {
         return;
     };
     let s3 = aws.client("s3");
@@ -934,14 +942,14 @@ async fn writes_one_parquet_file_per_day_with_server() {
     for key in list
         .split("<Contents>")
         .skip(1)
-        .map(|object| element(object, "Key").unwrap())
+        .map(|object| xml_element_text(object, "Key").unwrap())
     {
         fs::write(
             &file,
             get(&format!("/lake/{}", key.replace('=', "%3D"))).await,
         )
         .unwrap();
-        text += &format!("{key}\n{}", python(script, file.to_str().unwrap()));
+        text += &format!("{key}\n{}", run_python(script, file.to_str().unwrap()));
     }
 
     // Three lines per object: its key, each alert's number and timestamp, and its first row.
@@ -957,7 +965,7 @@ async fn writes_one_parquet_file_per_day_with_server() {
 
 #[tokio::test]
 async fn sns_text_format_supports_filter_policies_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else {
+    let Some(aws) = AwsServer::start(free_port()).await else {
         return;
     };
     let (sns, sqs) = (aws.client("sns"), aws.client("sqs"));
@@ -1085,7 +1093,7 @@ signer._inject_signature_to_request(request, signer.signature(text, request))
 theirs = parse_qs(urlsplit(request.url).query)
 print(url.netloc, {key: value for key, value in ours.items() if theirs.get(key) != value}, theirs.keys() - ours.keys())";
     assert_eq!(
-        python(script, &token),
+        run_python(script, &token),
         "kafka.eu-west-3.amazonaws.com {'User-Agent': ['tiercel']} set()\n"
     );
 }

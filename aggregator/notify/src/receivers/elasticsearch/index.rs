@@ -72,8 +72,8 @@ impl Index {
         }
     }
 
-    /// Whether this receiver writes to `index`. For example, `falco-audit-2026.01.31` matches
-    /// `falco-*` but isn't ours.
+    /// Given an `index` that matches [`Self::pattern`], returns whether this receiver writes to it.
+    /// For example, `falco-audit-2026.01.31` matches `falco-*` but isn't ours.
     pub(super) fn owns(&self, index: &str) -> bool {
         let date = index.strip_prefix(self.prefix());
         !self.name.contains('%')

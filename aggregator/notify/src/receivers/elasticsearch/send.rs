@@ -1,4 +1,4 @@
-//! Sends batches through the bulk API and retries throttled alerts.
+//! Creates the index template, sends batches through the bulk API and retries transient failures.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -22,20 +22,20 @@ use tokio::sync::OnceCell;
 use super::index::Index;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Maximum number of bulk requests per batch. If the service is still busy after that, the whole
-/// batch is retried after a longer delay.
+/// Maximum number of bulk requests per batch. If some alerts still need a retry after that, the
+/// whole batch is retried after a longer delay.
 const REQUESTS_MAX: u32 = 4;
 
-/// Doubles with each retry.
+/// The delay before the first retry. It doubles with each retry.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The `output_fields` mapping types for Elasticsearch and OpenSearch. Each server rejects the
 /// other's type.
 const OBJECT_TYPES: [&str; 2] = ["flattened", "flat_object"];
 
-/// OpenSearch rejects the whole alert if an output field's name and value exceed Lucene's
-/// 32,766-byte term limit. An attacker could use a long command line to keep alerts out of the
-/// archive.
+/// The length to truncate output fields to after a rejection. OpenSearch rejects the whole alert if
+/// a field's name and value exceed Lucene's 32,766-byte term limit, so an attacker could otherwise
+/// use a long command line to keep alerts out of the archive.
 const FIELD_BYTES_MAX: usize = 30_000;
 
 /// Stores alerts with the bulk API.
@@ -164,7 +164,7 @@ impl ElasticsearchArchive {
 
     /// Sends one bulk request and returns a result per alert.
     async fn send_bulk(&self, alerts: &[&ArchiveAlert]) -> Result<Vec<ItemResult>, DeliveryError> {
-        let body: String = alerts.iter().map(|alert| self.lines(alert)).collect();
+        let body: String = alerts.iter().map(|alert| self.bulk_lines(alert)).collect();
         let request = self
             .client
             .post_to(self.bulk_url.clone())
@@ -188,7 +188,7 @@ impl ElasticsearchArchive {
     }
 
     /// Renders an alert's action and document lines.
-    fn lines(&self, alert: &ArchiveAlert) -> String {
+    fn bulk_lines(&self, alert: &ArchiveAlert) -> String {
         let time = Timestamp::from_nanosecond(alert.alert.time.0.into()).unwrap_or_default();
         let action =
             json!({"create": {"_index": self.index.name(time), "_id": alert.alert_id.to_string()}});
@@ -201,7 +201,7 @@ impl ElasticsearchArchive {
 
     /// Stores alerts. Rejected alerts with long fields are retried with those fields truncated.
     async fn store(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
-        let mut rejected = self.store_unchanged(alerts).await?;
+        let mut rejected = self.store_with_retries(alerts).await?;
 
         let mut truncated = Vec::new();
         for alert in alerts.iter().filter(|archived| {
@@ -217,14 +217,14 @@ impl ElasticsearchArchive {
         }
 
         if !truncated.is_empty() {
-            rejected.extend(self.store_unchanged(&truncated).await?);
+            rejected.extend(self.store_with_retries(&truncated).await?);
         }
         Ok(rejected)
     }
 
     /// Stores alerts without truncating their fields, retrying transient failures with backoff.
     /// Returns the permanently rejected alerts.
-    async fn store_unchanged(
+    async fn store_with_retries(
         &self,
         alerts: &[ArchiveAlert],
     ) -> Result<Vec<RejectedAlert>, DeliveryError> {

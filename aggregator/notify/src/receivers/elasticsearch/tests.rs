@@ -377,8 +377,8 @@ async fn opensearch_stores_each_alert_once_with_server() {
         );
     }
 
-    // The operator already has templates with the `mine` alias for prefixes `a` and `b`, an index
-    // for `c`, and a template for `d-audit`.
+    // Simulate an operator's existing setup: templates with the `mine` alias for prefixes `a` and
+    // `b`, an index for `c`, and a template for `d-audit`.
     let operator_template = |pattern| json!({"index_patterns": [pattern], "priority": 1, "template": {"aliases": {"mine": {}}}});
     let client = tiercel_http_client::HttpOptions {
         url: Some(url.clone()),

@@ -19,7 +19,8 @@ use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
 /// Owner-only, because alerts contain usernames, paths and command lines.
 const FILE_MODE: u32 = 0o600;
 
-/// A write that times out can't be canceled and may still succeed later.
+/// How long to wait for a write. A write that times out can't be canceled and may still succeed
+/// later.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Appends lines to a file. The file is reopened for each write, so it is recreated after rotation.
@@ -93,7 +94,7 @@ impl Archive for LineFile {
     }
 }
 
-/// A failed append, classified by whether any data was written.
+/// A failed append, classified by whether any data may have been written.
 #[derive(Debug)]
 enum WriteError {
     /// Nothing was written.

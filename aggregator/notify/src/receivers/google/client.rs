@@ -16,7 +16,7 @@ use tiercel_http_client::{HttpClient, HttpOptions, Method, OptionError, Url};
 use tokio::sync::Mutex;
 
 use crate::DeliveryError;
-use crate::receivers::batches::retryable;
+use crate::receivers::batches::into_retryable;
 use crate::receivers::cloud::{Environment, Ring};
 
 /// The metadata server, which issues tokens to VMs and pods
@@ -109,7 +109,11 @@ impl GoogleClient {
             request = request.bearer_auth(self.tokens.get().await.map_err(not_sent)?);
         }
 
-        self.http.send(request).await.map(drop).map_err(retryable)
+        self.http
+            .send(request)
+            .await
+            .map(drop)
+            .map_err(into_retryable)
     }
 }
 

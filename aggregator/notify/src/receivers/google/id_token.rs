@@ -20,8 +20,8 @@ use super::client::{CredentialsFile, METADATA_HOST, TokenSource};
 use crate::message::percent_encode;
 use crate::receivers::cloud::{Environment, Ring, TokenCache};
 
-/// A new token is valid for an hour, but the metadata server may return one with only a few minutes
-/// left.
+/// How long to cache a token. A new token is valid for an hour, but the metadata server may return
+/// one with only a few minutes left.
 const CACHE_TTL: Duration = Duration::from_mins(3);
 
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
@@ -159,8 +159,9 @@ impl IdTokenSource {
             .context("no token in response")
     }
 
-    /// Returns the workload's own access token, without impersonation. The service account may not
-    /// have permission to request ID tokens for itself.
+    /// Returns the workload's own access token, without impersonation. The service account's access
+    /// token isn't used because that account might not have permission to request ID tokens for
+    /// itself.
     async fn federated_token(&self) -> anyhow::Result<String> {
         let TokenSource {
             environment,

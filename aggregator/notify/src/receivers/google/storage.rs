@@ -70,7 +70,7 @@ impl ReceiverConfig for StorageConfig {
 }
 
 impl Service for Bucket {
-    // One object per batch.
+    // The maximum uncompressed size of one object.
     const BYTES_MAX: usize = 64 << 20;
 
     fn target(&self) -> String {

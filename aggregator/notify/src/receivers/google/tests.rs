@@ -23,7 +23,7 @@ use crate::{DeliveryError, examples, testing};
 const PUBSUB_EMULATOR: &str =
     "/usr/lib/google-cloud-sdk/platform/pubsub-emulator/bin/cloud-pubsub-emulator";
 
-async fn call(client: &HttpClient, method: Method, url: String, body: Value) -> Vec<u8> {
+async fn send_request(client: &HttpClient, method: Method, url: String, body: Value) -> Vec<u8> {
     let request = client.request(method, url.parse().unwrap());
     client
         .send(if body.is_null() {
@@ -132,9 +132,9 @@ async fn caches_access_token_until_near_expiry() {
 /// Follows https://google.aip.dev/auth/4117.
 #[tokio::test]
 async fn exchanges_workload_token() {
-    // The server exchanges only the workload token `of-pod` for an access token.
+    // The server issues an access token only in exchange for the workload token `pod-token`.
     let url = testing::serve(0, |_, body| {
-        if body.contains("token-exchange") && body.contains("of-pod") {
+        if body.contains("token-exchange") && body.contains("pod-token") {
             return Json(json!({"access_token": "federated", "expires_in": 3600})).into_response();
         }
         (
@@ -171,7 +171,7 @@ async fn exchanges_workload_token() {
         "{}",
         error().await
     );
-    fs::write(&token_file, "of-pod").unwrap();
+    fs::write(&token_file, "pod-token").unwrap();
     assert_eq!(source.get().await.unwrap(), "federated");
 }
 
@@ -281,7 +281,7 @@ async fn stores_each_batch_once_with_server() {
     }
     .client(&[])
     .unwrap();
-    call(
+    send_request(
         &client,
         Method::POST,
         format!("{url}/storage/v1/b?project=p"),
@@ -299,7 +299,7 @@ async fn stores_each_batch_once_with_server() {
 
     // Both alerts are in one object, whose name is the prefix plus the first alert's date, hour and
     // ID.
-    let objects = call(
+    let objects = send_request(
         &client,
         Method::GET,
         format!("{url}/storage/v1/b/alerts/o"),
@@ -314,7 +314,7 @@ async fn stores_each_batch_once_with_server() {
         "a b/2026/11/23/10/5Dw8mHX2wYZfADG6WaEB0l-3-1-1.json.gz"
     );
     let name = percent_encode(name);
-    let object = call(
+    let object = send_request(
         &client,
         Method::GET,
         format!("{url}/storage/v1/b/alerts/o/{name}?alt=media"),
@@ -368,8 +368,8 @@ async fn topic_gets_each_alert_once_with_server() {
         "projects/p/topics/alerts",
         format!("{url}/v1/projects/p/subscriptions/archive"),
     );
-    call(&client, Method::PUT, format!("{url}/v1/{topic}"), json!({})).await;
-    call(
+    send_request(&client, Method::PUT, format!("{url}/v1/{topic}"), json!({})).await;
+    send_request(
         &client,
         Method::PUT,
         subscription.clone(),
@@ -380,7 +380,7 @@ async fn topic_gets_each_alert_once_with_server() {
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
 
     // The subscription receives each alert once, with its ID as an attribute.
-    let pulled = call(
+    let pulled = send_request(
         &client,
         Method::POST,
         format!("{subscription}:pull"),

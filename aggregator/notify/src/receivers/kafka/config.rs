@@ -141,13 +141,13 @@ impl KafkaConfig {
             (Some(ScramSha256), true, None, None) => Ok(Login::Password(SaslConfig::ScramSha256)),
             (Some(ScramSha512), true, None, None) => Ok(Login::Password(SaslConfig::ScramSha512)),
             (Some(OAuthBearer), false, Some(oauth), None) => {
-                Ok(token_login(callback(oauth.source()?, |source| {
+                Ok(token_login(token_callback(oauth.source()?, |source| {
                     Box::pin(source.get())
                 })))
             }
             (Some(AwsMskIam), false, None, aws) => {
                 let source = aws.unwrap_or_default().source(&brokers.addresses[0].host)?;
-                let get_token = callback(source, |source| Box::pin(source.get()));
+                let get_token = token_callback(source, |source| Box::pin(source.get()));
                 Ok(token_login(get_token))
             }
             (None, _, Some(_), _) => requires("oauth2", "`sasl_mechanism: OAUTHBEARER`"),
@@ -168,7 +168,7 @@ impl KafkaConfig {
 }
 
 /// Adapts a token source to the callback that the Kafka client invokes at each login.
-fn callback<S: Send + Sync + 'static>(
+fn token_callback<S: Send + Sync + 'static>(
     source: S,
     get: fn(&S) -> BoxFuture<'_, anyhow::Result<String>>,
 ) -> OauthCallback {

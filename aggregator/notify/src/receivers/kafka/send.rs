@@ -131,7 +131,7 @@ impl Broker for Kafka {
             let removals = partitions
                 .iter()
                 .zip(&mut batches)
-                .map(|(partition, batch)| remove_stored(partition, batch));
+                .map(|(partition, batch)| drop_already_stored(partition, batch));
             join_all(removals).await;
         }
 
@@ -144,7 +144,8 @@ impl Broker for Kafka {
 }
 
 impl Kafka {
-    /// Produces messages to one partition, in order. Returns the oversized messages.
+    /// Produces messages to one partition, in order. Returns the alerts that are too large for the
+    /// topic.
     async fn produce(
         &self,
         partition: &PartitionClient,
@@ -172,7 +173,7 @@ impl Kafka {
 
             // The batch exceeds either our limit or the broker's.
             if let [message] = batch {
-                rejected.push(message.rejected("exceeds the topic's max.message.bytes"));
+                rejected.push(message.rejection("exceeds the topic's max.message.bytes"));
             } else {
                 let (first, second) = batch.split_at(batch.len() / 2);
                 batches.extend([second, first]);
@@ -183,8 +184,9 @@ impl Kafka {
 }
 
 /// Drops messages that are already at the tail of the partition. Kafka's idempotent producer
-/// doesn't help here, because the next leader is a different producer.
-async fn remove_stored(partition: &PartitionClient, messages: &mut Vec<Message>) {
+/// wouldn't help here: after a Raft leader change, the retry comes from another member, which is a
+/// different producer.
+async fn drop_already_stored(partition: &PartitionClient, messages: &mut Vec<Message>) {
     if messages.is_empty() {
         return;
     }

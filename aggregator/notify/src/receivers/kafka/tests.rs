@@ -1,4 +1,4 @@
-//! Tests against librdkafka's mock cluster.
+//! Tests against librdkafka's mock cluster, and a minimal mock broker for SASL.
 
 use std::collections::BTreeMap;
 

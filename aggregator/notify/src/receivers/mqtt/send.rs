@@ -19,8 +19,8 @@ use crate::RejectedAlert;
 use crate::receivers::broker::{Broker, Brokers, IDLE_MAX, Message};
 use crate::receivers::endpoint::Connection;
 
-/// Maximum number of messages in flight. Brokers have their own limit, usually 20 (Mosquitto) or
-/// more.
+/// Maximum number of messages in flight. The broker may set a lower limit, such as Mosquitto's
+/// default of 20.
 const UNACKED_MAX: u16 = 100;
 
 /// Longest client ID that all brokers must accept.
@@ -63,7 +63,7 @@ impl Broker for Mqtt {
 
         let server = &self.brokers.addresses[0];
         let stream = TcpStream::connect((&*server.host, server.port)).await?;
-        MqttConnection::handshake(server.encrypt(stream).await?, login).await
+        MqttConnection::handshake(server.maybe_start_tls(stream).await?, login).await
     }
 
     async fn publish(
@@ -76,7 +76,7 @@ impl Broker for Mqtt {
             if message.document.len() + OVERHEAD_BYTES <= connection.packet_bytes_max {
                 connection.send(message).await?;
             } else {
-                rejected.push(message.rejected("exceeds the broker's maximum packet size"));
+                rejected.push(message.rejection("exceeds the broker's maximum packet size"));
             }
         }
 

@@ -77,7 +77,7 @@ impl Broker for Nats {
                 {
                     Ok(ack) => acks.push((message.subject, ack)),
                     Err(error) if error.kind() == PublishErrorKind::MaxPayloadExceeded => {
-                        rejected.push(message.rejected(error));
+                        rejected.push(message.rejection(error));
                     }
                     Err(error) => return Err(error.into()),
                 }
@@ -90,7 +90,7 @@ impl Broker for Nats {
                 {
                     Ok(()) => {}
                     Err(error) if error.kind() == client::PublishErrorKind::MaxPayloadExceeded => {
-                        rejected.push(message.rejected(error));
+                        rejected.push(message.rejection(error));
                     }
                     Err(error) => return Err(error.into()),
                 }

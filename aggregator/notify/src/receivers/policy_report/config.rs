@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::{HttpOptions, OptionError};
 
-use super::send::Reports;
+use super::send::ReportWriter;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::BatchReceiver;
 
@@ -47,7 +47,7 @@ impl ReceiverConfig for PolicyReportConfig {
 
         let results_max = self.max_results.map_or(1_000, NonZeroUsize::get);
         Ok(BatchReceiver::build(
-            Reports {
+            ReportWriter {
                 client: http.client(&["content-type"])?,
                 results_max,
             },

@@ -6,7 +6,7 @@ use tiercel_alert::{Alert, Priority};
 use crate::message::shorten;
 use crate::receivers::batches::Item;
 
-/// etcd limits objects to 1.5 MiB.
+/// The size limit for a report's results. etcd limits the whole object to 1.5 MiB.
 const RESULTS_BYTES_MAX: usize = 1_000_000;
 
 /// Per-result limits, so that one long command line can't evict every other result.
@@ -33,7 +33,7 @@ pub(super) fn namespace(alert: &Alert) -> Option<String> {
 }
 
 /// Adds alerts to a report and recomputes its summary.
-pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
+pub(super) fn add_results(report: &mut Value, items: &[&Item], results_max: usize) {
     let mut results = report["results"]
         .as_array_mut()
         .map(std::mem::take)
@@ -41,7 +41,7 @@ pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
     for item in items {
         // Replace any earlier result for the same finding.
         results.retain(|result| result["properties"][FINGERPRINT_PROPERTY] != item.key);
-        results.push(result(item));
+        results.push(result_entry(item));
     }
 
     // Keep the newest results that fit within both limits.
@@ -74,7 +74,7 @@ fn stored_size(result: &Value) -> usize {
 }
 
 /// Converts an alert to a `results` entry.
-fn result(item: &Item) -> Value {
+fn result_entry(item: &Item) -> Value {
     let alert = &*item.alert;
     let (result, severity) = match alert.priority {
         Priority::Debug | Priority::Informational => ("skip", "info"),

@@ -10,7 +10,7 @@ use tiercel_http_client::{HttpClient, Method, RequestError, read_text};
 use tokio::time::Instant;
 
 use super::report;
-use crate::receivers::batches::{Item, ItemError, Service, retryable};
+use crate::receivers::batches::{Item, ItemError, Service, into_retryable};
 use crate::{Batching, DeliveryError};
 
 const API_VERSION: &str = "wgpolicyk8s.io/v1alpha2";
@@ -20,12 +20,12 @@ const API_VERSION: &str = "wgpolicyk8s.io/v1alpha2";
 const NAMESPACES_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
-pub(super) struct Reports {
+pub(super) struct ReportWriter {
     pub(super) client: HttpClient,
     pub(super) results_max: usize,
 }
 
-impl Reports {
+impl ReportWriter {
     /// Adds alerts to a namespace's report, or to the cluster report if `namespace` is `None`.
     ///
     /// Returns false if the namespace doesn't exist, is terminating, or has exhausted its quota.
@@ -71,10 +71,10 @@ impl Reports {
                 let report = json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata});
                 (report, self.client.post_to(collection_url))
             }
-            Err(error) => return Err(retryable(error)),
+            Err(error) => return Err(into_retryable(error)),
         };
 
-        report::add(&mut report, items, self.results_max);
+        report::add_results(&mut report, items, self.results_max);
         let request = request
             .header("content-type", "application/json")
             .body(report.to_string());
@@ -92,7 +92,7 @@ impl Reports {
                 anyhow!("{error}; install the CRDs for {API_VERSION}"),
             )),
             // This includes a conflict with another writer.
-            Err(error) => Err(retryable(error)),
+            Err(error) => Err(into_retryable(error)),
         }
     }
 }
@@ -107,7 +107,7 @@ fn namespace_rejects_new_objects(error: &RequestError) -> bool {
         .any(|reason| error.to_string().contains(reason))
 }
 
-impl Service for Reports {
+impl Service for ReportWriter {
     const BYTES_MAX: usize = usize::MAX;
 
     fn target(&self) -> String {

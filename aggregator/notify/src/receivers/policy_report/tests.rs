@@ -1,4 +1,4 @@
-//! Tests against a real Kubernetes API server.
+//! Tests against real and mock Kubernetes API servers.
 
 use std::fs;
 use std::path::Path;

@@ -57,7 +57,7 @@ impl PostgresqlArchive {
             request_tls(&mut stream).await?;
         }
         // We encrypt the stream ourselves, so the PostgreSQL client must not start TLS again.
-        let stream = self.server.encrypt(stream).await?;
+        let stream = self.server.maybe_start_tls(stream).await?;
         let (client, connection) = config
             .ssl_mode(SslMode::Disable)
             .connect_raw(stream, NoTls)
@@ -107,7 +107,7 @@ impl PostgresqlArchive {
 
         let alerts: Vec<String> = alerts
             .iter()
-            .map(|alert| without_nul(&alert.to_json()))
+            .map(|alert| replace_nul(&alert.to_json()))
             .collect();
         let alerts = format!("[{}]", alerts.join(","));
 
@@ -139,7 +139,7 @@ async fn request_tls(stream: &mut TcpStream) -> anyhow::Result<()> {
 }
 
 /// Replaces NUL characters in a JSON document, since PostgreSQL can't store them.
-fn without_nul(document: &str) -> String {
+fn replace_nul(document: &str) -> String {
     // Split on escaped backslashes so that `\\u0000` isn't mistaken for a NUL.
     let parts = document
         .split(r"\\")
@@ -198,7 +198,7 @@ mod escape_tests {
     fn only_nul_is_replaced() {
         for text in ["a\0b", r"a\u0000b", "\\\0", r"\\u0000", "\"\\\0\\u0000\n"] {
             let document = serde_json::to_string(text).unwrap();
-            let replaced: String = serde_json::from_str(&without_nul(&document)).unwrap();
+            let replaced: String = serde_json::from_str(&replace_nul(&document)).unwrap();
             assert_eq!(replaced, text.replace('\0', "\u{fffd}"));
         }
     }

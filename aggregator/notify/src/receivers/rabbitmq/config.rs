@@ -40,8 +40,8 @@ impl ReceiverConfig for RabbitmqConfig {
 
         let rabbitmq = Rabbitmq {
             brokers: options.brokers("address", &[self.address])?,
-            vhost: short_string("vhost", self.vhost.unwrap_or_else(|| "/".to_owned()))?,
-            exchange: short_string("exchange", self.exchange.unwrap_or_default())?,
+            vhost: validate_short_string("vhost", self.vhost.unwrap_or_else(|| "/".to_owned()))?,
+            exchange: validate_short_string("exchange", self.exchange.unwrap_or_default())?,
             is_mandatory: self.mandatory.unwrap_or(true),
         };
         Ok(BrokerArchive::build(rabbitmq, routing_key))
@@ -49,7 +49,7 @@ impl ReceiverConfig for RabbitmqConfig {
 }
 
 /// Enforces the AMQP name length limit, which the client library doesn't check.
-fn short_string(key: &'static str, value: String) -> Result<String, OptionError> {
+fn validate_short_string(key: &'static str, value: String) -> Result<String, OptionError> {
     if value.len() > 255 {
         let reason = "expected at most 255 bytes".to_owned();
         return Err(OptionError { key, reason });

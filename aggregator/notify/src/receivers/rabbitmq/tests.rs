@@ -7,7 +7,7 @@ use amqprs::connection::{Connection, OpenConnectionArguments};
 
 use crate::testing::{Server, archive, free_port, store_examples};
 
-/// The server itself. Debian's wrapper on `PATH` would switch to another user.
+/// The path to the actual server script. Debian's wrapper on `PATH` would switch to another user.
 const SERVER_PATH: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 
 fn start(directory: &Path, port: u16, epmd_port: u16) -> Option<Server> {

@@ -22,8 +22,8 @@ const RESPONSE_BYTES_MAX: u64 = 4096;
 
 /// The Lua script that adds each alert to the stream once.
 ///
-/// Streams don't deduplicate, but only the last batch can be retried, in whole or in part. Its IDs
-/// are kept in a separate set, which is cleared when a batch has only new IDs.
+/// Streams don't deduplicate, so the script tracks alert IDs in a separate set. Only the last batch
+/// can be retried, in whole or in part, so the set is cleared whenever a batch has only new IDs.
 const ADD_ALERTS: &str = "
 local is_retry = false
 for i = 2, #ARGV, 2 do
@@ -54,8 +54,11 @@ pub(super) type RedisConnection = BufReader<Box<dyn Connection>>;
 
 impl RedisArchive {
     async fn connect(&self) -> anyhow::Result<RedisConnection> {
-        let mut connection =
-            BufReader::new(self.server.encrypt(self.server.connect().await?).await?);
+        let mut connection = BufReader::new(
+            self.server
+                .maybe_start_tls(self.server.connect().await?)
+                .await?,
+        );
 
         if let Some(path) = &self.password_file {
             let password = read_secret(path)?;

@@ -10,7 +10,8 @@ use crate::message::{Message, Template};
 /// Omits the alert count, so that every email about a finding has the same subject.
 pub(super) const DEFAULT_SUBJECT: &str = "{{ subject }}";
 
-/// Rule names can be arbitrarily long, and email clients display less than this anyway.
+/// Subjects are truncated because rule names can be arbitrarily long. Email clients display fewer
+/// characters than this anyway.
 const SUBJECT_CHARS_MAX: usize = 200;
 
 /// The addresses and templates used for every email.

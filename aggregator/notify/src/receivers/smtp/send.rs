@@ -62,9 +62,9 @@ impl SmtpNotifier {
 
         let mut session = if self.encryption == Encryption::Starttls {
             let stream = Session::start(stream).await?.starttls(&hello).await?;
-            Session::resume(self.server.encrypt(stream).await?)
+            Session::resume(self.server.maybe_start_tls(stream).await?)
         } else {
-            Session::start(self.server.encrypt(stream).await?).await?
+            Session::start(self.server.maybe_start_tls(stream).await?).await?
         };
         session.log_in(&hello, self.credentials.as_ref()).await?;
         Ok(session)

@@ -125,7 +125,7 @@ impl<S: Connection> Session<S> {
     /// Logs in with XOAUTH2: https://developers.google.com/workspace/gmail/imap/xoauth2-protocol
     async fn log_in_with_token(&mut self, username: &str, token: &str) -> anyhow::Result<()> {
         let response = STANDARD.encode(format!("user={username}\x01auth=Bearer {token}\x01\x01"));
-        // Send the token on its own line, because it exceeds the command length limit.
+        // Send the token on its own line, because it can exceed the command length limit.
         self.command("AUTH XOAUTH2")
             .await?
             .require_ok("AUTH XOAUTH2")?;

@@ -36,7 +36,7 @@ fn start(directory: &Path, port: u16, tls: &str) -> Option<Server> {
 }
 
 /// Creates a temporary directory with a self-signed certificate and a password file.
-fn directory() -> TempDir {
+fn fixture_dir() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     write_self_signed_cert(directory.path());
     fs::write(directory.path().join("password"), "secret\n").unwrap();
@@ -80,7 +80,7 @@ fn finding_with_text(output: &str) -> Notification {
 
 #[tokio::test]
 async fn threads_emails_by_finding_with_server() {
-    let (directory, port) = (directory(), free_port());
+    let (directory, port) = (fixture_dir(), free_port());
     let Some(_server) = start(directory.path(), port, "none") else {
         return;
     };
@@ -140,7 +140,7 @@ async fn threads_emails_by_finding_with_server() {
 
 #[tokio::test]
 async fn ehlo_uses_configured_hostname_with_server() {
-    let (directory, port) = (directory(), free_port());
+    let (directory, port) = (fixture_dir(), free_port());
     let notifier = |hello: &str| {
         let config = SmtpConfig {
             hello: Some(hello.to_owned()),
@@ -165,7 +165,7 @@ async fn ehlo_uses_configured_hostname_with_server() {
 
 #[tokio::test]
 async fn prevents_injection_via_alert_text_with_server() {
-    let (directory, port) = (directory(), free_port());
+    let (directory, port) = (fixture_dir(), free_port());
     let Some(_server) = start(directory.path(), port, "none") else {
         return;
     };
@@ -211,12 +211,12 @@ async fn prevents_injection_via_alert_text_with_server() {
 /// down or any reply is temporary (4xx), and fails permanently if all replies are 5xx.
 #[tokio::test]
 async fn reply_code_determines_retry_with_server() {
-    let (directory, port) = (directory(), free_port());
+    let (directory, port) = (fixture_dir(), free_port());
     let unreachable = plaintext_notifier(port, &["security@example.org"])
         .deliver(&examples::finding())
         .await
         .unwrap_err();
-    let mut results = format!("no server: {}\n", describe(&unreachable, port));
+    let mut results = format!("no server: {}\n", describe_error(&unreachable, port));
     let Some(_server) = start(directory.path(), port, "none") else {
         return;
     };
@@ -247,7 +247,7 @@ async fn reply_code_determines_retry_with_server() {
         let result = plaintext_notifier(port, to).deliver(&notification).await;
         results += &format!(
             "{name}: {}\n",
-            result.map_or_else(|error| describe(&error, port), |_| "sent".to_owned())
+            result.map_or_else(|error| describe_error(&error, port), |_| "sent".to_owned())
         );
     }
     expect![[r#"
@@ -259,7 +259,7 @@ async fn reply_code_determines_retry_with_server() {
     "#]].assert_eq(&results);
 }
 
-fn describe(error: &DeliveryError, port: u16) -> String {
+fn describe_error(error: &DeliveryError, port: u16) -> String {
     let kind = match error {
         DeliveryError::Retryable {
             may_have_arrived, ..
@@ -278,7 +278,7 @@ async fn connections_are_encrypted_and_authenticated_with_server() {
         ("starttls", Encryption::Starttls),
         ("implicit", Encryption::Implicit),
     ] {
-        let (directory, port) = (directory(), free_port());
+        let (directory, port) = (fixture_dir(), free_port());
         let Some(_server) = start(directory.path(), port, name) else {
             return;
         };
@@ -302,7 +302,8 @@ async fn connections_are_encrypted_and_authenticated_with_server() {
             ("unknown CA", notifier(&TlsOptions::default(), "tiercel")),
         ] {
             let result = notifier.deliver(&examples::finding()).await;
-            let result = result.map_or_else(|error| describe(&error, port), |_| "sent".to_owned());
+            let result =
+                result.map_or_else(|error| describe_error(&error, port), |_| "sent".to_owned());
             results += &format!("{name}, {case}: {result}\n");
         }
         assert!(received_email(directory.path(), 0).contains("Read sensitive file"));
@@ -323,7 +324,7 @@ async fn connections_are_encrypted_and_authenticated_with_server() {
 /// only in the HTML part.
 #[tokio::test]
 async fn mailpit_decodes_email_with_server() {
-    let (directory, port, api_port) = (directory(), free_port(), free_port());
+    let (directory, port, api_port) = (fixture_dir(), free_port(), free_port());
     fs::write(directory.path().join("users"), "tiercel:secret\n").unwrap();
     let options = format!(
         "--smtp 127.0.0.1:{port} --listen 127.0.0.1:{api_port} --database {0}/mails --disable-version-check \
@@ -406,7 +407,7 @@ fn html_contains_the_message() {
 
 #[tokio::test]
 async fn caches_and_refreshes_oauth_token_with_server() {
-    let (directory, port) = (directory(), free_port());
+    let (directory, port) = (fixture_dir(), free_port());
     let Some(_server) = start(directory.path(), port, "starttls") else {
         return;
     };
@@ -438,8 +439,8 @@ async fn caches_and_refreshes_oauth_token_with_server() {
         );
     }
 
-    // With a refresh token, the receiver gets a new access token that embeds it. The mail server
-    // rejects any token that contains `expired`.
+    // With a refresh token, the mock token server issues an access token that contains the refresh
+    // token's text. The mail server rejects any token that contains `expired`.
     let refresh_token = directory.path().join("refresh-token");
     fs::write(&refresh_token, "expired").unwrap();
     oauth["refresh_token_file"] = refresh_token.to_str().into();
@@ -476,7 +477,7 @@ async fn caches_and_refreshes_oauth_token_with_server() {
 
 #[tokio::test]
 async fn rejected_recipient_is_a_warning_with_server() {
-    let (directory, port) = (directory(), free_port());
+    let (directory, port) = (fixture_dir(), free_port());
     let Some(_server) = start(directory.path(), port, "none") else {
         return;
     };

@@ -1,4 +1,4 @@
-//! Posts a batch and waits until it is indexed:
+//! Posts a batch and, if indexer acknowledgment is enabled, waits until it is indexed:
 //! <https://docs.splunk.com/Documentation/Splunk/latest/Data/AboutHECIDXAck>.
 
 use std::time::Duration;
@@ -41,7 +41,7 @@ impl Archive for SplunkArchive {
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            let lines = alerts.iter().map(|alert| self.line(alert)).collect();
+            let lines = alerts.iter().map(|alert| self.event_line(alert)).collect();
             let response = self.post(&self.event_url, lines).await?;
 
             if let Some(id) = response["ackId"].as_u64() {
@@ -55,7 +55,7 @@ impl Archive for SplunkArchive {
 }
 
 impl SplunkArchive {
-    fn line(&self, archived: &ArchiveAlert) -> String {
+    fn event_line(&self, archived: &ArchiveAlert) -> String {
         let event: Value =
             serde_json::from_str(&archived.to_json()).expect("alert should be valid JSON");
         let seconds = (archived.alert.time.0 / 1_000_000) as f64 / 1_000.0;

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::OptionError;
 
-use super::send::Statsd;
+use super::send::StatsdArchive;
 use crate::options::{BuiltReceiver, Context, Mode, NoOptions, ReceiverConfig};
 use crate::receivers::endpoint::Endpoint;
 
@@ -34,7 +34,7 @@ impl ReceiverConfig for StatsdConfig {
     fn build(self, _: NoOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let server = Endpoint::parse("address", &self.address)?;
         let metric = self.metric.unwrap_or_else(|| "falco.alerts".to_owned());
-        Ok(BuiltReceiver::Archive(Arc::new(Statsd {
+        Ok(BuiltReceiver::Archive(Arc::new(StatsdArchive {
             server,
             metric,
             has_tags: self.tags,

@@ -16,13 +16,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Counts alerts in one metric.
 #[derive(Debug)]
-pub(super) struct Statsd {
+pub(super) struct StatsdArchive {
     pub(super) server: Endpoint,
     pub(super) metric: String,
     pub(super) has_tags: bool,
 }
 
-impl Statsd {
+impl StatsdArchive {
     fn line(&self, alert: &Alert, count: u64) -> String {
         let metric = &self.metric;
         let priority = alert.priority.name().to_lowercase();
@@ -42,7 +42,7 @@ fn sanitize_tag(text: &str) -> String {
     text.replace(|c: char| c.is_control() || ",|#".contains(c), "_")
 }
 
-impl Receiver for Statsd {
+impl Receiver for StatsdArchive {
     fn target(&self) -> String {
         self.server.to_string()
     }
@@ -52,7 +52,7 @@ impl Receiver for Statsd {
     }
 }
 
-impl Archive for Statsd {
+impl Archive for StatsdArchive {
     fn store<'a>(
         &'a self,
         alerts: &'a [ArchiveAlert],

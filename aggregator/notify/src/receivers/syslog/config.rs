@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::{OptionError, TlsOptions};
 
-use super::message::{Facility, Format, Layout};
+use super::message::{Facility, Format, MessageFormatter};
 use super::send::{Framing, Protocol, Syslog};
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::endpoint::Endpoint;
@@ -72,7 +72,7 @@ impl ReceiverConfig for SyslogConfig {
             server,
             protocol,
             framing,
-            layout: Layout {
+            formatter: MessageFormatter {
                 facility,
                 app_name,
                 format,

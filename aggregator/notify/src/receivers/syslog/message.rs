@@ -43,13 +43,13 @@ pub(super) enum Facility {
 }
 
 #[derive(Debug)]
-pub(super) struct Layout {
+pub(super) struct MessageFormatter {
     pub(super) facility: Facility,
     pub(super) app_name: String,
     pub(super) format: Format,
 }
 
-impl Layout {
+impl MessageFormatter {
     /// Renders a message. `id` identifies the alert or notification, and `json` is its document.
     pub(super) fn render(&self, alert: &Alert, id: &str, json: String) -> String {
         let priority = self.facility as u8 * 8 + alert.priority.number();

@@ -10,7 +10,7 @@ use tiercel_alert::Text;
 use tiercel_state::{ArchiveAlert, Notification};
 use tokio::io::AsyncWriteExt;
 
-use super::message::Layout;
+use super::message::MessageFormatter;
 use crate::message::document;
 use crate::receivers::endpoint::Endpoint;
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
@@ -51,7 +51,7 @@ pub(super) struct Syslog {
     pub(super) server: Endpoint,
     pub(super) protocol: Protocol,
     pub(super) framing: Framing,
-    pub(super) layout: Layout,
+    pub(super) formatter: MessageFormatter,
 }
 
 impl Syslog {
@@ -62,10 +62,15 @@ impl Syslog {
         }
     }
 
-    /// Sends a batch over a new connection. Syslog has no acks, so a clean close serves as one: the
-    /// server closes the connection after reading everything, and resets it otherwise.
+    /// Sends a batch over a new connection. Syslog has no acks, so treat a clean close as
+    /// confirmation: a server that has read everything closes the connection normally, while one
+    /// that hasn't resets it.
     async fn send_stream(&self, messages: &[String]) -> Result<(), DeliveryError> {
-        let connect = async { self.server.encrypt(self.server.connect().await?).await };
+        let connect = async {
+            self.server
+                .maybe_start_tls(self.server.connect().await?)
+                .await
+        };
         let mut stream = connect
             .await
             .map_err(|error| DeliveryError::retryable(false, error))?;
@@ -117,7 +122,7 @@ impl Notifier for Syslog {
             let alert = document::as_alert(notification);
             let id = notification.key.to_string();
             let message = self
-                .layout
+                .formatter
                 .render(&alert, &id, document::render(notification));
             if self.is_too_long(&message) {
                 return Err(DeliveryError::Permanent {
@@ -140,7 +145,7 @@ impl Archive for Syslog {
             for alert in alerts {
                 let alert_id = alert.alert_id.to_string();
                 let json = alert.to_json();
-                let message = self.layout.render(&alert.alert, &alert_id, json);
+                let message = self.formatter.render(&alert.alert, &alert_id, json);
                 if self.is_too_long(&message) {
                     rejected.push(RejectedAlert {
                         alert_id,

@@ -1,4 +1,4 @@
-//! Tests against a real rsyslog server.
+//! Tests message formatting and framing, and delivery to a real rsyslog server.
 
 use std::fs;
 use std::path::Path;
@@ -10,14 +10,14 @@ use tiercel_alert::{Alert, FieldValue};
 use tiercel_http_client::TlsOptions;
 use tiercel_state::ArchiveAlert;
 
-use super::message::{Facility, Format, Layout};
+use super::message::{Facility, Format, MessageFormatter};
 use super::send::{Protocol, Syslog};
 use crate::receivers::endpoint::Endpoint;
 use crate::testing::{Server, free_port, write_self_signed_cert};
 use crate::{Archive, DeliveryError, Notifier, examples};
 
-/// Starts rsyslog with a UDP, TCP or TLS input. It logs each message's facility, severity, host,
-/// program and text.
+/// Starts rsyslog with a UDP, TCP or TLS input. It logs each message's facility, severity,
+/// timestamp, host, program and text.
 fn start(directory: &TempDir, port: u16, protocol: Protocol) -> Option<Server> {
     let path = directory.path().display();
     let input = match protocol {
@@ -51,7 +51,7 @@ fn start(directory: &TempDir, port: u16, protocol: Protocol) -> Option<Server> {
     )
 }
 
-fn directory() -> TempDir {
+fn dir_with_cert() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     write_self_signed_cert(directory.path());
     directory
@@ -72,7 +72,7 @@ fn syslog(directory: &TempDir, port: u16, protocol: Protocol) -> Syslog {
         server,
         protocol,
         framing: super::send::Framing::OctetCounting,
-        layout: Layout {
+        formatter: MessageFormatter {
             facility: Facility::Local0,
             app_name: "tiercel".to_owned(),
             format: Format::Json,
@@ -100,7 +100,7 @@ async fn wait_for_messages(directory: &Path, count: usize) -> Vec<String> {
 #[tokio::test]
 async fn all_protocols_deliver_and_survive_restart_with_server() {
     for protocol in [Protocol::Udp, Protocol::Tcp, Protocol::Tls] {
-        let (directory, port) = (directory(), free_port());
+        let (directory, port) = (dir_with_cert(), free_port());
         let syslog = syslog(&directory, port, protocol);
         let batch: Vec<ArchiveAlert> = (1..=1000).map(examples::archived).collect();
 
@@ -154,7 +154,7 @@ async fn rejects_alert_too_large_for_udp() {
         alert: oversized.into(),
         ..alert
     };
-    let rejected = syslog(&directory(), free_port(), Protocol::Udp)
+    let rejected = syslog(&dir_with_cert(), free_port(), Protocol::Udp)
         .store(std::slice::from_ref(&oversized))
         .await
         .unwrap();
@@ -179,13 +179,13 @@ fn alert_text_cannot_inject_fields() {
         ..(*alert).clone()
     };
 
-    let json = Layout {
+    let json = MessageFormatter {
         facility: Facility::Authpriv,
         app_name: "tiercel".to_owned(),
         format: Format::Json,
     }
     .render(&alert, "id", "{}".to_owned());
-    let cef = Layout {
+    let cef = MessageFormatter {
         facility: Facility::Local7,
         app_name: "Falco".to_owned(),
         format: Format::Cef,

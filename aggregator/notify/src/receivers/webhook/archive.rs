@@ -8,7 +8,7 @@ use super::destination::Destination;
 use super::message::{Request, Signer};
 use crate::DeliveryError;
 use crate::message::{Template, parse};
-use crate::receivers::batches::{Item, ItemError, Service, join_documents, uuid};
+use crate::receivers::batches::{Item, ItemError, Service, join_documents, stable_uuid};
 
 #[derive(Debug)]
 pub(crate) struct AlertWebhook {
@@ -53,7 +53,7 @@ impl Service for AlertWebhook {
 
             // Derive the request ID from the alert IDs so that it is stable across retries.
             let ids: Vec<_> = items.iter().map(|item| &*item.id).collect();
-            let id = uuid(&ids.join(","));
+            let id = stable_uuid(&ids.join(","));
             let now = SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()

@@ -66,7 +66,7 @@ impl ReceiverConfig for WebhookConfig {
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let inapplicable_keys = match context.mode {
             Mode::Notify => vec![("batch_size", self.batch_size.is_some())],
-            Mode::Archive => self.message_keys().collect(),
+            Mode::Archive => self.notify_only_keys().collect(),
         };
         if let Some((key, _)) = inapplicable_keys.into_iter().find(|(_, is_set)| *is_set) {
             return Err(OptionError {
@@ -133,7 +133,7 @@ impl WebhookConfig {
     }
 
     fn signer(&self) -> Result<Option<Signer>, OptionError> {
-        let signer = self.secret_file.as_deref().map(read_secrets).transpose();
+        let signer = self.secret_file.as_deref().map(load_signer).transpose();
         signer.map_err(|error| OptionError::new("secret_file", error))
     }
 
@@ -142,7 +142,7 @@ impl WebhookConfig {
         external_url: Option<&str>,
     ) -> Result<Option<MessageTemplates>, OptionError> {
         let Some(body) = &self.body else {
-            return match self.message_keys().find(|(_, is_set)| *is_set) {
+            return match self.notify_only_keys().find(|(_, is_set)| *is_set) {
                 None => Ok(None),
                 Some((key, _)) => Err(OptionError {
                     key,
@@ -163,7 +163,7 @@ impl WebhookConfig {
     }
 
     /// Returns the notification-only keys and whether each is set.
-    fn message_keys(&self) -> impl Iterator<Item = (&'static str, bool)> {
+    fn notify_only_keys(&self) -> impl Iterator<Item = (&'static str, bool)> {
         [
             ("title", self.title.is_some()),
             ("text", self.text.is_some()),
@@ -173,7 +173,7 @@ impl WebhookConfig {
     }
 }
 
-fn read_secrets(path: &Path) -> Result<Signer, String> {
+fn load_signer(path: &Path) -> Result<Signer, String> {
     let text = fs::read_to_string(path)
         .map_err(|error| format!("failed to read {}: {error}", path.display()))?;
     Signer::parse(&text).map_err(|reason| format!("{}: {reason}", path.display()))

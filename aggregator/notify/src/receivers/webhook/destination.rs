@@ -23,8 +23,8 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Sends a request once and returns the response JSON, or null. An error reported in the body
-    /// is a permanent rejection, like a 400.
+    /// Sends a request once and returns the response JSON, or null if the body is ignored or isn't
+    /// JSON. An error reported in the body is a permanent rejection, like a 400.
     pub(super) async fn send(&self, mut request: RequestBuilder) -> Result<Value, DeliveryError> {
         if let Some(tokens) = &self.id_tokens {
             let token = tokens.get().await;

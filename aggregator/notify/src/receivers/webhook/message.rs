@@ -32,8 +32,8 @@ impl Request {
         unix_seconds: u64,
     ) -> Self {
         let mut request = Self::signed(&notification.key.to_string(), body, signer, unix_seconds);
-        request.set("x-attempt", notification.attempt.to_string());
-        request.set(
+        request.set_header("x-attempt", notification.attempt.to_string());
+        request.set_header(
             "x-possible-duplicate",
             notification.possible_duplicate.to_string(),
         );
@@ -50,10 +50,10 @@ impl Request {
             headers: HeaderMap::new(),
             body,
         };
-        request.set("webhook-id", id.to_owned());
-        request.set("webhook-timestamp", unix_seconds.to_string());
+        request.set_header("webhook-id", id.to_owned());
+        request.set_header("webhook-timestamp", unix_seconds.to_string());
         if let Some(signer) = signer {
-            request.set(
+            request.set_header(
                 "webhook-signature",
                 signer.sign(&format!("{id}.{unix_seconds}.{}", request.body)),
             );
@@ -61,7 +61,7 @@ impl Request {
         request
     }
 
-    fn set(&mut self, name: &'static str, value: String) {
+    fn set_header(&mut self, name: &'static str, value: String) {
         let value =
             HeaderValue::try_from(value).expect("IDs, numbers and base64 are visible ASCII");
         self.headers.insert(HeaderName::from_static(name), value);

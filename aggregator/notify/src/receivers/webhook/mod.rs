@@ -1,4 +1,5 @@
-//! Posts each notification to a URL as JSON. Headers carry the ID, signature and attempt number.
+//! Posts notifications or, in archive mode, alerts to a URL as JSON. Headers carry the ID, the
+//! optional signature and a notification's attempt number.
 
 mod archive;
 mod config;

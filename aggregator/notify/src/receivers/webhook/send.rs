@@ -1,4 +1,4 @@
-//! Makes a single attempt to post a notification.
+//! Makes a single attempt to post a notification, a message update or a batch of archived alerts.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,7 +13,7 @@ use tiercel_state::{ArchiveAlert, Notification, NotificationEvent};
 use super::destination::Destination;
 use super::message::{Request, Signer};
 use super::updates::Updates;
-use crate::message::{Alerts, MessageTemplates, Template, document};
+use crate::message::{BatchContext, MessageTemplates, Template, document};
 use crate::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};
 
 /// Posts to a URL. `B` renders the body from either a notification or a batch of alerts.
@@ -23,7 +23,8 @@ pub(crate) struct Webhook<B> {
     pub(crate) body: B,
 }
 
-/// Renders and signs notifications.
+/// How notifications are rendered, signed and updated, plus the key that verifies the service's
+/// callbacks.
 #[derive(Debug)]
 pub(crate) struct NotificationBody {
     pub(crate) signer: Option<Signer>,
@@ -183,7 +184,7 @@ impl Archive for Webhook<Template> {
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            let body = self.body.render(&Alerts::new(alerts));
+            let body = self.body.render(&BatchContext::new(alerts));
             let body = body.map_err(|error| DeliveryError::Permanent {
                 source: error.into(),
             })?;

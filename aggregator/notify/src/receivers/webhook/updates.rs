@@ -10,7 +10,8 @@ use tiercel_state::Notification;
 
 use crate::message::{Message, Template, TemplateError, event_name};
 
-/// Maximum size of the reference that identifies a message in the service. Every member stores it.
+/// Maximum size of the reference that identifies a message in the service. References must stay
+/// small because every member stores them.
 const REFERENCE_BYTES_MAX: usize = 256;
 
 /// A preset's update configuration.
@@ -70,8 +71,9 @@ impl Updates {
             .ok_or(TemplateError::InvalidUrl(url))
     }
 
-    /// Extracts a new message's reference from the response. If it is missing, as with incoming
-    /// webhooks, the message can't be updated.
+    /// Extracts a new message's reference from the response. Returns `None` if the reference is too
+    /// long or is missing, as it is with incoming webhooks. In that case, the message can't be
+    /// updated.
     pub(super) fn reference(&self, response: &Value) -> Option<Text> {
         let pointers = &self.options.reference;
         if pointers.is_empty() {

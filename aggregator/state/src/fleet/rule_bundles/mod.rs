@@ -227,7 +227,7 @@ impl RuleBundles {
                     return Err(UserActionError::Outdated);
                 }
                 rollout.stage = Stage::Promoted(now);
-                Ok(Some(audit("promote", version, "")))
+                Ok(Some(audit_change("promote", version, "")))
             }
             BundleChange::RollBack { version, pool } => {
                 let rollout = self.get(version).ok_or(UserActionError::NotFound)?;
@@ -246,7 +246,7 @@ impl RuleBundles {
                 } else {
                     ""
                 };
-                Ok(Some(audit("roll back", version, details)))
+                Ok(Some(audit_change("roll back", version, details)))
             }
             BundleChange::Report(report) => self.set_report(&author.name, report, agents, now),
         }
@@ -324,7 +324,7 @@ impl RuleBundles {
         } else {
             Stage::Promoted(now)
         };
-        let change = audit("push", version, &bundle.comment);
+        let change = audit_change("push", version, &bundle.comment);
         self.rollouts.insert(
             version,
             Rollout {
@@ -378,7 +378,7 @@ impl RuleBundles {
         match report.result {
             BundleResult::Failed(reason) if rollout.is_in_canary_period(now) => {
                 rollout.stage = Stage::RolledBack(format!("failed on {agent}: {reason}").into());
-                return Ok(Some(audit("roll back", report.assigned, &reason)));
+                return Ok(Some(audit_change("roll back", report.assigned, &reason)));
             }
             BundleResult::Passed if rollout.stage == Stage::Canary => {
                 self.promote_passed(agents, now)
@@ -389,7 +389,7 @@ impl RuleBundles {
     }
 }
 
-fn audit(verb: &str, version: u64, details: &str) -> Change {
+fn audit_change(verb: &str, version: u64, details: &str) -> Change {
     Change::new(
         &format!("{verb} rule bundle"),
         format_args!("version {version}"),

@@ -6,7 +6,7 @@ use crate::{AuthorKind, Command, Reply, State, UserAction};
 
 /// Parses a script line such as `push VERSION [SELECTOR [CANARY]]` or `passed AGENT VERSION`.
 /// `SELECTOR` and `CANARY` are comma-separated matchers, or `all` to match every node. `trying`,
-/// `passed` and `flooded` are an agent's canary reports.
+/// `passed` and `flooded` report an agent's result as pending, passed and failed, respectively.
 pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     let number = |position: usize| words[position].parse().unwrap();
     let matchers = |position: usize| {

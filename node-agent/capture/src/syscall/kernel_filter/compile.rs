@@ -28,7 +28,7 @@ const IN_PROGRESS: usize = 115;
 /// alternatives than this.
 const BITS_MAX: usize = 31;
 
-/// Number of file access modes. Each has its own bit in the tested word.
+/// Number of file access modes. Each has its own bit in the flags value that the BPF program tests.
 const ACCESS_MODES: u32 = 4;
 
 /// The read and write bits in Falco's open flags.
@@ -50,14 +50,14 @@ pub(super) struct FilterBuilder<'a> {
     all: u32,
     filter: ValueFilter,
     /// Number of used entries in `filter.bits`.
-    bit_tests: usize,
+    bit_test_count: usize,
     /// Number of used entries in `filter.ports`.
-    port_ranges: usize,
+    port_range_count: usize,
     /// Alternatives that require a port.
-    by_port: u32,
+    port_alternatives: u32,
     paths: PathTrigrams,
     /// Alternatives that require a path that can be tested with trigrams.
-    by_path: u32,
+    path_alternatives: u32,
 }
 
 /// Compiles a syscall's filter, along with a trigram table if it tests paths. Returns `None` if the
@@ -164,11 +164,11 @@ impl<'a> FilterBuilder<'a> {
             updates_state,
             all,
             filter,
-            bit_tests: 0,
-            port_ranges: 0,
-            by_port: 0,
+            bit_test_count: 0,
+            port_range_count: 0,
+            port_alternatives: 0,
             paths,
-            by_path: 0,
+            path_alternatives: 0,
         }
     }
 
@@ -180,9 +180,8 @@ impl<'a> FilterBuilder<'a> {
                 self.restrict_results(alternative, ranges)
             }
 
-            // `NameChanged` (the call changed its socket's name) and `InContainer` (the process is in a
-            // container) are booleans, so a range that excludes 0 requires them to be true. Only a
-            // call with an address can change its socket's name.
+            // `NameChanged` and `InContainer` are booleans, so a range that excludes 0 requires
+            // them to be true. Only a call with an address can change its socket's name.
             KernelTest::Number(Quantity::NameChanged, ranges) if !ranges.contains(0) => {
                 self.require_address(alternative)
             }
@@ -204,7 +203,7 @@ impl<'a> FilterBuilder<'a> {
                 self.filter.in_containers |= alternative;
             }
             KernelTest::Number(Quantity::EnumParameter(name, _), ranges) => {
-                self.restrict_choice(alternative, name, ranges)
+                self.restrict_enum_parameter(alternative, name, ranges)
             }
             KernelTest::Bits {
                 parameter: "flags",
@@ -286,7 +285,7 @@ impl<'a> FilterBuilder<'a> {
 
     /// Restricts an alternative to calls whose `name` parameter is in `ranges`. Only three
     /// parameters are supported, and each is its call's first argument.
-    fn restrict_choice(&mut self, alternative: u32, name: &str, ranges: &Ranges) {
+    fn restrict_enum_parameter(&mut self, alternative: u32, name: &str, ranges: &Ranges) {
         // The ranges contain Falco's values, which can differ from the kernel's.
         let to_falco: fn(u64) -> u64 = match (self.call.kind, name) {
             (kinds::PTRACE, "request") => ppm_ptrace_request,
@@ -329,15 +328,15 @@ impl<'a> FilterBuilder<'a> {
         }
         self.filter.bits_argument = position;
 
-        let used = &mut self.filter.bits[..self.bit_tests];
+        let used = &mut self.filter.bits[..self.bit_test_count];
         if let Some(existing) = used.iter_mut().find(|test| test.any == any) {
             existing.otherwise &= !alternative;
-        } else if let Some(free) = self.filter.bits.get_mut(self.bit_tests) {
+        } else if let Some(free) = self.filter.bits.get_mut(self.bit_test_count) {
             *free = BitTest {
                 any,
                 otherwise: self.all & !alternative,
             };
-            self.bit_tests += 1;
+            self.bit_test_count += 1;
         }
     }
 
@@ -371,13 +370,13 @@ impl<'a> FilterBuilder<'a> {
             .chain(closed)
             .collect();
 
-        let free_entries = &mut self.filter.ports[self.port_ranges..];
-        if self.by_port & alternative != 0 || intervals.len() > free_entries.len() {
+        let free_entries = &mut self.filter.ports[self.port_range_count..];
+        if self.port_alternatives & alternative != 0 || intervals.len() > free_entries.len() {
             return;
         }
 
-        self.by_port |= alternative;
-        self.port_ranges += intervals.len();
+        self.port_alternatives |= alternative;
+        self.port_range_count += intervals.len();
         for (entry, (first, last)) in free_entries.iter_mut().zip(intervals) {
             *entry = PortRange {
                 first,
@@ -393,7 +392,7 @@ impl<'a> FilterBuilder<'a> {
         if pairs.is_empty() {
             return;
         }
-        self.by_path |= alternative;
+        self.path_alternatives |= alternative;
 
         // When two patterns share a bit, a path with one trigram from each also passes. Spread the
         // patterns across the alternative's bits to reduce these false positives.
@@ -426,8 +425,8 @@ impl<'a> FilterBuilder<'a> {
         }
 
         // A call without a path or port can match only the alternatives that do not require one.
-        self.filter.without_path = self.all & !self.by_path;
-        self.filter.without_port = self.all & !self.by_port;
+        self.filter.without_path = self.all & !self.path_alternatives;
+        self.filter.without_port = self.all & !self.port_alternatives;
         let tests_choice = self
             .filter
             .by_choice
@@ -440,23 +439,24 @@ impl<'a> FilterBuilder<'a> {
         // An empty mask in `by_errno` means that no rule matches a call with that error.
         let excludes_calls = self.filter.by_errno.contains(&0)
             || tests_choice
-            || self.bit_tests > 0
-            || self.by_port != 0
+            || self.bit_test_count > 0
+            || self.port_alternatives != 0
             || self.filter.in_containers != 0
-            || self.by_path != 0;
+            || self.path_alternatives != 0;
         if !excludes_calls {
             return None;
         }
 
-        let trigrams = (self.by_path != 0).then(|| Box::new(self.paths));
+        let trigrams = (self.path_alternatives != 0).then(|| Box::new(self.paths));
         Some((self.filter, trigrams))
     }
 }
 
 /// Returns whether successful calls change socket or task state that later events depend on.
 ///
-/// A new socket has no state yet. There is no need to clear the state of a closed socket with the
-/// same inode number here, because inode numbers repeat only after four billion sockets.
+/// `socket` doesn't count, because a new socket has no state yet. It could pick up stale state from
+/// a closed socket with the same inode number, but inode numbers repeat only after four billion
+/// sockets.
 fn updates_state(call: &Call, tracks_sockets: bool) -> bool {
     tracks_sockets && call.handler() == HANDLER_NETWORK && call.kind != kinds::SOCKET
         || call.has_flag(PLAN_TASK)

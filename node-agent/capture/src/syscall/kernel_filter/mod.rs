@@ -24,8 +24,8 @@ pub(crate) struct SyscallFilters {
     filters: Vec<ValueFilter>,
     /// Deduplicated trigram tables. Related syscalls usually share one.
     trigrams: Vec<Box<PathTrigrams>>,
-    /// Literal paths from the rules. These files must be recognized even when accessed under
-    /// another name.
+    /// Literal paths from the rules. The files at these paths must be recognized even when accessed
+    /// under another name.
     paths: Vec<Text>,
 }
 
@@ -39,7 +39,7 @@ impl SyscallFilters {
         // If a rule tests whether a socket's name changed, `connect` events depend on earlier calls
         // on that socket.
         let tracks_sockets = calls.iter().any(|call| compile::uses_socket_state(call))
-            || rules.reads(|field| field == FieldId::FdNameChanged);
+            || rules.uses_field(|field| field == FieldId::FdNameChanged);
 
         let mut result = Self {
             paths: rules.literal_paths().into_iter().collect(),

@@ -7,26 +7,26 @@ use tiercel_detection::kernel_filter::PathPatterns;
 use tiercel_ebpf::abi::PathTrigrams;
 
 /// Components of common paths. A trigram that occurs here is not selective.
-const COMMON: &[u8] = b"/usr/lib/x86_64-linux-gnu/libc.so.6/libstdc++.so/usr/share/locale/en_US.UTF-8/LC_MESSAGES/\
+const COMMON_PATHS: &[u8] = b"/usr/lib/x86_64-linux-gnu/libc.so.6/libstdc++.so/usr/share/locale/en_US.UTF-8/LC_MESSAGES/\
     /usr/local/bin/python3/site-packages/__init__.py/etc/ld.so.cache/etc/nsswitch.conf/etc/passwd/etc/group/etc/hosts\
     /proc/self/stat/proc/meminfo/sys/devices/system/cpu/sys/fs/cgroup/dev/null/dev/tty/var/lib/dpkg/info/var/cache/\
     /home/user/src/main/target/debug/deps/include/linux/node_modules/index.js/package.json/tmp/run/systemd/log/\
     /app/config.yaml/private/archive/usr/bin/";
 
-/// How often each byte occurs in [`COMMON`]. Used to break ties between equally rare trigrams.
+/// How often each byte occurs in [`COMMON_PATHS`]. Used to break ties between equally rare trigrams.
 static BYTE_COUNTS: LazyLock<[usize; 256]> = LazyLock::new(|| {
     std::array::from_fn(|byte| {
-        COMMON
+        COMMON_PATHS
             .iter()
             .filter(|other| usize::from(**other) == byte)
             .count()
     })
 });
 
-/// How often each trigram hash occurs in [`COMMON`].
+/// How often each trigram hash occurs in [`COMMON_PATHS`].
 static HASH_COUNTS: LazyLock<Vec<usize>> = LazyLock::new(|| {
     let mut counts = vec![0; 1 << HASH_BITS];
-    for trigram in COMMON.array_windows() {
+    for trigram in COMMON_PATHS.array_windows() {
         counts[hash(*trigram)] += 1;
     }
     counts
@@ -36,7 +36,7 @@ static HASH_COUNTS: LazyLock<Vec<usize>> = LazyLock::new(|| {
 const HASH_BITS: u32 = 12;
 
 /// Three bytes from one path component and its surrounding slashes. The BPF programs read
-/// components from leaf to root, so a trigram can't span two of them.
+/// components from leaf to root, so a trigram can't span two components.
 pub(super) type Trigram = [u8; 3];
 
 /// Returns two trigrams per pattern that every matching path must contain. Returns `None` if any
@@ -62,7 +62,7 @@ pub(super) fn for_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>>
 /// returned twice.
 fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
     // In events, U+FFFD replaces invalid bytes. The BPF program sees the original bytes, so it
-    // would never find these trigrams.
+    // would miss the paths that match a pattern containing U+FFFD.
     if text
         .windows(3)
         .any(|window| window == "\u{fffd}".as_bytes())
@@ -82,7 +82,7 @@ fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
     Some([first.try_into().ok()?, second.try_into().ok()?])
 }
 
-/// Returns how often a trigram's hash occurs in [`COMMON`], and how often its bytes do.
+/// Returns how often a trigram's hash occurs in [`COMMON_PATHS`], and how often its bytes do.
 fn frequency(trigram: &[u8]) -> (usize, usize) {
     let occurrences = HASH_COUNTS[hash([trigram[0], trigram[1], trigram[2]])];
     let byte_occurrences = trigram
@@ -118,7 +118,7 @@ fn hash([first, second, third]: Trigram) -> usize {
 mod tests {
     use super::*;
 
-    /// Falco's official rules search for `../`. That pattern is a single trigram, so a hash
+    /// Falco's default rules search for `../`. That pattern is a single trigram, so a hash
     /// collision with a common trigram would let most paths pass.
     #[test]
     fn parent_directory_does_not_collide_with_common_trigrams() {
@@ -126,11 +126,11 @@ mod tests {
             alternatives: [0; 4096],
         };
         add(&mut table, [*b"../"; 2], 1);
-        let from_kernel: Vec<u8> = COMMON
+        let from_kernel: Vec<u8> = COMMON_PATHS
             .iter()
             .map(|byte| if *byte == b'/' { 0 } else { *byte })
             .collect();
-        for window in COMMON.windows(3).chain(from_kernel.windows(3)) {
+        for window in COMMON_PATHS.windows(3).chain(from_kernel.windows(3)) {
             assert_eq!(
                 table.alternatives[hash(window.try_into().unwrap())],
                 0,

@@ -1,7 +1,7 @@
 //! Runs `getent` in a worker that is chrooted into the host's root directory.
 //!
-//! The agent doesn't load the host's NSS modules itself: they can hang or crash, and they don't
-//! match the C library in a container.
+//! The agent doesn't load the host's NSS modules itself, because they can hang or crash, and
+//! because a containerized agent uses a different C library than they were built for.
 
 use std::io;
 use std::process::Stdio;
@@ -67,7 +67,8 @@ pub(super) fn look_up(
     Ok(found.map(User::from))
 }
 
-/// Sends a `getent` request to the worker. Fails if the worker doesn't respond.
+/// Sends a `getent` request to the worker. Fails if the worker couldn't be started or doesn't
+/// respond.
 fn call(
     worker: &io::Result<Worker>,
     database: &str,

@@ -1,8 +1,8 @@
 //! Resolves the namespaces and owners of this node's pods.
 //!
-//! Each object is fetched by name with a metadata-only request, and the result is shared between
-//! its pods. API server load therefore scales with the number of pods on the node, not with cluster
-//! size.
+//! Each object is fetched by name with a metadata-only request, and the result is shared by all
+//! pods that refer to the object. API server load therefore scales with the number of pods on the
+//! node, not with cluster size.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use super::pods::SharedPods;
 use super::server::{ApiServer, COMPONENT};
 use super::types::{Metadata, Object, OwnerReference};
 use super::watcher::client;
-use crate::containers::describe::sorted_labels;
+use crate::containers::describe::convert_labels;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -92,7 +92,7 @@ struct Owners {
     unused: FxHashMap<Key, CachedObject>,
 }
 
-/// Keeps pod namespaces and owners up to date until the runtime shuts down.
+/// Keeps pod namespaces and owners up to date until the Tokio runtime shuts down.
 pub(in crate::containers) async fn track_owners(server: ApiServer, pods: SharedPods) {
     let mut owners = Owners {
         server,
@@ -259,7 +259,7 @@ impl Owners {
         if let Some(client) = &self.client
             && cached.expires_at <= Instant::now()
         {
-            let result = request(client, &self.server, path).await;
+            let result = fetch_metadata(client, &self.server, path).await;
             let ttl = if result.is_ok() { CACHE_TTL } else { ERROR_TTL };
 
             // Add jitter so that agents don't all refresh at the same time.
@@ -272,7 +272,7 @@ impl Owners {
 }
 
 /// Fetches metadata for the object at `path`; `None` if it doesn't exist.
-async fn request(
+async fn fetch_metadata(
     client: &HttpClient,
     server: &ApiServer,
     path: &[&str],
@@ -318,7 +318,7 @@ fn object(kind: &str, metadata: &Metadata) -> KubernetesObject {
     let Metadata {
         name, uid, labels, ..
     } = metadata;
-    let labels = sorted_labels(labels.clone());
+    let labels = convert_labels(labels.clone());
     KubernetesObject {
         kind: kind.into(),
         name: name.as_str().into(),

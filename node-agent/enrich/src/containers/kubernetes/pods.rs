@@ -8,7 +8,7 @@ use tiercel_detection::event::KubernetesObject;
 use tokio::sync::Notify;
 
 use super::types::{Pod, PodList, WatchEvent};
-use crate::containers::describe::{ContainerDetails, Labels, sorted_labels};
+use crate::containers::describe::{ContainerDetails, Labels, convert_labels};
 use crate::containers::image;
 
 /// Maximum number of cached pods; additional pods are ignored. A node runs up to 110 by default,
@@ -45,8 +45,8 @@ impl SharedPods {
         self.lock().add_pod_metadata(details);
     }
 
-    /// Builds metadata for a container that wasn't found in any runtime; `None` if it isn't in a
-    /// pod.
+    /// Builds a container's metadata from its pod, for containers that weren't found in any
+    /// runtime. Returns `None` if no cached pod has the container.
     pub(in crate::containers) fn describe(&self, id: &str) -> Option<Box<ContainerDetails>> {
         self.lock().describe(id).map(Box::new)
     }
@@ -103,7 +103,7 @@ impl Pods {
             return;
         };
 
-        details.pod_labels = Some(sorted_labels(pod.metadata.labels.clone()));
+        details.pod_labels = Some(convert_labels(pod.metadata.labels.clone()));
         for address in [&mut details.pod_ip, &mut details.ip] {
             if address.is_empty() {
                 *address = pod.status.pod_ip.as_str().into();
@@ -124,7 +124,8 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         status,
     } = pod;
 
-    // Only the status has the container ID, so find that first and then match the spec by name.
+    // Only a container's status has its ID, so find the status first and then match the spec by
+    // name.
     let statuses = [
         &status.container_statuses,
         &status.init_container_statuses,
@@ -172,7 +173,7 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         labels: kubelet_labels(pod, &container_status.name),
         ip: ip.into(),
         pod_ip: ip.into(),
-        pod_labels: Some(sorted_labels(metadata.labels.clone())),
+        pod_labels: Some(convert_labels(metadata.labels.clone())),
         ..ContainerDetails::default()
     })
 }

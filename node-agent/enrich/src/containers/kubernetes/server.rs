@@ -14,8 +14,8 @@ pub struct ApiServer {
     /// `https://host[:port]`.
     pub url: Url,
     pub ca: PathBuf,
-    /// Token for a service account that can list and watch pods. Reread before each request because
-    /// it's rotated hourly.
+    /// The token file for a service account that can list and watch pods. It is reread before each
+    /// request because the token is rotated hourly.
     pub token: PathBuf,
     /// This node's name in Kubernetes.
     pub node: String,

@@ -19,7 +19,7 @@ const CONTAINER_ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a7483723
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn pod(resource_version: u32, tier: &str) -> String {
+fn pod_json(resource_version: u32, tier: &str) -> String {
     format!(
         r#"{{"metadata": {{"name": "web-0", "namespace": "shop", "uid": "u-1", "resourceVersion": "{resource_version}",
               "labels": {{"tier": "{tier}"}}, "annotations": {{"a": "b"}}}},
@@ -86,7 +86,7 @@ fn serve(
 }
 
 /// Writes `ca.pem` and returns a server config that doesn't require client certificates.
-fn tls(directory: &Path) -> Arc<rustls::ServerConfig> {
+fn server_tls_config(directory: &Path) -> Arc<rustls::ServerConfig> {
     let authority = Ca::create("cluster", Validity::days(SystemTime::now(), 1)).unwrap();
     authority.save(directory).unwrap();
     let request = Request {
@@ -113,17 +113,17 @@ fn tls(directory: &Path) -> Arc<rustls::ServerConfig> {
 #[test]
 fn reads_node_labels_and_watches_pods() {
     let directory = tempfile::tempdir().unwrap();
-    let tls = tls(directory.path());
+    let tls = server_tls_config(directory.path());
 
     // The pod is listed with `tier: front`, and a watch event changes that to `back`. The watch
     // must start from the list's resource version (5), not the pod's (4).
     let list = format!(
         r#"{{"metadata": {{"resourceVersion": "5"}}, "items": [{}]}}"#,
-        pod(4, "front")
+        pod_json(4, "front")
     );
     let changes = format!(
         "{{\"type\": \"MODIFIED\", \"object\": {}}}\n",
-        pod(6, "back")
+        pod_json(6, "back")
     );
     let watch_query = "&watch=true&allowWatchBookmarks=true&timeoutSeconds=240&resourceVersion=5";
     let path = |query| format!("pods?fieldSelector=spec.nodeName%3Dnode-7{query}");

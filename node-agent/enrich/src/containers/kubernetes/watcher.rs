@@ -28,7 +28,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 const LIST_BYTES_MAX: usize = 64 << 20;
 const LINE_BYTES_MAX: usize = 4 << 20;
 
-/// Keeps the pod cache up to date until the runtime shuts down.
+/// Keeps the pod cache up to date until the Tokio runtime shuts down.
 pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
     let mut delay = RETRY_DELAY_MIN;
     loop {

@@ -7,7 +7,7 @@ use prost::Message;
 use tiercel_detection::event::cgroup::short_id;
 
 use super::rpc::Rpc;
-use crate::containers::describe::{ContainerDetails, sorted_labels};
+use crate::containers::describe::{ContainerDetails, convert_labels};
 use crate::containers::image::{self, bare_id};
 use crate::containers::oci_spec::OciSpec;
 
@@ -84,7 +84,7 @@ fn describe(container: Container, digest: &str) -> ContainerDetails {
         image_repository: reference.repository,
         image_tag: reference.tag,
         image_digest: digest.into(),
-        labels: sorted_labels(container.labels),
+        labels: convert_labels(container.labels),
         ..spec.into_details()
     }
 }

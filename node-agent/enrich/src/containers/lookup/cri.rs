@@ -14,7 +14,7 @@ use super::cri_messages::{
 };
 use super::response::{InspectResult, Runtime};
 use super::rpc::Rpc;
-use crate::containers::describe::{ContainerDetails, ContainerMount, sorted_labels};
+use crate::containers::describe::{ContainerDetails, ContainerMount, convert_labels};
 use crate::containers::image::{self, bare_id};
 
 /// The `NamespaceMode` value for sharing the node's namespace.
@@ -194,7 +194,7 @@ fn container_details(
         image_digest: digest,
         privileged,
         mounts: status.mounts.into_iter().map(convert_mount).collect(),
-        labels: sorted_labels(status.labels),
+        labels: convert_labels(status.labels),
         image: requested.into(),
         ..ContainerDetails::default()
     };
@@ -209,7 +209,7 @@ fn sandbox_details(engine: Text, sandbox: &PodSandboxStatus) -> ContainerDetails
     let details = ContainerDetails {
         engine,
         name: SANDBOX_NAME.into(),
-        labels: sorted_labels(sandbox.labels.clone()),
+        labels: convert_labels(sandbox.labels.clone()),
         ..ContainerDetails::default()
     };
     with_pod_metadata(details, sandbox)
@@ -252,7 +252,7 @@ fn with_pod_metadata(
         ip: ip.clone(),
         pod_ip: ip,
         sandbox_id: sandbox.id.as_str().into(),
-        pod_labels: Some(sorted_labels(sandbox.labels.clone())),
+        pod_labels: Some(convert_labels(sandbox.labels.clone())),
         ..details
     }
 }

@@ -77,7 +77,6 @@ pub(super) struct ContainerMetadata {
     pub(super) name: String,
 }
 
-/// Image reference.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ImageSpec {
     /// Reference or ID.
@@ -173,7 +172,6 @@ pub(super) struct SandboxNamespaces {
     pub(super) options: Option<NamespaceOption>,
 }
 
-/// Linux-specific status.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct LinuxPodSandboxStatus {
     #[prost(message, optional, tag = "1")]

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use tiercel_agent_host::host_files::host_path;
 
 use super::docker_state;
-use super::docker_types::{Daemon, Image, Inspection, Version};
+use super::docker_types::{DaemonInfo, Image, InspectResponse, Version};
 use super::response::{InspectResult, REQUEST_TIMEOUT, Runtime};
 use crate::containers::describe::ContainerDetails;
 use crate::containers::image::bare_id;
@@ -26,7 +26,8 @@ pub(super) async fn inspect(
     id: &str,
 ) -> anyhow::Result<InspectResult> {
     let client = client(socket)?;
-    let container: Option<Inspection> = get(&client, &format!("/containers/{id}/json")).await?;
+    let container: Option<InspectResponse> =
+        get(&client, &format!("/containers/{id}/json")).await?;
     let Some(container) = container else {
         return Ok(InspectResult::NotFound);
     };
@@ -39,8 +40,8 @@ pub(super) async fn inspect(
 
 /// Caches each Docker daemon's data directory, keyed by socket.
 ///
-/// Docker runs several subprocesses to serve `/info`. On a busy host, that can take longer than the
-/// metadata timeout.
+/// The directory comes from `/info`, which is slow because Docker runs several subprocesses to
+/// serve it. On a busy host, the request can take longer than the metadata timeout.
 #[derive(Debug, Default)]
 pub(super) struct DataRoots(Mutex<HashMap<PathBuf, PathBuf>>);
 
@@ -69,7 +70,7 @@ impl DataRoots {
     }
 
     async fn refresh(&self, client: &Client, socket: &Path) -> anyhow::Result<PathBuf> {
-        let daemon: Option<Daemon> = get(client, "/info").await?;
+        let daemon: Option<DaemonInfo> = get(client, "/info").await?;
         let daemon = daemon.context("server has no /info endpoint")?;
 
         let root = host_path(Path::new(&daemon.docker_root_dir));
@@ -80,7 +81,7 @@ impl DataRoots {
 
 /// Fetches the tags and digests for a container's image. Errors are ignored: the image may have
 /// been deleted, and the rest of the container's metadata is still valid.
-async fn inspect_image(client: &Client, container: &Inspection) -> Image {
+async fn inspect_image(client: &Client, container: &InspectResponse) -> Image {
     let path = format!("/images/{}/json", bare_id(&container.image));
     get(client, &path).await.ok().flatten().unwrap_or_default()
 }

@@ -10,28 +10,28 @@ use std::path::Path;
 use serde::Deserialize;
 use tiercel_detection::event::cgroup::is_id;
 
-use super::docker_types::{HostSettings, Inspection, MountPoint, Settings};
+use super::docker_types::{ContainerConfig, HostConfig, InspectResponse, MountPoint};
 use crate::containers::state_files;
 
 /// Reads a container's state files under the daemon's data directory. Returns `None` if they're
 /// missing or inaccessible.
-pub(super) fn read(root: &Path, id: &str) -> Option<Inspection> {
+pub(super) fn read(root: &Path, id: &str) -> Option<InspectResponse> {
     if !is_id(id) {
         return None;
     }
 
     let directory = root.join("containers").join(id);
-    let container: Container = state_files::read(&directory.join("config.v2.json"))?;
-    let host_config: HostSettings = state_files::read(&directory.join("hostconfig.json"))?;
+    let container: Container = state_files::read_json(&directory.join("config.v2.json"))?;
+    let host_config: HostConfig = state_files::read_json(&directory.join("hostconfig.json"))?;
     let mount_points = container.mount_points.unwrap_or_default();
 
-    Some(Inspection {
+    Some(InspectResponse {
         name: container.name,
         image: container.image,
         config: container.config,
         host_config,
         mounts: Some(mount_points.into_values().collect()),
-        ..Inspection::default()
+        ..InspectResponse::default()
     })
 }
 
@@ -40,6 +40,6 @@ pub(super) fn read(root: &Path, id: &str) -> Option<Inspection> {
 struct Container {
     name: String,
     image: String,
-    config: Settings,
+    config: ContainerConfig,
     mount_points: Option<BTreeMap<String, MountPoint>>,
 }

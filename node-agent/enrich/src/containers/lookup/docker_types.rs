@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use tiercel_alert::Text;
 
-use crate::containers::describe::{ContainerDetails, ContainerMount, find_label, sorted_labels};
+use crate::containers::describe::{ContainerDetails, ContainerMount, convert_labels, find_label};
 use crate::containers::image::{self, ImageReference, bare_id};
 use crate::containers::sockets::Engine;
 
@@ -24,24 +24,24 @@ pub(super) struct Component {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Daemon {
+pub(super) struct DaemonInfo {
     pub(super) docker_root_dir: String,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Inspection {
+pub(super) struct InspectResponse {
     pub(super) name: String,
     pub(super) image: String,
-    pub(super) config: Settings,
-    pub(super) host_config: HostSettings,
+    pub(super) config: ContainerConfig,
+    pub(super) host_config: HostConfig,
     pub(super) mounts: Option<Vec<MountPoint>>,
     pub(super) network_settings: NetworkSettings,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Settings {
+pub(super) struct ContainerConfig {
     /// The requested image.
     image: String,
     labels: Option<BTreeMap<String, String>>,
@@ -49,7 +49,7 @@ pub(super) struct Settings {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct HostSettings {
+pub(super) struct HostConfig {
     privileged: bool,
     network_mode: String,
     pid_mode: String,
@@ -92,11 +92,11 @@ pub(super) struct Image {
     repo_digests: Option<Vec<String>>,
 }
 
-impl Inspection {
+impl InspectResponse {
     /// Merges the container and image metadata.
     pub(super) fn into_details(self, engine: Engine, image: Image) -> ContainerDetails {
         let reference = image.complete_reference(&self.config.image);
-        let labels = sorted_labels(self.config.labels.unwrap_or_default());
+        let labels = convert_labels(self.config.labels.unwrap_or_default());
         let mounts = self.mounts.unwrap_or_default();
 
         // Under Kubernetes, the Docker name is generated and the real name is in a label.

@@ -34,8 +34,8 @@ use super::sockets::{ContainerOptions, Engine, Socket};
 /// them all up at startup.
 const REQUESTS_MAX: usize = 4_096;
 
-/// Maximum number of concurrent queries. Runtimes are already busy when many containers are
-/// starting.
+/// Maximum number of concurrent queries. It is low because runtimes are already busy when many
+/// containers are starting.
 const CONCURRENT_MAX: usize = 8;
 
 /// The backoff schedule. The short delays cover runtimes that register a container after creating
@@ -52,8 +52,8 @@ const RETRY_DELAYS: [Duration; 6] = [
 /// How long to wait before querying Docker for the metadata that isn't in its state files.
 const REMAINDER_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a failure appears in the agent's health report. This is longer than the retry interval
-/// so that a persistent failure doesn't flap.
+/// How long a failure appears in the agent's health report. This is longer than the container
+/// table's retry interval, so that the warning doesn't flap while the failure persists.
 const HEALTH_WARNING_TTL: Duration = Duration::from_secs(18);
 
 /// Lookup counters. `requests = rejected + found + unknown + failed + pending`.
@@ -263,10 +263,9 @@ struct LookupContext {
 }
 
 impl LookupContext {
-    /// Looks up a new container, retrying with backoff until it's found.
+    /// Looks up a new container, retrying with backoff until it's found or the retries run out.
     async fn look_up(&self, request: &LookupRequest) -> Option<Box<ContainerDetails>> {
-        // Docker's state files provide partial metadata while the container is still starting.
-        let partial_details = self.look_up_starting(request).await;
+        let partial_details = self.look_up_partial(request).await;
         if partial_details.is_some() {
             // Events don't wait for the remaining metadata, and Docker won't respond until the
             // container has started anyway.
@@ -357,9 +356,9 @@ impl LookupContext {
         self.pods.is_some() && matches!(&*request.engine, "docker" | "containerd" | "cri-o")
     }
 
-    /// Sends and returns the partial metadata that is available while Docker is starting the
-    /// container.
-    async fn look_up_starting(&self, request: &LookupRequest) -> Option<Box<ContainerDetails>> {
+    /// Reads partial metadata from Docker's state files, which are available while the container is
+    /// still starting. Sends the metadata to the enricher and also returns it.
+    async fn look_up_partial(&self, request: &LookupRequest) -> Option<Box<ContainerDetails>> {
         let _permit = self.query_permits.acquire().await.ok()?;
         for Socket { engine, path } in self.options.sockets.for_engine(&request.engine) {
             if engine != Engine::Docker {
@@ -449,7 +448,7 @@ fn remove_long_labels(details: &mut ContainerDetails, max_len: usize) {
 }
 
 /// Probes every runtime socket that exists.
-pub fn runtimes(options: &ContainerOptions) -> Vec<(Socket, anyhow::Result<Runtime>)> {
+pub fn probe_runtimes(options: &ContainerOptions) -> Vec<(Socket, anyhow::Result<Runtime>)> {
     let existing = options.sockets.existing();
     existing
         .into_iter()

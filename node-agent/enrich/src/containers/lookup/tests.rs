@@ -25,7 +25,7 @@ use super::*;
 use crate::containers::{RuntimeSockets, describe};
 
 const ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a74837233de441c3601e";
-const SANDBOX: &str = "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5";
+const SANDBOX_ID: &str = "0f6ab1a6f4a2a3cb42ff7a0c4d52c8dcdd90eba9a1b4f34e2bd19e0f4ad3a0c5";
 
 /// Long enough for all but the last two lookup attempts.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,10 +90,10 @@ fn serve<F: Future<Output = ()> + Send + 'static>(server: impl FnOnce() -> F + S
 
 /// Serves a fake Docker Engine API that returns 404 for the first `failures` requests.
 fn start_fake_docker(path: PathBuf, failures: usize) {
-    // `SANDBOX` doubles as an arbitrary image ID and an overlong label value.
+    // `SANDBOX_ID` doubles as an arbitrary image ID and an overlong label value.
     let container = format!(
-        r#"{{"Id": "{ID}", "Name": "/web", "Image": "sha256:{SANDBOX}", "Created": "2026-01-01T00:00:00Z",
-        "Config": {{"Image": "registry:5000/shop/web:v2", "Labels": {{"tier": "front", "long": "{SANDBOX}"}}}},
+        r#"{{"Id": "{ID}", "Name": "/web", "Image": "sha256:{SANDBOX_ID}", "Created": "2026-01-01T00:00:00Z",
+        "Config": {{"Image": "registry:5000/shop/web:v2", "Labels": {{"tier": "front", "long": "{SANDBOX_ID}"}}}},
         "HostConfig": {{"Privileged": true, "NetworkMode": "host", "PidMode": "", "IpcMode": "private"}},
         "Mounts": [{{"Type": "bind", "Source": "/srv", "Destination": "/data", "Mode": "ro", "RW": false,
                      "Propagation": "rprivate"}}],
@@ -103,7 +103,7 @@ fn start_fake_docker(path: PathBuf, failures: usize) {
     let responses: BTreeMap<String, String> = BTreeMap::from([
         (format!("GET /containers/{ID}/json HTTP/1.1"), container),
         (
-            format!("GET /images/{SANDBOX}/json HTTP/1.1"),
+            format!("GET /images/{SANDBOX_ID}/json HTTP/1.1"),
             image.to_owned(),
         ),
     ]);
@@ -297,11 +297,11 @@ fn reads_docker_state_files_during_container_startup() {
     let path = directory.path().join("docker.sock");
 
     // Docker has written the container's state files but isn't serving requests for it yet.
-    // `SANDBOX` doubles as an arbitrary image ID.
+    // `SANDBOX_ID` doubles as an arbitrary image ID.
     let files = directory.path().join("containers").join(ID);
     std::fs::create_dir_all(&files).unwrap();
     let container = format!(
-        r#"{{"Name": "/web", "Image": "sha256:{SANDBOX}", "Config": {{"Image": "shop/web:v2", "Labels": null}},
+        r#"{{"Name": "/web", "Image": "sha256:{SANDBOX_ID}", "Config": {{"Image": "shop/web:v2", "Labels": null}},
             "MountPoints": {{"/data": {{"Source": "/srv", "Destination": "/data", "RW": false, "Relabel": "ro",
                                         "Propagation": "rprivate"}}}}}}"#
     );
@@ -368,8 +368,8 @@ async fn docker_data_root_is_cached_and_refreshed_on_miss() {
         "a cached root should not require the daemon"
     );
 
-    start_daemon("new", SANDBOX);
-    assert!(is_found(SANDBOX).await);
+    start_daemon("new", SANDBOX_ID);
+    assert!(is_found(SANDBOX_ID).await);
 }
 
 #[test]
@@ -450,9 +450,9 @@ impl Service<http::Request<Body>> for FakeRuntime {
         self.0.lock().unwrap().push(method.clone());
         match method.as_str() {
             "Version" => Box::pin(respond(version, request)),
-            "ContainerStatus" => Box::pin(respond(container, request)),
-            "ListContainers" => Box::pin(respond(list, request)),
-            "PodSandboxStatus" => Box::pin(respond(sandbox, request)),
+            "ContainerStatus" => Box::pin(respond(container_status, request)),
+            "ListContainers" => Box::pin(respond(list_containers, request)),
+            "PodSandboxStatus" => Box::pin(respond(pod_sandbox_status, request)),
             other => panic!("unexpected call to {other}"),
         }
     }
@@ -473,14 +473,14 @@ fn string_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 /// Handles `ContainerStatus` for the fake runtime's single privileged container.
-fn container(
+fn container_status(
     request: cri_api::ContainerStatusRequest,
 ) -> Result<cri_api::ContainerStatusResponse, tonic::Status> {
     if request.container_id != ID || !request.verbose {
         return Err(tonic::Status::not_found("no such container"));
     }
 
-    // `SANDBOX` doubles as an arbitrary image ID.
+    // `SANDBOX_ID` doubles as an arbitrary image ID.
     let status = cri_api::ContainerStatus {
         id: ID.into(),
         metadata: Some(ContainerMetadata { name: "web".into() }),
@@ -489,7 +489,7 @@ fn container(
             ..ImageSpec::default()
         }),
         image_ref: "docker.io/library/nginx@sha256:99".into(),
-        image_id: format!("sha256:{SANDBOX}"),
+        image_id: format!("sha256:{SANDBOX_ID}"),
         labels: string_map(&[
             ("io.kubernetes.pod.name", "web-0"),
             ("io.kubernetes.pod.namespace", "shop"),
@@ -512,23 +512,23 @@ fn container(
     })
 }
 
-fn list(
+fn list_containers(
     request: cri_api::ListContainersRequest,
 ) -> Result<cri_api::ListContainersResponse, tonic::Status> {
     let id = request.filter.unwrap_or_default().id;
     Ok(cri_api::ListContainersResponse {
         containers: vec![ListedContainer {
             id,
-            pod_sandbox_id: SANDBOX.into(),
+            pod_sandbox_id: SANDBOX_ID.into(),
         }],
     })
 }
 
 /// Handles `PodSandboxStatus` for the fake runtime's single pod.
-fn sandbox(
+fn pod_sandbox_status(
     request: cri_api::PodSandboxStatusRequest,
 ) -> Result<cri_api::PodSandboxStatusResponse, tonic::Status> {
-    if request.pod_sandbox_id != SANDBOX {
+    if request.pod_sandbox_id != SANDBOX_ID {
         return Err(tonic::Status::unknown("an error occurred: not found"));
     }
 
@@ -539,7 +539,7 @@ fn sandbox(
         ipc: 2,
     };
     let status = cri_api::PodSandboxStatus {
-        id: SANDBOX.into(),
+        id: SANDBOX_ID.into(),
         metadata: Some(PodSandboxMetadata {
             name: "web-0".into(),
             uid: "u-1".into(),

@@ -46,7 +46,8 @@ pub(crate) const HASH_FILE: Lookup<FileRequest, Result<FileHash, HashError>> = L
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FileRequest {
     pub(super) process: Instance,
-    /// Processes with the same view of the filesystem, used if this process has exited.
+    /// Related processes with the same view of the filesystem, through which the file is opened if
+    /// `process` has exited.
     pub(super) relatives: Vec<u32>,
     pub(super) mount_namespace: u32,
     pub(super) path: String,

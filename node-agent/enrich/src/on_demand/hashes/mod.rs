@@ -31,7 +31,7 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 const REQUESTS_MAX: usize = 1_024;
 
-/// Each of the two caches holds at least this many entries.
+/// Each of the two caches has room for at least this many entries.
 const CACHE_CAPACITY: usize = 2_048;
 
 /// Multiple threads keep one large or hung file from blocking the rest.
@@ -226,7 +226,7 @@ impl Hashes {
         }
 
         if state.threads == 0 || self.requests.try_send(request).is_err() {
-            return skipped("overloaded", state.purpose);
+            return record_skipped("overloaded", state.purpose);
         }
         state.pending += 1;
         Sha256::Pending
@@ -336,8 +336,8 @@ fn handle_request(
     idle_worker: &mut Option<Worker>,
 ) -> Sha256 {
     let purpose = state.lock().purpose;
-    let skipped = |result| skipped(result, purpose);
-    let unavailable = |result| unavailable(result, purpose);
+    let skipped = |result| record_skipped(result, purpose);
+    let unavailable = |result| record_unavailable(result, purpose);
     {
         // The executable may have been hashed for another process while this request was queued.
         let mut state = state.lock();
@@ -388,19 +388,19 @@ fn handle_request(
 }
 
 /// Counts a file that can't be hashed for an expected reason.
-fn unavailable(result: &'static str, purpose: Purpose) -> Sha256 {
+fn record_unavailable(result: &'static str, purpose: Purpose) -> Sha256 {
     count_result(result, purpose);
     Sha256::Missing
 }
 
 /// Counts a file that the agent failed to hash and, for detection, raises a health warning.
-fn skipped(result: &'static str, purpose: Purpose) -> Sha256 {
+fn record_skipped(result: &'static str, purpose: Purpose) -> Sha256 {
     let reason = "some files were not hashed due to overload or a hung filesystem; alerts may be missing \
          hashes, and hash-based rules may miss programs";
     if purpose == Purpose::Detection {
         components().warn("hashes", reason, HEALTH_WARNING_TTL);
     }
-    unavailable(result, purpose)
+    record_unavailable(result, purpose)
 }
 
 fn count_result(result: &'static str, purpose: Purpose) {

@@ -1,6 +1,7 @@
 //! Periodically resolves the hostnames used in rules, as Falco does. This is opt-in
-//! (`dns.resolve_names_in_rules`), because the queries reveal to a domain's owner that it appears
-//! in a rule. By default, hostnames are taken from the DNS responses that processes receive.
+//! (`dns.resolve_names_in_rules`), because the queries reveal to a domain's owner that the domain
+//! appears in a rule. By default, hostnames are taken from the DNS responses that processes
+//! receive.
 //!
 //! Reverse lookups are never used, because the owner of an address controls the result.
 
@@ -14,7 +15,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use tiercel_alert::Text;
 use tracing::{debug, error};
 
-use table::{NameTable, NamesByAddress, Next};
+use table::{NameTable, NamesByAddress, NextAction};
 
 /// The hostnames used in rules, and their addresses.
 #[derive(Debug)]
@@ -80,7 +81,8 @@ impl Hostnames {
     pub(super) fn for_address(&self, address: IpAddr) -> Option<Arc<[Text]>> {
         let names = self.0.names.read().get(&address.to_canonical()).cloned();
 
-        // Keep the addresses from expiring. If the lock is contended, leave it to a later event.
+        // Reset the idle timer so that the addresses don't expire. If the lock is contended, a
+        // later event will reset the timer.
         if let Some(mut state) = self.0.state.try_lock()
             && state.table.mark_used(self.0.started.elapsed())
         {
@@ -99,8 +101,8 @@ impl Shared {
     fn run(&self) {
         let mut state = self.state.lock();
         while !state.stopped {
-            match state.table.next(self.started.elapsed()) {
-                Next::Resolve(name) => {
+            match state.table.next_action(self.started.elapsed()) {
+                NextAction::Resolve(name) => {
                     drop(state);
                     let found = resolve(&name);
                     state = self.state.lock();
@@ -109,11 +111,11 @@ impl Shared {
                         self.publish(&state.table);
                     }
                 }
-                Next::Expired => self.publish(&state.table),
-                Next::Wait(Some(timeout)) => {
+                NextAction::Expired => self.publish(&state.table),
+                NextAction::Wait(Some(timeout)) => {
                     self.changed.wait_for(&mut state, timeout);
                 }
-                Next::Wait(None) => self.changed.wait(&mut state),
+                NextAction::Wait(None) => self.changed.wait(&mut state),
             }
         }
     }

@@ -29,7 +29,7 @@ const ADDRESSES_MAX: usize = 64;
 
 /// The worker thread's next action.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum NextAction {
     Resolve(Text),
     /// The table was idle for too long, and all addresses were dropped.
     Expired,
@@ -95,9 +95,9 @@ impl NameTable {
     }
 
     /// Returns the worker's next action, dropping all addresses if they've expired.
-    pub(super) fn next(&mut self, now: Duration) -> Next {
+    pub(super) fn next_action(&mut self, now: Duration) -> NextAction {
         if self.expired || self.names.is_empty() {
-            return Next::Wait(None);
+            return NextAction::Wait(None);
         }
 
         if now.saturating_sub(self.used_at) >= IDLE_TIMEOUT {
@@ -105,14 +105,14 @@ impl NameTable {
             for record in self.names.values_mut() {
                 *record = NameRecord::unresolved(now);
             }
-            return Next::Expired;
+            return NextAction::Expired;
         }
 
         let earliest = self.names.iter().min_by_key(|(_, record)| record.due_at);
         match earliest {
-            Some((name, record)) if record.due_at <= now => Next::Resolve(name.clone()),
-            Some((_, record)) => Next::Wait(Some(record.due_at - now)),
-            None => Next::Wait(None),
+            Some((name, record)) if record.due_at <= now => NextAction::Resolve(name.clone()),
+            Some((_, record)) => NextAction::Wait(Some(record.due_at - now)),
+            None => NextAction::Wait(None),
         }
     }
 
@@ -184,9 +184,9 @@ mod tests {
         let mut now = seconds(0);
         let mut waits = Vec::new();
         for _ in 0..8 {
-            assert_eq!(table.next(now), Next::Resolve(name.clone()));
+            assert_eq!(table.next_action(now), NextAction::Resolve(name.clone()));
             table.update(&name, Some(vec![address("192.0.2.1")]), now);
-            let Next::Wait(Some(wait)) = table.next(now) else {
+            let NextAction::Wait(Some(wait)) = table.next_action(now) else {
                 panic!("expected a timed wait")
             };
             waits.push(wait.as_secs());
@@ -194,7 +194,7 @@ mod tests {
         }
         assert_eq!(waits, [10, 20, 40, 80, 160, 320, 320, 320]);
         assert!(table.update(&name, Some(vec![address("192.0.2.2")]), now));
-        assert_eq!(table.next(now), Next::Wait(Some(seconds(10))));
+        assert_eq!(table.next_action(now), NextAction::Wait(Some(seconds(10))));
         assert!(
             !table.update(&name, None, now),
             "a failed resolution should keep the addresses"
@@ -207,11 +207,11 @@ mod tests {
         let (mut table, name) = (NameTable::default(), Text::from("db.example"));
         table.set([name.clone()], seconds(0));
         table.update(&name, Some(vec![address("::1")]), seconds(0));
-        assert_eq!(table.next(seconds(3600)), Next::Expired);
+        assert_eq!(table.next_action(seconds(3600)), NextAction::Expired);
         assert!(table.by_address().is_empty());
-        assert_eq!(table.next(seconds(9000)), Next::Wait(None));
+        assert_eq!(table.next_action(seconds(9000)), NextAction::Wait(None));
         assert!(table.mark_used(seconds(9000)));
-        assert_eq!(table.next(seconds(9000)), Next::Resolve(name));
+        assert_eq!(table.next_action(seconds(9000)), NextAction::Resolve(name));
     }
 
     #[test]

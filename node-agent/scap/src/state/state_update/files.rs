@@ -7,7 +7,7 @@ use tiercel_detection::event::FdKind;
 use super::super::call::Call;
 use super::super::descriptor::{Descriptor, LOWER_LAYER, UPPER_LAYER};
 use super::super::path::join;
-use super::add;
+use super::add_fd;
 use crate::file::CapturedEvent;
 use crate::state::CaptureState;
 
@@ -56,7 +56,7 @@ pub(super) fn handle_open(
     descriptor.open_flags = request.flags;
     descriptor.device = call.unsigned("dev").unwrap_or(0);
     descriptor.inode = call.unsigned("ino").unwrap_or(0);
-    add(state, call, fd, descriptor);
+    add_fd(state, call, fd, descriptor);
 }
 
 /// The arguments to an `open` call. The enter event takes precedence over the exit event, because
@@ -121,7 +121,7 @@ fn open_base_directory<'a>(
     match call.row.name {
         "openat" | "openat2" => match request.dirfd {
             None => "",
-            dirfd => directory(state, call, &request.name, dirfd),
+            dirfd => base_directory(state, call, &request.name, dirfd),
         },
         "open_by_handle_at" => "",
         _ => state.threads.cwd(call.event.tid),
@@ -129,7 +129,7 @@ fn open_base_directory<'a>(
 }
 
 /// Returns the directory that `path` is relative to.
-pub(super) fn directory<'a>(
+pub(super) fn base_directory<'a>(
     state: &'a CaptureState,
     call: Call<'_>,
     path: &str,
@@ -158,7 +158,7 @@ pub(in super::super) fn absolute<'a>(
     path: &'a str,
     base: Option<i64>,
 ) -> Cow<'a, str> {
-    join_path(directory(state, call, path, base), path)
+    join_path(base_directory(state, call, path, base), path)
 }
 
 fn join_path<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
@@ -200,7 +200,7 @@ pub(super) fn handle_getcwd(state: &mut CaptureState, call: Call<'_>) {
 }
 
 fn change_directory(state: &mut CaptureState, call: Call<'_>, directory: &str) {
-    let owner = state.threads.directory_owner(call.event.tid);
+    let owner = state.threads.cwd_owner(call.event.tid);
     if let Some(thread) = owner.and_then(|owner| state.threads.get_mut(owner)) {
         thread.set_cwd(directory);
     }
@@ -239,7 +239,7 @@ fn duplicate(state: &mut CaptureState, call: Call<'_>, old_fd: Option<i64>, clos
         .cloned();
     if let Some(mut descriptor) = original {
         descriptor.open_flags = descriptor.open_flags & !CLOSE_ON_EXEC | close_on_exec;
-        add(state, call, new_fd, descriptor);
+        add_fd(state, call, new_fd, descriptor);
     }
 }
 
@@ -250,7 +250,7 @@ pub(super) fn handle_pidfd_open(state: &mut CaptureState, call: Call<'_>) {
     };
     let mut descriptor = Descriptor::named(FdKind::Pidfd, format!("{PIDFD_PREFIX}{pid}").into());
     descriptor.open_flags = call.word("flags").unwrap_or(0);
-    add(state, call, fd, descriptor);
+    add_fd(state, call, fd, descriptor);
 }
 
 /// Duplicates another process's file descriptor.
@@ -263,7 +263,7 @@ pub(super) fn handle_pidfd_getfd(state: &mut CaptureState, call: Call<'_>) {
         .and_then(|owner| lookup(owner, call.number("target_fd")))
         .cloned();
     if let (Some(fd), Some(descriptor)) = (call.result(), source) {
-        add(state, call, fd, descriptor);
+        add_fd(state, call, fd, descriptor);
     }
 }
 
@@ -275,7 +275,7 @@ pub(super) fn handle_pipe(state: &mut CaptureState, call: Call<'_>) {
         let mut pipe = Descriptor::new(FdKind::Pipe);
         pipe.inode = call.unsigned("ino").unwrap_or(0);
         pipe.open_flags = call.word("flags").unwrap_or(0);
-        add(state, call, call.number(end).unwrap_or(-1), pipe);
+        add_fd(state, call, call.number(end).unwrap_or(-1), pipe);
     }
 }
 

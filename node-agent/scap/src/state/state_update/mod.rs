@@ -111,12 +111,12 @@ fn add_container(state: &mut CaptureState, call: Call<'_>) {
 fn add_returned_fd(state: &mut CaptureState, call: Call<'_>, kind: FdKind) {
     let name = call.text("name").unwrap_or_default();
     if let Some(fd) = call.result() {
-        add(state, call, fd, Descriptor::named(kind, name.into()));
+        add_fd(state, call, fd, Descriptor::named(kind, name.into()));
     }
 }
 
 /// Adds a file descriptor to the calling thread and makes it the event's file descriptor.
-fn add(state: &mut CaptureState, call: Call<'_>, fd: i64, descriptor: Descriptor) {
+fn add_fd(state: &mut CaptureState, call: Call<'_>, fd: i64, descriptor: Descriptor) {
     if fd < 0 {
         return;
     }

@@ -7,7 +7,7 @@ use tiercel_detection::event::{Endpoint, FdKind, L4Protocol, Role};
 use super::super::address::{self, Address, Tuple, format_endpoints};
 use super::super::call::Call;
 use super::super::descriptor::{Descriptor, Endpoints};
-use super::add;
+use super::add_fd;
 use crate::file::CapturedEvent;
 use crate::state::CaptureState;
 
@@ -50,7 +50,7 @@ pub(super) fn handle_socket(state: &mut CaptureState, call: Call<'_>) {
             call.number("proto").unwrap_or(0),
         );
     }
-    add(state, call, fd, socket);
+    add_fd(state, call, fd, socket);
 }
 
 /// Derives the transport protocol from the arguments to `socket`. As in Falco, type flags are
@@ -75,7 +75,7 @@ pub(super) fn handle_socketpair(state: &mut CaptureState, call: Call<'_>) {
         return;
     }
     for end in ["fd1", "fd2"] {
-        add(
+        add_fd(
             state,
             call,
             call.number(end).unwrap_or(-1),
@@ -84,7 +84,7 @@ pub(super) fn handle_socketpair(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-fn socket<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<&'a mut Descriptor> {
+fn event_socket<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<&'a mut Descriptor> {
     let fd = state.threads.get(call.event.tid)?.activity.last_fd;
     state.threads.descriptors_mut(call.event.tid)?.get_mut(fd)
 }
@@ -96,7 +96,7 @@ pub(super) fn handle_bind(state: &mut CaptureState, call: Call<'_>) {
     let Some(address) = call.bytes("addr").and_then(address::address) else {
         return;
     };
-    let Some(socket) = socket(state, call) else {
+    let Some(socket) = event_socket(state, call) else {
         return;
     };
 
@@ -128,7 +128,7 @@ pub(super) fn handle_connect(
     if result < 0 && result != EINPROGRESS {
         return;
     }
-    let Some(socket) = socket(state, call) else {
+    let Some(socket) = event_socket(state, call) else {
         return;
     };
 
@@ -172,7 +172,7 @@ fn set_requested_peer(socket: &mut Descriptor, enter_event: Option<&CapturedEven
     let address = enter_event.and_then(|enter| address::address(enter.values.get(1)?));
     if let Some(Address::Ip(destination)) = address {
         let unknown = Endpoint {
-            address: unspecified(destination),
+            address: unspecified_address(destination),
             port: 0,
         };
         let source = if let Endpoints::Pair(source, _) = socket.endpoints {
@@ -185,7 +185,7 @@ fn set_requested_peer(socket: &mut Descriptor, enter_event: Option<&CapturedEven
     }
 }
 
-fn unspecified(peer: Endpoint) -> IpAddr {
+fn unspecified_address(peer: Endpoint) -> IpAddr {
     if peer.address.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {
@@ -231,7 +231,7 @@ pub(super) fn handle_accept(state: &mut CaptureState, call: Call<'_>) {
         socket.l4 = L4Protocol::Tcp;
         socket.endpoints = Endpoints::Pair(source, destination);
     }
-    add(state, call, fd, socket);
+    add_fd(state, call, fd, socket);
 }
 
 /// Direction of a data transfer.
@@ -241,8 +241,8 @@ pub(super) enum Direction {
     Out,
 }
 
-/// Updates a socket after a data transfer. If it is not connected, the transfer may have changed
-/// its peer.
+/// Updates a socket after a data transfer. Unless the socket uses TCP, the transfer may have
+/// changed its peer.
 pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, direction: Direction) {
     if !call.succeeded() {
         return;
@@ -250,11 +250,11 @@ pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, directio
     let tuple = call.bytes("tuple").and_then(address::tuple);
 
     // An unknown descriptor may be a socket that was created before the capture began.
-    if socket(state, call).is_none() {
+    if event_socket(state, call).is_none() {
         infer_socket(state, call, direction, tuple.as_ref());
     }
 
-    let Some(socket) = socket(state, call) else {
+    let Some(socket) = event_socket(state, call) else {
         return;
     };
 
@@ -304,7 +304,7 @@ fn infer_socket(
     if let Some(Tuple::Ip { v6, .. }) = tuple.filter(|_| is_send) {
         let mut socket = Descriptor::new(if *v6 { FdKind::Ipv6 } else { FdKind::Ipv4 });
         socket.l4 = L4Protocol::Udp;
-        add(state, call, call.number("fd").unwrap_or(-1), socket);
+        add_fd(state, call, call.number("fd").unwrap_or(-1), socket);
     }
 }
 
@@ -319,8 +319,8 @@ fn set_endpoints(
         return false;
     }
     if let (Endpoints::Bound(_), IpAddr::V6(peer)) = (socket.endpoints, destination.address) {
-        // Mimic Falco, which stores a bound socket's port at the same offset as other sockets' peer
-        // address, so the first bytes of the address overwrite the port.
+        // Mimic a Falco quirk: a bound socket's port is stored at the offset where other sockets
+        // store the peer address, so the first two bytes of the address overwrite the port.
         let [low, high, ..] = peer.octets();
         socket.endpoints = Endpoints::Bound(Endpoint {
             port: u16::from_le_bytes([low, high]),
@@ -363,7 +363,7 @@ fn set_peer(
         _ => Endpoints::Pair(source, destination),
     };
     update_name(&mut updated);
-    if let Some(socket) = socket(state, call) {
+    if let Some(socket) = event_socket(state, call) {
         *socket = updated;
     }
 }

@@ -1,4 +1,4 @@
-//! State updates for clone, exec, credential changes and thread exit.
+//! State updates for clone, exec, thread exit, process attributes, users and groups.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use super::super::call::Call;
 use super::super::containers::Containers;
 use super::super::path::join;
 use super::super::thread::{Activity, Thread, clone, string_list};
-use super::files::{UNKNOWN_DIRECTORY, closes_on_exec, directory};
+use super::files::{UNKNOWN_DIRECTORY, base_directory, closes_on_exec};
 use crate::file::CapturedEvent;
 use crate::state::CaptureState;
 
@@ -270,7 +270,7 @@ pub(super) fn handle_exec(
     if !call.succeeded() || state.threads.get(tid).is_none() {
         return;
     }
-    set_ids_if_unknown(state, call);
+    update_ids(state, call);
     let exe_path = call
         .text("trusted_exepath")
         .or_else(|| exe_path_from_enter(state, call, enter_event?).map(Cow::from));
@@ -317,8 +317,9 @@ pub(super) fn handle_exec(
     }
 }
 
-/// Fills in a thread's process and parent IDs if they're unknown.
-fn set_ids_if_unknown(state: &mut CaptureState, call: Call<'_>) {
+/// Fills in a thread's process and parent IDs if they're unknown. Otherwise, only corrects the
+/// process ID if it differs from the event's.
+fn update_ids(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     let Some(thread) = state.threads.get_mut(tid) else {
         return;
@@ -364,7 +365,7 @@ fn exe_path_from_enter(
     // For `execveat` with `AT_EMPTY_PATH`, `dirfd` refers to the executable itself.
     let name = parameter("pathname");
     let dirfd = enter.number("dirfd").unwrap_or(0);
-    let directory = directory(state, call, &name, Some(dirfd));
+    let directory = base_directory(state, call, &name, Some(dirfd));
     let path = if directory == UNKNOWN_DIRECTORY {
         UNKNOWN_PATH.to_owned()
     } else if enter.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
@@ -493,7 +494,7 @@ pub(super) fn handle_memory_change(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-/// Falco's encoding of the open file limit resource.
+/// Falco's encoding of `RLIMIT_NOFILE`.
 const RLIMIT_NOFILE: i64 = 7;
 
 /// Updates a process's open file limit. `prlimit` can target a process other than the caller.

@@ -1,4 +1,4 @@
-//! Tests for individual failure scenarios.
+//! Tests for specific spool scenarios, such as restarts, eviction and disk failures.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -275,7 +275,7 @@ fn unreadable_segment_is_retried_until_a_timeout() {
 
         // The earlier segment becomes unreadable.
         let file = simulation.segments().remove(0);
-        let backup = file.with_extension("aside");
+        let backup = file.with_extension("backup");
         fs::rename(&file, &backup).unwrap();
         // A directory can be opened, but not read.
         fs::create_dir(&file).unwrap();
@@ -332,7 +332,7 @@ fn oversized_alert_is_truncated() {
 }
 
 #[test]
-fn expecting_later_sequence_does_not_ack() {
+fn later_expected_sequence_is_not_treated_as_ack() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 5, 10);
     let stream = simulation
@@ -500,7 +500,7 @@ fn in_memory_alerts_are_persisted_at_shutdown_if_disk_recovered() {
 fn full_disk_loses_no_alert_below_the_memory_limit() {
     if !nix::unistd::geteuid().is_root() {
         tiercel_skip::skip(
-            "full_disk_loses_no_alert_below_the_memory_limit: mounting a small disk needs root",
+            "full_disk_loses_no_alert_below_the_memory_limit: mounting a small disk requires root",
         );
         return;
     }
@@ -555,7 +555,8 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
 fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
     if !nix::unistd::geteuid().is_root() {
         tiercel_skip::skip(
-            "alerts_in_memory_are_reported_after_a_kill_on_a_full_disk: mounting a small disk needs root",
+            "alerts_in_memory_are_reported_after_a_kill_on_a_full_disk: mounting a small disk \
+             requires root",
         );
         return;
     }

@@ -13,7 +13,7 @@ use crate::spool::{Spool, SpoolOptions, StreamId};
 
 /// The environment variable that holds the child's spool directory. If it is unset,
 /// [`process_to_kill`] is a no-op.
-const DIRECTORY: &str = "TIERCEL_TEST_SPOOL_TO_KILL";
+const DIRECTORY_ENV: &str = "TIERCEL_TEST_SPOOL_TO_KILL";
 
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
@@ -22,7 +22,7 @@ const BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// the cluster, which the parent simulates.
 #[test]
 fn process_to_kill() {
-    let Some(directory) = env::var_os(DIRECTORY) else {
+    let Some(directory) = env::var_os(DIRECTORY_ENV) else {
         return;
     };
     let mut spool = Spool::open(SpoolOptions {
@@ -100,8 +100,8 @@ fn killed_process_loses_no_appended_alert() {
     simulation.open();
     simulation.drain();
 
-    // `drain` verified that no alert was counted twice. The number skipped after each run may or
-    // may not have been used.
+    // `drain` verified that no alert was counted twice. Each run may have appended one alert that
+    // it was killed too early to report, so the total is only known to within `RUNS`.
     let counted = simulation.cluster.counted.len() as u64;
     assert_eq!(simulation.cluster.skipped, 0);
     assert!(
@@ -120,7 +120,7 @@ fn run_and_kill(simulation: &mut Simulation, first: u64, target: u64, delay: Dur
             "spool::tests::kill::process_to_kill",
             "--nocapture",
         ])
-        .env(DIRECTORY, simulation.directory.path())
+        .env(DIRECTORY_ENV, simulation.directory.path())
         .env("FIRST", first.to_string())
         .stdout(Stdio::piped())
         .spawn()
@@ -132,7 +132,7 @@ fn run_and_kill(simulation: &mut Simulation, first: u64, target: u64, delay: Dur
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["appended", number] => appended = number.parse::<u64>().unwrap() + 1,
             ["counted", id, number] => {
-                count(simulation, id.parse().unwrap(), number.parse().unwrap())
+                count_in_cluster(simulation, id.parse().unwrap(), number.parse().unwrap())
             }
             _ => {}
         }
@@ -147,7 +147,7 @@ fn run_and_kill(simulation: &mut Simulation, first: u64, target: u64, delay: Dur
     appended
 }
 
-fn count(simulation: &mut Simulation, id: AlertId, number: u64) {
+fn count_in_cluster(simulation: &mut Simulation, id: AlertId, number: u64) {
     let stream = StreamId {
         spool: id.spool,
         generation: id.generation,

@@ -16,7 +16,7 @@ use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_proto::{Lane, Sequence, v1};
 
 use super::{Batch, BatchLimits, Spool, SpoolOptions, StreamId};
-use crate::Outgoing;
+use crate::OutgoingAlert;
 
 const LIMITS: BatchLimits = BatchLimits {
     items_max: 7,
@@ -24,8 +24,8 @@ const LIMITS: BatchLimits = BatchLimits {
 };
 
 /// Returns an alert with `size` bytes of output. Its timestamp doubles as its identifying number.
-fn alert(number: u64, priority: Priority, size: usize) -> Outgoing {
-    Outgoing::from(Alert {
+fn alert(number: u64, priority: Priority, size: usize) -> OutgoingAlert {
+    OutgoingAlert::from(Alert {
         time: Timestamp(number),
         rule: format!("rule {}", number % 3).into(),
         priority,
@@ -142,7 +142,8 @@ impl Simulation {
         self.spool().append(&alerts, Instant::now());
     }
 
-    /// Sends one batch from the lane. If `is_acked` is false, the ack is lost.
+    /// Sends one batch from the lane, or returns false if there is nothing to send. If `is_acked`
+    /// is false, the ack is lost.
     fn send(&mut self, lane: Lane, is_acked: bool) -> bool {
         let Some(batch) = self
             .spool

@@ -26,7 +26,7 @@ const STEPS_PER_FAILURE: u32 = 4;
 const PRIORITIES: [Priority; 3] = [Priority::Critical, Priority::Error, Priority::Notice];
 
 /// The expected state after an operation.
-struct Expectation {
+struct ExpectedState {
     /// The number of file operations so far.
     steps: usize,
     cluster: Cluster,
@@ -50,10 +50,10 @@ fn run(
     simulation: &mut Simulation,
     steps: &dyn Fn() -> usize,
     rng: &mut StdRng,
-) -> Vec<Expectation> {
+) -> Vec<ExpectedState> {
     let mut unsynced = [(); 3].map(|()| Vec::new());
     let mut synced = BTreeSet::new();
-    let mut expectations = vec![Expectation {
+    let mut expected_states = vec![ExpectedState {
         steps: 0,
         cluster: Cluster::default(),
         synced: synced.clone(),
@@ -82,14 +82,14 @@ fn run(
             // The agent is killed and restarts.
             _ => simulation.open(),
         }
-        expectations.push(Expectation {
+        expected_states.push(ExpectedState {
             steps: steps(),
             cluster: simulation.cluster.clone(),
             synced: synced.clone(),
         });
     }
     simulation.spool = None;
-    expectations
+    expected_states
 }
 
 #[test]
@@ -99,15 +99,15 @@ fn power_failure_loses_no_synced_alert_and_reuses_no_sequence() {
         let directory = TempDir::new().unwrap();
         let path = directory.path().to_owned();
         let mut simulation = simulation(directory, Cluster::default(), 0);
-        let mut expectations = Vec::new();
+        let mut expected_states = Vec::new();
         let journal = Journal::record(&path, |steps| {
-            expectations = run(&mut simulation, steps, rng)
+            expected_states = run(&mut simulation, steps, rng)
         });
         for steps in (0..=journal.steps())
             .filter(|_| rng.random_ratio(1, STEPS_PER_FAILURE))
             .collect::<Vec<_>>()
         {
-            let expected_state = expectations
+            let expected_state = expected_states
                 .iter()
                 .rfind(|expected_state| expected_state.steps <= steps)
                 .unwrap();
@@ -128,7 +128,7 @@ fn next_run_syncs_alerts_from_killed_run() {
         simulation.append(Priority::Error, 5, 300);
         simulation.open();
     });
-    let expected_state = Expectation {
+    let expected_state = ExpectedState {
         steps: 0,
         cluster: Cluster::default(),
         synced: (0..5).collect(),
@@ -150,7 +150,7 @@ fn next_run_syncs_alerts_from_killed_run() {
 fn check_restart(
     journal: &Journal,
     steps: usize,
-    expected_state: &Expectation,
+    expected_state: &ExpectedState,
     produced: u64,
     rng: &mut StdRng,
 ) {

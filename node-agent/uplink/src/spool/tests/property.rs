@@ -162,7 +162,8 @@ proptest! {
         operations.iter().for_each(|operation| perform(&mut simulation, operation));
         simulation.drain();
         prop_assert_eq!(simulation.spool().counts().pending, 0);
-        // The spool can't detect alerts that were truncated from the end of a file.
+        // The total may fall short, because the spool can't detect alerts that were truncated from
+        // the end of a file unless a checkpoint recorded them.
         prop_assert!(simulation.cluster.counted.len() as u64 + simulation.cluster.skipped <= simulation.produced);
         let identities: BTreeSet<_> = simulation.cluster.counted.values().collect();
         prop_assert_eq!(identities.len(), simulation.cluster.counted.len());

@@ -29,7 +29,8 @@ use super::receiver::{ResponseMode, SimulatedReceiver};
 use super::stores::{DrivenLog, WatchedMachine};
 use super::{route, up_to};
 
-/// Low thresholds, so that short runs take many snapshots and peers need one after a brief outage.
+/// Low thresholds, so that a short simulation takes many snapshots and a member has to catch up
+/// from a snapshot after even a brief outage.
 const SNAPSHOT_TRIGGERS: SnapshotTriggers = SnapshotTriggers {
     entries: 60,
     bytes: 64 << 10,
@@ -45,7 +46,7 @@ pub(super) const POLICY: Policy = Policy {
 };
 
 /// The maximum number of disk operations between scheduling a power cut and the cut itself.
-const LAST_OPERATIONS_MAX: u64 = 40;
+const OPERATIONS_BEFORE_CUT_MAX: u64 = 40;
 
 /// The maximum interval between read index requests.
 const READ_INTERVAL_MS_MAX: u64 = 200;
@@ -256,7 +257,7 @@ impl SimulatedMember {
             return;
         };
         self.disk
-            .fail_after(rand::rng().random_range(1..LAST_OPERATIONS_MAX));
+            .fail_after(rand::rng().random_range(1..OPERATIONS_BEFORE_CUT_MAX));
         tokio::time::sleep(up_to(40)).await;
         let host = setup.lan.detach(self.id);
         power.cancel();

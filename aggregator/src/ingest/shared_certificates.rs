@@ -42,8 +42,8 @@ struct ConnectionHistory {
     /// How many times a heartbeat arrived on the previous connection instead of the latest.
     flaps: u32,
     flapped_at: Instant,
-    /// The failed component. It stays unchanged while the problem persists, because every change
-    /// would be written to the log.
+    /// The failed component to report. It stays unchanged while the problem persists, because every
+    /// change would be written to the Raft log.
     failure: Option<Component>,
 }
 

@@ -6,12 +6,12 @@ use sha1::{Digest as _, Sha1};
 /// collide.
 const FINGERPRINT_VERSION: u64 = 1;
 
-/// Hash input. Each part is length-prefixed, so the encoding is unambiguous.
-pub(super) struct Parts {
+/// A sequence of strings to hash. Each string is length-prefixed, so the encoding is unambiguous.
+pub(super) struct HashInput {
     pub(super) bytes: Vec<u8>,
 }
 
-impl Default for Parts {
+impl Default for HashInput {
     /// Preallocates enough for most alerts, because reallocating costs more than hashing.
     fn default() -> Self {
         Self {
@@ -20,7 +20,7 @@ impl Default for Parts {
     }
 }
 
-impl Parts {
+impl HashInput {
     pub(super) fn push(&mut self, text: &str) {
         self.bytes.push(1);
         self.bytes.extend((text.len() as u64).to_le_bytes());

@@ -1,4 +1,5 @@
-//! Tests for alert outcomes.
+//! Tests for an alert's path through the state machine: spool and sequence tracking, deduplication,
+//! rate limits and delivery attempts.
 
 use expect_test::expect;
 
@@ -159,7 +160,7 @@ fn dropped_alerts_are_counted_once_when_an_ack_is_lost() {
 #[test]
 fn duplicates_within_the_window_are_only_counted() {
     // The first alert opens a 300s deduplication window. The alerts at 10s and 299s are duplicates,
-    // and the one at 300s notifies again.
+    // and the one at 300s triggers another notification.
     check(
         "
         0s admit web-1 1 1 shell
@@ -405,7 +406,8 @@ fn alert_without_receiver_is_counted() {
 
 #[test]
 fn direct_alerts_are_assigned_sequence_numbers() {
-    // The state numbers direct alerts itself, continuing across batches.
+    // The state machine assigns sequence numbers to direct alerts, and the numbering continues
+    // across batches.
     check(
         "
         0s direct a b
@@ -684,7 +686,7 @@ fn notification_is_the_same_on_every_attempt_and_member() {
 
     // A second member starts from a snapshot. On both members, the claim expires without a result,
     // web-2 sends a duplicate of the alert, and the second attempt is claimed.
-    let mut copy = restored(&state);
+    let mut copy = snapshot_round_trip(&state);
     for state in [&mut state, &mut copy] {
         state.apply(command(UnixMillis(9_000), "expire-claim", &["1/1"]));
         state.apply(command(
@@ -719,8 +721,8 @@ fn least_recently_used_lane_is_evicted() {
     let mut output = String::new();
     let lanes = u64::try_from(crate::fleet::producers::LANES_PER_SPOOL_MAX).unwrap();
 
-    // Each generation has its own lane, so these batches fill the spool. `bad` consumes a sequence
-    // number without triggering a notification.
+    // Each generation has its own lane, so these batches reach the spool's lane limit. `bad`
+    // consumes a sequence number without triggering a notification.
     for generation in 1..=lanes {
         run(
             &mut state,
@@ -804,7 +806,7 @@ fn spools_per_agent_are_limited() {
     assert_eq!(state.spool_count(), limit + 1);
 
     // After 30 days without alerts, a spool expires.
-    let mut state = restored(&state);
+    let mut state = snapshot_round_trip(&state);
     run(&mut state, "86000s admit web-1=s1 1 3 bad", &mut output);
     assert!(
         output.ends_with("Accepted { through: Sequence(3) }\n"),
@@ -823,7 +825,7 @@ fn spools_per_agent_are_limited() {
 fn summaries_beyond_the_limit_share_one_notification() {
     let mut state = State::default();
     let mut output = String::new();
-    let limit = crate::delivery::conversations::LIMIT_SUBJECTS_MAX;
+    let limit = crate::delivery::conversations::SUMMARIES_MAX;
     let rules = limit + 50;
     for rule in 0..rules {
         // Each rule gets four findings. Three trigger notifications, and the fourth is

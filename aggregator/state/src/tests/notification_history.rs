@@ -8,7 +8,7 @@ fn lists_notifications_and_attempts_for_an_alert() {
 
     // Finding `a` triggers notification 1 to `hook`, which succeeds on the second attempt, and
     // notification 2 to `mail`, which stays pending. `b` triggers notification 3. At 400s, `a`
-    // notifies again.
+    // recurs and triggers notification 4 to `hook`.
     let script = "0s direct a@hook,mail b
         1s claim 1
         2s failed 1/1

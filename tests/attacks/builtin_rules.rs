@@ -1,4 +1,4 @@
-//! Checks that the default rules load without warnings, pass their examples, detect attacks on a
+//! Checks that the built-in rules load without warnings, pass their examples, detect attacks on a
 //! real kernel, and ignore benign activity.
 
 #![expect(
@@ -18,7 +18,7 @@ use serde_json::Value;
 use tiercel_tests::attacks::Suite;
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_rules};
 use tiercel_tests::harness::{
-    binary, default_rules, missing_kernel_support, run_with_timeout, skip,
+    binary, builtin_rules_dir, missing_kernel_support, run_with_timeout, skip,
 };
 
 const TOOL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,7 +74,7 @@ const BENIGN: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn default_rules_load_without_warnings() {
+fn builtin_rules_load_without_warnings() {
     let output = run_agent(&["rules", "check"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned()
         + &String::from_utf8_lossy(&output.stderr);
@@ -141,7 +141,7 @@ const RULES_WITHOUT_A_STEP: [&str; 5] = [
 /// Rule examples use synthetic events, so only a real program can prove that a rule matches in
 /// practice.
 #[test]
-fn every_rule_is_covered_by_a_real_attack() {
+fn syscall_rules_are_covered_by_attack_steps() {
     let steps = Suite::value_variants()
         .iter()
         .flat_map(|suite| suite.steps());
@@ -210,7 +210,7 @@ fn attacks_on_the_host_are_reported() {
 }
 
 #[test]
-fn all_ways_to_plant_a_file_are_reported() {
+fn persistence_techniques_are_reported() {
     check(Suite::Persistence);
 }
 
@@ -282,7 +282,7 @@ fn benign_steps_trigger_no_alerts() {
     if let Some(reason) = missing_kernel_support() {
         return skip("benign_steps_trigger_no_alerts", &reason);
     }
-    let test = AttackTest::start("default-rules", rule_files(), "", "first").unwrap();
+    let test = AttackTest::start("builtin-rules", rule_files(), "", "first").unwrap();
     let alerts = test.run(BENIGN.iter().copied()).unwrap();
     for (step, _) in BENIGN {
         assert_eq!(step_rules(step, &alerts), [""; 0], "{step}");
@@ -318,7 +318,7 @@ fn run_agent(arguments: &[&str]) -> std::process::Output {
 }
 
 fn rule_files() -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(default_rules()).unwrap();
+    let entries = std::fs::read_dir(builtin_rules_dir()).unwrap();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files

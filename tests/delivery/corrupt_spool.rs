@@ -1,8 +1,8 @@
-//! Corrupts an agent's spool while alerts are pending. The agent must report exactly the alerts
-//! that were lost, and all others must arrive once.
+//! Corrupts an agent's spool while alerts are pending. The agent must report exactly how many
+//! alerts were lost, unless the whole spool was deleted. All other alerts must arrive exactly once.
 //!
-//! Events are posted to the agent's audit webhook, so their number is known and no BPF programs are
-//! needed.
+//! Events are posted to the agent's audit webhook, so the event count is known and no BPF programs
+//! are needed.
 
 #![expect(
     clippy::unwrap_used,
@@ -27,10 +27,10 @@ const TEST: &str = "corrupt_spool_loses_only_reported_alerts";
 
 /// Number of alerts in the spool when it is corrupted. Given [`SPOOL_BYTES`], they span several
 /// segments.
-const PENDING: u64 = 300;
+const ALERTS_BEFORE_FAULT: u64 = 300;
 
-/// Number of alerts added afterward.
-const LATER: u64 = 20;
+/// Number of alerts added after the spool is corrupted.
+const ALERTS_AFTER_FAULT: u64 = 20;
 
 /// Length of each event's request URI. An alert contains the URI twice, which makes it about the
 /// size of a real alert.
@@ -63,28 +63,29 @@ enum Fault {
     Unreadable,
     /// The disk is full until the agent has run for a while.
     FullDisk,
-    /// No fault. Runs after `FullDisk`, where the agent may not have noticed that space was freed.
+    /// No fault. This case follows `FullDisk`, which can end before the agent notices that space
+    /// was freed.
     None,
     /// All files are deleted.
     Wiped,
 }
 
 /// An agent and its cluster.
-struct Setup<'a> {
+struct Fixture<'a> {
     cluster: Cluster,
     agent: Agent,
     webhook: SocketAddr,
     spool: PathBuf,
     disk: Option<&'a SmallDisk>,
     /// Number of events sent to the agent.
-    events: u64,
+    events_sent: u64,
     /// Total number of alerts reported as dropped across all runs.
-    reported: u64,
+    reported_drops: u64,
 }
 
 #[test]
 fn corrupt_spool_loses_only_reported_alerts() {
-    let scratch = Scratch::new("damaged-spool").unwrap();
+    let scratch = Scratch::new("corrupt-spool").unwrap();
     let spool = scratch.join("agent/spool");
 
     // If we can mount filesystems, give the spool its own small disk that the test can fill.
@@ -125,14 +126,14 @@ fn corrupt_spool_loses_only_reported_alerts() {
         config["kubernetes_audit"] = json!({ "webhook": { "listen": webhook } });
         config["uplink"]["spool"]["max_size"] = SPOOL_BYTES.into();
     });
-    let mut setup = Setup {
+    let mut fixture = Fixture {
         cluster,
         agent: agent.unwrap(),
         webhook,
         spool,
         disk: disk.as_ref(),
-        events: 0,
-        reported: 0,
+        events_sent: 0,
+        reported_drops: 0,
     };
 
     for fault in [
@@ -144,7 +145,7 @@ fn corrupt_spool_loses_only_reported_alerts() {
         Fault::Wiped,
     ] {
         if fault != Fault::FullDisk || disk.is_some() {
-            setup.run(fault);
+            fixture.check_fault(fault);
         }
     }
 
@@ -157,17 +158,16 @@ fn corrupt_spool_loses_only_reported_alerts() {
     }
 }
 
-impl Setup<'_> {
-    /// Corrupts a spool with pending alerts, then checks how many are lost and how many are
-    /// reported as lost.
+impl Fixture<'_> {
+    /// Injects `fault` into a spool with pending alerts, then checks how many are lost and how many
+    /// are reported as lost.
     ///
-    /// Events are numbered, and each triggers one alert. `PENDING` events are sent before the
-    /// corruption, and `LATER` events after it.
-    fn run(&mut self, fault: Fault) {
+    /// Events are numbered, and each triggers one alert.
+    fn check_fault(&mut self, fault: Fault) {
         // Alerts accumulate in the spool while the cluster is down.
         self.cluster.member_mut(0).kill().unwrap();
-        let first_event = self.events + 1;
-        self.send_events(PENDING);
+        let first_event = self.events_sent + 1;
+        self.send_events(ALERTS_BEFORE_FAULT);
 
         // One case kills the agent, to also cover corruption after an unclean shutdown.
         match fault {
@@ -180,13 +180,13 @@ impl Setup<'_> {
         // The agent must keep spooling after the corruption.
         self.inject_fault(fault);
         self.agent.restart().unwrap();
-        self.send_events(LATER);
+        self.send_events(ALERTS_AFTER_FAULT);
         if fault == Fault::FullDisk {
             self.disk.unwrap().free().unwrap();
         }
         self.cluster.member_mut(0).restart().unwrap();
         let reported = self.wait_until_acked();
-        self.reported += reported;
+        self.reported_drops += reported;
 
         // No alert arrives twice, and only alerts spooled before the corruption may be missing.
         let seen = self.alert_counts_by_event();
@@ -195,24 +195,26 @@ impl Setup<'_> {
             duplicates.is_empty(),
             "{fault:?}: counted more than once: {duplicates:?}"
         );
-        let missing: Vec<u64> = (first_event..=self.events)
+        let missing: Vec<u64> = (first_event..=self.events_sent)
             .filter(|number| !seen.contains_key(number))
             .collect();
         println!(
-            "{fault:?}: {} of {PENDING} missing, {reported} reported by the agent",
+            "{fault:?}: {} of {ALERTS_BEFORE_FAULT} missing, {reported} reported by the agent",
             missing.len()
         );
         assert!(
-            missing.iter().all(|number| *number < first_event + PENDING),
+            missing
+                .iter()
+                .all(|number| *number < first_event + ALERTS_BEFORE_FAULT),
             "{fault:?}: lost after the restart: {missing:?}"
         );
 
         // A flipped bit loses one alert. A truncated or unreadable segment loses some, but not all.
         let expected = match fault {
             Fault::FlippedBit => 1..=1,
-            Fault::Truncated | Fault::Unreadable => 1..=PENDING - 1,
+            Fault::Truncated | Fault::Unreadable => 1..=ALERTS_BEFORE_FAULT - 1,
             Fault::FullDisk | Fault::None => 0..=0,
-            Fault::Wiped => PENDING..=PENDING,
+            Fault::Wiped => ALERTS_BEFORE_FAULT..=ALERTS_BEFORE_FAULT,
         };
         assert!(
             expected.contains(&(missing.len() as u64)),
@@ -240,7 +242,7 @@ impl Setup<'_> {
             .filter_map(Value::as_u64)
             .sum();
         assert_eq!(
-            dropped, self.reported,
+            dropped, self.reported_drops,
             "{fault:?}: cluster and agent drop counts differ: {counters}"
         );
     }
@@ -254,7 +256,9 @@ impl Setup<'_> {
             )
         };
         let expected = spooled() + count;
-        let events: Vec<Value> = (self.events + 1..=self.events + count).map(event).collect();
+        let events: Vec<Value> = (self.events_sent + 1..=self.events_sent + count)
+            .map(event)
+            .collect();
         let (code, body) = post(
             self.webhook,
             "/k8s-audit",
@@ -266,7 +270,7 @@ impl Setup<'_> {
             (spooled() == expected).then_some(())
         })
         .unwrap();
-        self.events += count;
+        self.events_sent += count;
     }
 
     /// Corrupts the spool's files or fills its disk. The agent must not be running.
