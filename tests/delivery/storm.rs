@@ -78,8 +78,8 @@ const DETECTION_PAUSE: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
-fn storm_does_not_hide_events_of_another_cgroup() {
-    const NAME: &str = "storm_does_not_hide_events_of_another_cgroup";
+fn storm_does_not_hide_events_from_another_cgroup() {
+    const NAME: &str = "storm_does_not_hide_events_from_another_cgroup";
     if let Some(reason) = missing_kernel_support() {
         return skip(NAME, &reason);
     }

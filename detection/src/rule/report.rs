@@ -23,7 +23,7 @@ pub enum Code {
     Validate,
     UnknownSource,
     NoEventType,
-    UnsafeMissing,
+    UnsafeNaComparison,
     UnknownFilter,
     UnusedMacro,
     UnusedList,
@@ -57,7 +57,7 @@ impl Code {
     pub(crate) fn from_lint_warning(kind: LintWarningKind) -> Self {
         match kind {
             LintWarningKind::DeprecatedField => Self::DeprecatedItem,
-            LintWarningKind::UnsafeNaComparison => Self::UnsafeMissing,
+            LintWarningKind::UnsafeNaComparison => Self::UnsafeNaComparison,
             LintWarningKind::Other => Self::ConditionWarning,
         }
     }
@@ -94,7 +94,7 @@ impl Code {
             Self::UnknownPlugin => ("LOAD_UNKNOWN_PLUGIN", "Required plugin is not supported"),
             Self::UnknownSource => ("LOAD_UNKNOWN_SOURCE", "Unknown event source"),
             Self::NoEventType => ("LOAD_NO_EVTTYPE", "Condition has no event-type restriction"),
-            Self::UnsafeMissing => (
+            Self::UnsafeNaComparison => (
                 "LOAD_UNSAFE_NA_CHECK",
                 "Unsafe <NA> comparison in condition",
             ),

@@ -148,11 +148,11 @@ pub(super) fn normalize(text: &str) -> Cow<'_, str> {
     if is_plain(text) {
         text.into()
     } else {
-        without_volatile_parts(text).into()
+        mask_volatile_parts(text).into()
     }
 }
 
-fn without_volatile_parts(text: &str) -> String {
+fn mask_volatile_parts(text: &str) -> String {
     let text = mask_generated(text);
     let text = mask_timestamps(&text);
 
@@ -564,7 +564,7 @@ mod tests {
         #[test]
         fn plain_text_has_nothing_to_mask(text in "(tmp|temp|shm|proc|dev|self|[/._ :>=]|[a-fA-F]{1,8}){0,8}") {
             if is_plain(&text) {
-                prop_assert_eq!(without_volatile_parts(&text), text);
+                prop_assert_eq!(mask_volatile_parts(&text), text);
             }
         }
     }

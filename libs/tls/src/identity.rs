@@ -296,7 +296,7 @@ fn check_part(text: &str) -> Result<(), &'static str> {
 }
 
 /// A hint on how to issue a certificate with an identity.
-const ISSUE: &str = "issue one with `tiercel-certs issue`, or with openssl and subjectAltName=URI:spiffe://TRUST_DOMAIN/ROLE/NAME";
+const ISSUE_HINT: &str = "issue one with `tiercel-certs issue`, or with openssl and subjectAltName=URI:spiffe://TRUST_DOMAIN/ROLE/NAME";
 
 /// An error parsing an identity from a certificate or string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -304,12 +304,12 @@ pub enum IdentityError {
     #[error("not a valid X.509 certificate")]
     Encoding,
     /// The certificate has no extensions, as when `openssl x509 -req` is run without `-extfile`.
-    #[error("certificate is X.509 version 1, which cannot hold an identity; {ISSUE}")]
+    #[error("certificate is X.509 version 1, which cannot hold an identity; {ISSUE_HINT}")]
     Version,
-    #[error("expected a peer certificate, found a CA certificate; {ISSUE}")]
+    #[error("expected a peer certificate, found a CA certificate; {ISSUE_HINT}")]
     Authority,
     /// The certificate has no SAN URI.
-    #[error("certificate has no identity; {ISSUE}")]
+    #[error("certificate has no identity; {ISSUE_HINT}")]
     Absent,
     #[error("certificate has more than one identity (SAN URI)")]
     Ambiguous,

@@ -201,7 +201,7 @@ fn detects_bit_flips_outside_version_field() {
 
 proptest! {
     #[test]
-    fn truncated_file_is_an_error_or_shorter(cut in 0usize..4096) {
+    fn truncated_file_is_rejected_or_partly_read(cut in 0usize..4096) {
         let bytes = record(&[1, 2, 3, 4, 5]);
         let cut = cut % bytes.len();
         match open(&bytes[..cut]) {

@@ -114,7 +114,7 @@ struct PresetFile {
     query: BTreeMap<String, String>,
     #[serde(default)]
     headers: BTreeMap<String, String>,
-    #[serde(default = "json_type")]
+    #[serde(default = "default_content_type")]
     content_type: String,
     #[serde(default)]
     human_facing: bool,
@@ -131,7 +131,7 @@ struct PresetFile {
     example: String,
 }
 
-fn json_type() -> String {
+fn default_content_type() -> String {
     "application/json".to_owned()
 }
 

@@ -139,9 +139,9 @@ async fn startup_error(data: &Path) -> Option<String> {
 
 #[tokio::test]
 async fn member_starts_only_with_complete_and_consistent_files() {
-    // Modifies the files in `data`. `early` is an old backup of the same member, and `other` holds
+    // Modifies the files in `data`. `backup` is an old backup of the same member, and `other` holds
     // another member's files.
-    type Corruption = fn(data: &Path, early: &Path, other: &Path);
+    type Corruption = fn(data: &Path, backup: &Path, other: &Path);
 
     // Each case ends with a substring of the expected error, or an empty string if startup
     // succeeds. A missing marker proves nothing, and a member with no files starts fresh.
