@@ -33,6 +33,9 @@ pub enum CertsError {
     /// The file's contents are invalid.
     #[error("failed to read {}: {reason}", path.display())]
     Content { path: PathBuf, reason: String },
+    /// The certificate can't be renewed by this CA.
+    #[error("cannot renew {}: {reason}", path.display())]
+    Renew { path: PathBuf, reason: String },
     /// The file is not a certificate or key.
     #[error(transparent)]
     File(#[from] TlsFileError),

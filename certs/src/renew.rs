@@ -42,13 +42,13 @@ pub fn renew_files(
 ) -> Result<(), CertsError> {
     let certificate = files.certificate.as_path();
     let old = inspect(certificate)?;
-    let invalid = |reason| CertsError::Content {
+    let invalid = |reason| CertsError::Renew {
         path: certificate.to_owned(),
         reason,
     };
-    let identity = old.identity.ok_or_else(|| {
-        invalid("cannot renew a certificate without a Tiercel identity".to_owned())
-    })?;
+    let identity = old
+        .identity
+        .ok_or_else(|| invalid("the certificate has no Tiercel identity".to_owned()))?;
     if identity.trust_domain() != ca.trust_domain() {
         let reason = format!(
             "trust domain {} does not match the CA's trust domain {}",

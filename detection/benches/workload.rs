@@ -193,7 +193,7 @@ fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
         kind: Some(FdKind::File),
         name: name.clone(),
         raw_name: name.clone(),
-        ..fd_none()
+        ..FileDescriptor::default()
     };
 
     let parameters = [
@@ -208,10 +208,6 @@ fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
         fd: Some(fd),
         ..event(kinds::OPENAT, process, descriptor)
     }
-}
-
-fn fd_none() -> FileDescriptor {
-    FileDescriptor::default()
 }
 
 fn exec(command: (&str, &str, &str), in_container: bool) -> Event {

@@ -158,8 +158,8 @@ async fn respond(
         .map(|alert| (alert.rule.clone(), alert.hostname.clone()))
         .unwrap_or_default();
 
-    // The rejections can take up megabytes, so build the response now and let `report` free them
-    // before we wait on the cluster.
+    // The rejections can take up megabytes, so build the response now and let `report_rejections`
+    // free them before we wait on the cluster.
     let response_if_stored = if rejected.is_empty() {
         StatusCode::OK.into_response()
     } else {

@@ -17,7 +17,7 @@ pub(super) struct Evidence {
     /// The regular agents' counters.
     pub(super) agents: Vec<Counters>,
     /// Counters for the clone, which uses a copy of another agent's spool.
-    pub(super) copy: Counters,
+    pub(super) cloned_agent: Counters,
     pub(super) observations: Observations,
     pub(super) members: Vec<Member>,
     /// Requests to the receiver, in order.
@@ -120,7 +120,7 @@ impl Evidence {
 
         // The clone reuses another agent's alert IDs, so it must never get an ack.
         report(
-            self.copy.acked,
+            self.cloned_agent.acked,
             "alerts with copied IDs accepted".to_owned(),
         );
         violations
@@ -536,7 +536,7 @@ mod tests {
         };
 
         // The clone must never get an ack.
-        let copy = Counters {
+        let cloned_agent = Counters {
             acked: 0,
             ..agent.clone()
         };
@@ -553,7 +553,7 @@ mod tests {
             .collect();
         Evidence {
             agents: vec![agent],
-            copy,
+            cloned_agent,
             observations,
             members,
             arrivals,
@@ -702,7 +702,7 @@ mod tests {
         assert_violation("observer without", |evidence| {
             evidence.observations.reads = 0
         });
-        assert_violation("copied IDs", |evidence| evidence.copy.acked = 1);
+        assert_violation("copied IDs", |evidence| evidence.cloned_agent.acked = 1);
     }
 
     #[test]

@@ -163,7 +163,7 @@ pub(super) fn run(seed: u64, config: &TrialConfig<'_>) -> anyhow::Result<Outcome
 
     let evidence = Evidence {
         agents,
-        copy: cloned_agent,
+        cloned_agent,
         observations,
         members: end.members,
         arrivals: end.arrivals,

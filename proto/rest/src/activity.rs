@@ -18,7 +18,7 @@ pub struct Activity {
     /// Indicators to search for on other hosts.
     pub indicators: Vec<Indicator>,
     /// Files that were changed or read and may need to be removed, restored or replaced.
-    pub cleanup: Vec<Cleanup>,
+    pub cleanup: Vec<CleanupItem>,
 }
 
 /// One or more runs of the same command. Each list holds at most 20 items.
@@ -129,7 +129,7 @@ string_enum! {
 /// A file that was changed or read during an incident.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Cleanup {
+pub struct CleanupItem {
     /// Why the file matters.
     pub kind: CleanupKind,
     /// The path as seen by the process.

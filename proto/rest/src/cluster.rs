@@ -52,7 +52,7 @@ pub struct MemberKeys {
 /// Options for a membership change.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Force {
+pub struct MembershipOptions {
     /// Make the change even if the cluster could lose its quorum.
     pub force: bool,
 }
@@ -71,7 +71,7 @@ pub struct Replacement {
 /// Updates a member's addresses.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Addresses {
+pub struct MemberAddresses {
     /// The address that other members connect to, as `host:port`.
     pub raft: String,
     /// The address that agents connect to, as `host:port`.
@@ -92,9 +92,7 @@ pub struct TransferTarget {
 /// The result of a cluster change.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-// Generated clients define their own `Response` type.
-#[schemars(rename = "ClusterChange")]
-pub struct Response {
+pub struct ClusterChange {
     /// A description of the change.
     pub message: String,
     /// ID of the member.

@@ -38,7 +38,7 @@ pub use accounts::{
     PasswordLink, PasswordReset, Role, Session, Token, TokenAdded, Tokens, User, UserChange, Users,
 };
 pub use activity::{
-    Activity, ActivityMatch, ActivitySearch, Cleanup, CleanupKind, Command, Indicator,
+    Activity, ActivityMatch, ActivitySearch, CleanupItem, CleanupKind, Command, Indicator,
     IndicatorKind, NewActivitySearch, RunningProcess, RunningProcesses, SearchedHost,
 };
 pub use agents::{
@@ -53,9 +53,9 @@ pub use bundles::{
     NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
 };
 pub use cluster::{
-    Addresses, AuditEntry, AuditLog, Author, AuthorKind, ConfirmedTime, Force, HealthReport,
-    MemberHealth, MemberKeys, MemberKeysRequest, NewMember, Replacement, Response, Snapshot,
-    TimeConfirmation, TransferTarget,
+    AuditEntry, AuditLog, Author, AuthorKind, ClusterChange, ConfirmedTime, HealthReport,
+    MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest, MembershipOptions, NewMember,
+    Replacement, Snapshot, TimeConfirmation, TransferTarget,
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
 pub use config::{

@@ -6,8 +6,8 @@ use axum::body::Bytes;
 use axum::extract::State;
 use tiercel_raft::{JoinToken, MemberId, Operation, OperationError};
 use tiercel_rest::{
-    Addresses, ConfirmedTime, Force, MemberHealth, MemberKeys, MemberKeysRequest, NewMember,
-    Replacement, Response, Snapshot, TimeConfirmation, TransferTarget,
+    ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest,
+    MembershipOptions, NewMember, Replacement, Snapshot, TimeConfirmation, TransferTarget,
 };
 use tiercel_state::{Author, AuthorKind, Change, UserAction, rfc3339};
 use tiercel_tls::Identity;
@@ -22,7 +22,7 @@ pub(crate) async fn add(
     principal: Principal,
     State(api): State<Arc<Api>>,
     Json(member): Json<NewMember>,
-) -> Result<Json<Response>, ApiError> {
+) -> Result<Json<ClusterChange>, ApiError> {
     let NewMember {
         name,
         raft,
@@ -126,8 +126,8 @@ pub(crate) async fn remove(
     principal: Principal,
     State(api): State<Arc<Api>>,
     Path(member): Path<MemberId>,
-    UrlQuery(query): UrlQuery<Force>,
-) -> Result<Json<Response>, ApiError> {
+    UrlQuery(query): UrlQuery<MembershipOptions>,
+) -> Result<Json<ClusterChange>, ApiError> {
     let force = query.force;
     run_operation(
         &principal,
@@ -144,8 +144,8 @@ pub(crate) async fn promote(
     principal: Principal,
     State(api): State<Arc<Api>>,
     Path(member): Path<MemberId>,
-    Json(Force { force }): Json<Force>,
-) -> Result<Json<Response>, ApiError> {
+    Json(MembershipOptions { force }): Json<MembershipOptions>,
+) -> Result<Json<ClusterChange>, ApiError> {
     run_operation(
         &principal,
         &api,
@@ -162,7 +162,7 @@ pub(crate) async fn replace(
     State(api): State<Arc<Api>>,
     Path(member): Path<MemberId>,
     Json(body): Json<Replacement>,
-) -> Result<Json<Response>, ApiError> {
+) -> Result<Json<ClusterChange>, ApiError> {
     let operation = Operation::Replace {
         old: member,
         new: body.with,
@@ -175,8 +175,8 @@ pub(crate) async fn change_address(
     principal: Principal,
     State(api): State<Arc<Api>>,
     Path(member): Path<MemberId>,
-    Json(body): Json<Addresses>,
-) -> Result<Json<Response>, ApiError> {
+    Json(body): Json<MemberAddresses>,
+) -> Result<Json<ClusterChange>, ApiError> {
     check_addresses(&body.raft, &body.ingest)?;
     let operation = Operation::ChangeAddresses {
         member_id: member,
@@ -191,14 +191,14 @@ pub(crate) async fn transfer(
     principal: Principal,
     State(api): State<Arc<Api>>,
     Json(body): Json<TransferTarget>,
-) -> Result<Json<Response>, ApiError> {
+) -> Result<Json<ClusterChange>, ApiError> {
     run_operation(&principal, &api, Operation::Transfer { to: body.to }).await
 }
 
 pub(crate) async fn finalize_upgrade(
     principal: Principal,
     State(api): State<Arc<Api>>,
-) -> Result<Json<Response>, ApiError> {
+) -> Result<Json<ClusterChange>, ApiError> {
     run_operation(&principal, &api, Operation::FinalizeUpgrade).await
 }
 
@@ -353,10 +353,10 @@ async fn run_operation(
     principal: &Principal,
     api: &Api,
     operation: Operation,
-) -> Result<Json<Response>, ApiError> {
+) -> Result<Json<ClusterChange>, ApiError> {
     let author = principal.confirmed_author(api)?;
     let outcome = api.operations.operate(author, operation).await?;
-    Ok(Json(Response {
+    Ok(Json(ClusterChange {
         message: outcome.message,
         member: outcome.member_id,
         token: outcome.token.map(|token| token.to_string()),

@@ -139,7 +139,7 @@ fn become_voter(waiter: &Waiter, member: &Member) -> anyhow::Result<String> {
             return Ok(Ok(format!("member {} is now a voter", member.id)));
         }
 
-        let response = api.post::<rest::Response>(&path, &rest::Force::default());
+        let response = api.post::<rest::ClusterChange>(&path, &rest::MembershipOptions::default());
         Ok(response.map(|response| response.message))
     })
 }

@@ -125,7 +125,7 @@ impl State {
 
     fn content(&self, outbox_entry: &OutboxEntry) -> Result<Content, DecodeAlertError> {
         let digest = &*outbox_entry.digest;
-        if let SubjectKey::Limit(rule) = &outbox_entry.subject.key {
+        if let SubjectKey::RateLimit(rule) = &outbox_entry.subject.key {
             return Ok(Content::RateLimitSummary(rate_limit_summary(rule, digest)?));
         }
 

@@ -75,7 +75,7 @@ pub(crate) enum LoggedSubject {
 
 impl LoggedNotification {
     fn from_entry(outbox_entry: &OutboxEntry) -> Self {
-        let subject = if let SubjectKey::Limit(rule) = &outbox_entry.subject.key {
+        let subject = if let SubjectKey::RateLimit(rule) = &outbox_entry.subject.key {
             LoggedSubject::Rule(rule.clone())
         } else {
             let named = outbox_entry.digest.named().take(FINDINGS_MAX);

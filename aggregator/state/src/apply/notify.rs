@@ -343,7 +343,8 @@ impl State {
             .or_insert_with(|| {
                 let owner = entry.quota_owner();
                 receiver.quotas.charge(&owner, RECORD_BYTES);
-                receiver.limit_subjects += usize::from(matches!(subject.key, SubjectKey::Limit(_)));
+                receiver.summary_count +=
+                    usize::from(matches!(subject.key, SubjectKey::RateLimit(_)));
                 Conversation::new(Arc::clone(&subject), owner, now)
             });
 

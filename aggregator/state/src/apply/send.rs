@@ -156,7 +156,7 @@ impl State {
         if let Some(conversation) = self.conversations.get_mut(receiver, subject) {
             match subject {
                 SubjectKey::IncidentGroup(_) => conversation.lead = message,
-                SubjectKey::Activity(_) | SubjectKey::Group(_) | SubjectKey::Limit(_) => {
+                SubjectKey::Activity(_) | SubjectKey::Group(_) | SubjectKey::RateLimit(_) => {
                     conversation.active_at = active_at;
                 }
             }

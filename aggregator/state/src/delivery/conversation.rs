@@ -67,7 +67,7 @@ pub(crate) enum SubjectKey {
     Activity(SpreadKey),
     Group(GroupKey),
     /// The name of a rule that exceeded its rate limit.
-    Limit(Text),
+    RateLimit(Text),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,7 +185,7 @@ impl Subject {
 
     pub(crate) fn rate_limit(rule: Text, policy: &Policy) -> Self {
         Self {
-            key: SubjectKey::Limit(rule),
+            key: SubjectKey::RateLimit(rule),
             audience: Audience::Integrations,
             labels: Vec::new(),
             wait_ms: policy.summary_interval_ms,
@@ -204,7 +204,7 @@ impl Subject {
     /// unchanged.
     pub(crate) fn message_key(&self, digest: &Digest) -> MessageKey {
         let (seed, is_repeatable) = match &self.key {
-            SubjectKey::Limit(rule) => return MessageKey(hash_strings(0, [&**rule])),
+            SubjectKey::RateLimit(rule) => return MessageKey(hash_strings(0, [&**rule])),
             SubjectKey::IncidentGroup(IncidentGroupKey(key)) => (*key, false),
             // Don't reuse the key if any findings are counted but not listed, because they could be
             // new.
@@ -284,7 +284,7 @@ impl ConversationView<'_> {
     /// Returns whether the finding gets its own notification instead of waiting for the timer.
     pub(crate) fn is_urgent(&self, entry: &DigestEntry) -> bool {
         match (self.subject, self.lead) {
-            (SubjectKey::Group(_) | SubjectKey::Limit(_), _) => false,
+            (SubjectKey::Group(_) | SubjectKey::RateLimit(_), _) => false,
             (SubjectKey::IncidentGroup(_) | SubjectKey::Activity(_), None) => true,
             (SubjectKey::Activity(_), _) if self.is_quiet => true,
             (SubjectKey::IncidentGroup(_) | SubjectKey::Activity(_), Some((_, lead))) => entry

@@ -49,7 +49,7 @@ pub(crate) struct Receiver {
     pub(crate) messages: BTreeMap<MessageKey, Message>,
     pub(crate) quotas: Quotas,
     /// The number of rate-limit conversations.
-    pub(crate) limit_subjects: usize,
+    pub(crate) summary_count: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -117,7 +117,7 @@ impl Conversations {
     /// Returns whether this rule can have its own rate-limit summary for the receiver.
     pub(crate) fn has_room_for_summary(&self, receiver: &Text, subject: &SubjectKey) -> bool {
         self.receiver(receiver).is_none_or(|receiver| {
-            receiver.limit_subjects < SUMMARIES_MAX || receiver.conversations.contains_key(subject)
+            receiver.summary_count < SUMMARIES_MAX || receiver.conversations.contains_key(subject)
         })
     }
 
@@ -222,10 +222,10 @@ impl Receiver {
 
     fn recompute_usage(&mut self) {
         self.quotas = Quotas::default();
-        self.limit_subjects = 0;
+        self.summary_count = 0;
 
         for (subject, conversation) in &self.conversations {
-            self.limit_subjects += usize::from(matches!(subject, SubjectKey::Limit(_)));
+            self.summary_count += usize::from(matches!(subject, SubjectKey::RateLimit(_)));
             self.quotas.charge(&conversation.owner, RECORD_BYTES);
             if let Some(waiting) = &conversation.waiting {
                 waiting.charge_to(&mut self.quotas, &conversation.owner);

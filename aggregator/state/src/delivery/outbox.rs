@@ -138,7 +138,7 @@ impl OutboxEntry {
     pub(crate) fn summary(&self) -> String {
         let count = self.digest.len();
         let content = match (&self.subject.key, self.digest.single()) {
-            (SubjectKey::Limit(rule), _) => {
+            (SubjectKey::RateLimit(rule), _) => {
                 format!("{rule} rate-limited, {}", pluralize(count, "alert"))
             }
             (_, Some(entry)) => entry.rule.to_string(),

@@ -849,7 +849,7 @@ fn summaries_beyond_the_limit_share_one_notification() {
         .outbox
         .iter()
         .filter_map(|(_, entry)| match &entry.subject.key {
-            SubjectKey::Limit(rule) => Some((&**rule, entry.digest.len())),
+            SubjectKey::RateLimit(rule) => Some((&**rule, entry.digest.len())),
             SubjectKey::IncidentGroup(_) | SubjectKey::Activity(_) | SubjectKey::Group(_) => None,
         })
         .collect();

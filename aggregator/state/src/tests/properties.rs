@@ -263,7 +263,7 @@ proptest! {
         // the predicted time, assuming that the receiver accepts everything instantly.
         for (receiver, at) in predicted.notified_at {
             let has_alert = |state: &State, is_exact: bool| state.outbox.iter().any(|(_, queued)| {
-                let is_summarized = queued.subject.key == SubjectKey::Limit(alert.rule.clone()) && queued.digest.until == now;
+                let is_summarized = queued.subject.key == SubjectKey::RateLimit(alert.rule.clone()) && queued.digest.until == now;
                 let is_named = queued.digest.named().any(|entry| {
                     if is_exact { entry.alert_id == id } else { entry.fingerprint == alert.fingerprint }
                 });

@@ -1,7 +1,7 @@
 //! The `cluster add` command.
 
 use clap::Args;
-use tiercel_rest::{NewMember, Response};
+use tiercel_rest::{ClusterChange, NewMember};
 
 use super::MEMBERS;
 use crate::client::Client;
@@ -33,7 +33,7 @@ pub(super) async fn add(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let member = new_member(arguments);
-    let response: Response = client.post(MEMBERS, &member).await?;
+    let response: ClusterChange = client.post(MEMBERS, &member).await?;
     if output.is_structured() {
         return Ok(output.data(&response)?);
     }

@@ -13,8 +13,8 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tiercel_rest::{
-    Addresses, AuditEntry, AuditLog, AuthorKind, ConfirmedTime, Empty, Force, Replacement,
-    Response, Snapshot, Status, TimeConfirmation, TransferTarget,
+    AuditEntry, AuditLog, AuthorKind, ClusterChange, ConfirmedTime, Empty, MemberAddresses,
+    MembershipOptions, Replacement, Snapshot, Status, TimeConfirmation, TransferTarget,
 };
 
 use crate::client::{Client, Connection, RequestError, query};
@@ -149,7 +149,7 @@ pub(crate) async fn run(
     }
 
     let client = &Client::new(connection)?;
-    let response: Response = match command {
+    let response: ClusterChange = match command {
         // These commands print their own results.
         ClusterCommand::Add(arguments) => return add::add(client, arguments, output).await,
         ClusterCommand::Status => return status::status(client, output).await,
@@ -183,7 +183,7 @@ pub(crate) async fn run(
         }
         ClusterCommand::Promote { member, change } => {
             let path = member_path(client, member).await? + "/promote";
-            let body = Force {
+            let body = MembershipOptions {
                 force: change.force,
             };
             post_with_retry(client, change, &path, &body).await?
@@ -213,7 +213,7 @@ pub(crate) async fn run(
             force,
         } => {
             let path = member_path(client, member).await? + "/addresses";
-            let body = Addresses {
+            let body = MemberAddresses {
                 raft: raft.clone(),
                 ingest: ingest.clone(),
                 force: *force,
@@ -273,7 +273,7 @@ async fn post_with_retry(
     change: &ChangeArguments,
     path: &str,
     body: &impl Serialize,
-) -> Result<Response, RequestError> {
+) -> Result<ClusterChange, RequestError> {
     let started_at = Instant::now();
     let mut last_reason = String::new();
     loop {

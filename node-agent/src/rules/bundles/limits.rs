@@ -19,13 +19,16 @@ const DROPPED_MAX: f64 = 1_000.0;
 
 /// A bundle exceeded a limit during its canary period.
 #[derive(Debug, thiserror::Error)]
-#[error("{found:.0} {what} in {seconds:.0}s (limit: {limit:.0} per minute, baseline: {before:.0})")]
+#[error(
+    "{observed:.0} {quantity} in {seconds:.0}s (limit: {limit:.0} per minute, \
+     baseline: {baseline_rate:.0})"
+)]
 pub(super) struct LimitExceeded {
-    what: String,
-    found: f64,
+    quantity: String,
+    observed: f64,
     seconds: f64,
     limit: f64,
-    before: f64,
+    baseline_rate: f64,
 }
 
 /// A one-minute sliding window of usage samples.
@@ -85,11 +88,11 @@ impl Window {
         }
 
         Err(LimitExceeded {
-            what: quantity.to_owned(),
-            found: observed,
+            quantity: quantity.to_owned(),
+            observed,
             seconds: self.elapsed().as_secs_f64(),
             limit,
-            before: baseline_rate,
+            baseline_rate,
         })
     }
 }

@@ -90,7 +90,7 @@ const COPIERS: [&str; 10] = [
 ];
 
 /// Returns the files to clean up, sorted by kind and then by first use.
-pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<rest::Cleanup> {
+pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<rest::CleanupItem> {
     let execs = entries
         .iter()
         .filter(|record| record.entry.kind() == Kind::Exec);
@@ -188,7 +188,7 @@ pub(super) fn find(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> Vec<r
 }
 
 fn add(
-    files: &mut Vec<rest::Cleanup>,
+    files: &mut Vec<rest::CleanupItem>,
     kind: Option<CleanupKind>,
     path: &str,
     host: &str,
@@ -201,7 +201,7 @@ fn add(
     let is_known = same_kind().any(|file| file.path == path && file.hostname == host);
 
     if !is_known && same_kind().count() < FILES_PER_KIND_MAX {
-        files.push(rest::Cleanup {
+        files.push(rest::CleanupItem {
             kind,
             path: path.to_owned(),
             hostname: host.to_owned(),

@@ -194,7 +194,7 @@ fn indicator_lines(indicators: &[rest::Indicator]) -> Vec<String> {
         .collect()
 }
 
-fn cleanup_line(file: &rest::Cleanup) -> String {
+fn cleanup_line(file: &rest::CleanupItem) -> String {
     format!(
         "- {} {} on {}, by {}",
         file.kind,

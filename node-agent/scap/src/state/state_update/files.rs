@@ -152,7 +152,7 @@ pub(super) fn base_directory<'a>(
 }
 
 /// Makes `path` absolute if its base directory is known.
-pub(in super::super) fn absolute<'a>(
+pub(in super::super) fn absolute_name<'a>(
     state: &CaptureState,
     call: Call<'_>,
     path: &'a str,

@@ -13,7 +13,7 @@ use crate::file::CapturedEvent;
 
 use network::Direction;
 
-pub(super) use files::absolute as absolute_name;
+pub(super) use files::absolute_name;
 
 /// Applies `call` to the state. `enter_event` may supply data that is missing from the exit event.
 pub(super) fn update(
