@@ -1,12 +1,12 @@
 import { defineConfig } from "vitest/config";
 
-/** Browser tests need an aggregator. `tests/operations/web.rs` starts one and sets its address. */
-const isInBrowser = process.env.TIERCEL_MEMBERS !== undefined;
+/** Browser tests need a cluster. `tests/operations/web.rs` starts one and sets this variable. */
+const hasCluster = process.env.TIERCEL_MEMBERS !== undefined;
 
 export default defineConfig({
   test: {
-    include: [isInBrowser ? "tests/browser/*.test.ts" : "tests/*.test.ts"],
-    setupFiles: isInBrowser ? [] : "tests/globals.ts",
+    include: [hasCluster ? "tests/browser/*.test.ts" : "tests/*.test.ts"],
+    setupFiles: hasCluster ? [] : "tests/globals.ts",
     testTimeout: 120_000,
     hookTimeout: 60_000,
   },

@@ -54,12 +54,12 @@ export function tokenize(text: string): Token[] {
   let expectsValue = false;
 
   for (const match of text.matchAll(TOKEN_PATTERN)) {
-    const [word, space, quoted, symbol, bracket] = match;
+    const [word, space, quoted, symbol, punctuation] = match;
     const isOperator = symbol !== undefined || (!expectsValue && OPERATORS.includes(word));
 
     let kind: TokenKind = "value";
     if (space !== undefined) kind = "space";
-    else if (isOperator || bracket !== undefined) kind = "operator";
+    else if (isOperator || punctuation !== undefined) kind = "operator";
     else if (quoted === undefined && KEYWORDS.includes(word)) kind = "keyword";
     else if (quoted === undefined && !expectsValue && isField(word)) kind = "field";
     tokens.push({ kind, text: word, from: match.index });

@@ -81,7 +81,7 @@ export function dateTime(time: string | number): string {
 }
 
 /** Formats `time`, omitting the date if it's on the same day as `reference`. */
-export function endTime(reference: string, time: string): string {
+export function clockOrDateTime(reference: string, time: string): string {
   return day(time) === day(reference) ? clock(time) : dateTime(time);
 }
 
@@ -131,6 +131,6 @@ function codePoint(character: string): string {
 }
 
 /** Capitalizes the first letter and replaces underscores with spaces. */
-export function title(text: string): string {
+export function humanize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1).replaceAll("_", " ");
 }

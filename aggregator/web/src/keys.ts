@@ -5,8 +5,8 @@ import { useEffect, useRef } from "preact/hooks";
 export type Shortcuts = Record<string, (event: KeyboardEvent) => void>;
 
 /**
- * Whether single-key shortcuts are enabled. Speech input users need to disable them, because
- * dictation would trigger them.
+ * Whether single-key shortcuts are enabled. They can be turned off because dictation software would
+ * trigger them by accident.
  */
 export const areShortcutsEnabled = signal(localStorage.getItem("keys") !== "off");
 
@@ -37,7 +37,7 @@ export function useKeys(shortcuts: Shortcuts): void {
 }
 
 /** The timeout for the second key in a sequence such as `G A`. */
-const SEQUENCE_MS = 1500;
+const SEQUENCE_TIMEOUT_MS = 1500;
 /** The first key of the pending sequence, and when it was pressed. */
 let prefix = { key: "", at: 0 };
 
@@ -53,7 +53,8 @@ export function listenForKeys(): void {
 
     // A sequence such as `g a` takes precedence over its last key alone.
     const key = event.key.length === 1 ? event.key.toLowerCase() : event.key;
-    const sequence = event.timeStamp - prefix.at < SEQUENCE_MS ? `${prefix.key} ${key}` : key;
+    const sequence =
+      event.timeStamp - prefix.at < SEQUENCE_TIMEOUT_MS ? `${prefix.key} ${key}` : key;
     const handler =
       handlers.find(({ current }) => current[sequence]) ??
       handlers.find(({ current }) => current[key]);

@@ -1,4 +1,4 @@
-/** Page state stored in the URL: condition, time range, columns and the open alert. */
+/** Client-side navigation, link builders, and the page state that is stored in the URL. */
 import { computed, signal } from "@preact/signals";
 
 const scriptPath = new URL(import.meta.url).pathname;
@@ -146,11 +146,11 @@ export function interceptLinks(): void {
   document.addEventListener("click", (event) => {
     // Only intercept plain left clicks. Leave new tabs and downloads to the browser.
     const anchor = (event.target as Element).closest?.("a");
-    const isPlain =
+    const isPlainClick =
       event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
     if (
       !anchor ||
-      !isPlain ||
+      !isPlainClick ||
       event.defaultPrevented ||
       anchor.target ||
       anchor.hasAttribute("download")

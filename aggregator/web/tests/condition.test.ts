@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { completionAt, equals, tokenize, withTerm } from "../src/condition";
 
-test("tokenizing is lossless", () => {
+test("tokenizing is lossless and identifies fields", () => {
   const text = `proc.name in (cat, "a \\" b") and not fd.name startswith /etc or rule="x" and proc.aname[2]!=sh`;
   const tokens = tokenize(text);
   expect(tokens.map((token) => token.text).join("")).toBe(text);

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { count, duration, plural, sanitize, shortTime } from "../src/format";
 
-test("numbers are exact below one million", () => {
+test("large counts are abbreviated and nouns are pluralized", () => {
   expect([0, 99_999, 123_456, 1_204_310, 18_350_211_904].map(count)).toEqual([
     "0",
     "99,999",

@@ -90,7 +90,7 @@ test.each([
   expect(matchers.map((matcher) => matcher.split(" ")[0])).toEqual(["rule", ...names]);
 });
 
-test("legacy URLs redirect to the same content", () => {
+test("short and legacy URLs redirect to the equivalent page", () => {
   expect(redirectTarget("/", "#rule=Read%20shadow&hostname=web-3")).toBe(
     "/alerts?q=rule+%3D+%22Read+shadow%22+and+hostname+%3D+%22web-3%22",
   );
@@ -103,7 +103,7 @@ test("legacy URLs redirect to the same content", () => {
   expect(redirectTarget("/alerts", "")).toBeNull();
 });
 
-test("changing parameters preserves the others", () => {
+test("changing some URL parameters preserves the rest", () => {
   const state = { path: "/alerts", params: new URLSearchParams("q=a&open=spool-7-1-42") };
   expect(withParams({ q: null, new: ["x", "y"] }, state)).toBe(
     "/alerts?open=spool-7-1-42&new=x&new=y",

@@ -1,4 +1,4 @@
-/** Helpers that summarize alerts for display. */
+/** Helpers for reading alert fields, summarizing alerts and building silence matchers. */
 import { equals } from "../condition";
 import type { Alert } from "./types";
 
@@ -27,7 +27,7 @@ export function firstField(alert: Alert | null | undefined, ...names: string[]):
   return names.map((name) => field(alert, name)).find((value) => value && value !== "<NA>") ?? "";
 }
 
-/** Each element of this field is a timestamp followed by an event description. */
+/** The field that lists a correlation's steps, each as a timestamp and an event description. */
 export const STEPS_FIELD = "correlation.steps";
 
 /**
@@ -51,7 +51,7 @@ export function resourceName(alert: Alert): string {
   return namespace && pod ? `${namespace}/${workloadName(pod)}` : alert.hostname;
 }
 
-/** Strips the hashes that a ReplicaSet appends to pod names. */
+/** Strips the generated suffixes that Kubernetes appends to a workload's pod names. */
 function workloadName(pod: string): string {
   return pod
     .replace(/-[a-f0-9]{7,10}-[a-z0-9]{5}$/, "")
@@ -60,7 +60,8 @@ function workloadName(pod: string): string {
 
 /**
  * Summarizes an alert as `command → file`, or `program → address` for a connection. The file is
- * omitted if it already appears in the command.
+ * omitted if it already appears in the command. Falls back to the alert's output if the alert has
+ * neither a command nor a file.
  */
 export function describeActivity(alert: Alert | null | undefined): string {
   if (!alert) return "";

@@ -43,12 +43,15 @@ export async function request<T>(
 }
 
 /** Increment this to make all components refetch their data, such as after a write. */
-export const revision = signal(0);
+export const refreshCount = signal(0);
 
-/** The error message from the last failed write request. */
+/** The message to display after a user action fails, or "". */
 export const changeError = signal("");
 
-/** Sends a write request. On failure, displays "Failed to {action}" and returns `null`. */
+/**
+ * Sends a write request, then refreshes the page's data. On failure, displays "Failed to {action}"
+ * and returns `null`.
+ */
 export async function change<T>(
   action: string,
   method: string,
@@ -58,7 +61,7 @@ export async function change<T>(
   try {
     const response = await request<T>(method, path, body);
     changeError.value = "";
-    revision.value++;
+    refreshCount.value++;
     return response ?? ({} as T);
   } catch (error) {
     changeError.value = `Failed to ${action}: ${errorMessage(error)}`;
@@ -84,8 +87,8 @@ export async function get<T>(path: string, abort?: AbortSignal): Promise<T> {
   } catch (error) {
     if (!(error instanceof RequestError && error.code === "unavailable")) throw error;
 
-    const stale = `${path}${path.includes("?") ? "&" : "?"}consistency=stale`;
-    const response = await request<T>("GET", stale, undefined, abort).catch(() =>
+    const stalePath = `${path}${path.includes("?") ? "&" : "?"}consistency=stale`;
+    const response = await request<T>("GET", stalePath, undefined, abort).catch(() =>
       Promise.reject(error),
     );
     staleAt.value = Date.now();

@@ -1,6 +1,6 @@
 /** Hooks that fetch and poll data, keeping the previous value while a request is in flight. */
 import { useCallback, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { get, RequestError, revision } from "./client";
+import { get, RequestError, refreshCount } from "./client";
 
 export interface Data<T> {
   value: T | null;
@@ -64,9 +64,10 @@ export function useData<T>(path: string | null, interval?: number): Data<T> {
   useLayoutEffect(() => {
     load();
     return () => inFlight.current?.abort();
-  }, [load, revision.value]);
+  }, [load, refreshCount.value]);
 
-  // Don't refresh while a request is in flight, or a slow request would never finish.
+  // Skip the poll while a request is in flight. `load` aborts the previous request, so one that
+  // takes longer than `interval` would never finish.
   const refresh = useCallback(() => inFlight.current === null && load(), [load]);
   useInterval(refresh, interval);
 

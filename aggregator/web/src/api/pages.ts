@@ -10,7 +10,7 @@ interface Page {
 export interface Pages<T, P> extends Data<P> {
   rows: T[];
   /** Rows that arrived after the list was loaded. They are held back until `showNew` is called. */
-  fresh: T[];
+  newRows: T[];
   showNew: () => void;
   loadMore: () => void;
   /** Whether all rows in the time range are loaded. */
@@ -21,7 +21,7 @@ const PAGE_SIZE = 200;
 /** The number of recent rows fetched per poll. If all of them are new, they replace the list. */
 export const RECENT_ROWS = 50;
 const REFRESH_MS = 10_000;
-const FOLLOW_MS = 1_000;
+const FOLLOW_REFRESH_MS = 1_000;
 /** The maximum number of rows kept in memory. To see more, the user must narrow the time range. */
 const ROWS_MAX = 100_000;
 
@@ -33,7 +33,7 @@ interface List<T> {
 
 /**
  * Loads a paginated list and polls for its newest rows. `path` must include a query string. New
- * rows appear immediately if `isFollowing` is set, and are held in `fresh` otherwise.
+ * rows appear immediately if `isFollowing` is set, and are held in `newRows` otherwise.
  */
 export function usePages<T, P extends Page>(
   path: string,
@@ -44,15 +44,15 @@ export function usePages<T, P extends Page>(
   const pagePath = `${path}&limit=${PAGE_SIZE}`;
   const first = useData<P>(pagePath);
   const [list, setList] = useState<List<T>>({ path: "", rows: [], cursor: null });
-  const isLoading = useRef(false);
+  const isLoadingMore = useRef(false);
 
   // Start polling once the first page for this path has loaded.
   const recentPath = list.path === path ? `${path}&limit=${RECENT_ROWS}` : null;
-  const recent = useData<P>(recentPath, isFollowing ? FOLLOW_MS : REFRESH_MS);
+  const recent = useData<P>(recentPath, isFollowing ? FOLLOW_REFRESH_MS : REFRESH_MS);
   const latest =
     recentPath && recent.value && recent.loadedPath === recentPath ? getRows(recent.value) : [];
 
-  // The first page of a new path replaces the list. All other responses update rows in place.
+  // The first page of a new path replaces the list. Reloads and polls update rows in place.
   useEffect(() => {
     if (!first.value || first.loadedPath !== pagePath) return;
     const { next_cursor } = first.value;
@@ -64,29 +64,30 @@ export function usePages<T, P extends Page>(
   useEffect(() => setList((old) => updateRows(old, latest, getKey)), [recent.value]);
 
   const loadedKeys = new Set(list.rows.map(getKey));
-  const fresh = latest.filter((row) => !loadedKeys.has(getKey(row)));
+  const newRows = latest.filter((row) => !loadedKeys.has(getKey(row)));
   const showNew = () => {
     // If every polled row is new, there may be a gap between them and the existing rows.
-    const mayHaveGap = fresh.length >= RECENT_ROWS;
+    const mayHaveGap = newRows.length >= RECENT_ROWS;
     const isFull = list.rows.length >= ROWS_MAX;
     if (!mayHaveGap && !isFull)
-      return setList((old) => ({ ...old, rows: [...fresh, ...old.rows] }));
+      return setList((old) => ({ ...old, rows: [...newRows, ...old.rows] }));
     // Start over to avoid leaving a gap or exceeding `ROWS_MAX`.
-    setList({ path, rows: fresh, cursor: recent.value?.next_cursor ?? null });
+    setList({ path, rows: newRows, cursor: recent.value?.next_cursor ?? null });
   };
 
   const shouldShowNew =
-    recentPath !== null && (isFollowing || list.rows.length === 0) && fresh.length > 0;
+    recentPath !== null && (isFollowing || list.rows.length === 0) && newRows.length > 0;
   useEffect(() => {
     if (shouldShowNew) showNew();
   }, [shouldShowNew]);
 
-  // Discards the response if the cursor changed while the request was in flight.
+  // Appends the next page, unless the cursor changed while the request was in flight.
   const loadMore = async () => {
     const { cursor } = list;
-    if (isLoading.current || !cursor || list.path !== path || list.rows.length >= ROWS_MAX) return;
+    if (isLoadingMore.current || !cursor || list.path !== path || list.rows.length >= ROWS_MAX)
+      return;
 
-    isLoading.current = true;
+    isLoadingMore.current = true;
     try {
       const page = await get<P>(`${pagePath}&cursor=${encodeURIComponent(cursor)}`);
       const added = getRows(page).filter((row) => !loadedKeys.has(getKey(row)));
@@ -98,7 +99,7 @@ export function usePages<T, P extends Page>(
     } catch {
       // The next scroll retries, and a banner already reports an unreachable aggregator.
     } finally {
-      isLoading.current = false;
+      isLoadingMore.current = false;
     }
   };
 
@@ -106,14 +107,14 @@ export function usePages<T, P extends Page>(
     ...first,
     value: recent.value ?? first.value,
     rows: list.rows,
-    fresh,
+    newRows,
     showNew,
     loadMore,
     isComplete: list.cursor === null,
   };
 }
 
-/** Replaces changed rows in place. */
+/** Returns `list` with its rows replaced by their versions in `changed`, without adding any. */
 function updateRows<T>(list: List<T>, changed: T[], getKey: (row: T) => string): List<T> {
   if (changed.length === 0) return list;
   const rows = new Map(changed.map((row) => [getKey(row), row]));

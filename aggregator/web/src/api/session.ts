@@ -1,6 +1,6 @@
 /** The current user's session and permissions. */
 import { signal } from "@preact/signals";
-import { get, isSessionExpired, RequestError, request, revision } from "./client";
+import { get, isSessionExpired, RequestError, refreshCount, request } from "./client";
 import type { Session } from "./types";
 
 /** The minimum role for each permission. */
@@ -18,13 +18,13 @@ const REQUIRED_ROLES = {
 
 export type Permission = keyof typeof REQUIRED_ROLES;
 
-/** `undefined` until the aggregator responds, and `null` when logged out. */
+/** The current session: `undefined` until the aggregator responds, and `null` when logged out. */
 export const session = signal<Session | null | undefined>(undefined);
 
 export async function loadSession(): Promise<void> {
   try {
     session.value = await get<Session>("/v1/session");
-    if (isSessionExpired.value) revision.value++;
+    if (isSessionExpired.value) refreshCount.value++;
     isSessionExpired.value = false;
   } catch (error) {
     if (error instanceof RequestError && error.status !== 0) session.value = null;

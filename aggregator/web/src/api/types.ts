@@ -1,4 +1,4 @@
-/** REST API types, generated from the aggregator's OpenAPI document. */
+/** Short names for the REST API types that are generated from the aggregator's OpenAPI document. */
 import type { components } from "./schema";
 
 type Schemas = components["schemas"];
@@ -15,7 +15,7 @@ export type Artifact = Schemas["Artifact"];
 export type Artifacts = Schemas["Artifacts"];
 export type AuditLog = Schemas["AuditLog"];
 export type Classification = Schemas["Classification"];
-export type Cleanup = Schemas["Cleanup"];
+export type CleanupItem = Schemas["CleanupItem"];
 export type ClusterChange = Schemas["ClusterChange"];
 export type Command = Schemas["Command"];
 export type ConditionCheck = Schemas["ConditionCheck"];
@@ -81,7 +81,7 @@ export type Tokens = Schemas["Tokens"];
 export type User = Schemas["User"];
 export type Users = Schemas["Users"];
 
-/** Silences use the Alertmanager API, which the OpenAPI document doesn't cover. */
+/** Defined by hand, because the OpenAPI document doesn't cover the Alertmanager-compatible API. */
 export interface Silence {
   id: string;
   status: { state: "pending" | "active" | "expired" };

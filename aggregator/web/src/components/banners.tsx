@@ -1,5 +1,5 @@
 /** Global banners for connection loss, leader loss, stale data and failed writes. */
-import { changeError, revision, staleAt, unavailableSince } from "../api/client";
+import { changeError, refreshCount, staleAt, unavailableSince } from "../api/client";
 import { clusterStatus } from "../api/status";
 import { clock } from "../format";
 import { href } from "../url";
@@ -15,7 +15,7 @@ export function Banners() {
             <b>The aggregator stopped responding at {clock(unavailableSince.value)}.</b> Showing the
             last known data. Retrying…
           </p>
-          <button type="button" class="link" onClick={() => revision.value++}>
+          <button type="button" class="link" onClick={() => refreshCount.value++}>
             Retry now
           </button>
         </Notice>
@@ -39,7 +39,7 @@ export function Banners() {
             class="link"
             onClick={() => {
               staleAt.value = null;
-              revision.value++;
+              refreshCount.value++;
             }}
           >
             Reload

@@ -22,13 +22,13 @@ const RESULTS_MAX = 12;
 
 export function CommandMenu() {
   useEffect(() => {
-    const open = (event: KeyboardEvent) => {
+    const onKeyDown = (event: KeyboardEvent) => {
       if (!(event.ctrlKey || event.metaKey) || event.key.toLowerCase() !== "k") return;
       event.preventDefault();
       isCommandMenuOpen.value = true;
     };
-    addEventListener("keydown", open);
-    return () => removeEventListener("keydown", open);
+    addEventListener("keydown", onKeyDown);
+    return () => removeEventListener("keydown", onKeyDown);
   }, []);
   return isCommandMenuOpen.value ? <CommandDialog /> : null;
 }
@@ -95,7 +95,7 @@ function CommandDialog() {
   );
 }
 
-function goTo(kind: string, name: string, url: string): Command {
+function linkCommand(kind: string, name: string, url: string): Command {
   return { kind, name, run: () => navigate(url) };
 }
 
@@ -104,10 +104,10 @@ function useCommands(): Command[] {
     useData<Facets>("/v1/facets?field=hostname&field=rule&since=7days&top=100").value?.facets ?? [];
 
   return [
-    ...PAGES.map(({ name, path }) => goTo("page", name, path)),
+    ...PAGES.map(({ name, path }) => linkCommand("page", name, path)),
     ...facets.flatMap(({ field, values }) =>
       values.map(({ value }) =>
-        goTo(`alerts by ${field}`, value, link("/alerts", { q: equals(field, value) })),
+        linkCommand(`alerts by ${field}`, value, link("/alerts", { q: equals(field, value) })),
       ),
     ),
     { kind: "command", name: "Switch between UTC and local time", run: toggleUtc },
@@ -118,6 +118,6 @@ function useCommands(): Command[] {
         isHelpOpen.value = true;
       },
     },
-    goTo("command", "New silence", "/silences"),
+    linkCommand("command", "New silence", "/silences"),
   ];
 }

@@ -30,15 +30,17 @@ interface Suggestion {
 }
 
 /**
- * An `<input>` can't color its text, so the input is transparent and sits on top of a highlighted
- * copy. `error` is the server's reason for rejecting the search, as opposed to validation errors
- * found while typing.
+ * Edits the condition in the `q` URL parameter. `error` is the server's reason for rejecting the
+ * search, as opposed to validation errors found while typing.
+ *
+ * An `<input>` can't color individual tokens, so the input is transparent and sits on top of a
+ * highlighted copy of its text.
  */
 export function ConditionField({ hint, error: requestError }: { hint?: string; error?: string }) {
   const input = useRef<HTMLInputElement>(null);
   const backdrop = useRef<HTMLDivElement>(null);
-  const applied = param("q");
-  const [text, setText] = useState(applied);
+  const urlCondition = param("q");
+  const [text, setText] = useState(urlCondition);
   const [errors, setErrors] = useState<ConditionError[]>([]);
   // The suggestion list is closed while `caret` is null.
   const [caret, setCaret] = useState<number | null>(null);
@@ -50,12 +52,12 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
   const suggestions = useSuggestions(text, caret, fields);
   const isOpen = suggestions.length > 0;
 
-  useEffect(() => setText(applied), [applied]);
+  useEffect(() => setText(urlCondition), [urlCondition]);
   useEffect(() => {
-    if (text === applied) return setErrors([]);
+    if (text === urlCondition) return setErrors([]);
     const timer = setTimeout(() => apply({ isFinal: false }), DEBOUNCE_MS);
     return () => clearTimeout(timer);
-  }, [text, applied]);
+  }, [text, urlCondition]);
   useKeys({ "/": () => input.current?.focus() });
 
   // Writes the condition to the URL if it's valid. `isFinal` is set when the user presses Enter.
@@ -68,7 +70,7 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
     // Keep partially typed conditions out of the recent list and the browser history.
     if (isFinal) saveRecent(text.trim());
     const replaceHistory = !isFinal;
-    if (text.trim() !== applied) setParams({ q: text.trim() || null }, replaceHistory);
+    if (text.trim() !== urlCondition) setParams({ q: text.trim() || null }, replaceHistory);
   };
 
   // Replaces the word before the caret with a suggestion.
@@ -150,7 +152,7 @@ export function ConditionField({ hint, error: requestError }: { hint?: string; e
       <span class="hint">{hint ?? (text ? "" : <kbd>/</kbd>)}</span>
       {isOpen && <Suggestions items={suggestions} selected={selected} accept={accept} />}
       {error && !isOpen && <ValidationError error={error} text={text} setText={setText} />}
-      {!error && requestError && !isOpen && <p class="problem">{requestError}</p>}
+      {!error && requestError && !isOpen && <p class="error-message">{requestError}</p>}
     </div>
   );
 }
@@ -227,7 +229,7 @@ function ValidationError({
   const replace = (name: string) =>
     setText(text.slice(0, error.from) + name + text.slice(error.to));
   return (
-    <p class="problem" role="alert">
+    <p class="error-message" role="alert">
       <b>{sanitize(error.message)}</b> {sanitize(error.hint)}{" "}
       {error.suggestions.map((name) => (
         <button key={name} type="button" class="link" onClick={() => replace(name)}>
@@ -267,11 +269,11 @@ function useSuggestions(text: string, caret: number | null, fields: Field[]): Su
   if (completion.kind === "value") return values;
   if (completion.kind === "field" && completion.prefix.length < 2) return [];
 
-  const all =
+  const candidates =
     completion.kind === "field"
       ? fields.map(fieldSuggestion)
       : syntaxSuggestions(completion, fields);
-  const matching = all.filter(
+  const matching = candidates.filter(
     (item) => item.text.includes(completion.prefix) && item.text !== completion.prefix,
   );
 

@@ -2,7 +2,7 @@
 import { useData } from "../api/data";
 import type { Facet, Facets as FacetsType } from "../api/types";
 import { equals, excludes, withTerm } from "../condition";
-import { count, sanitize, title } from "../format";
+import { count, humanize, sanitize } from "../format";
 import { param, setParams } from "../url";
 import { searchPath } from "./search-bar";
 import { Loader } from "./states";
@@ -18,7 +18,7 @@ const TITLES: Record<string, string> = {
   tactic: "Tactic",
 };
 const REFRESH_MS = 30_000;
-const SHOWN_MAX = 5;
+const FACETS_MAX = 5;
 
 export function Facets() {
   const facets = useData<FacetsType>(
@@ -48,7 +48,7 @@ function topFacets({ facets, alerts }: FacetsType): Facet[] {
   return facets
     .filter((facet) => facet.distinct > 1)
     .sort((left, right) => coverage(right) - coverage(left))
-    .slice(0, SHOWN_MAX);
+    .slice(0, FACETS_MAX);
 }
 
 /**
@@ -72,7 +72,7 @@ function FacetValues({ facet, total }: { facet: Facet; total: number }) {
               title={sanitize(value)}
               onClick={() => addFilter(equals(facet.field, value))}
             >
-              {(facet.field === "tactic" ? title(value) : sanitize(value)) || "none"}
+              {(facet.field === "tactic" ? humanize(value) : sanitize(value)) || "none"}
             </button>
             <button
               type="button"

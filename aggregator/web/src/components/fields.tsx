@@ -37,7 +37,7 @@ export function Fields({ alert }: { alert: Alert }) {
   );
 }
 
-/** A field with buttons that update the alert list through the URL. */
+/** A field with buttons to filter the alert list by its value, add it as a column or copy it. */
 function FieldRow({ name, value }: { name: string; value: string }) {
   const columns = param("columns").split(",").filter(Boolean);
   const filter = (term: string) => setParams({ q: withTerm(param("q"), term) });

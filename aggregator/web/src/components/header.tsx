@@ -28,13 +28,16 @@ function healthBadge(components: Status["components"]) {
   );
   const worst = unhealthy.some(({ state }) => state === "failed") ? "failed" : "degraded";
   return (
-    <span class="n bad" title={reasons.map(sanitize).join("\n")}>
+    <span class="badge bad" title={reasons.map(sanitize).join("\n")}>
       {unhealthy.length} {worst}
     </span>
   );
 }
 
-/** Matches on the prefix, because scoped users don't see the part of the name after the slash. */
+/**
+ * Returns whether a component is a receiver. Its name is `receiver/NAME`, or just `receiver` for
+ * users with a scope.
+ */
 const isReceiver = ({ name }: Status["components"][number]) => name.split("/")[0] === "receiver";
 
 export function Header() {
@@ -51,11 +54,11 @@ export function Header() {
   const components = status?.components ?? [];
   // Count rejected agents as offline, since they can't deliver alerts either.
   const offline = (agents?.counts.offline ?? 0) + (agents?.counts.rejected ?? 0);
-  const active = silences?.filter(({ status }) => status.state === "active").length ?? 0;
+  const activeSilences = silences?.filter(({ status }) => status.state === "active").length ?? 0;
   // Keyed by page name.
   const badges: Record<string, preact.ComponentChild> = {
-    Silences: active > 0 && <span class="n">{active}</span>,
-    Agents: offline > 0 && <span class="n bad">{offline} offline</span>,
+    Silences: activeSilences > 0 && <span class="badge">{activeSilences}</span>,
+    Agents: offline > 0 && <span class="badge bad">{offline} offline</span>,
     Receivers: healthBadge(components.filter(isReceiver)),
     Cluster: healthBadge(components.filter((component) => !isReceiver(component))),
   };

@@ -12,7 +12,7 @@ export interface Column<T> {
   sort?: string;
   cell: (row: T) => ComponentChildren;
   /** Returns the full value for the cell's tooltip, since the cell may be truncated. */
-  text?: (row: T) => string;
+  tooltip?: (row: T) => string;
 }
 
 interface Props<T> {
@@ -20,11 +20,11 @@ interface Props<T> {
   rows: T[];
   columns: Column<T>[];
   getKey: (row: T) => string;
-  rowClass: (row: T) => string;
-  /** Returns a row's group heading, such as its date. Consecutive rows share a heading. */
-  getGroup: (row: T) => string;
+  getPriorityClass: (row: T) => string;
+  /** Returns a row's heading, such as its date. A heading is shown wherever the value changes. */
+  getHeading: (row: T) => string;
   /** A heading to omit at the top of the list, such as today's date. */
-  firstGroup: string;
+  topHeading: string;
   sort: string;
   isAscending: boolean;
   onSort: (sort: string) => void;
@@ -32,7 +32,7 @@ interface Props<T> {
   openKey: string;
   onOpen: (row: T) => void;
   /** Called when the user scrolls near the end of the list. */
-  onEnd: () => void;
+  onNearEnd: () => void;
   /** Called when new rows can be added without shifting the list under the pointer. */
   onIdleAtTop?: () => void;
 }
@@ -58,7 +58,7 @@ export function List<T>(props: Props<T>) {
 
   // Spacers stand in for the items outside `first..last`. Rows and headings have the same height.
   const rowHeight = matchMedia("(max-width: 700px)").matches ? 40 : 28;
-  const items = withHeadings(rows, props.getGroup, props.firstGroup);
+  const items = withHeadings(rows, props.getHeading, props.topHeading);
   const first = Math.max(0, Math.floor(view.top / rowHeight) - OVERSCAN);
   const last = Math.min(items.length, Math.ceil((view.top + view.height) / rowHeight) + OVERSCAN);
 
@@ -68,7 +68,7 @@ export function List<T>(props: Props<T>) {
     if (!element) return;
     setView({ top: element.scrollTop, height: element.clientHeight });
     const pixelsBelowView = element.scrollHeight - element.scrollTop - element.clientHeight;
-    if (pixelsBelowView < PRELOAD_ROWS * rowHeight) props.onEnd();
+    if (pixelsBelowView < PRELOAD_ROWS * rowHeight) props.onNearEnd();
   };
   useEffect(measure, [rows.length]);
 
@@ -133,7 +133,7 @@ export function List<T>(props: Props<T>) {
     }
     const { row, index } = item;
     const key = getKey(row);
-    const priority = props.rowClass(row);
+    const priority = props.getPriorityClass(row);
 
     return (
       <tr
@@ -155,11 +155,11 @@ export function List<T>(props: Props<T>) {
           onOpen(row);
         }}
       >
-        <td class="g" title={priority}>
-          <span class="vh">{priority}</span>
+        <td class="priority-bar" title={priority}>
+          <span class="sr-only">{priority}</span>
         </td>
         {columns.map((column) => (
-          <td key={column.title} class={column.class} title={column.text?.(row)}>
+          <td key={column.title} class={column.class} title={column.tooltip?.(row)}>
             {column.cell(row)}
           </td>
         ))}
@@ -178,8 +178,8 @@ export function List<T>(props: Props<T>) {
       <table role="grid" aria-label={props.label} aria-rowcount={rows.length + 1}>
         <thead>
           <tr aria-rowindex={1}>
-            <th class="g">
-              <span class="vh">Priority</span>
+            <th class="priority-bar">
+              <span class="sr-only">Priority</span>
             </th>
             {columns.map((column) => (
               <th
@@ -214,13 +214,13 @@ function ColumnTitle<T>({ column, sort, isAscending, onSort }: Props<T> & { colu
   );
 }
 
-function withHeadings<T>(rows: T[], getGroup: (row: T) => string, firstGroup: string): Item<T>[] {
+function withHeadings<T>(rows: T[], getHeading: (row: T) => string, topHeading: string): Item<T>[] {
   const items: Item<T>[] = [];
-  let group = firstGroup;
+  let previous = topHeading;
   for (const [index, row] of rows.entries()) {
-    const next = getGroup(row);
-    if (next !== group) items.push({ heading: next });
-    group = next;
+    const heading = getHeading(row);
+    if (heading !== previous) items.push({ heading });
+    previous = heading;
     items.push({ row, index });
   }
   return items;

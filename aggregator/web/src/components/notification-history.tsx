@@ -138,19 +138,21 @@ function DecidingStep({ step }: { step: Step }) {
 
 function Delivery({ notification, alert }: { notification: AlertNotification; alert: Alert }) {
   const { receiver, summary, state, attempts } = notification;
-  const last = attempts.at(-1);
-  const unfinishedMark = state === "failed" ? "✕" : "…";
-  const latency = last?.ended_at ? Date.parse(last.ended_at) - Date.parse(alert.received_at) : null;
+  const lastAttempt = attempts.at(-1);
+  const undeliveredIcon = state === "failed" ? "✕" : "…";
+  const latency = lastAttempt?.ended_at
+    ? Date.parse(lastAttempt.ended_at) - Date.parse(alert.received_at)
+    : null;
 
   return (
     <li>
       <i class={state === "delivered" ? "" : "off"}>
-        {state === "delivered" ? "✓" : unfinishedMark}
+        {state === "delivered" ? "✓" : undeliveredIcon}
       </i>
       <span>
         {state === "delivered" ? "Notified" : `Notification ${state}:`} <b>{sanitize(receiver)}</b>
         {summary && `, ${sanitize(summary)}`}
-        {last?.error && <code class="bad"> {sanitize(last.error)}</code>}
+        {lastAttempt?.error && <code class="bad"> {sanitize(lastAttempt.error)}</code>}
       </span>
       <span class="latency">{latency !== null && `after ${latencyText(latency)}`}</span>
     </li>

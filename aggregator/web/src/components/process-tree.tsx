@@ -51,15 +51,15 @@ interface Props {
   onOpen: (alert: string, process: number) => void;
 }
 
-/** Returns the CSS class that draws one level of indentation: ├ (t), └ (l), │ (v) or nothing. */
+/** Returns the CSS class that draws one indent guide: ├, └, │ or nothing. */
 function guideClass(continues: boolean, isInnermost: boolean): string {
-  if (isInnermost) return continues ? "t" : "l";
-  return continues ? "v" : "";
+  if (isInnermost) return continues ? "tee" : "elbow";
+  return continues ? "vertical" : "";
 }
 
 /**
- * Renders processes and their alerts as a tree. Chains without alerts start out collapsed.
- * Processes are in display order, and both `parent` and `highlighted` are indexes into that list.
+ * Renders processes and their alerts as a tree. In a large tree, chains without alerts start out
+ * collapsed. `tree.processes` is in display order, and `parent` and `highlighted` index into it.
  */
 export function ProcessTree({ tree, highlighted, onOpen }: Props) {
   const [isExpanded, setExpanded] = useState(false);
@@ -99,7 +99,7 @@ export function ProcessTree({ tree, highlighted, onOpen }: Props) {
         previousUser = process.user;
 
         return (
-          <li key={index} class={index === highlighted ? "alerted" : ""}>
+          <li key={index} class={index === highlighted ? "highlighted" : ""}>
             {indentation}
             <div>
               <span class="command" title={sanitize(process.command || process.exe)}>

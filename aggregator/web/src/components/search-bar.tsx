@@ -60,7 +60,7 @@ export function TimeRange() {
     selectRange(from + step, Math.min(Date.now(), to + step));
   };
 
-  // Doubles the range around its midpoint.
+  // Doubles the range around its midpoint, clamping the end to the current time.
   const zoomOut = () => {
     const [from, to] = bounds();
     selectRange(from - (to - from) / 2, Math.min(Date.now(), to + (to - from) / 2));

@@ -6,7 +6,7 @@ interface Props {
   max?: number;
 }
 
-/** A small bar chart for a table row. Screen readers skip it, so show its numbers as text too. */
+/** A small bar chart. Screen readers skip it, so callers should also provide the data as text. */
 export function Sparkline({
   values,
   width = 72,

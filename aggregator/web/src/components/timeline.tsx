@@ -5,7 +5,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { CRITICAL_PRIORITIES, priorityClass } from "../api/alerts";
 import type { Histogram } from "../api/types";
-import { clock, count, hourMinute, weekdayTime } from "../format";
+import { clock, count, hourMinute, plural, weekdayTime } from "../format";
 import "./timeline.css";
 
 const LAYERS = [
@@ -48,7 +48,7 @@ export function stepTotals(histogram: Histogram): number[] {
 interface Props {
   histogram: Histogram;
   height: number;
-  /** Called with the selected time range in milliseconds. */
+  /** Called with the start and end of the selection as Unix timestamps in milliseconds. */
   onSelect?: (from: number, to: number) => void;
 }
 
@@ -63,7 +63,6 @@ export function Timeline({ histogram, height, onSelect }: Props) {
   const [range, setRange] = useState<[number, number] | null>(null);
   const [hovered, setHovered] = useState<number | null>(null);
 
-  // `scale.x` is pixels per bar, and `scale.y` is pixels per alert.
   const layers = toLayers(histogram);
   const barCount = layers[0]?.values.length ?? 0;
   const sums = Array.from({ length: barCount }, (_, step) =>
@@ -104,7 +103,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
   };
 
   const total = sums.reduce((sum, value) => sum + value, 0);
-  const label = `${count(total)} alerts since ${weekdayTime(from)}. Use the arrow keys to move, Shift to extend the selection, and Enter to apply.`;
+  const label = `${plural(total, "alert")} since ${weekdayTime(from)}. Use the arrow keys to move, Shift to extend the selection, and Enter to apply.`;
 
   // Keep the tooltip from running off the right edge.
   const tooltipLeftMaxPercent = 82;
@@ -118,7 +117,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
         aria-valuemin={0}
         aria-valuemax={Math.max(0, barCount - 1)}
         aria-valuenow={range?.[1] ?? Math.max(0, barCount - 1)}
-        aria-valuetext={describe(histogram, sums, range?.[1] ?? barCount - 1)}
+        aria-valuetext={describeBar(histogram, sums, range?.[1] ?? barCount - 1)}
         onKeyDown={onKeyDown}
         onPointerDown={(event) => {
           if (!onSelect || event.button !== 0) return;
@@ -134,7 +133,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
         onPointerUp={() => (range && range[0] !== range[1] ? apply(range) : setRange(null))}
       >
         <svg width={width} height={height} aria-hidden="true">
-          {stack(layers, scale).map((shape, index) => (
+          {layerPaths(layers, scale).map((shape, index) => (
             <path key={layers[index]?.name} class={layers[index]?.name} d={shape} />
           ))}
           <path class="outline" d={outline(sums, scale)} />
@@ -161,7 +160,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
           class="bar-details"
           style={{ left: `${Math.min(tooltipLeftMaxPercent, (hovered / barCount) * 100)}%` }}
         >
-          {describe(histogram, sums, hovered)}
+          {describeBar(histogram, sums, hovered)}
         </output>
       )}
     </div>
@@ -169,7 +168,7 @@ export function Timeline({ histogram, height, onSelect }: Props) {
 }
 
 /** Describes one bar: its time range, its total, and its alerts by priority. */
-function describe(histogram: Histogram, sums: number[], step: number): string {
+function describeBar(histogram: Histogram, sums: number[], step: number): string {
   const start = Date.parse(histogram.from) + step * histogram.step_ms;
   const counts = toLayers(histogram).filter((layer) => layer.values[step]);
   const text = counts.map((layer) => `${layer.name} ${count(layer.values[step] ?? 0)}`).join(", ");
@@ -177,13 +176,15 @@ function describe(histogram: Histogram, sums: number[], step: number): string {
 }
 
 interface Scale {
+  /** Pixels per bar. */
   x: number;
+  /** Pixels per alert. */
   y: number;
   height: number;
 }
 
 /** Returns an SVG path for each layer, stacked on top of the previous layers. */
-function stack(layers: Layer[], { x, y, height }: Scale): string[] {
+function layerPaths(layers: Layer[], { x, y, height }: Scale): string[] {
   const tops = layers[0]?.values.map(() => height) ?? [];
   const bar = Math.max(1, x - 1).toFixed(1);
   return layers.map(({ values }) =>

@@ -1,4 +1,4 @@
-/** All pages and their paths, in navigation order. */
+/** Maps URL paths to pages. */
 import type { ComponentType } from "preact";
 import { AdminPage } from "./admin";
 import { AgentsPage } from "./agents";
@@ -22,6 +22,7 @@ export interface Page {
   isSearch?: boolean;
 }
 
+/** The pages in the navigation bar, in display order. */
 export const PAGES: Page[] = [
   { name: "Overview", path: "/", key: "o", component: OverviewPage, isSearch: true },
   { name: "Incidents", path: "/incidents", key: "i", component: IncidentsPage, isSearch: true },

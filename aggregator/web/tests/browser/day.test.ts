@@ -20,7 +20,7 @@ import {
   tiercelctl,
 } from "./session";
 
-/** The hosts where the attacks start. The miner is identified by its workload instead. */
+/** The hosts where the attacks start. The miner's is skipped, because tests use its workload. */
 const [web, app, , quietHost]: string[] = JSON.parse(process.env.TIERCEL_DAY ?? "").attacked;
 
 let browser: Browser;
@@ -46,7 +46,7 @@ const ctl = (...args: string[]) =>
     encoding: "utf8",
   });
 
-async function open(name: string): Promise<void> {
+async function openIncident(name: string): Promise<void> {
   await page.goto("/");
   await page.getByRole("link", { name, exact: true }).first().click();
   await page.getByText("Programs").waitFor();
@@ -82,10 +82,10 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await page.getByRole("row", { name: "shop/checkout" }).getByText("new: kthreadd").waitFor();
 
     await checkAccessibility(page, "day-overview");
-    const open = ctl("incidents", "list", "--status=open", "--limit=1000", "-ojson")
+    const openCount = ctl("incidents", "list", "--status=open", "--limit=1000", "-ojson")
       .trim()
       .split("\n").length;
-    await page.getByRole("heading", { name: `${open} open incidents` }).waitFor();
+    await page.getByRole("heading", { name: `${openCount} open incidents` }).waitFor();
     const group = page.locator(".queue details").first();
     await group.locator("summary").click();
     await group.getByRole("link").nth(1).waitFor();
@@ -98,7 +98,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     {
       name: webShell,
       screenshot: "web-shell",
-      origin: /Entry point\s+apache2, CGI program lookup, as www-data/,
+      entryPoint: /Entry point\s+apache2, CGI program lookup, as www-data/,
       artifacts: [
         /\/tmp\/update no earlier alerts, no alerts elsewhere/,
         /10.77.0.12:22 no earlier alerts, no alerts elsewhere/,
@@ -107,7 +107,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     {
       name: login,
       screenshot: "stolen-key",
-      origin: /Entry point\s+Login by alice from 198.51.100.30 on app-\d+, as root/,
+      entryPoint: /Entry point\s+Login by alice from 198.51.100.30 on app-\d+, as root/,
       artifacts: [
         /ld.so.preload written, no earlier alerts, no alerts elsewhere/,
         new RegExp(`wtmp written, (no earlier alerts, later|since .*,) also on ${db}`),
@@ -117,7 +117,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     {
       name: "shop/checkout",
       screenshot: "miner",
-      origin: /Entry point\s+sh, as app, in pod checkout-/,
+      entryPoint: /Entry point\s+sh, as app, in pod checkout-/,
       artifacts: [
         /198.51.100.7:4444 no earlier alerts, no alerts elsewhere/,
         new RegExp(`/usr/bin/cat .*also on ${quietHost}`),
@@ -126,15 +126,15 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     {
       name: quietLogin,
       screenshot: "quiet",
-      origin: /Entry point\s+Login by deploy from 198.51.100.40 on web-\d+, as root/,
+      entryPoint: /Entry point\s+Login by deploy from 198.51.100.40 on web-\d+, as root/,
       artifacts: [/deploy\/.ssh\/authorized_keys written, no earlier alerts, no alerts elsewhere/],
     },
   ])(
     "shows the entry point, user and artifacts for $name after one click",
-    async ({ name, screenshot, origin, artifacts }) => {
-      await open(name);
+    async ({ name, screenshot, entryPoint, artifacts }) => {
+      await openIncident(name);
       const text = await page.getByRole("main").innerText();
-      expect(text).toMatch(origin);
+      expect(text).toMatch(entryPoint);
       for (const artifact of artifacts) expect(text).toMatch(artifact);
       await checkAccessibility(page, `day-incident-${screenshot}`);
       await checkAlertCount(page.getByRole("heading", { name: "Timeline" }).getByRole("link"));
@@ -143,7 +143,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
 
   test("syncs highlighting between the timeline and the process tree", async () => {
     // Seven requests each ran the CGI program under the same two server processes.
-    await open(webShell);
+    await openIncident(webShell);
     const processes = await page.locator(".tree").innerText();
     expect(processes.match(/apache2 -k start/g)).toHaveLength(2);
     expect(processes.match(/cgi-bin\/lookup/g)).toHaveLength(7);
@@ -157,7 +157,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await page.setViewportSize(DESKTOP);
 
     await page.locator(".entries code", { hasText: "uname -a" }).click();
-    expect(await page.locator(".tree .alerted").innerText()).toContain("uname -a");
+    expect(await page.locator(".tree .highlighted").innerText()).toContain("uname -a");
     await page.locator(".tree").getByRole("link", { name: "Downloaded file executed" }).click();
     expect(await page.locator(".entries .highlighted").allInnerTexts()).toEqual([
       expect.stringMatching(
@@ -167,7 +167,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
   });
 
   test("triages an incident from the UI and the CLI", async () => {
-    await open(login);
+    await openIncident(login);
     const id = page.url().split("/incidents/")[1] ?? "";
     await page.keyboard.press("n");
     await page.getByRole("dialog").getByRole("textbox").fill("Host isolated, ticket 4711");
@@ -204,11 +204,11 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
       names.map((name) => ({ ...alert, fields: { "proc.name": name, "proc.cmdline": name } })),
       0,
     );
-    const findings = async (status: string) => {
+    const countFindings = async (status: string) => {
       const response = await page.request.get(`/api/v1/findings?rule=large&status=${status}`);
       return (await response.json()).total;
     };
-    await expect.poll(() => findings("open"), { timeout: 20_000 }).toBe(225);
+    await expect.poll(() => countFindings("open"), { timeout: 20_000 }).toBe(225);
 
     await page.goto("/?q=large-1");
     await page.getByRole("row", { name: /225 findings/ }).focus();
@@ -218,7 +218,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await page.getByLabel("Expected this time").check();
     await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
     await page.getByRole("dialog").waitFor({ state: "detached" });
-    expect(await findings("resolved")).toBe(225);
+    expect(await countFindings("resolved")).toBe(225);
   });
 
   test("supports custom ranges, text search and oldest-first sorting", async () => {
@@ -282,7 +282,7 @@ async function replayRequests(): Promise<number> {
 
 // This benchmark needs an optimized build. Run it with `make bench-web`.
 test.runIf(process.env.TIERCEL_BENCH)(
-  "pages load with a million alerts",
+  "measures page load times with a million alerts",
   { timeout: 900_000 },
   async () => {
     await page.addInitScript(measureParts, Object.values(PARTS).flatMap(Object.values));

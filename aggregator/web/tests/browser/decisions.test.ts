@@ -212,7 +212,7 @@ test("filters past incidents by status, verdict, assignee and condition", async 
 
   await page.getByRole("link", { name: "Incidents", exact: true }).click();
   await page.getByRole("heading", { name: "8 incidents" }).waitFor();
-  await checkAccessibility(page, "incidents-decided");
+  await checkAccessibility(page, "incidents-triaged");
 
   await page.getByLabel("Status").selectOption("Open");
   await expectHosts("db-9", "web-1");
@@ -401,7 +401,7 @@ test("a Falco incident shows its data gaps and supports indicator search", async
   await checkAccessibility(page, "incident-falco");
 
   await page.keyboard.press("r");
-  await dialog().getByText("Couldn't confirm on every host").waitFor();
+  await dialog().getByText("Couldn't confirm that all processes").waitFor();
 });
 
 test("no script errors, CSP violations or external requests occurred", () => {

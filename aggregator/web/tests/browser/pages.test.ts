@@ -55,9 +55,9 @@ test("ten failed logins throttle one user without affecting others", async () =>
 test("investigates, annotates and silences a finding in under ten keystrokes", async () => {
   await page.getByRole("row", { name: /Sensitive file read/ }).waitFor();
   await page.evaluate(() => Object.assign(globalThis, { isSamePage: true }));
-  let keys = 0;
+  let keystrokes = 0;
   const press = (key: string) => {
-    keys += 1;
+    keystrokes += 1;
     return page.keyboard.press(key);
   };
   await press("j");
@@ -86,7 +86,7 @@ test("investigates, annotates and silences a finding in under ten keystrokes", a
   await page.keyboard.type("Until the exercise ends");
   await press("Enter");
   await page.getByRole("heading", { name: "1 active silence" }).waitFor();
-  expect(keys).toBeLessThan(10);
+  expect(keystrokes).toBeLessThan(10);
   expect(await page.evaluate(() => "isSamePage" in globalThis)).toBe(true);
 });
 
@@ -105,7 +105,7 @@ test("a shared link shows a viewer the same page, read-only", async () => {
     await tab.getByRole("article").getByRole("heading").allInnerTexts(),
     await tab.getByRole("search").innerText(),
   ];
-  // The table and each section load independently, in both tabs.
+  // Retry the comparison, because the table and each section load independently in both tabs.
   await vi.waitFor(async () => expect(await content(viewer)).toEqual(await content(page)), 20_000);
   const deniedReason = "Requires the analyst role. Your role is viewer.";
   const note = viewer.getByRole("button", { name: /Note/ });
@@ -139,14 +139,14 @@ test("rows do not move while 200 alerts arrive", async () => {
   await page.getByRole("row", { name: /New binary executed/ }).waitFor();
 });
 
-test("pressing A acknowledges the focused row even after more severe rows arrive", async () => {
+test("pressing A acknowledges the focused row even after a more severe row arrives", async () => {
   await page.goto("/");
   const row = page.getByRole("row", { name: /Process traced with ptrace/ });
   await row.focus();
   const before = await row.boundingBox();
   const fields = { "proc.name": "unseen" };
   await sendAlerts([
-    { priority: "Emergency", rule: "Nobody has seen this", hostname: "db-9", fields, tags: [] },
+    { priority: "Emergency", rule: "Late-arriving alert", hostname: "db-9", fields, tags: [] },
   ]);
   await page
     .getByRole("button", { name: "Show 1 new or changed (emergency)" })
@@ -154,12 +154,12 @@ test("pressing A acknowledges the focused row even after more severe rows arrive
   expect(await row.boundingBox()).toEqual(before);
   await page.keyboard.press("a");
   await page.locator("tbody.acknowledged").getByText("Process traced with ptrace").waitFor();
-  await page.locator("tbody.open").getByText("Nobody has seen this").waitFor();
+  await page.locator("tbody.open").getByText("Late-arriving alert").waitFor();
   expect(await page.locator("tbody.acknowledged tr:not(.heading)").count()).toBe(1);
 });
 
 test("keeps a note's text if saving fails", async () => {
-  await page.getByRole("row", { name: /Nobody has seen this/ }).focus();
+  await page.getByRole("row", { name: /Late-arriving alert/ }).focus();
   const error = { code: "unavailable", message: "not the leader", hint: "" };
   await page.route(
     "**/api/v1/incidents/decisions",
@@ -203,7 +203,7 @@ test("escapes attacker-controlled text", async () => {
   await page.goto("/alerts");
   await page.getByText("Export", { exact: true }).click();
   const download = page.waitForEvent("download");
-  await page.getByText("Visible columns as CSV").click();
+  await page.getByText("Basic and added columns as CSV").click();
   const rows = readFileSync(await (await download).path(), "utf8");
   expect(rows).toContain(`,'${HOSTILE},`);
   const environment = { ...process.env, TIERCEL_SERVER: member(0).url };
@@ -220,13 +220,13 @@ test("shows a rule bundle's diff and lets an admin roll it back", async () => {
   const env = { ...process.env, TIERCEL_SERVER: member(0).url };
   const rules = (args: string[], input = "") =>
     execFileSync(tiercelctl, ["rules", ...args], { env, input });
-  const file = (program: string) =>
+  const ruleFile = (program: string) =>
     `- rule: Miner\n  desc: d\n  condition: evt.type = execve and proc.name = ${program}\n  output: o\n  priority: ERROR\n`;
   rules(["keygen", process.env.TIERCEL_SIGNING_KEY ?? ""]);
-  // These bundles omit the default rules that the agent is running.
+  // `--remove-rules` is needed because these bundles omit the built-in rules that the agent runs.
   const push = ["push", "-", "--remove-rules"];
-  rules([...push, "--canary-period=0s"], file("xmrig"));
-  rules([...push, "--canary=canary=true", `--comment=${HOSTILE}`], file("minerd"));
+  rules([...push, "--canary-period=0s"], ruleFile("xmrig"));
+  rules([...push, "--canary=canary=true", `--comment=${HOSTILE}`], ruleFile("minerd"));
   await page.goto("/rules");
   await page.getByRole("link", { name: "Version 2" }).click();
   await page.getByText(/^\+.*minerd/).waitFor();
@@ -314,7 +314,8 @@ test("shows agent trends and exports the agent list", async () => {
 test("an admin can see per-member agent counts and add a member", async () => {
   const admin = await openPage(browser);
   await logIn(admin, "operator");
-  // The link has a badge if a component is degraded, such as the disk on a busy machine.
+  // Match the link by prefix. It gets a badge if a component is degraded, as the disk can be on a
+  // busy machine.
   await admin
     .getByRole("navigation", { name: "Pages" })
     .getByRole("link", { name: /^Cluster/ })
@@ -360,7 +361,7 @@ test("an admin gets the join command for a new host", async () => {
   });
   await admin.getByRole("dialog").getByRole("alert").waitFor();
 
-  // Without `needs_keys`, they issue a token. The tutorial test covers key transfer.
+  // Without `needs_keys`, the members issue a token. The tutorial test covers key transfer.
   await admin.route("**/v1/cluster/members", (route) =>
     route.continue({ postData: { ...route.request().postDataJSON(), needs_keys: false } }),
   );
@@ -403,7 +404,7 @@ test.each(PATHS)("/%s is accessible", async (path) => {
   await checkAccessibility(page, path || "overview");
 });
 
-test("dialogs are accessible", async () => {
+test("the alert panel and dialogs are accessible", async () => {
   await page.goto("/alerts?q=proc.name+%3D+cat");
   await page
     .getByRole("row", { name: /Sensitive file read/ })
@@ -426,7 +427,7 @@ test("a shortcut pressed right after Escape opens its dialog", async () => {
   await page.getByRole("heading", { name: "Timeline" }).waitFor();
   for (const key of [{ key: "n" }, { key: "k", ctrlKey: true }]) {
     await page.keyboard.press(key.ctrlKey ? "Control+k" : "r");
-    // A busy browser handles the next key before it fires `close`.
+    // Simulate a busy browser, which handles the next key before it fires `close`.
     await page.getByRole("dialog").evaluate(async (dialog: HTMLDialogElement, key) => {
       dialog.requestClose();
       await Promise.resolve();
@@ -474,7 +475,7 @@ test("logging out ends the session on every member", async () => {
   const statuses = members.map(async ({ url }) => {
     // A follower checks sessions against its own state. A linearizable read makes it catch up.
     await sessionCopy.request.get(`${url}/api/v1/counters`).catch(() => null);
-    // One member is down.
+    // Ignore connection errors, because the previous test killed one member.
     const response = await sessionCopy.request.get(`${url}/api/v1/session`).catch(() => null);
     return response?.status();
   });

@@ -1,4 +1,4 @@
-/** Stops a real container from its incident page. */
+/** Tests response actions and their permissions against a real container. */
 import { existsSync, readFileSync } from "node:fs";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -59,7 +59,7 @@ test.each(["viewer", "analyst"])("the %s role cannot take response actions", asy
   expect(isRunning()).toBe(true);
 });
 
-test("a responder can isolate a container, undo the isolation and kill it", async () => {
+test("a responder can isolate a container, undo the isolation and kill the container", async () => {
   const [page] = await openIncident("responder");
   const dialog = page.getByRole("dialog");
 

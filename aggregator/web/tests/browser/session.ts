@@ -40,7 +40,7 @@ export async function launchBrowser(): Promise<Browser> {
   return chromium.launch({ executablePath: requireEnv("CHROMIUM"), args });
 }
 
-/** Saves a screenshot for comparison with the design. */
+/** Saves a screenshot for manual review. */
 export async function takeScreenshot(page: Page, name: string): Promise<void> {
   await page.screenshot({ path: join(requireEnv("TIERCEL_SCREENSHOTS"), `${name}.png`) });
 }
@@ -153,16 +153,16 @@ export async function violationsInBothThemes(page: Page, name: string): Promise<
   // A panel can appear before the page behind it has loaded its heading.
   await page.locator("h1").first().waitFor({ state: "attached" });
 
-  const found: string[] = [];
+  const allViolations: string[] = [];
   for (const colorScheme of ["dark", "light"] as const) {
     await page.emulateMedia({ colorScheme });
-    found.push(...(await violations(page)));
+    allViolations.push(...(await violations(page)));
     await takeScreenshot(page, `${name}-${colorScheme}`);
   }
-  return found;
+  return allViolations;
 }
 
-/** Checks the page in both themes and on a phone, and takes a screenshot of each. */
+/** Asserts that there are no WCAG violations in either theme or on a phone. Takes screenshots. */
 export async function checkAccessibility(page: Page, name: string): Promise<void> {
   expect(await violationsInBothThemes(page, name)).toEqual([]);
   await page.setViewportSize(PHONE);

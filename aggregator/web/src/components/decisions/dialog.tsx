@@ -1,4 +1,4 @@
-/** The shared wrapper for decision dialogs. */
+/** The shared wrapper for the dialogs that submit a triage decision or a response action. */
 import type { ComponentChildren } from "preact";
 import { useRef } from "preact/hooks";
 import { Dialog } from "../dialog";
@@ -8,7 +8,7 @@ export const NOTE_LENGTH_MAX = 4000;
 interface Props {
   title: string;
   submitLabel: string;
-  /** Disables submission while part of the dialog is still loading. */
+  /** Disables the submit button, for example while part of the dialog is still loading. */
   isDisabled?: boolean;
   /** Sends the decision. Resolves to `null` or `false` on failure. */
   send: (data: FormData) => Promise<unknown>;

@@ -62,17 +62,17 @@ export function useDecisionKeys(subject: Subject | null) {
 }
 
 /**
- * The triage buttons, which all require the `acknowledge` permission. `isOpen` is true if any of
+ * The triage buttons, which all require the `acknowledge` permission. `hasOpen` is true if any of
  * the incidents is open.
  */
-export function DecisionButtons({ subject, isOpen }: { subject: Subject; isOpen: boolean }) {
+export function DecisionButtons({ subject, hasOpen }: { subject: Subject; hasOpen: boolean }) {
   const deniedReason = missingPermission("acknowledge");
   const permissionProps = { disabled: deniedReason !== undefined, title: deniedReason };
   const countSuffix = subject.incidents.length > 1 ? ` ${subject.incidents.length}` : "";
 
   return (
     <>
-      {isOpen ? (
+      {hasOpen ? (
         <button
           type="button"
           class="main"

@@ -8,12 +8,12 @@ import {
   changeError,
   errorMessage,
   RequestError,
+  refreshCount,
   request,
-  revision,
 } from "../../api/client";
 import { can } from "../../api/session";
 import type { Classification } from "../../api/types";
-import { count, sanitize } from "../../format";
+import { count, plural, sanitize } from "../../format";
 import { DecisionDialog, NOTE_LENGTH_MAX } from "./dialog";
 import { type SilenceDraft, SilenceOffer } from "./silence-offer";
 import { StillRunning } from "./still-running";
@@ -38,7 +38,7 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
   const hasSilence = resolution === "silence";
   const [silence, setSilence] = useState<SilenceDraft | null>(null);
 
-  // The user's choice didn't account for the new findings, so clear it.
+  // Also clears the resolution, because the user chose it before seeing the new findings.
   const showUnseen = (findings: UnseenFindings) => {
     setUnseen(findings);
     setResolution(null);
@@ -72,10 +72,10 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
       <p class="field quiet">
         Resolving doesn't suppress future alerts. The next unsilenced alert opens a new incident.
         {omittedCount > 0 &&
-          ` This resolves ${count(subject.incidents.length)} incidents in the group. The other ${count(omittedCount)} will remain in the queue.`}
+          ` This resolves ${plural(subject.incidents.length, "incident")} in the group. The other ${count(omittedCount)} will remain in the queue.`}
       </p>
       <fieldset class="field resolutions">
-        <legend class="vh">Resolution</legend>
+        <legend class="sr-only">Resolution</legend>
         {resolutions.map(([value, name, description]) => (
           <label key={value} class="choice-row">
             <input
@@ -128,6 +128,6 @@ async function resolve(
     return false;
   } finally {
     // Refresh the page behind the dialog to show the result or the new findings.
-    revision.value++;
+    refreshCount.value++;
   }
 }

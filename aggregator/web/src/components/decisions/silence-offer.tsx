@@ -137,7 +137,7 @@ export function SilenceOffer({ subject, onChange }: Props) {
       {!error && proposal && (
         <div key={proposal.matchers.join()}>
           <HiddenAlerts matchers={proposal.matchers} subject={subject} />
-          <RuleFile text={proposal.rule_file} isCurrent={isCurrent} />
+          <CopyRuleFile text={proposal.rule_file} isCurrent={isCurrent} />
         </div>
       )}
     </div>
@@ -221,7 +221,7 @@ function HiddenAlerts({ matchers, subject }: { matchers: string[]; subject: Subj
   if (!preview) return <p class="dim">Searching the history…</p>;
 
   const subjectIds = new Set(subject.incidents.map(({ id }) => id));
-  const others = preview.top_incidents.filter(({ id }) => !subjectIds.has(id));
+  const otherIncidents = preview.top_incidents.filter(({ id }) => !subjectIds.has(id));
   const resources = preview.top_resources.map(({ resource }) => resource).join(", ");
   const omittedCount = preview.resources - preview.top_resources.length;
 
@@ -240,7 +240,7 @@ function HiddenAlerts({ matchers, subject }: { matchers: string[]; subject: Subj
           </li>
         ))}
       </ul>
-      {others.map(({ id, name }) => (
+      {otherIncidents.map(({ id, name }) => (
         <p key={id} class="warn">
           Also matches another open incident:{" "}
           <a href={href(incidentUrl(id))} target="_blank" rel="noreferrer">
@@ -252,7 +252,13 @@ function HiddenAlerts({ matchers, subject }: { matchers: string[]; subject: Subj
   );
 }
 
-function RuleFile({ text, isCurrent }: { text: SilenceProposal["rule_file"]; isCurrent: boolean }) {
+function CopyRuleFile({
+  text,
+  isCurrent,
+}: {
+  text: SilenceProposal["rule_file"];
+  isCurrent: boolean;
+}) {
   const [result, setResult] = useState("");
   const copy = async () => {
     try {

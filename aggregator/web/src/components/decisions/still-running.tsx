@@ -6,7 +6,7 @@ import { count, sanitize } from "../../format";
 import { Notice } from "../states";
 import type { Subject } from "./subject";
 
-/** Only this many incidents are checked, since all incidents in a group have the same activity. */
+/** The maximum number of incidents to check. A large group has similar activity on every host. */
 const INCIDENTS_MAX = 10;
 
 /** The maximum number of processes to list. */
@@ -46,14 +46,14 @@ export function StillRunning({ subject }: { subject: Subject }) {
       </Notice>
     );
 
-  const isUnknown =
+  const isInconclusive =
     ids.length < subject.incidents.length ||
     checks.some((check) => !check?.alerts_complete || check.missing.length > 0);
   return (
     <p class="field dim">
-      {isUnknown
-        ? "Couldn't confirm on every host that the alerting processes have exited."
-        : "No alerting processes are still running."}
+      {isInconclusive
+        ? "Couldn't confirm that all processes that triggered alerts have exited."
+        : "All processes that triggered alerts have exited."}
     </p>
   );
 }

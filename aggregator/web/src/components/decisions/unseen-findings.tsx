@@ -13,7 +13,7 @@ const PAGE_SIZE_MAX = 1_000;
 /** The maximum number of new findings to list, most severe first. */
 const SHOWN_MAX = 50;
 
-/** The history lags slightly behind incidents, so the search is retried. */
+/** An alert reaches the history slightly after it updates its incident, so searches are retried. */
 const ATTEMPTS_MAX = 5;
 const RETRY_DELAY_MS = 400;
 
@@ -30,18 +30,19 @@ export interface UnseenFindings {
 
 /** Loads the findings added since the subject's snapshot. Returns `null` if nothing changed. */
 export async function loadUnseenFindings(subject: Subject): Promise<UnseenFindings | null> {
-  const seen = new Map(subject.incidents.map((incident) => [incident.id, incident]));
+  const snapshots = new Map(subject.incidents.map((incident) => [incident.id, incident]));
 
-  // Read the revisions first, so that they can't cover a finding that wasn't loaded.
+  // Load the incidents before their findings. In the opposite order, a finding that arrived between
+  // the two requests would be included in the new revision without being shown to the user.
   const current = await loadIncidents(subject);
   const changed = current.filter(
-    ({ id, revision }) => revision > (seen.get(id)?.revision ?? revision),
+    ({ id, revision }) => revision > (snapshots.get(id)?.revision ?? revision),
   );
   if (changed.length === 0) return null;
 
   const { findings, isComplete } = await loadFindings(changed);
   const isNew = ({ incident, first_seen }: Finding) =>
-    Date.parse(first_seen) > Date.parse(seen.get(incident?.id ?? "")?.last_seen ?? "");
+    Date.parse(first_seen) > Date.parse(snapshots.get(incident?.id ?? "")?.last_seen ?? "");
   const rank = ({ priority }: Finding) => PRIORITIES.indexOf(priority);
 
   const changedById = new Map(changed.map((incident) => [incident.id, incident]));
@@ -68,7 +69,7 @@ async function loadIncidents({ group, incidents }: Subject): Promise<Incident[]>
   return (await Promise.all(requests)).map(({ incident }) => incident);
 }
 
-/** Loads the incidents' findings, waiting for the history to catch up to their latest alert. */
+/** Loads the incidents' findings, retrying a few times until they include the latest alert. */
 async function loadFindings(incidents: Incident[]) {
   const latestTime = (items: { last_seen: string }[]) =>
     Math.max(...items.map(({ last_seen }) => Date.parse(last_seen)));

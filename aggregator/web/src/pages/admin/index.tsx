@@ -137,7 +137,7 @@ function UserList() {
                 <th class="only-wide">Login</th>
                 <th class="only-wide">Last used</th>
                 <th class="num actions">
-                  <span class="vh">Actions</span>
+                  <span class="sr-only">Actions</span>
                 </th>
               </tr>
             </thead>
@@ -161,7 +161,7 @@ function UserList() {
         <input name="scope" aria-label="Scope" placeholder="Scope, such as k8s.ns.name = shop" />
         <button type="submit">Add user</button>
       </form>
-      <Secret name="Send the user this one-time link to set a password:" text={link} />
+      <Secret label="Send the user this one-time link to set a password:" text={link} />
     </section>
   );
 }
@@ -209,7 +209,7 @@ function TokenRow({ token }: { token: Token }) {
   );
 }
 
-/** The API token table. Certificate and token sessions don't get the form for creating tokens. */
+/** The API token table and creation form. The form is hidden for certificate and token sessions. */
 function TokenList() {
   const tokens = useData<Tokens>("/v1/tokens");
   const [newToken, setNewToken] = useState("");
@@ -250,7 +250,7 @@ function TokenList() {
           <button type="submit">Create token</button>
         </form>
       )}
-      <Secret name="Copy this token now. It won't be shown again:" text={newToken} />
+      <Secret label="Copy this token now. It won't be shown again:" text={newToken} />
     </section>
   );
 }

@@ -1,4 +1,4 @@
-/** The Agents page: a grid of status icons, followed by a table sorted by urgency. */
+/** The Agents page: a grid of state icons, followed by a table sorted by urgency. */
 import { useState } from "preact/hooks";
 import { change, query } from "../../api/client";
 import { useData } from "../../api/data";
@@ -13,7 +13,7 @@ import { href, link, param, path, replaceParams, setParams } from "../../url";
 import {
   type AgentState,
   agentState,
-  describe,
+  describeState,
   eventRate,
   mostCommonVersion,
   STATES,
@@ -24,11 +24,11 @@ import "./agents.css";
 const REFRESH_MS = 15_000;
 /** The maximum number of agents in the table. */
 const ROWS_MAX = 500;
-/** Each of these states is collapsed into a summary row, unless the user is searching. */
+/** Each of these states is collapsed into a summary row, unless a search or filter is active. */
 const COLLAPSED_STATES: AgentState[] = ["outdated", "healthy"];
 /** Fleets up to this size are never collapsed. */
 const SMALL_FLEET_MAX = 20;
-/** Each trend requires a history search, so rows past this limit load it only when expanded. */
+/** Rows past this limit load their alert trend only when expanded, to limit history searches. */
 const TRENDS_MAX = 20;
 
 interface Row {
@@ -50,7 +50,7 @@ export function AgentsPage() {
 function NoAgents() {
   return (
     <Message title="No agents yet">
-      <h1 class="vh">Agents</h1>
+      <h1 class="sr-only">Agents</h1>
       <p>
         An agent appears here after its first heartbeat. Set uplink.aggregators in its agent.yaml to
         the address of this cluster.
@@ -65,8 +65,8 @@ function NoAgents() {
  */
 function Fleet({ agents }: { agents: Agent[] }) {
   // Agents that aren't on the most common version count as outdated.
-  const version = mostCommonVersion(agents);
-  const rows = agents.map((agent): Row => ({ agent, state: agentState(agent, version) }));
+  const fleetVersion = mostCommonVersion(agents);
+  const rows = agents.map((agent): Row => ({ agent, state: agentState(agent, fleetVersion) }));
   const byName = rows.toSorted((left, right) =>
     left.agent.name.localeCompare(right.agent.name, "en", { numeric: true }),
   );
@@ -135,7 +135,7 @@ function Fleet({ agents }: { agents: Agent[] }) {
           <tr>
             <th class="state">State</th>
             <th class="name">Agent</th>
-            <th class="heartbeat only-wide">Last change</th>
+            <th class="last-change only-wide">Last change</th>
             <th class="only-wide">Details</th>
             <th class="version only-wide">Version</th>
             <th class="kernel only-wide">Kernel</th>
@@ -150,9 +150,9 @@ function Fleet({ agents }: { agents: Agent[] }) {
             <AgentRow
               key={row.agent.name}
               row={row}
-              version={version}
+              fleetVersion={fleetVersion}
               isSelected={row.agent.name === selectedName}
-              hasTrend={index < TRENDS_MAX}
+              preloadTrend={index < TRENDS_MAX}
             />
           ))}
           {!search &&
@@ -219,16 +219,13 @@ function SummaryRow({ state, rows }: { state: AgentState; rows: Row[] }) {
 
 interface RowProps {
   row: Row;
-  version: string;
+  fleetVersion: string;
   isSelected: boolean;
-  hasTrend: boolean;
+  preloadTrend: boolean;
 }
 
-/**
- * An expandable agent row. `version` is the fleet's most common version. Without `hasTrend`, the
- * trend loads only when the row is expanded.
- */
-function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowProps) {
+/** An expandable agent row. Without `preloadTrend`, the alert trend loads only on expansion. */
+function AgentRow({ row: { agent, state }, fleetVersion, isSelected, preloadTrend }: RowProps) {
   const [isOpen, setOpen] = useState(isSelected);
   const stateName = STATES.find(([key]) => key === state)?.[1];
   const isExpanded = isOpen || isSelected;
@@ -253,8 +250,8 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
         <td class="quiet only-wide" title={agent.last_heartbeat_at}>
           {age(agent.last_heartbeat_at)} ago
         </td>
-        <td class="only-wide" title={describe(agent, state, version)}>
-          {describe(agent, state, version)}
+        <td class="only-wide" title={describeState(agent, state, fleetVersion)}>
+          {describeState(agent, state, fleetVersion)}
         </td>
         <td class="quiet only-wide">{agent.version}</td>
         <td class="quiet only-wide">{sanitize(agent.kernel)}</td>
@@ -263,7 +260,7 @@ function AgentRow({ row: { agent, state }, version, isSelected, hasTrend }: RowP
         </td>
         <td class="num quiet only-wide">{rate === null ? "–" : `${count(rate)}/s`}</td>
         <td class={agent.dropped > 0 ? "num" : "num dim"}>{count(agent.dropped)}</td>
-        <td class="only-wide">{(hasTrend || isExpanded) && <Trend hostname={agent.name} />}</td>
+        <td class="only-wide">{(preloadTrend || isExpanded) && <Trend hostname={agent.name} />}</td>
       </tr>
       {isExpanded && (
         <tr class="details-row">
@@ -282,12 +279,12 @@ function Trend({ hostname }: { hostname: string }) {
   ).value;
   if (!histogram) return null;
 
-  const hours = stepTotals(histogram);
-  const alerts = hours.reduce((sum, number) => sum + number, 0);
+  const hourlyCounts = stepTotals(histogram);
+  const alerts = hourlyCounts.reduce((sum, number) => sum + number, 0);
   const text = `${histogram.complete ? "" : "at least "}${plural(alerts, "alert")}`;
   return (
     <div role="img" aria-label={text} title={text}>
-      <Sparkline values={hours} />
+      <Sparkline values={hourlyCounts} />
     </div>
   );
 }

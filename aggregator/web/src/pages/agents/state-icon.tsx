@@ -16,7 +16,7 @@ const SHAPES: Record<AgentState, string> = {
 /** An agent state icon. Each state has its own shape, so the icons don't rely on color. */
 export function StateIcon({ state }: { state: AgentState }) {
   return (
-    <svg class={`mark ${state}`} viewBox="0 0 10 10" aria-hidden="true">
+    <svg class={`state-icon ${state}`} viewBox="0 0 10 10" aria-hidden="true">
       <path d={SHAPES[state]} />
     </svg>
   );

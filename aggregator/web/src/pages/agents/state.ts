@@ -1,7 +1,8 @@
-/** Agent display states, most urgent first. */
+/** Derives the agent states and fleet statistics that the UI displays. */
 import type { Agent } from "../../api/types";
 import { sanitize } from "../../format";
 
+/** Each state and its label, most urgent first. */
 export const STATES = [
   ["offline", "offline"],
   ["rejected", "rejected"],
@@ -17,19 +18,19 @@ export const STATES = [
 
 export type AgentState = (typeof STATES)[number][0];
 
-/** Returns the most urgent state that applies. An agent that isn't on `version` is outdated. */
-export function agentState(agent: Agent, version: string): AgentState {
+/** Returns the most urgent state that applies. Agents not running `fleetVersion` are outdated. */
+export function agentState(agent: Agent, fleetVersion: string): AgentState {
   if (agent.state !== "connected") return agent.state;
-  if (hasFailed(agent)) return "failed";
+  if (hasFailedComponent(agent)) return "failed";
   if (agent.components.some(({ state }) => state === "degraded")) return "degraded";
   if (agent.dropped > 0) return "dropping";
   if (agent.missing_hooks.length > 0) return "missing-hook";
   if (agent.differences.length > 0) return "different";
-  return agent.version === version ? "healthy" : "outdated";
+  return agent.version === fleetVersion ? "healthy" : "outdated";
 }
 
-/** Checks for failed components, ignoring capture because missing hooks have their own state. */
-function hasFailed(agent: Agent): boolean {
+/** Ignores the `capture` component, because missing hooks are reported as a separate state. */
+function hasFailedComponent(agent: Agent): boolean {
   return agent.components.some(({ name, state }) => state === "failed" && name !== "capture");
 }
 
@@ -49,7 +50,7 @@ export function eventRate(agents: Agent[]): number | null {
   return rates.length > 0 ? rates.reduce((sum, rate) => sum + rate) : null;
 }
 
-export function describe(agent: Agent, state: AgentState, version: string): string {
+export function describeState(agent: Agent, state: AgentState, fleetVersion: string): string {
   switch (state) {
     case "offline":
       return "No heartbeat. Check the node and its network.";
@@ -60,11 +61,11 @@ export function describe(agent: Agent, state: AgentState, version: string): stri
     case "dropping":
       return "The ring buffer was full. Increase capture.ring_buffer_size in agent.yaml.";
     case "missing-hook":
-      return `Not monitored due to missing kernel hooks: ${agent.missing_hooks.join(", ")}`;
+      return `Partially monitored due to missing kernel hooks: ${agent.missing_hooks.join(", ")}`;
     case "different":
       return `Has different ${agent.differences.join(" and ")} than most agents`;
     case "outdated":
-      return `Most agents run version ${version}`;
+      return `Most agents run version ${fleetVersion}`;
     case "stopped":
       return "Clean shutdown";
     case "healthy":

@@ -46,7 +46,7 @@ export function Alert({ id, navigation }: Props) {
   const alert = useData<AlertType>(`/v1/alerts/${id}`);
   return (
     <article class="alert-details" aria-label="Alert">
-      {alert.value === null && <div class="top only-close">{navigation}</div>}
+      {alert.value === null && <div class="top navigation-only">{navigation}</div>}
       <Loader data={alert}>{(value) => <Details alert={value} navigation={navigation} />}</Loader>
     </article>
   );
@@ -57,7 +57,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
   const findings = useData<Findings>(query("/v1/findings", { condition, since: "30days" }));
   const finding = findings.value?.findings[0] ?? null;
 
-  // `useData` returns the previous alert's incident until the new one loads.
+  // Check the ID, because `useData` returns the previous alert's incident until the new one loads.
   const incidentData = useData<IncidentDetails>(
     alert.incident ? `/v1/incidents/${alert.incident}?activity=false` : null,
   );
@@ -65,8 +65,8 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
   // Enable the buttons and shortcuts before the incident loads, unless it no longer exists.
   const incidentId = incidentData.error?.status === 404 ? undefined : alert.incident;
 
-  // Decisions cover the whole incident, so this single-alert view only offers notes. A note doesn't
-  // change the status, so it doesn't need a revision.
+  // Acknowledging and resolving apply to the whole incident, so this single-alert view only offers
+  // notes. A note doesn't change the incident's status, so the revision is just a placeholder.
   const addNote = () =>
     incidentId &&
     openDialog("note", {
@@ -84,9 +84,9 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
     c: () => navigator.clipboard.writeText(JSON.stringify(alert, null, 2)),
   });
 
-  const resource = [alert.hostname, workload(alert)].filter(Boolean).join(", ");
+  const resource = [alert.hostname, podOrContainer(alert)].filter(Boolean).join(", ");
   // Show the received time only if it's more than a minute off from the alert's timestamp.
-  const arrivedLate = Math.abs(Date.parse(alert.received_at) - Date.parse(alert.time)) > 60_000;
+  const timesDiffer = Math.abs(Date.parse(alert.received_at) - Date.parse(alert.time)) > 60_000;
 
   return (
     <>
@@ -101,7 +101,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
           <time dateTime={alert.time} title={`${alert.time} (UTC)`}>
             {clock(alert.time)}
           </time>
-          {arrivedLate && ` (received ${shortTime(alert.received_at)})`}
+          {timesDiffer && ` (received ${shortTime(alert.received_at)})`}
           {finding &&
             finding.alerts > 1 &&
             `, ${plural(finding.alerts, "alert")} since ${shortTime(finding.first_seen)}`}
@@ -147,7 +147,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
       <ResolvedPath alert={alert} />
       {details && <IncidentSummary details={details} />}
       <Description rule={alert.rule} />
-      <Steps alert={alert} />
+      <CorrelationSteps alert={alert} />
       <Processes alert={alert} />
       <NotificationHistory alert={alert} finding={finding} />
       <FindingHistory condition={condition} finding={finding} />
@@ -160,7 +160,7 @@ function Details({ alert, navigation }: { alert: AlertType; navigation: Componen
   );
 }
 
-function workload(alert: AlertType): string {
+function podOrContainer(alert: AlertType): string {
   const pod = field(alert, "k8s.pod.name");
   if (pod) return `${field(alert, "k8s.ns.name")}/${pod}`;
   const container = field(alert, "container.name");
@@ -246,7 +246,7 @@ function Description({ rule }: { rule: string }) {
   );
 }
 
-function Steps({ alert }: { alert: AlertType }) {
+function CorrelationSteps({ alert }: { alert: AlertType }) {
   const steps = correlationSteps(alert);
   if (steps.length === 0) return null;
 

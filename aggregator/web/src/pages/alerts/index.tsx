@@ -95,13 +95,13 @@ function AlertsList() {
   );
 }
 
-const activity: Column<Row> = {
+const ACTIVITY_COLUMN: Column<Row> = {
   title: "Activity",
   class: "mono quiet only-wide",
   cell: ({ alert }) => sanitize(describeActivity(alert)),
-  text: ({ alert }) => sanitize(describeActivity(alert)),
+  tooltip: ({ alert }) => sanitize(describeActivity(alert)),
 };
-const rule: Column<Row> = {
+const RULE_COLUMN: Column<Row> = {
   title: "Rule",
   width: 268,
   class: "rule",
@@ -113,7 +113,7 @@ const rule: Column<Row> = {
       </small>
     </>
   ),
-  text: ({ finding, alert }) => sanitize(finding?.rule ?? alert?.rule ?? ""),
+  tooltip: ({ finding, alert }) => sanitize(finding?.rule ?? alert?.rule ?? ""),
 };
 
 /** Returns a finding's origin, or its resource if it has no incident. */
@@ -148,15 +148,15 @@ const FINDING_COLUMNS: Column<Row>[] = [
     class: "quiet",
     cell: ({ finding }) => finding && clock(finding.last_seen),
   },
-  rule,
+  RULE_COLUMN,
   {
     title: "Origin",
     width: 240,
     class: "quiet only-wide",
     cell: originName,
-    text: originName,
+    tooltip: originName,
   },
-  activity,
+  ACTIVITY_COLUMN,
   {
     title: "Count",
     sort: "alerts",
@@ -180,7 +180,7 @@ const ALERT_COLUMNS: Column<Row>[] = [
     cell: ({ alert }) =>
       alert && <span title={alert.time}>{clock(alert.time) + alert.time.slice(19, 23)}</span>,
   },
-  rule,
+  RULE_COLUMN,
   {
     title: "Host",
     width: 100,
@@ -194,7 +194,7 @@ const ALERT_COLUMNS: Column<Row>[] = [
     cell: ({ alert }) =>
       alert && alert.hostname !== resourceName(alert) && sanitize(resourceName(alert)),
   },
-  activity,
+  ACTIVITY_COLUMN,
   {
     title: "Outcome",
     width: 104,
@@ -211,7 +211,7 @@ function customColumns(): Column<Row>[] {
       title: name,
       class: "mono custom",
       cell: ({ alert }) => sanitize(field(alert, name)),
-      text: ({ alert }) => sanitize(field(alert, name)),
+      tooltip: ({ alert }) => sanitize(field(alert, name)),
     }));
 }
 
@@ -284,13 +284,13 @@ function Layout({ pages, isByFinding, total, getKey, columns }: LayoutProps) {
           <Timeline histogram={histogram.value} height={44} onSelect={selectRange} />
         </section>
       )}
-      <main class={openId ? "alerts-split opened" : "alerts-split"}>
-        {!openId && <h1 class="vh">Alerts</h1>}
+      <main class={openId ? "alerts-split has-panel" : "alerts-split"}>
+        {!openId && <h1 class="sr-only">Alerts</h1>}
         {!openId && <Facets />}
         <div class="alerts-list">
-          {pages.fresh.length > 0 && (
+          {pages.newRows.length > 0 && (
             <button type="button" class="new-rows" onClick={pages.showNew}>
-              ↑ {describeNew(pages.fresh)} <kbd>.</kbd>
+              ↑ {describeNewRows(pages.newRows)} <kbd>.</kbd>
             </button>
           )}
           {histogram.value?.reason && (
@@ -309,20 +309,20 @@ function Layout({ pages, isByFinding, total, getKey, columns }: LayoutProps) {
               // Only five columns fit next to the details panel.
               columns={openId ? columns.slice(0, 5) : [...columns, ...customColumns()]}
               getKey={getKey}
-              rowClass={(row) =>
+              getPriorityClass={(row) =>
                 priorityClass(row.finding?.priority ?? row.alert?.priority ?? "debug")
               }
-              getGroup={(row) =>
+              getHeading={(row) =>
                 isByTime ? day(row.finding?.last_seen ?? row.alert?.time ?? 0) : ""
               }
-              firstGroup={isByTime ? day(Date.now()) : ""}
+              topHeading={isByTime ? day(Date.now()) : ""}
               sort={(isByFinding && param("sort")) || "last_seen"}
               isAscending={isOldestFirst()}
               onSort={changeSort}
               openKey={openRow ? getKey(openRow) : ""}
               onOpen={open}
-              onEnd={pages.loadMore}
-              onIdleAtTop={() => pages.fresh.length > 0 && pages.showNew()}
+              onNearEnd={pages.loadMore}
+              onIdleAtTop={() => pages.newRows.length > 0 && pages.showNew()}
             />
           )}
           {pages.rows.length > 0 && !openId && (
@@ -335,7 +335,7 @@ function Layout({ pages, isByFinding, total, getKey, columns }: LayoutProps) {
           )}
         </div>
         {openId && (
-          <div class="alerts-opened">
+          <div class="alerts-panel">
             <Alert
               id={openId}
               navigation={<Navigation rows={pages.rows} index={openIndex} open={open} />}
@@ -353,12 +353,12 @@ function describeTotal({ alerts, complete }: Histogram): string {
   return `${complete ? "" : "at least "}${plural(total, "alert")}`;
 }
 
-function describeNew(fresh: Row[]): string {
-  const critical = fresh.filter(({ finding, alert }) =>
+function describeNewRows(newRows: Row[]): string {
+  const critical = newRows.filter(({ finding, alert }) =>
     CRITICAL_PRIORITIES.includes((finding ?? alert)?.priority ?? ""),
   ).length;
-  const prefix = fresh.length === RECENT_ROWS ? "At least " : "";
-  return `${prefix}${count(fresh.length)} new${critical ? `, ${critical} critical` : ""}`;
+  const prefix = newRows.length === RECENT_ROWS ? "At least " : "";
+  return `${prefix}${count(newRows.length)} new${critical ? `, ${critical} critical` : ""}`;
 }
 
 /** The previous, next and close buttons. `index` is -1 if the open alert isn't in `rows`. */
@@ -385,7 +385,7 @@ function Navigation({
         onClick={() => previous && open(previous)}
       >
         <span aria-hidden="true">↑</span>
-        <span class="vh">Previous</span> <kbd>K</kbd>
+        <span class="sr-only">Previous</span> <kbd>K</kbd>
       </button>
       <button
         type="button"
@@ -395,7 +395,7 @@ function Navigation({
         onClick={() => next && open(next)}
       >
         <span aria-hidden="true">↓</span>
-        <span class="vh">Next</span> <kbd>J</kbd>
+        <span class="sr-only">Next</span> <kbd>J</kbd>
       </button>
       <button
         type="button"
@@ -453,7 +453,7 @@ function ExportMenu() {
         All matching alerts as NDJSON
       </a>
       <a href={exportUrl("csv")} download="alerts.csv">
-        Visible columns as CSV
+        Basic and added columns as CSV
       </a>
     </Menu>
   );

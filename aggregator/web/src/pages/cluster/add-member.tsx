@@ -1,6 +1,6 @@
 /** Registers a new member and shows the join instructions. */
 import { useState } from "preact/hooks";
-import { errorMessage, request, revision } from "../../api/client";
+import { errorMessage, refreshCount, request } from "../../api/client";
 import type { ClusterChange } from "../../api/types";
 import { Dialog } from "../../components/dialog";
 import { Secret } from "../../components/secret";
@@ -15,7 +15,7 @@ const PRECONFIGURED_FIELDS = [
 
 /** Builds the request for a host that will be set up by `tiercel-aggregator join --server`. */
 function newHostRequest(address: string) {
-  // IPv6 addresses need brackets before a port, and their colons aren't allowed in names.
+  // IPv6 addresses need brackets before a port, and their colons aren't allowed in member names.
   const host = address.includes(":") ? `[${address}]` : address;
   return {
     name: address.replaceAll(":", "-"),
@@ -43,7 +43,7 @@ export function AddMember({ onClose }: { onClose: () => void }) {
       setResult(await request<ClusterChange>("POST", "/v1/cluster/members", member));
 
       // Refresh the page behind the dialog.
-      revision.value++;
+      refreshCount.value++;
     } catch (failure) {
       setError(errorMessage(failure));
     }
@@ -97,7 +97,7 @@ function JoinCommand({ result }: { result: ClusterChange }) {
   return (
     <>
       <Secret
-        name="Run this as root on the new host within 24 hours. It is shown only once:"
+        label="This command is shown only once. Run it as root on the new host within 24 hours:"
         text={`echo ${result.token} | tiercel-aggregator join --server ${server}`}
       />
       <p class="field">
@@ -112,11 +112,11 @@ function JoinToken({ result }: { result: ClusterChange }) {
   return (
     <>
       <Secret
-        name="The join token is valid for 24 hours and shown only once:"
+        label="The join token is valid for 24 hours and shown only once:"
         text={result.token ?? ""}
       />
       <p class="field">
-        Save it in a file on the new member, set <code>cluster.join.token_file</code> in its
+        Save the token to a file on the new member, set <code>cluster.join.token_file</code> in its
         aggregator.yaml, and start the member. Then run{" "}
         <code>tiercelctl cluster promote {result.member} --wait</code> to make it a voter.
       </p>

@@ -29,7 +29,7 @@ export function ClusterPage() {
       <Loader data={health}>{(report) => <Members report={report} status={status.value} />}</Loader>
       <div class="columns">
         <Accounting />
-        <Audit />
+        <RecentChanges />
       </div>
     </main>
   );
@@ -40,12 +40,12 @@ function headline({ members, voters, quorum }: HealthReport, status: Status | nu
 
   const reachable = members.filter((member) => member.voter && member.reachable).length;
   const tolerated = Math.max(0, reachable - quorum);
-  const spare = ["no", "one", "two", "three"][tolerated] ?? String(tolerated);
-  const failures = tolerated <= 1 ? "member failure" : "member failures";
+  const toleratedText = ["no", "one", "two", "three"][tolerated] ?? String(tolerated);
+  const failures = tolerated === 1 ? "member failure" : "member failures";
 
   if (reachable < voters)
-    return `${plural(voters - reachable, "member")} unavailable, can tolerate ${spare} more ${failures}`;
-  return `Cluster healthy, can tolerate ${spare} ${failures}`;
+    return `${plural(voters - reachable, "member")} unavailable, can tolerate ${toleratedText} more ${failures}`;
+  return `Cluster healthy, can tolerate ${toleratedText} ${failures}`;
 }
 
 /** The member table and cluster warnings. Members that haven't joined yet are listed last. */
@@ -90,7 +90,7 @@ function Members({ report, status }: { report: HealthReport; status: Status | nu
             <th class="num only-wide">Certificate</th>
             <th class="num only-wide">Agents</th>
             <th class="num action">
-              <span class="vh">Action</span>
+              <span class="sr-only">Action</span>
             </th>
           </tr>
         </thead>
@@ -160,8 +160,8 @@ function MemberRow({
     );
   }
 
-  const otherRole = member.voter ? "follower" : "learner";
-  const role = isLeader ? "leader" : otherRole;
+  const nonLeaderRole = member.voter ? "follower" : "learner";
+  const role = isLeader ? "leader" : nonLeaderRole;
   const certTtl = member.certificate_expires_at
     ? Date.parse(member.certificate_expires_at) - Date.now()
     : null;
@@ -313,14 +313,14 @@ function Breakdown({ name, rows }: { name: string; rows: [string, number][] }) {
 }
 
 /** Describes an audit entry, showing a silence's content instead of its ID. */
-function describe({ action, object, before, after }: AuditLog["entries"][number]): string {
+function describeEntry({ action, object, before, after }: AuditLog["entries"][number]): string {
   if (!object || /^[0-9a-f-]{32}/.test(object))
     return `${action}: ${[before, after].filter(Boolean).join(", ")}`;
   const content = after || before;
   return `${action} ${object}${content && ` (${content})`}`;
 }
 
-function Audit() {
+function RecentChanges() {
   const log = useData<AuditLog>("/v1/audit", REFRESH_MS);
   return (
     <section>
@@ -334,7 +334,7 @@ function Audit() {
               <li key={entry.at + entry.action + entry.object}>
                 <time dateTime={entry.at}>{shortTime(entry.at)}</time>
                 <b>{sanitize(entry.author.name)}</b>
-                <span title={sanitize(describe(entry))}>{sanitize(describe(entry))}</span>
+                <span title={sanitize(describeEntry(entry))}>{sanitize(describeEntry(entry))}</span>
               </li>
             ))}
             {entries.length === 0 && <li class="quiet">No changes yet</li>}

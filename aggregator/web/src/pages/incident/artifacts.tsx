@@ -28,21 +28,22 @@ export function isNotable(artifact: Artifact): boolean {
 }
 
 /**
- * Loads an incident's artifacts. Each request searches the entire history, so this only refetches
- * when the finding count changes.
+ * Loads an incident's artifacts. Each request searches the entire history, so instead of polling,
+ * the hook refetches when the finding count changes.
  */
 export function useArtifacts(
   id: string,
-  findings: number | undefined,
+  findingCount: number | undefined,
   kind?: string,
 ): Data<ArtifactsType> {
   const data = useData<ArtifactsType>(query(`/v1/incidents/${id}/artifacts`, { kind }));
 
-  const previousCount = useRef(findings);
+  const previousCount = useRef(findingCount);
   useEffect(() => {
-    if (previousCount.current !== undefined && previousCount.current !== findings) data.reload();
-    previousCount.current = findings;
-  }, [findings]);
+    if (previousCount.current !== undefined && previousCount.current !== findingCount)
+      data.reload();
+    previousCount.current = findingCount;
+  }, [findingCount]);
 
   return data;
 }
@@ -116,7 +117,7 @@ function namesOrCount(total: number, names: string[], noun: string): string {
 
 /**
  * Shows when an artifact first appeared in an alert and where else it was seen. A `new` artifact
- * first appeared in this incident.
+ * first appeared no more than an hour before this incident.
  */
 function ArtifactRow(artifact: Artifact) {
   const {
@@ -130,7 +131,7 @@ function ArtifactRow(artifact: Artifact) {
     other_workload_names,
   } = artifact;
 
-  const others = [
+  const otherLocations = [
     other_hosts > 0 && `on ${namesOrCount(other_hosts, other_hostnames, "host")}`,
     other_workloads > 0 && `in ${namesOrCount(other_workloads, other_workload_names, "workload")}`,
   ].filter(Boolean);
@@ -144,8 +145,8 @@ function ArtifactRow(artifact: Artifact) {
       <span class="quiet">
         {written && "written, "}
         {isNotable(artifact) ? <b class="warn">{since}</b> : since},{" "}
-        {others.length > 0
-          ? `${artifact.new ? "later " : ""}also ${others.join(" and ")}`
+        {otherLocations.length > 0
+          ? `${artifact.new ? "later " : ""}also ${otherLocations.join(" and ")}`
           : "no alerts elsewhere"}
       </span>
     </dd>

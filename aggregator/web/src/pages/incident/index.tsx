@@ -1,4 +1,4 @@
-/** The incident page: how it started, who was behind it, what it touched and how it was triaged. */
+/** The page for one incident: its origin, timeline, artifacts and triage status. */
 import { useEffect, useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
@@ -33,8 +33,8 @@ function IncidentLoader({ id }: { id: string }) {
   const details = useData<IncidentDetails>(`/v1/incidents/${id}`, REFRESH_MS);
   const artifacts = useArtifacts(id, details.value?.timeline.length);
 
-  // Alerts outlive their incident. An incident normally shares its ID with its first alert, so
-  // redirect old links to that alert.
+  // If the incident no longer exists, redirect to its first alert, which normally has the same ID
+  // and may still be in the history.
   useEffect(() => {
     if (details.error?.status === 404) navigate(`/alerts/${id}`, true);
   }, [details.error]);
@@ -80,7 +80,7 @@ function Report({
           <div class="end buttons">
             <DecisionButtons
               subject={subject}
-              isOpen={incidents.some(({ status }) => status === "open")}
+              hasOpen={incidents.some(({ status }) => status === "open")}
             />
             <ExportMenu incident={incident} />
           </div>
@@ -113,7 +113,7 @@ function Report({
           ))}
           <Artifacts incident={incident} data={artifacts} />
         </div>
-        <div class="consequences">
+        <div class="evidence">
           <Cleanup files={activity.cleanup} hasMultipleHosts={hasMultipleHosts} />
           <Indicators indicators={activity.indicators} />
           {tree.processes.length > 0 && (

@@ -2,12 +2,12 @@
 import { useState } from "preact/hooks";
 import { errorMessage, request } from "../../api/client";
 import { can, missingPermission } from "../../api/session";
-import type { ActivitySearch, Cleanup as File, Indicator } from "../../api/types";
+import type { ActivitySearch, CleanupItem, Indicator } from "../../api/types";
 import { count, plural, sanitize, shortTime } from "../../format";
 
-const KINDS = { hash: "SHA-256", url: "URL", domain: "Domain", address: "Address" };
+const INDICATOR_LABELS = { hash: "SHA-256", url: "URL", domain: "Domain", address: "Address" };
 
-const FILE_KINDS = {
+const FILE_LABELS = {
   key: "SSH key",
   job: "Job",
   unit: "Unit",
@@ -68,7 +68,7 @@ function IndicatorRow({ indicator: { kind, value, source } }: { indicator: Indic
 
   return (
     <div>
-      <dt>{KINDS[kind]}</dt>
+      <dt>{INDICATOR_LABELS[kind]}</dt>
       <dd>
         <code>{sanitize(value)}</code> <span class="dim">{sanitize(source)}</span>{" "}
         <span class="actions">
@@ -87,7 +87,7 @@ function IndicatorRow({ indicator: { kind, value, source } }: { indicator: Indic
         </span>
         <div role="status">
           {typeof result === "string" ? (
-            <p class="found quiet">{sanitize(result)}</p>
+            <p class="search-results quiet">{sanitize(result)}</p>
           ) : (
             result && <SearchResults search={result} />
           )}
@@ -111,7 +111,7 @@ function SearchResults({
     for (const warning of warnings) add(`Partially searched (${warning})`, hostname);
 
   return (
-    <div class="found">
+    <div class="search-results">
       <b>{sanitize(summary)}</b>
       <ul>
         {matches.map(({ hostname, origin, user, activity, entries, last_seen }, index) => (
@@ -136,7 +136,13 @@ function SearchResults({
 }
 
 /** Lists the files modified for persistence and the secrets read during the incident. */
-export function Cleanup({ files, hasMultipleHosts }: { files: File[]; hasMultipleHosts: boolean }) {
+export function Cleanup({
+  files,
+  hasMultipleHosts,
+}: {
+  files: CleanupItem[];
+  hasMultipleHosts: boolean;
+}) {
   if (files.length === 0) return null;
 
   return (
@@ -147,7 +153,7 @@ export function Cleanup({ files, hasMultipleHosts }: { files: File[]; hasMultipl
       <dl>
         {files.map(({ kind, path, hostname, command }) => (
           <div key={`${kind} ${hostname} ${path}`}>
-            <dt>{FILE_KINDS[kind]}</dt>
+            <dt>{FILE_LABELS[kind]}</dt>
             <dd>
               <code>{sanitize(path)}</code>{" "}
               <span class="dim" title={sanitize(command)}>

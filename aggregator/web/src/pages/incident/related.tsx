@@ -87,7 +87,7 @@ function Item({ item: { incident, reason }, isSelected, onToggle }: ItemProps) {
       />
       <div>
         <span class="priority" title={incident.priority}>
-          <span class="vh">{incident.priority}</span>
+          <span class="sr-only">{incident.priority}</span>
         </span>
         <a class="rule" href={href(incidentUrl(incident.id))}>
           {sanitize(incident.name)}

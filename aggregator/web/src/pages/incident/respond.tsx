@@ -79,12 +79,12 @@ interface DialogProps {
  */
 export function ResponseDialog({ incident, pending, onDone, onClose }: DialogProps) {
   const { action, process, host } = pending;
-  const [label, effect] = ACTIONS[action];
+  const [label, description] = ACTIONS[action];
   const targets = availableTargets(action, process);
   const [target, setTarget] = useState(targets[0]);
   const [preview, setPreview] = useState<ResponseResult | null>(null);
 
-  // Reusing the ID makes it safe to resubmit after an error: the host won't act twice.
+  // The host acts only once per request ID, so reusing the ID makes it safe to retry on error.
   const [requestId] = useState(() => crypto.getRandomValues(new Uint32Array(2)).join("-"));
   const path = `/v1/incidents/${incident}/responses`;
   const body = { hostname: process.hostname, process: process.id, action, target };
@@ -118,7 +118,7 @@ export function ResponseDialog({ incident, pending, onDone, onClose }: DialogPro
     >
       {targets.length > 1 && (
         <fieldset class="field">
-          <legend class="vh">Target</legend>
+          <legend class="sr-only">Target</legend>
           {targets.map((choice) => (
             <label key={choice} class="choice-row">
               <input
@@ -134,7 +134,7 @@ export function ResponseDialog({ incident, pending, onDone, onClose }: DialogPro
       )}
       <div class="field preview" aria-live="polite">
         {preview ? (
-          <Preview preview={preview} effect={effect} />
+          <Preview preview={preview} description={description} />
         ) : (
           <p class="dim">Querying the host…</p>
         )}
@@ -152,7 +152,7 @@ function abortable() {
   return { signal: controller.signal, abort: () => controller.abort() };
 }
 
-function Preview({ preview, effect }: { preview: ResponseResult; effect: string }) {
+function Preview({ preview, description }: { preview: ResponseResult; description: string }) {
   const { result, text, commands, processes, warning } = preview;
   if (result !== "would_apply") return <p class="bad">The host {sanitize(text)}.</p>;
 
@@ -173,14 +173,14 @@ function Preview({ preview, effect }: { preview: ResponseResult; effect: string 
         )}
       </ul>
       <p class="quiet">
-        {effect} {warning && sanitize(warning)}
+        {description} {warning && sanitize(warning)}
       </p>
     </>
   );
 }
 
 /** Shows a host's active pauses and isolations, and any restrictions on responding there. */
-export function HostState({
+export function HostResponseStatus({
   incident,
   host,
   processes,
@@ -240,7 +240,7 @@ function describeRestriction(host: HostResponse, processes: RunningProcess[]) {
   if (hostProcesses.every(({ targets }) => targets.length === 0))
     return (
       <>
-        only containers can be stopped unless its <code>response.targets</code> is <code>all</code>.
+        only containers can be stopped unless <code>response.targets</code> is <code>all</code>.
       </>
     );
   return host.dry_run && `actions are dry runs because ${sanitize(host.dry_run)}.`;

@@ -1,16 +1,19 @@
 /** Running processes from an incident's origin, queried live from the agents. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { revision } from "../../api/client";
+import { refreshCount } from "../../api/client";
 import { useData } from "../../api/data";
 import type { ResponseResult, RunningProcess, RunningProcesses } from "../../api/types";
 import { Loader } from "../../components/states";
 import { clock, count, sanitize, shortTime } from "../../format";
-import { HostState, type PendingAction, ResponseButtons, ResponseDialog } from "./respond";
+import { HostResponseStatus, type PendingAction, ResponseButtons, ResponseDialog } from "./respond";
 
 const COLLAPSED_ROWS_MAX = 5;
 
-/** How long to wait for killed processes to exit and for the response to appear in the log. */
+/**
+ * The delay between a response action and the next refresh. It gives killed processes time to exit
+ * and the action time to appear in the incident's log.
+ */
 const SETTLE_DELAY_MS = 1_000;
 
 export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts: boolean }) {
@@ -21,7 +24,7 @@ export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts
 
   useEffect(() => {
     if (!result) return;
-    const timer = setTimeout(() => revision.value++, SETTLE_DELAY_MS);
+    const timer = setTimeout(() => refreshCount.value++, SETTLE_DELAY_MS);
     return () => clearTimeout(timer);
   }, [result]);
 
@@ -60,7 +63,8 @@ export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts
             <>
               {hosts_checked > 0 && total === 0 && (
                 <p class="quiet">
-                  No running processes from this origin{missing.length > 0 && " on other hosts"}.
+                  No running processes from this origin
+                  {missing.length > 0 && " on the hosts that were checked"}.
                 </p>
               )}
               <ul>
@@ -93,7 +97,7 @@ export function Running({ id, hasMultipleHosts }: { id: string; hasMultipleHosts
                 )
               )}
               {response.map((host) => (
-                <HostState
+                <HostResponseStatus
                   key={host.hostname}
                   incident={id}
                   host={host}

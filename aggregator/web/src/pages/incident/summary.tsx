@@ -6,7 +6,7 @@ import type { Incident, IncidentDetails, LogEntry } from "../../api/types";
 import { openDialog } from "../../components/decisions";
 import { decide, type Subject } from "../../components/decisions/subject";
 import { equals } from "../../condition";
-import { dateTime, endTime, sanitize, shortTime, title } from "../../format";
+import { clockOrDateTime, dateTime, humanize, sanitize, shortTime } from "../../format";
 import { href, link } from "../../url";
 
 /** The log entry kinds that change an incident's status. */
@@ -19,7 +19,7 @@ const STATUS_CHANGES: LogEntry["kind"][] = [
   "expired",
 ];
 
-const ORIGIN_KINDS: Record<Incident["origin"]["kind"], string> = {
+const ORIGIN_LABELS: Record<Incident["origin"]["kind"], string> = {
   login: "Login",
   job: "Scheduled job",
   service: "Service",
@@ -45,7 +45,7 @@ export function Summary({ details, subject }: { details: IncidentDetails; subjec
         <Fact name={startsWithOrigin ? "Entry point" : "Origin"}>
           <Origin origin={incident.origin} />
           {startsWithOrigin && sanitize(entry_point.slice(description.length))}
-          {isSharedTerminal(incident) && (
+          {isSharedByLogins(incident) && (
             <p class="dim">The commands could have come from any of this user's active logins.</p>
           )}
         </Fact>
@@ -82,21 +82,21 @@ function Fact({ name, children }: { name: string; children: ComponentChildren })
   );
 }
 
-function isSharedTerminal({ origin }: Incident): boolean {
+function isSharedByLogins({ origin }: Incident): boolean {
   return origin.kind === "login" && ["tmux", "screen", "systemd --user"].includes(origin.name);
 }
 
-/** Formats the time span from the first event to the last. */
+/** Formats the time span from the first unsilenced alert to the last. */
 function formatTimeSpan({ incident, timeline }: IncidentDetails): string {
   const unsilenced = timeline.filter(({ silenced }) => !silenced);
   const start = unsilenced[0]?.alert.time ?? incident.first_seen;
   const lastTimes = unsilenced.map((entry) => entry.last_time);
   const end = lastTimes.toSorted().at(-1) ?? incident.last_seen;
   if (dateTime(start) === dateTime(end)) return dateTime(start);
-  return `${dateTime(start)} to ${endTime(start, end)}`;
+  return `${dateTime(start)} to ${clockOrDateTime(start, end)}`;
 }
 
-/** Describes an origin. The user, address and host each link to their incidents. */
+/** Describes an origin. The user, address and host each link to the incidents that share them. */
 function Origin({ origin }: Pick<Incident, "origin">) {
   const { kind, host, user, address, name } = origin;
   if (kind === "overflow") {
@@ -111,7 +111,7 @@ function Origin({ origin }: Pick<Incident, "origin">) {
   const isKubernetesUser = kind === "kubernetes_user";
   return (
     <>
-      {ORIGIN_KINDS[kind]}
+      {ORIGIN_LABELS[kind]}
       {name && ` ${kind === "login" ? "in " : ""}${sanitize(name)}`}
       {isKubernetesUser ? (
         <OriginPart field="ka.user.name" value={user} />
@@ -164,7 +164,9 @@ function Status({ incident, log }: Pick<IncidentDetails, "incident" | "log">) {
 
   return (
     <>
-      <b>{change && status === "open" ? "Reopened" : title(statusText(status, classification))}</b>
+      <b>
+        {change && status === "open" ? "Reopened" : humanize(statusText(status, classification))}
+      </b>
       {change?.author && ` by ${sanitize(change.author)}`}
       {change && `, ${shortTime(change.at)}`}
       {change?.note && `: ${sanitize(change.note)}`}

@@ -2,14 +2,15 @@
 import { useState } from "preact/hooks";
 import { PRIORITIES, priorityClass } from "../../api/alerts";
 import type { Command, IncidentDetails, LogEntry, TimelineEntry } from "../../api/types";
-import { clock, count, day, endTime, plural, sanitize, title } from "../../format";
+import { clock, clockOrDateTime, count, day, humanize, plural, sanitize } from "../../format";
 import { alertsHref, href } from "../../url";
 
-/** Longer runs of commands without alerts are collapsed to their first and last few commands. */
+/** A quiet run is a sequence of commands without alerts. Runs longer than this are collapsed. */
 const QUIET_RUN_MAX = 30;
+/** The number of commands that remain visible at each end of a collapsed run. */
 const QUIET_RUN_CONTEXT = 8;
 
-/** Roughly three lines of text. */
+/** Commands and lists are truncated to this length, which is roughly three lines. */
 const TEXT_LENGTH_MAX = 300;
 
 interface Props {
@@ -61,7 +62,7 @@ export function IncidentTimeline({ details, highlighted, highlight }: Props) {
         if (hiddenCount > 0 && hidden[row.index - 1]) return null;
         if (hiddenCount > 0)
           return (
-            <li key={row.index} class="folded">
+            <li key={row.index} class="collapsed">
               <button type="button" class="link" onClick={() => setExpanded(true)}>
                 Show {plural(hiddenCount, "more command")} without alerts
               </button>
@@ -101,7 +102,7 @@ function CommandRow({ command, details, highlighted, highlight }: Props & { comm
   const annotations = [
     command.started_earlier && "started earlier",
     command.runs > 1 &&
-      `${count(command.runs)} runs until ${endTime(command.time, command.last_time)}`,
+      `${count(command.runs)} runs until ${clockOrDateTime(command.time, command.last_time)}`,
     command.failure,
     findings.length === 0 && command.user !== incident.origin.user && command.user,
     findings.length === 0 && incident.hostnames.length > 1 && `on ${command.hostname}`,
@@ -195,10 +196,10 @@ function Finding({ entry, command, details }: FindingProps) {
 
   const tactics = alert.tags
     .filter((tag) => tag.startsWith("mitre_"))
-    .map((tag) => title(tag.slice("mitre_".length)));
+    .map((tag) => humanize(tag.slice("mitre_".length)));
   const annotations = [
     silenced && "silenced",
-    alerts > 1 && `until ${endTime(alert.time, last_time)}`,
+    alerts > 1 && `until ${clockOrDateTime(alert.time, last_time)}`,
     user,
     incident.hostnames.length > 1 && `${alerts > 1 ? "first " : ""}on ${alert.hostname}`,
     tactics.join(", "),
@@ -207,7 +208,7 @@ function Finding({ entry, command, details }: FindingProps) {
   return (
     <p class={priorityClass(alert.priority)}>
       <span class="priority" title={alert.priority}>
-        <span class="vh">{alert.priority}</span>
+        <span class="sr-only">{alert.priority}</span>
       </span>
       <a class="rule" href={href(`/alerts/${alert.id}`)}>
         {sanitize(alert.rule)}
@@ -234,7 +235,7 @@ function Finding({ entry, command, details }: FindingProps) {
  */
 function LogRow({ entry: { at, text, author, note }, start }: { entry: LogEntry; start: string }) {
   return (
-    <li class="logged">
+    <li class="log-entry">
       <time dateTime={at} title={`${at} (UTC)`}>
         {clock(at)}
       </time>

@@ -7,7 +7,7 @@ import type { Incident, Incidents } from "../../api/types";
 import { type Column, List } from "../../components/list";
 import { SearchBar, searchPath } from "../../components/search-bar";
 import { Loader, Message } from "../../components/states";
-import { count, day, hourMinute, plural, sanitize, shortTime, title } from "../../format";
+import { count, day, hourMinute, humanize, plural, sanitize, shortTime } from "../../format";
 import { useKeys } from "../../keys";
 import { href, incidentUrl, navigate, param, setParams } from "../../url";
 import "./incidents.css";
@@ -47,9 +47,9 @@ const COLUMNS: Column<Incident>[] = [
         </small>
       </>
     ),
-    text: ({ name }) => sanitize(name),
+    tooltip: ({ name }) => sanitize(name),
   },
-  { title: "Rules", class: "quiet only-wide", cell: ruleChain, text: ruleChain },
+  { title: "Rules", class: "quiet only-wide", cell: ruleChain, tooltip: ruleChain },
   { title: "Findings", width: 68, class: "num only-wide", cell: ({ findings }) => count(findings) },
   {
     title: "Status",
@@ -108,9 +108,9 @@ export function IncidentsPage() {
           {pages.value?.complete === false && (
             <span class="warn">Part of the history was not searched.</span>
           )}
-          {pages.fresh.length > 0 && (
+          {pages.newRows.length > 0 && (
             <button type="button" class="link" onClick={pages.showNew}>
-              Show {pages.fresh.length} new <kbd>.</kbd>
+              Show {pages.newRows.length} new <kbd>.</kbd>
             </button>
           )}
           <Filters incidents={pages.rows} />
@@ -128,16 +128,16 @@ export function IncidentsPage() {
             rows={pages.rows}
             columns={COLUMNS}
             getKey={getId}
-            rowClass={({ priority }) => priorityClass(priority)}
-            getGroup={({ last_seen }) => (isByTime() ? day(last_seen) : "")}
-            firstGroup={isByTime() ? day(Date.now()) : ""}
+            getPriorityClass={({ priority }) => priorityClass(priority)}
+            getHeading={({ last_seen }) => (isByTime() ? day(last_seen) : "")}
+            topHeading={isByTime() ? day(Date.now()) : ""}
             sort={param("sort") || "last_seen"}
             isAscending={false}
             onSort={(sort) => setParams({ sort: sort === "last_seen" ? null : sort })}
             openKey=""
             onOpen={({ id }) => navigate(incidentUrl(id))}
-            onEnd={pages.loadMore}
-            onIdleAtTop={() => pages.fresh.length > 0 && pages.showNew()}
+            onNearEnd={pages.loadMore}
+            onIdleAtTop={() => pages.newRows.length > 0 && pages.showNew()}
           />
         )}
       </main>
@@ -160,7 +160,7 @@ function Filters({ incidents }: { incidents: Incident[] }) {
         <option value="">Any status</option>
         {STATUSES.map((status) => (
           <option key={status} value={status}>
-            {title(status)}
+            {humanize(status)}
           </option>
         ))}
       </select>
@@ -172,7 +172,7 @@ function Filters({ incidents }: { incidents: Incident[] }) {
         <option value="">Any verdict</option>
         {Object.entries(VERDICTS).map(([classification, name]) => (
           <option key={classification} value={classification}>
-            {title(name)}
+            {humanize(name)}
           </option>
         ))}
       </select>

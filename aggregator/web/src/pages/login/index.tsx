@@ -42,8 +42,8 @@ export function LoginPage() {
 export function LoginForm() {
   const [link] = useState(linkSecret);
   // The submitted credentials, saved if the server requires a password change.
-  const [oldLogin, setOldLogin] = useState<{ name: string; password: string }>();
-  const isSettingPassword = Boolean(link || oldLogin);
+  const [oldCredentials, setOldCredentials] = useState<{ name: string; password: string }>();
+  const isSettingPassword = Boolean(link || oldCredentials);
   const [error, setError] = useState(ssoError);
   const [isBusy, setBusy] = useState(false);
   const oidc = useData<LoginOptions>("/v1/login").value?.oidc;
@@ -57,8 +57,8 @@ export function LoginForm() {
     setBusy(true);
     try {
       if (link) await request("POST", "/v1/session/link", { link, password });
-      else if (oldLogin)
-        await request("POST", "/v1/session", { ...oldLogin, new_password: password });
+      else if (oldCredentials)
+        await request("POST", "/v1/session", { ...oldCredentials, new_password: password });
       else await request("POST", "/v1/session", { name, password });
 
       await loadSession();
@@ -68,7 +68,7 @@ export function LoginForm() {
       else if (link) navigate(path.value, replaceHistory);
     } catch (reason) {
       if (reason instanceof RequestError && reason.code === "password_change_required") {
-        setOldLogin({ name, password });
+        setOldCredentials({ name, password });
         setError("");
       } else {
         setError(errorMessage(reason));

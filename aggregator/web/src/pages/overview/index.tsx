@@ -6,7 +6,7 @@ import { SearchBar, searchPath, selectRange, TimeRange } from "../../components/
 import { Loader } from "../../components/states";
 import { Timeline, toLayers } from "../../components/timeline";
 import { equals, withTerm } from "../../condition";
-import { count, plural, sanitize, title } from "../../format";
+import { count, humanize, plural, sanitize } from "../../format";
 import { href, link, param, sharedParams } from "../../url";
 import { Coverage } from "./coverage";
 import { Queue } from "./queue";
@@ -33,7 +33,7 @@ export function OverviewPage() {
 }
 
 /** Returns a link to the alerts that match both the current condition and `term`. */
-function alertsWith(term: string): string {
+function filteredAlertsHref(term: string): string {
   return href(link("/alerts", { ...sharedParams(), by: "alert", q: withTerm(param("q"), term) }));
 }
 
@@ -66,9 +66,9 @@ function AlertTimeline() {
                     <a
                       key={layer.name}
                       class={layer.name}
-                      href={alertsWith(`priority in (${layer.priorities.join(", ")})`)}
+                      href={filteredAlertsHref(`priority in (${layer.priorities.join(", ")})`)}
                     >
-                      {layer.name === "informational" ? "Info, debug" : title(layer.name)}{" "}
+                      {layer.name === "informational" ? "Info, debug" : humanize(layer.name)}{" "}
                       {count(layer.total)}
                     </a>
                   ))}
@@ -100,7 +100,7 @@ function NoisiestRules({ facets }: { facets: Data<Facets> }) {
             <ul class="noisiest">
               {rules.map(({ value, alerts }) => (
                 <li key={value}>
-                  <a href={alertsWith(equals("rule", value))}>{sanitize(value)}</a>
+                  <a href={filteredAlertsHref(equals("rule", value))}>{sanitize(value)}</a>
                   <span>{count(alerts)}</span>
                   <i style={{ width: `${(100 * alerts) / max}%` }} />
                 </li>

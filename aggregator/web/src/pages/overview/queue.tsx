@@ -1,10 +1,10 @@
 /**
- * The triage queue: all open incidents, most severe first, followed by acknowledged ones. Incidents
- * that differ only by host are grouped into one row.
+ * The triage queue: open incidents, most severe first, followed by acknowledged ones. Incidents
+ * with the same activity on different hosts or workloads are grouped into one row.
  */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { PRIORITIES } from "../../api/alerts";
-import { query, revision } from "../../api/client";
+import { query, refreshCount } from "../../api/client";
 import { type Data, useData } from "../../api/data";
 import type { Agents, IncidentGroup, Queue as QueueType } from "../../api/types";
 import { useDecisionKeys } from "../../components/decisions";
@@ -18,8 +18,8 @@ import { Row } from "./row";
 
 const SECTIONS = ["open", "acknowledged"] as const;
 
-/** Only this many rows show new programs, because each requires a history search. */
-const ARTIFACT_ROWS_MAX = 3;
+/** The number of rows that list previously unseen programs. Each row costs a history search. */
+const NEW_PROGRAM_ROWS_MAX = 3;
 
 /** About one screenful of rows, rendered first for a fast initial paint. */
 const INITIAL_ROWS = 20;
@@ -68,7 +68,7 @@ function useStableRows(queue: Data<QueueType>, section: { current: HTMLElement |
   const shown = useRef({
     rows: [] as QueueRow[],
     value: queue.value,
-    revision: revision.value,
+    refreshCount: refreshCount.value,
     path: queue.loadedPath,
   });
   const [, rerender] = useState(0);
@@ -77,17 +77,17 @@ function useStableRows(queue: Data<QueueType>, section: { current: HTMLElement |
   // Apply a response immediately if the user triggered it with a decision or a new condition.
   const isNewResponse = shown.current.value !== queue.value;
   const hasUserActed =
-    shown.current.revision !== revision.value || shown.current.path !== queue.loadedPath;
-  const isRequested = isNewResponse && hasUserActed;
+    shown.current.refreshCount !== refreshCount.value || shown.current.path !== queue.loadedPath;
+  const isUserTriggered = isNewResponse && hasUserActed;
   const isFrozen =
-    section.current?.querySelector("tbody:hover, tbody:focus-within") && !isRequested;
+    section.current?.querySelector("tbody:hover, tbody:focus-within") && !isUserTriggered;
   const rows = isFrozen ? updateInPlace(shown.current.rows, current) : current;
 
-  // Don't record the new revision until its response arrives, so `hasUserActed` remains true.
+  // Keep the old refresh count until the response arrives, so that `hasUserActed` is still true.
   shown.current = {
     rows,
     value: queue.value,
-    revision: isRequested ? revision.value : shown.current.revision,
+    refreshCount: isUserTriggered ? refreshCount.value : shown.current.refreshCount,
     path: queue.loadedPath,
   };
 
@@ -113,9 +113,9 @@ export function Queue() {
   );
   useKeys({ ".": showHeld });
 
-  const incidents = queue.value?.open.incidents ?? 0;
+  const openCount = queue.value?.open.incidents ?? 0;
   const groupCount = queue.value?.open.groups ?? 0;
-  const inProgress = queue.value?.acknowledged.incidents ?? 0;
+  const inProgressCount = queue.value?.acknowledged.incidents ?? 0;
 
   useEffect(() => {
     document.title = `${groupCount ? `(${groupCount}) ` : ""}Overview - Tiercel`;
@@ -124,15 +124,15 @@ export function Queue() {
   return (
     <section ref={section}>
       <div class="page-head">
-        <h1>{queue.value ? plural(incidents, "open incident") : "Queue"}</h1>
-        {groupCount < incidents && <span class="quiet">in {plural(groupCount, "group")}</span>}
-        {inProgress > 0 && (
+        <h1>{queue.value ? plural(openCount, "open incident") : "Queue"}</h1>
+        {groupCount < openCount && <span class="quiet">in {plural(groupCount, "group")}</span>}
+        {inProgressCount > 0 && (
           <button
             type="button"
             class="link"
             onClick={() => document.querySelector("tbody.acknowledged")?.scrollIntoView()}
           >
-            {inProgress} in progress
+            {inProgressCount} in progress
           </button>
         )}
         {queue.value?.complete === false && (
@@ -200,7 +200,7 @@ function Table({ rows, queue }: { rows: QueueRow[]; queue: QueueType }) {
   return (
     <table class="queue" aria-label="Queue">
       <colgroup>
-        <col class="g" />
+        <col class="priority-bar" />
         <col />
         <col class="size" />
         <col class="age" />
@@ -227,7 +227,7 @@ function Table({ rows, queue }: { rows: QueueRow[]; queue: QueueType }) {
                   group={row.group}
                   isGone={row.isGone ?? false}
                   index={index}
-                  showNewPrograms={isMounted && index < ARTIFACT_ROWS_MAX}
+                  showNewPrograms={isMounted && index < NEW_PROGRAM_ROWS_MAX}
                   onFocus={() => select(row.key)}
                 />
               );

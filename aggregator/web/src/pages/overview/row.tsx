@@ -1,4 +1,4 @@
-/** A queue row for an incident group: one or more incidents whose origins differ only by host. */
+/** A queue row for an incident group: similar incidents on one or more hosts or workloads. */
 import { Fragment } from "preact";
 import { useState } from "preact/hooks";
 import { priorityClass, shortRuleName } from "../../api/alerts";
@@ -42,10 +42,10 @@ export function Row({ group, isGone, index, showNewPrograms, onFocus }: Props) {
         navigate(incidentUrl(firstId))
       }
     >
-      <td class="g" title={priority}>
-        <span class="vh">{priority}</span>
+      <td class="priority-bar" title={priority}>
+        <span class="sr-only">{priority}</span>
       </td>
-      <td class="what">
+      <td class="description">
         <div>
           <a class="rule" href={href(incidentUrl(firstId))}>
             {sanitize(group.name)}
@@ -115,7 +115,7 @@ function Incidents({ group }: { group: IncidentGroup }) {
   const [outlier, ...otherOutliers] = group.incidents.filter(
     ({ additional_rules }) => additional_rules.length > 0,
   );
-  const allIncidents = link("/incidents", {
+  const allIncidentsUrl = link("/incidents", {
     group: group.key,
     status: group.status,
     from: group.first_seen,
@@ -136,8 +136,8 @@ function Incidents({ group }: { group: IncidentGroup }) {
       <ul>{isOpen && group.incidents.map((item) => <Item key={item.id} incident={item} />)}</ul>
       {group.total > group.incidents.length && (
         <p class="dim">
-          Group actions only apply to these {count(group.incidents.length)}.{" "}
-          <a href={href(allIncidents)}>View all {count(group.total)}</a>
+          Group actions only apply to the {plural(group.incidents.length, "incident")} above.{" "}
+          <a href={href(allIncidentsUrl)}>View all {count(group.total)}</a>
         </p>
       )}
       <div class="only-narrow">{can("acknowledge") && <Buttons group={group} />}</div>

@@ -1,4 +1,4 @@
-/** Lists who changed routes and receivers. Omits the configuration, which may contain secrets. */
+/** Lists recent configuration versions, without their content, which may include secrets. */
 import { useData } from "../../api/data";
 import type { ConfigVersions as Versions } from "../../api/types";
 import { Loader } from "../../components/states";

@@ -38,13 +38,13 @@ export function DeadLetters() {
                   <th>Subject and last error</th>
                   <th class="num attempts only-wide">Attempts</th>
                   <th class="action">
-                    <span class="vh">Action</span>
+                    <span class="sr-only">Action</span>
                   </th>
                 </tr>
               </thead>
               <tbody>
-                {dead_letters.slice(0, SHOWN_MAX).map((letter) => (
-                  <Row key={`${letter.receiver}/${letter.id}`} letter={letter} />
+                {dead_letters.slice(0, SHOWN_MAX).map((deadLetter) => (
+                  <Row key={`${deadLetter.receiver}/${deadLetter.id}`} deadLetter={deadLetter} />
                 ))}
               </tbody>
             </table>
@@ -56,7 +56,7 @@ export function DeadLetters() {
   );
 }
 
-function Row({ letter: { id, receiver, reason, notification } }: { letter: DeadLetter }) {
+function Row({ deadLetter: { id, receiver, reason, notification } }: { deadLetter: DeadLetter }) {
   return (
     <tr>
       <td class="quiet" title={notification?.at}>

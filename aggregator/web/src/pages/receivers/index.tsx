@@ -1,4 +1,4 @@
-/** The Receivers page: delivery health, routes and dead letters. */
+/** The Receivers page: delivery health, routes, configuration versions and dead letters. */
 import { useState } from "preact/hooks";
 import { change } from "../../api/client";
 import { useData } from "../../api/data";
@@ -22,6 +22,7 @@ export function ReceiversPage() {
   const receivers = useData<Receivers>("/v1/receivers", REFRESH_MS);
   const all = receivers.value?.receivers ?? [];
   const healthy = all.filter((receiver) => !isFailing(receiver)).length;
+  const pendingCount = all.reduce((sum, { pending }) => sum + pending, 0);
   const selected = path.value.slice("/receivers/".length);
 
   return (
@@ -32,7 +33,7 @@ export function ReceiversPage() {
             ? `${healthy} of ${plural(all.length, "receiver")} healthy`
             : "Receivers"}
         </h1>
-        <span class="dim">{`${count(all.reduce((sum, { pending }) => sum + pending, 0))} notifications pending`}</span>
+        <span class="dim">{plural(pendingCount, "notification")} pending</span>
       </div>
       <Loader data={receivers}>
         {({ receivers: list }) => (
@@ -50,7 +51,7 @@ export function ReceiversPage() {
                 <th class="num latency only-wide">Latency p99</th>
                 <th class="only-wide">Last error</th>
                 <th class="num test">
-                  <span class="vh">Action</span>
+                  <span class="sr-only">Action</span>
                 </th>
               </tr>
             </thead>
@@ -185,8 +186,8 @@ function TestResult({ test }: { test: ReceiverTest | "running" }) {
 }
 
 /**
- * Shows the connected member's delivery attempts for a receiver, along with the last error and the
- * first five pending notifications.
+ * Shows a receiver's last error and first five pending notifications, and counts the delivery
+ * attempts made by the member that serves the UI.
  */
 function ReceiverDetails({ receiver }: { receiver: Receiver }) {
   const pending = useData<Notifications>(

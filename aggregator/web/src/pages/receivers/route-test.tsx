@@ -4,7 +4,7 @@ import { query } from "../../api/client";
 import { useData } from "../../api/data";
 import type { MatchedRoute, RouteTest as Result } from "../../api/types";
 import { Loader } from "../../components/states";
-import { duration, sanitize, shortTime, title } from "../../format";
+import { duration, humanize, sanitize, shortTime } from "../../format";
 import { routeName } from "./routes";
 
 /** Extracts the ID from an alert link. A bare ID is returned unchanged. */
@@ -38,7 +38,8 @@ export function RouteTest() {
           {(value) => (
             <>
               <p>
-                <b>{title(value.outcome)}</b>: {sanitize(value.rule)} on {sanitize(value.resource)}
+                <b>{humanize(value.outcome)}</b>: {sanitize(value.rule)} on{" "}
+                {sanitize(value.resource)}
               </p>
               <ul class="routes">
                 {value.routes.map((route) => (

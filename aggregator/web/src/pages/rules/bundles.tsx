@@ -12,13 +12,13 @@ import { href, link } from "../../url";
 /** The number of recent bundles to list by default. Older bundles are listed only while in use. */
 const RECENT_MAX = 3;
 /** The maximum number of diff lines to show. A pool's first bundle adds thousands. */
-const LINES_MAX = 2_000;
+const DIFF_LINES_MAX = 2_000;
 const STATE_CLASSES: Record<string, string> = {
   active: "good",
   superseded: "dim",
   rolled_back: "bad",
 };
-const LINE_CLASSES: Record<string, string> = { "+": "good", "-": "bad", "@": "dim" };
+const DIFF_LINE_CLASSES: Record<string, string> = { "+": "good", "-": "bad", "@": "dim" };
 
 export const isInUse = ({ state }: RuleBundle) => state !== "superseded" && state !== "rolled_back";
 
@@ -172,18 +172,18 @@ function Diff({ version, previous, diff }: RuleBundleDiff) {
     <>
       <h2>{previous ? `Changes since version ${previous}` : "Content"}</h2>
       <pre class="diff">
-        {lines.slice(0, LINES_MAX).map((line, index) =>
+        {lines.slice(0, DIFF_LINES_MAX).map((line, index) =>
           line.startsWith("+++ ") ? (
             <b key={index}>{sanitize(line.slice("+++ ".length))}</b>
           ) : (
-            <span key={index} class={LINE_CLASSES[line.charAt(0)]}>
+            <span key={index} class={DIFF_LINE_CLASSES[line.charAt(0)]}>
               {sanitize(line)}
             </span>
           ),
         )}
       </pre>
       {lines.length === 0 && <p class="dim">No changes.</p>}
-      {lines.length > LINES_MAX && (
+      {lines.length > DIFF_LINES_MAX && (
         <p class="dim">
           Run <code>tiercelctl rules diff {version}</code> to see the full diff.
         </p>

@@ -9,7 +9,7 @@ import type { Facets, RuleDefinition, RuleDetails as RuleDetailsType } from "../
 import { RuleText } from "../../components/rule-text";
 import { Loader } from "../../components/states";
 import { equals, tokenize } from "../../condition";
-import { plural, sanitize, title } from "../../format";
+import { humanize, plural, sanitize } from "../../format";
 import { href, link } from "../../url";
 
 export function RuleDetails({ name }: { name: string }) {
@@ -39,8 +39,8 @@ interface Props {
 }
 
 /**
- * A rule has multiple definitions if agents run different versions of it. Only the first definition
- * shows the name, recent alerts and description.
+ * Shows one definition of a rule. There are several if agents run different versions of the rule,
+ * and only the first includes the name, recent alerts and description.
  */
 function Definition({ rule, definition, isFirst }: Props) {
   const { priority, tags, file, line, agents, agents_total, description } = definition;
@@ -51,7 +51,7 @@ function Definition({ rule, definition, isFirst }: Props) {
       <section class={priorityClass(priority)}>
         {isFirst && <h2 class="title">{sanitize(rule.name)}</h2>}
         <p class="quiet">
-          <span class="priority">{title(priority.toLowerCase())}</span>
+          <span class="priority">{humanize(priority.toLowerCase())}</span>
           {tags.length > 0 && `, ${sanitize(tags.join(", "))}`}. On{" "}
           <span title={agents.join(", ")}>
             {agents_total <= 3 ? agents.map(sanitize).join(", ") : plural(agents_total, "agent")}

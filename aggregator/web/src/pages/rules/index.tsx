@@ -1,4 +1,4 @@
-/** The Rules page. Rules that need review are listed first because they're a source of noise. */
+/** The Rules page: bundles and rules. Noisy or inconsistent rules are listed first, for review. */
 import { priorityClass } from "../../api/alerts";
 import { useData } from "../../api/data";
 import { VERDICTS } from "../../api/incidents";
@@ -68,7 +68,8 @@ function reviewNote({ verdicts }: Rule): string {
 }
 
 function headline(rules: number, toReview: number): string {
-  if (toReview > 0) return `${toReview} of ${plural(rules, "rule")} need review`;
+  if (toReview > 0)
+    return `${toReview} of ${plural(rules, "rule")} ${toReview === 1 ? "needs" : "need"} review`;
   return rules > 0 ? plural(rules, "rule") : "Rules";
 }
 
@@ -145,13 +146,13 @@ function RuleTable({
         <table>
           <thead>
             <tr>
-              <th class="g">
-                <span class="vh">Priority</span>
+              <th class="priority-bar">
+                <span class="sr-only">Priority</span>
               </th>
               <th class="name">Rule</th>
               <th class="num alerts">Alerts</th>
               <th class="last only-wide">Last alert</th>
-              <th class="classification only-wide">Verdicts</th>
+              <th class="verdicts only-wide">Verdicts</th>
               <th class="only-wide">Notes</th>
             </tr>
           </thead>
@@ -186,8 +187,8 @@ function RuleRow({
   const priority = priorityClass(rule.priority);
   return (
     <tr class={priority} aria-selected={isSelected}>
-      <td class="g" title={priority}>
-        <span class="vh">{priority}</span>
+      <td class="priority-bar" title={priority}>
+        <span class="sr-only">{priority}</span>
       </td>
       <td class="rule">
         <a href={href(link(`/rules/${encodeURIComponent(rule.name)}`, {}))}>
@@ -217,7 +218,7 @@ function Verdicts({ verdicts }: Pick<Rule, "verdicts">) {
 
   const text = kinds.map((kind) => `${VERDICTS[kind]}: ${verdicts[kind]}`).join(", ");
   return (
-    <span class="shares" role="img" aria-label={text} title={text}>
+    <span class="verdict-bar" role="img" aria-label={text} title={text}>
       {kinds.map((kind) => (
         <i key={kind} class={kind.replace("_", "-")} style={{ flexGrow: verdicts[kind] }} />
       ))}

@@ -3,7 +3,7 @@
  * can't create silences can send the link to someone who can.
  */
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { change, changeError, get, query, revision } from "../../api/client";
+import { change, changeError, get, query, refreshCount } from "../../api/client";
 import { useData } from "../../api/data";
 import { can, missingPermission } from "../../api/session";
 import { isIndefinite } from "../../api/silences";
@@ -11,8 +11,8 @@ import type { Preview as PreviewType, Silence } from "../../api/types";
 import { Notice } from "../../components/states";
 import { sanitize, shortTime } from "../../format";
 import { navigate, param, params, replaceParams } from "../../url";
-import { ScheduleFields, selectedEnd, selectedSchedule } from "./duration";
 import { Preview } from "./preview";
+import { ScheduleFields, selectedEnd, selectedSchedule } from "./schedule";
 
 const RETRY_DELAY_MS = 1000;
 /** Enough attempts to outlast a leader election. */
@@ -20,7 +20,7 @@ const ATTEMPTS_MAX = 60;
 
 /**
  * Checks whether a failed request still created the silence, which happens if the connection or
- * leader fails right afterward. Returns `null` if the aggregator never responds.
+ * leader fails just after the silence is stored. Returns `null` if every attempt to check fails.
  */
 async function wasCreated({ endsAt }: { endsAt: string }): Promise<boolean | null> {
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
@@ -49,7 +49,7 @@ export function SilenceForm() {
   // A silence that matches nearly all alerts requires confirmation.
   const isBroad = preview.value?.selective === false;
 
-  // A prefilled form only needs a comment.
+  // If the matchers are prefilled, focus the comment, which is all that's left to enter.
   useLayoutEffect(() => {
     if (matchers.length > 0) comment.current?.focus();
   }, []);
@@ -62,12 +62,13 @@ export function SilenceForm() {
   };
 
   const submit = async () => {
-    const all = draft.trim() ? [...matchers, draft.trim()] : matchers;
-    if (all.length === 0) return setError("Add at least one matcher, such as hostname = web-3.");
+    const allMatchers = draft.trim() ? [...matchers, draft.trim()] : matchers;
+    if (allMatchers.length === 0)
+      return setError("Add at least one matcher, such as hostname = web-3.");
 
     const silence = {
       id: param("id") || undefined,
-      matchers: all,
+      matchers: allMatchers,
       ...selectedSchedule(),
       comment: param("comment"),
     };
@@ -87,7 +88,7 @@ export function SilenceForm() {
 
       // The silence exists, so clear the error and refresh.
       changeError.value = "";
-      revision.value++;
+      refreshCount.value++;
     }
 
     setError("");

@@ -8,12 +8,12 @@ import { Loader } from "../../components/states";
 import { age, count, duration, plural, sanitize, shortTime, weekdayTime } from "../../format";
 import { href, setParams } from "../../url";
 import { SilenceForm } from "./form";
-import { parse } from "./matchers";
+import { parseMatcher } from "./matchers";
 import "./silences.css";
 
 const REFRESH_MS = 15_000;
 /** A silence that still has no matches after this long is probably wrong or no longer needed. */
-const UNUSED_MS = 3 * 86_400_000;
+const UNUSED_AFTER_MS = 3 * 86_400_000;
 /** Only this many rows show their last match, because each requires a history search. */
 const LAST_MATCHES_MAX = 30;
 const LAST_MATCH_REFRESH_MS = 60_000;
@@ -33,7 +33,7 @@ export function SilencesPage() {
         <Loader data={silences}>
           {(all) =>
             all.length === 0 ? (
-              <p class="none quiet">
+              <p class="empty quiet">
                 Silences suppress notifications for matching alerts. The alerts are still kept in
                 the history.
               </p>
@@ -47,7 +47,7 @@ export function SilencesPage() {
                     <th class="num silenced only-wide">Silenced</th>
                     <th class="last only-wide">Last match</th>
                     <th class="actions">
-                      <span class="vh">Actions</span>
+                      <span class="sr-only">Actions</span>
                     </th>
                   </tr>
                 </thead>
@@ -56,7 +56,7 @@ export function SilencesPage() {
                     <Row
                       key={silence.id}
                       silence={silence}
-                      hasLastMatch={index < LAST_MATCHES_MAX}
+                      showLastMatch={index < LAST_MATCHES_MAX}
                     />
                   ))}
                 </tbody>
@@ -77,11 +77,12 @@ function describeRecurrence({ duration, every }: NonNullable<Silence["recurrence
   return `for ${duration} every ${interval}`;
 }
 
-function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolean }) {
+function Row({ silence, showLastMatch }: { silence: Silence; showLastMatch: boolean }) {
   const { state } = silence.status;
   const start = Date.parse(silence.startsAt);
   const end = Date.parse(silence.endsAt);
-  const isUnused = state === "active" && silence.alerts === 0 && Date.now() - start > UNUSED_MS;
+  const isUnused =
+    state === "active" && silence.alerts === 0 && Date.now() - start > UNUSED_AFTER_MS;
   // A recurring silence is "pending" between occurrences. Treat it as active to show its end time.
   const phase = silence.recurrence && state === "pending" ? "active" : state;
   const endText = describeEnd(phase, start, end);
@@ -110,14 +111,14 @@ function Row({ silence, hasLastMatch }: { silence: Silence; hasLastMatch: boolea
       </td>
       <td class="num only-wide">{count(silence.alerts)}</td>
       <td class="quiet only-wide">
-        {silence.alerts === 0 ? "never" : hasLastMatch && <LastMatch silence={silence} />}
+        {silence.alerts === 0 ? "never" : showLastMatch && <LastMatch silence={silence} />}
       </td>
       <td class="num">{can("silence") && <Actions silence={silence} />}</td>
     </tr>
   );
 }
 
-/** Links to the latest alert that matched while the silence was active. */
+/** Links to the latest matching alert between the silence's start and end. */
 function LastMatch({ silence: { matchers, startsAt, endsAt, status } }: { silence: Silence }) {
   const search = {
     match: matchers.map(({ text }) => text),
@@ -132,7 +133,7 @@ function LastMatch({ silence: { matchers, startsAt, endsAt, status } }: { silenc
 
 /** A bar that shows how much of a silence's time is left. */
 function TimeLeft({ start, end }: { start: number; end: number }) {
-  const left = 40 * Math.min(1, Math.max(0.05, (end - Date.now()) / (end - start)));
+  const width = 40 * Math.min(1, Math.max(0.05, (end - Date.now()) / (end - start)));
   return (
     <svg
       class="time-left"
@@ -140,8 +141,8 @@ function TimeLeft({ start, end }: { start: number; end: number }) {
       role="img"
       aria-label={isIndefinite(end) ? "No end" : `${duration(end - Date.now())} left`}
     >
-      <path class="all" d="M0 0h40v4H0z" />
-      <path d={`M${40 - left} 0H40v4H${40 - left}z`} />
+      <path class="track" d="M0 0h40v4H0z" />
+      <path d={`M${40 - width} 0H40v4H${40 - width}z`} />
     </svg>
   );
 }
@@ -157,7 +158,7 @@ function describeEnd(state: string, start: number, end: number): string {
 }
 
 function MatcherText({ matcher }: { matcher: Silence["matchers"][number] }) {
-  const parts = parse(matcher.text);
+  const parts = parseMatcher(matcher.text);
   return (
     <code>
       {parts ? (

@@ -8,7 +8,7 @@ export interface MatcherParts {
   value: string;
 }
 
-export function parse(matcher: string): MatcherParts | null {
+export function parseMatcher(matcher: string): MatcherParts | null {
   const match = PATTERN.exec(matcher);
   if (!match) return null;
   const [, name = "", operator = "", raw = ""] = match;

@@ -9,8 +9,8 @@ import { href, incidentUrl, param } from "../../url";
 const SHOWN_MAX = 5;
 
 /**
- * Covers the last 24 hours and ignores any recurrence schedule. `resources` and `open_incidents`
- * are totals, and the `top_` lists are truncated.
+ * The preview covers the last 24 hours and ignores any recurrence schedule. `resources` and
+ * `open_incidents` are totals, and the `top_` lists are truncated.
  */
 export function Preview({ preview }: { preview: Data<PreviewType> }) {
   return (
@@ -32,10 +32,10 @@ export function Preview({ preview }: { preview: Data<PreviewType> }) {
             <h3>
               Preview: matches {!complete && "at least "}
               {plural(alerts, "alert")} in the last 24 hours
-              {param("every") && ", at any time of day"}
+              {param("every") && ", ignoring the schedule"}
             </h3>
             <p class="quiet">
-              {count(notified)} of them triggered a notification
+              {plural(notified, "alert")} triggered a notification
               {notified > 0 && ` to ${formatReceivers(receivers)}`}.
             </p>
             {warnings.map((warning) => (
